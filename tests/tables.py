@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import tarfile
+import time
 from pathlib import Path
 from typing import Any
 
@@ -47,12 +49,19 @@ def with_times_of_96_bits(root: Path) -> list[Path]:
 
 
 def unpacked(archive: Path, folder: Path) -> None:
-    """Unpack an archive of the tests' own into a folder; what Python 3.10 and 3.11 got with a later release is used where it is there."""
+    """Unpack a stored lake and shift its file times so that the newest file was written a minute ago.
+
+    Delta dates a commit by its file's modification time, so the lake's versions would otherwise leave the time travel
+    retention as the archive ages.
+    """
     with tarfile.open(archive) as files:
         if hasattr(tarfile, "data_filter"):
             files.extractall(folder, filter="data")
         else:
             files.extractall(folder)
+        shift = time.time() - 60 - max(member.mtime for member in files)
+        for member in files:
+            os.utime(folder / member.name, (member.mtime + shift, member.mtime + shift))
 
 
 def write(path: Path, *lines: str) -> str:
