@@ -62,7 +62,9 @@ def check_offsets(name: str, value: object) -> None:
         InvalidRequest: saying how offsets are written.
     """
     if value is not None and not (isinstance(value, Mapping) and all(map(is_whole, (*value, *value.values())))):
-        raise InvalidRequest(f"{name}={value!r}: it is a dict of partition to offset, such as {{0: 120}}. Nothing was written.")
+        raise InvalidRequest(
+            f"{name}={value!r}: it is a dict of partition to offset, such as {{0: 120}}. Nothing was written."
+        )
 
 
 def settings_in(value: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -72,5 +74,7 @@ def settings_in(value: Mapping[str, Any]) -> Mapping[str, Any]:
         InvalidConfig: they are no dict.
     """
     if not isinstance(value, Mapping):
-        raise InvalidConfig(f"{value!r} are no settings: they are a dict of name to value, such as {{'retention.ms': 604800000}}.")
+        raise InvalidConfig(
+            f"{value!r} are no settings: they are a dict of name to value, such as {{'retention.ms': 604800000}}."
+        )
     return value

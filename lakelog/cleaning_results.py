@@ -118,9 +118,13 @@ class Cleaned(Result):
         told = "; ".join(f"partition {one.partition}: {one.error}" for one in stopped)
         codes = {one.error_code for one in stopped}
         if Damaged.exit_code in codes:
-            return Damaged(f"{self.topic}: not every partition could be cleaned: {told} Look at that table before the next clean.")
+            return Damaged(
+                f"{self.topic}: not every partition could be cleaned: {told} Look at that table before the next clean."
+            )
         if codes <= {Conflict.exit_code}:
-            return Conflict(f"{self.topic}: not every partition could be cleaned: {told} The next clean goes on with them.")
+            return Conflict(
+                f"{self.topic}: not every partition could be cleaned: {told} The next clean goes on with them."
+            )
         error = LakelogError(f"{self.topic}: not every partition could be cleaned: {told}", name="NOT_CLEANED")
         error.exit_code = max(code for code in codes if code not in (None, Conflict.exit_code))
         return error

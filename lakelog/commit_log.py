@@ -37,7 +37,9 @@ class CommitLog:
     def __init__(self, topic: Topic, partition: int = 0) -> None:
         _require_checks(topic)
         if not is_whole(partition) or not 0 <= partition < topic.partitions:
-            raise InvalidRequest(f"{topic.name}: there is no partition {partition!r}; partitions are 0 to {topic.partitions - 1}.")
+            raise InvalidRequest(
+                f"{topic.name}: there is no partition {partition!r}; partitions are 0 to {topic.partitions - 1}."
+            )
         self.topic = topic
         self.partition = partition
         self.position: int | None = None
@@ -75,7 +77,9 @@ class CommitLog:
         if self.position is None:
             raise InvalidRequest(f"{self.topic.name}: nothing was read yet: call bootstrap() first.")
         if not isinstance(records, Sequence) or not all(isinstance(record, Mapping) for record in records):
-            raise InvalidRequest(f"{self.topic.name}: a commit log takes a list of records, each a dict. Nothing was written.")
+            raise InvalidRequest(
+                f"{self.topic.name}: a commit log takes a list of records, each a dict. Nothing was written."
+            )
         with self._in_flight:
             placed = [{**record, "partition": self.partition} for record in records]
             try:
@@ -84,8 +88,12 @@ class CommitLog:
                 missed = f"offsets [{self.position}, {mismatch.actual}) of partition {self.partition} were written by another"
                 raise ExpectedOffsetMismatch(
                     f"{self.topic.name}: {missed}. Nothing was written: catch_up() returns them; then decide again.",
-                    partition=self.partition, record=0, expected=self.position, actual=mismatch.actual, duplicate_of=mismatch.duplicate_of,
-                ) from mismatch  # fmt: skip
+                    partition=self.partition,
+                    record=0,
+                    expected=self.position,
+                    actual=mismatch.actual,
+                    duplicate_of=mismatch.duplicate_of,
+                ) from mismatch
             if self.partition in appended.offsets:
                 self.position = appended.offsets[self.partition][1]
             return appended
@@ -97,7 +105,9 @@ class CommitLog:
         self._require_same(topic.uuid)
         _require_checks(topic)
         gate = topic._append_gate(whole=True, now=topic.clock())
-        return topic._append(placed, FileOptions(), AppendOptions({self.partition: position}, epoch=self.epoch, gate=gate))
+        return topic._append(
+            placed, FileOptions(), AppendOptions({self.partition: position}, epoch=self.epoch, gate=gate)
+        )
 
     def catch_up(self) -> DataFrame:
         """What others wrote since the position, in order; the position moves to the present end.
@@ -117,8 +127,10 @@ class CommitLog:
         if here.epoch != self.epoch:
             raise FencedEpoch(
                 f"{self.topic.name}: the log was restored or repaired since it was read: epoch {here.epoch} instead of {self.epoch}. What was read"
-                " may be gone, and its offsets given again. Call bootstrap() and decide again.", expected=self.epoch, actual=here.epoch,
-            )  # fmt: skip
+                " may be gone, and its offsets given again. Call bootstrap() and decide again.",
+                expected=self.epoch,
+                actual=here.epoch,
+            )
         # Of the other partitions nothing is missed.
         fetched = self.topic.read(since=replace(here, offsets={**here.offsets, self.partition: self.position}))
         self.position = fetched.next.offsets[self.partition]
@@ -129,13 +141,18 @@ class CommitLog:
         if uuid != self._uuid:
             raise FencedEpoch(
                 f"{self.topic.name}: the topic was deleted and made anew since it was read, and nothing of the new one was read yet. Nothing was"
-                " written. Call bootstrap() and decide again.", expected=self._uuid, actual=uuid,
-            )  # fmt: skip
+                " written. Call bootstrap() and decide again.",
+                expected=self._uuid,
+                actual=uuid,
+            )
 
 
 def _require_checks(topic: Topic) -> None:
     """Refuse a topic whose appends do not check the log end that they expect."""
-    if not topic.config.flag("check.expected.offsets") or topic.config.text("check.expected.offsets.scope") != "partition":
+    if (
+        not topic.config.flag("check.expected.offsets")
+        or topic.config.text("check.expected.offsets.scope") != "partition"
+    ):
         raise InvalidRequest(
             f"{topic.name}: a commit log needs check.expected.offsets=true with check.expected.offsets.scope=partition. Nothing was written."
         )

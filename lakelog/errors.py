@@ -80,7 +80,9 @@ class InvalidRecords(Invalid):
 
     name = "INVALID_RECORD"
 
-    def __init__(self, message: str, *, name: str = "INVALID_RECORD", problems: Sequence[Mapping[str, Any]], count: int) -> None:
+    def __init__(
+        self, message: str, *, name: str = "INVALID_RECORD", problems: Sequence[Mapping[str, Any]], count: int
+    ) -> None:
         records = [problem["record"] for problem in problems]
         super().__init__(message, name=name, records=records, count=count, problems=list(problems))
         self.records = records
@@ -107,7 +109,9 @@ class Refused(LakelogError):
     name = "REFUSED"
     exit_code = 4
 
-    def __init__(self, message: str, *, name: str | None = None, expected: Any = None, actual: Any = None, **details: Any) -> None:
+    def __init__(
+        self, message: str, *, name: str | None = None, expected: Any = None, actual: Any = None, **details: Any
+    ) -> None:
         super().__init__(message, name=name, expected=expected, actual=actual, **details)
         self.expected = expected
         self.actual = actual
@@ -118,8 +122,12 @@ class ExpectedOffsetMismatch(Refused):
 
     name = "EXPECTED_OFFSET_MISMATCH"
 
-    def __init__(self, message: str, *, partition: int, record: int, expected: int, actual: int, duplicate_of: int | None) -> None:
-        super().__init__(message, expected=expected, actual=actual, partition=partition, record=record, duplicate_of=duplicate_of)
+    def __init__(
+        self, message: str, *, partition: int, record: int, expected: int, actual: int, duplicate_of: int | None
+    ) -> None:
+        super().__init__(
+            message, expected=expected, actual=actual, partition=partition, record=record, duplicate_of=duplicate_of
+        )
         self.partition = partition
         self.record = record
         self.duplicate_of = duplicate_of

@@ -68,7 +68,9 @@ class Verdict(Result):
 
     def warnings(self) -> dict[str, int]:
         """Rule to failing rows, of the rules that failed without stopping the run."""
-        return {one.rule: one.failing or 0 for one in self.findings if one.outcome == FAILED and one.severity != "critical"}
+        return {
+            one.rule: one.failing or 0 for one in self.findings if one.outcome == FAILED and one.severity != "critical"
+        }
 
 
 @dataclass(frozen=True)

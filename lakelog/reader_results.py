@@ -29,9 +29,15 @@ class Position(Result):
         """
         try:
             uuid = stored.get("uuid")
-            return cls({int(index): int(offset) for index, offset in stored["offsets"].items()}, int(stored["epoch"]), uuid and str(uuid))
+            return cls(
+                {int(index): int(offset) for index, offset in stored["offsets"].items()},
+                int(stored["epoch"]),
+                uuid and str(uuid),
+            )
         except (AttributeError, KeyError, TypeError, ValueError) as error:
-            raise InvalidRequest(f'{stored!r} is no position: it looks like {{"offsets": {{"0": 120}}, "epoch": 0}}.') from error
+            raise InvalidRequest(
+                f'{stored!r} is no position: it looks like {{"offsets": {{"0": 120}}, "epoch": 0}}.'
+            ) from error
 
     @classmethod
     def from_json(cls, text: str) -> Position:
@@ -39,7 +45,9 @@ class Position(Result):
         try:
             stored = json.loads(text)
         except ValueError as error:
-            raise InvalidRequest(f'{text!r} is no position: it looks like {{"offsets": {{"0": 120}}, "epoch": 0}}.') from error
+            raise InvalidRequest(
+                f'{text!r} is no position: it looks like {{"offsets": {{"0": 120}}, "epoch": 0}}.'
+            ) from error
         return cls.from_dict(stored)
 
 
@@ -159,5 +167,11 @@ class Imported(TopicDescription):
         """What a topic says of itself right after an import."""
         starts = {one.partition: one.log_start_offset for one in status.partitions}
         ends = {one.partition: one.log_end_offset for one in status.partitions}
-        return cls(**vars(description), live=status.live, tombstones=status.tombstones, starts=starts, ends=ends,
-                   unmerged_records=status.unmerged_records)  # fmt: skip
+        return cls(
+            **vars(description),
+            live=status.live,
+            tombstones=status.tombstones,
+            starts=starts,
+            ends=ends,
+            unmerged_records=status.unmerged_records,
+        )

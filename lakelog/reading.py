@@ -59,7 +59,9 @@ class LogReading(ABC):
         found = point.find(self.log, at)
         if found.entry is not None:
             bootstrap.require_rule(
-                self.log, OrderingRule.from_json(found.entry.rule), f"the snapshot {found.entry.name or found.entry.id.text}"
+                self.log,
+                OrderingRule.from_json(found.entry.rule),
+                f"the snapshot {found.entry.name or found.entry.id.text}",
             )
             return point.place_of(found.entry)
         if found.version is None:
@@ -162,7 +164,9 @@ class LogReading(ABC):
         validate.require_valid(self.log, end, since, self._places)
         return read.fetched(self.log, end, since, max_records)
 
-    def follow(self, since: Position | None = None, *, max_records: int = 10_000, wait: float | None = None) -> Iterator[Fetched]:
+    def follow(
+        self, since: Position | None = None, *, max_records: int = 10_000, wait: float | None = None
+    ) -> Iterator[Fetched]:
         """The log in bounded batches, one after the other: ``for batch in topic.follow(position): …``.
 
         Args:
@@ -224,7 +228,9 @@ class LogReading(ABC):
         self.refresh()
         held = bootstrap.current(self.log)
         place = bootstrap.latest(self.log, held) if snapshot is None else self._place(snapshot)
-        return bootstrap.bootstrap(self.log, self._now(), held, place, lambda found: point.rows_to_read_on(self.log, found.point))
+        return bootstrap.bootstrap(
+            self.log, self._now(), held, place, lambda found: point.rows_to_read_on(self.log, found.point)
+        )
 
     def offset_for(self, at: str | datetime.datetime) -> Position:
         """The position before the first record of each partition whose timestamp is at or after a time; its log end where there is none.
@@ -272,5 +278,11 @@ class LogReading(ABC):
         found = bootstrap.place_of(held, at) if isinstance(at, int) else self._place(at)
         with point.reading(lambda _: [self.log], [at], self.name):
             return export.export(
-                self.log, os.path.abspath(place) if "/" not in place else place, found, held, stored, self._now(), now=self.clock()
+                self.log,
+                os.path.abspath(place) if "/" not in place else place,
+                found,
+                held,
+                stored,
+                self._now(),
+                now=self.clock(),
             )

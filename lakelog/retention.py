@@ -80,7 +80,9 @@ class LogRetention(LogReading):
         if not cleaning:
             return found
         due = status.tombstones_due(self.log, now=now)
-        return replace(found, cleaning=segments.cleaning_status(segments.read(self.log, end), self.log.config, due=due, now=now))
+        return replace(
+            found, cleaning=segments.cleaning_status(segments.read(self.log, end), self.log.config, due=due, now=now)
+        )
 
     def truncate(self, to_snapshot: str, *, dry_run: bool = False) -> Truncated:
         """Cut the log off below a live snapshot: each partition's log start moves to its end offset, and the records below are removed.
@@ -115,8 +117,11 @@ class LogRetention(LogReading):
             raise Refused(
                 f"{self.name}: the snapshot {entry.name or entry.id.text} was made under the rule {OrderingRule.from_json(entry.rule)}, the topic now"
                 f" says {self.log.rule}: what it holds cannot stand for the log. Nothing was changed. Take a snapshot under the present rule, and"
-                " truncate to that.", name="RULE_CHANGED", expected=str(self.log.rule), actual=str(OrderingRule.from_json(entry.rule)),
-            )  # fmt: skip
+                " truncate to that.",
+                name="RULE_CHANGED",
+                expected=str(self.log.rule),
+                actual=str(OrderingRule.from_json(entry.rule)),
+            )
         # What the log is to be cut off below must be there.
         point.stored(self.log, point.of(self.log, entry))
         place = point.place_of(entry)

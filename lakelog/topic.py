@@ -115,7 +115,16 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
     def log(self) -> TopicLog:
         """The topic as the floors below know it: its tables, types and rules."""
         return TopicLog(
-            self.name, self.root, self.uuid, self.spark, self.bronze, self.silver, self.types, self.partitions, self.config, self.rule
+            self.name,
+            self.root,
+            self.uuid,
+            self.spark,
+            self.bronze,
+            self.silver,
+            self.types,
+            self.partitions,
+            self.config,
+            self.rule,
         )
 
     # ---- writing (the log: `LogWriting`) ----
@@ -157,9 +166,12 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
             known = self._ready(pin=True)
             gate = self._merge_gate(acceptance, now=self.clock())
             options = merge.MergeOptions(
-                max_records, rebuild, expected_version,
-                None if gate is None else gate.admit, None if acceptance is None else acceptance.span,
-            )  # fmt: skip
+                max_records,
+                rebuild,
+                expected_version,
+                None if gate is None else gate.admit,
+                None if acceptance is None else acceptance.span,
+            )
             try:
                 merged, self._end = merge.merge(self.log, options, now=self.clock(), known=known, from_rows=attempt > 0)
             except Conflict as error:
@@ -171,11 +183,19 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
                 self.refresh()
                 raise
             if merged is not None:
-                LOGGER.info("%s: merged %d records up to %s, version %s", self.name, merged.records, merged.to_offsets, merged.version)
+                LOGGER.info(
+                    "%s: merged %d records up to %s, version %s",
+                    self.name,
+                    merged.records,
+                    merged.to_offsets,
+                    merged.version,
+                )
                 merged = merged if gate is None else gate.written(merged)
                 return take.automatically(self.log, merged, known, now=self.clock())
             LOGGER.warning("%s: another merge was first; try %d of %d", self.name, attempt + 2, MERGE_ATTEMPTS)
-        raise Conflict(f"{self.name}: other merges were first {MERGE_ATTEMPTS} times in a row. Nothing was changed; try again later.")
+        raise Conflict(
+            f"{self.name}: other merges were first {MERGE_ATTEMPTS} times in a row. Nothing was changed; try again later."
+        )
 
     def _ready(self, *, pin: bool = False) -> LogEnd:
         """The log's end, after an operation that was cut off has been finished. For verbs that write."""
@@ -190,7 +210,9 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
                 return self._end
             intents.finish(self.log, self._end, now=self.clock())
             self._end = None
-        raise Conflict(f"{self.name}: operations of others follow one upon the other. Nothing was changed; try again later.")
+        raise Conflict(
+            f"{self.name}: operations of others follow one upon the other. Nothing was changed; try again later."
+        )
 
     def _end_for(self, *, dry_run: bool) -> LogEnd:
         """The log's end, pinned: `_ready`, or where nothing may be written as it is, with what was cut off still open."""
@@ -236,7 +258,10 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
             LogIncomplete: naming what is gone.
             InvalidConfig: the topic could not work under them.
         """
-        after = TopicConfig({name: self._stored[PREFIX + name] for name in config.SETTINGS if PREFIX + name in self._stored}, lake_defaults)
+        after = TopicConfig(
+            {name: self._stored[PREFIX + name] for name in config.SETTINGS if PREFIX + name in self._stored},
+            lake_defaults,
+        )
         after.check()
         rule = OrderingRule.from_config(after)
         rule.version_type(self.types.value)
@@ -291,11 +316,22 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
     def describe(self) -> TopicDescription:
         """Identity, types, and every setting with its effective value and origin. No Spark job."""
         self.refresh()
-        settings = [{"name": one.name, "value": one.value, "origin": one.origin, "says": one.says} for one in self.config.effective()]
+        settings = [
+            {"name": one.name, "value": one.value, "origin": one.origin, "says": one.says}
+            for one in self.config.effective()
+        ]
         return TopicDescription(
-            self.name, self.uuid, self.types.key.simpleString(), self.types.value.simpleString(), self.partitions, str(self.rule),
-            str(self.bronze), str(self.silver), settings, self.config.warnings(),
-        )  # fmt: skip
+            self.name,
+            self.uuid,
+            self.types.key.simpleString(),
+            self.types.value.simpleString(),
+            self.partitions,
+            str(self.rule),
+            str(self.bronze),
+            str(self.silver),
+            settings,
+            self.config.warnings(),
+        )
 
     def status(self) -> TopicStatus:
         """Where the topic stands, what its gates and audits last said, what there is to clean.

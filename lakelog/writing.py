@@ -121,16 +121,24 @@ class LogWriting(ABC):
         """
         self._ready()
         options = AppendOptions(expected_offset, token, epoch, problems)
-        conditional = any(offset >= 0 for offset in (expected_offset or {}).values()) and self.config.flag("check.expected.offsets")
+        conditional = any(offset >= 0 for offset in (expected_offset or {}).values()) and self.config.flag(
+            "check.expected.offsets"
+        )
         now = self.clock()
         gate = self._append_gate(whole=conditional, now=now, named=token is not None) or OpenGate(self.log, now)
-        return self._append(source, FileOptions(format, CsvOptions(delimiter, encoding, null)), replace(options, gate=gate))
+        return self._append(
+            source, FileOptions(format, CsvOptions(delimiter, encoding, null)), replace(options, gate=gate)
+        )
 
     def _append(self, source: Any, how: FileOptions, options: AppendOptions) -> Appended:
         """An append, past the gate that its options name; after `_ready`."""
         gate = options.gate
-        appended, self._end = append.append(self.log, self.name, source, how, options, now=self.clock(), known=self._end)
-        LOGGER.info("%s: appended %d records at %s, version %s", self.name, appended.records, appended.offsets, appended.version)
+        appended, self._end = append.append(
+            self.log, self.name, source, how, options, now=self.clock(), known=self._end
+        )
+        LOGGER.info(
+            "%s: appended %d records at %s, version %s", self.name, appended.records, appended.offsets, appended.version
+        )
         return gate.written(appended) if gate is not None else appended
 
     def load(
@@ -177,9 +185,19 @@ class LogWriting(ABC):
         self._end = None
         gate = self._append_gate(whole=True, now=self.clock())
         loaded = bulk.load(
-            self.log, self.name, request, identity=identity, chunk=chunk, now=self.clock(), tell=tell, problems=problems, gate=gate
-        )  # fmt: skip
+            self.log,
+            self.name,
+            request,
+            identity=identity,
+            chunk=chunk,
+            now=self.clock(),
+            tell=tell,
+            problems=problems,
+            gate=gate,
+        )
         if gate is not None and gate.verdict is not None and loaded.version is not None:
             loaded = replace(loaded, run=gate.recorded(loaded.version), warnings=gate.verdict.warnings())
-        LOGGER.info("%s: loaded %d records in %d chunks at %s", self.name, loaded.records, loaded.chunks, loaded.offsets)
+        LOGGER.info(
+            "%s: loaded %d records in %d chunks at %s", self.name, loaded.records, loaded.chunks, loaded.offsets
+        )
         return loaded

@@ -56,7 +56,11 @@ class Rule:
 
     def invalid(self, record: Record) -> bool:
         """Whether the record carries the version header, and the last one is unusable."""
-        return self.strategy == "header" and any(name == self.header for name, _ in record.headers) and self.version(record) is None
+        return (
+            self.strategy == "header"
+            and any(name == self.header for name, _ in record.headers)
+            and self.version(record) is None
+        )
 
     def is_barrier(self, record: Record) -> bool:
         """A delete without a version, where such a delete beats all that came before it."""

@@ -31,7 +31,9 @@ def _refuse(what: str) -> Any:
     from pyspark.errors import PySparkNotImplementedError
 
     def refused(*_: Any, **__: Any) -> Any:
-        raise PySparkNotImplementedError(f"[NOT_SUPPORTED_WITH_SERVERLESS] {what} is not supported on serverless compute.")
+        raise PySparkNotImplementedError(
+            f"[NOT_SUPPORTED_WITH_SERVERLESS] {what} is not supported on serverless compute."
+        )
 
     return refused
 

@@ -34,9 +34,19 @@ def _headers(shape: int, version: int) -> tuple[Header, ...]:
     """Headers of every kind: one version, none, unusable ones, the name twice, another name, the last one unusable."""
     seq, other = ("seq", _octets(version)), ("seq", _octets(VERSIONS[(shape + 1) % len(VERSIONS)]))
     shapes: tuple[tuple[Header, ...], ...] = (
-        (seq,), (seq,), (seq,), (), (("other", b"x"), seq), (other, seq), (("SEQ", _octets(9)),),
-        (("seq", None),), (("seq", b""),), (("seq", b"\x01"),), (seq, ("seq", None)), (seq, ("trace", None), ("", b"")),
-    )  # fmt: skip
+        (seq,),
+        (seq,),
+        (seq,),
+        (),
+        (("other", b"x"), seq),
+        (other, seq),
+        (("SEQ", _octets(9)),),
+        (("seq", None),),
+        (("seq", b""),),
+        (("seq", b"\x01"),),
+        (seq, ("seq", None)),
+        (seq, ("trace", None), ("", b"")),
+    )
     return shapes[shape % len(shapes)]
 
 
@@ -62,7 +72,10 @@ CODES = math.prod(SIZES)
 def oldest(key: bytes, *, struct: bool) -> Record:
     """A record of the least version that any rule knows, and no tombstone."""
     return Record(
-        key, (min(one for one in FIELDS_V if one is not None), "") if struct else b"late", min(TIMES), (("seq", _octets(min(VERSIONS))),)
+        key,
+        (min(one for one in FIELDS_V if one is not None), "") if struct else b"late",
+        min(TIMES),
+        (("seq", _octets(min(VERSIONS))),),
     )
 
 
@@ -91,13 +104,19 @@ KINDS = (
     Kind("offset", Rule()),
     Kind("timestamp", Rule("timestamp"), {"compaction.strategy": "timestamp"}),
     Kind("header", Rule("header", header="seq"), _HEADER),
-    Kind("header-barriers", Rule("header", header="seq", barriers=True), {**_HEADER, "tombstone.unversioned": "win_by_offset"}),
+    Kind(
+        "header-barriers",
+        Rule("header", header="seq", barriers=True),
+        {**_HEADER, "tombstone.unversioned": "win_by_offset"},
+    ),
     Kind("column", Rule("column", columns=(0, 1), barriers=True), _COLUMN, value="v BIGINT, w STRING"),
     Kind("column-one", Rule("column", columns=(0,)), _ONE, value="v BIGINT, w STRING"),
 )
 # Where all six take half an hour: the two that differ most in the long suite, the others in the soak.
 KINDS_BY_SUITE = [
-    pytest.param(kind, id=str(kind), marks=pytest.mark.long if kind.name in ("header-barriers", "column") else pytest.mark.soak)
+    pytest.param(
+        kind, id=str(kind), marks=pytest.mark.long if kind.name in ("header-barriers", "column") else pytest.mark.soak
+    )
     for kind in KINDS
 ]
 
@@ -142,9 +161,13 @@ class Shape:
 KEY_TYPES = ("BINARY", "STRING", "name STRING, size INT")
 # One for each of KINDS: each type of keys in one bucket and in three, deletion vectors too, and so both ways without them.
 SHAPES = (
-    Shape("STRING", 1, vectors=True), Shape("BINARY", 3, overwrites=True), Shape(KEY_TYPES[2], 1), Shape("STRING", 3),
-    Shape(KEY_TYPES[2], 3, vectors=True), Shape("BINARY", 1, overwrites=True),
-)  # fmt: skip
+    Shape("STRING", 1, vectors=True),
+    Shape("BINARY", 3, overwrites=True),
+    Shape(KEY_TYPES[2], 1),
+    Shape("STRING", 3),
+    Shape(KEY_TYPES[2], 3, vectors=True),
+    Shape("BINARY", 1, overwrites=True),
+)
 
 
 def shapes() -> st.SearchStrategy[Shape]:
@@ -170,7 +193,9 @@ def histories(draw: st.DrawFn, kind: Kind, *, count: int, longest: int = 9, besi
             chance.shuffle(turns)
         left = [iter(history) for history in alone]
         records = [(number, next(left[number])) for number in turns]
-        partitions.append([replace(record, key=b"%d/" % number + record.key) if number else record for number, record in records])
+        partitions.append(
+            [replace(record, key=b"%d/" % number + record.key) if number else record for number, record in records]
+        )
     return partitions
 
 
@@ -187,7 +212,10 @@ class Cut:
         """A history as ``batches`` pieces, uneven and different from partition to partition; some are empty."""
         if self.batches == 1:
             return [history]
-        marks = sorted((self.spread * (partition + 3) * (index + 1) * 7919) % (len(history) + 1) for index in range(self.batches - 1))
+        marks = sorted(
+            (self.spread * (partition + 3) * (index + 1) * 7919) % (len(history) + 1)
+            for index in range(self.batches - 1)
+        )
         edges = [0, *marks, len(history)]
         return [history[low:high] for low, high in zip(edges, edges[1:], strict=False)]
 
@@ -197,12 +225,22 @@ def cuts(draw: st.DrawFn, *, most: int = 4) -> Cut:
     """A way to cut histories into appends and merges."""
     chance = draw(dice())
     batches = chance.randint(2, most)
-    return Cut(batches, tuple(chance.random() < 0.6 for _ in range(batches)), chance.choice([None, 1, 50]), chance.randint(1, 1000))
+    return Cut(
+        batches,
+        tuple(chance.random() < 0.6 for _ in range(batches)),
+        chance.choice([None, 1, 50]),
+        chance.randint(1, 1000),
+    )
 
 
 def few(examples: int, *, derandomize: bool = True) -> Any:
     """Settings for properties that cost Spark actions: few examples, each of many histories, no shrinking (the failing history is printed)."""
     return settings(
-        max_examples=examples, deadline=None, derandomize=derandomize, database=None, print_blob=True,
-        phases=(Phase.explicit, Phase.generate), suppress_health_check=list(HealthCheck),
-    )  # fmt: skip
+        max_examples=examples,
+        deadline=None,
+        derandomize=derandomize,
+        database=None,
+        print_blob=True,
+        phases=(Phase.explicit, Phase.generate),
+        suppress_health_check=list(HealthCheck),
+    )

@@ -17,7 +17,11 @@ def version_of(table: Path) -> int:
 
 def versions(root: str, topic: str) -> dict[str, int]:
     """Version by table of a topic: what must not move when an operation is refused."""
-    return {folder.name: version_of(folder) for folder in sorted(Path(root, topic).iterdir()) if (folder / "_delta_log").is_dir()}
+    return {
+        folder.name: version_of(folder)
+        for folder in sorted(Path(root, topic).iterdir())
+        if (folder / "_delta_log").is_dir()
+    }
 
 
 def commits(table: Path) -> list[dict[str, Any]]:
@@ -45,7 +49,9 @@ def with_times_of_96_bits(root: Path) -> list[Path]:
         schema = pyarrow.parquet.read_metadata(file).schema
         return {schema.column(place).physical_type for place in range(len(schema))}
 
-    return [file for file in sorted(root.rglob("*.parquet")) if "_delta_log" not in file.parts and "INT96" in kinds(file)]
+    return [
+        file for file in sorted(root.rglob("*.parquet")) if "_delta_log" not in file.parts and "INT96" in kinds(file)
+    ]
 
 
 def unpacked(archive: Path, folder: Path) -> None:

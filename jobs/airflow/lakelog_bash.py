@@ -25,12 +25,28 @@ COMMON: dict[str, Any] = {
     "on_failure_callback": [SmtpNotifier(to="oncall@example.com", from_email="airflow@example.com")],
 }
 # A run that would overlap waits (max_active_runs); one that was missed is not made up for (catchup): the next one does its work.
-with DAG("lakelog_orders_merge", schedule="7/15 * * * *", start_date=START, catchup=False, max_active_runs=1, default_args=COMMON):
+with DAG(
+    "lakelog_orders_merge",
+    schedule="7/15 * * * *",
+    start_date=START,
+    catchup=False,
+    max_active_runs=1,
+    default_args=COMMON,
+):
     BashOperator(task_id="merge", bash_command="venv/bin/python jobs/merge.py --topic orders")
 
-with DAG("lakelog_orders_nightly", schedule="30 2 * * *", start_date=START, catchup=False, max_active_runs=1, default_args=COMMON):
+with DAG(
+    "lakelog_orders_nightly",
+    schedule="30 2 * * *",
+    start_date=START,
+    catchup=False,
+    max_active_runs=1,
+    default_args=COMMON,
+):
     # Every file that was not taken yet, of nights that were missed too.
-    append = BashOperator(task_id="append", bash_command="venv/bin/python jobs/append.py --topic orders --from /data/in/orders")
+    append = BashOperator(
+        task_id="append", bash_command="venv/bin/python jobs/append.py --topic orders --from /data/in/orders"
+    )
     merge = BashOperator(task_id="merge", bash_command="venv/bin/python jobs/merge.py --topic orders")
     check = BashOperator(task_id="check", bash_command="venv/bin/python jobs/check.py --topic orders")
     snapshot = BashOperator(
@@ -40,7 +56,14 @@ with DAG("lakelog_orders_nightly", schedule="30 2 * * *", start_date=START, catc
     clean = BashOperator(task_id="clean", bash_command="venv/bin/python jobs/clean.py --topic orders")
     append >> merge >> check >> snapshot >> clean
 
-with DAG("lakelog_orders_maintain", schedule="0 5 * * 0", start_date=START, catchup=False, max_active_runs=1, default_args=COMMON):
+with DAG(
+    "lakelog_orders_maintain",
+    schedule="0 5 * * 0",
+    start_date=START,
+    catchup=False,
+    max_active_runs=1,
+    default_args=COMMON,
+):
     BashOperator(task_id="maintain", bash_command="venv/bin/python jobs/maintain.py --topic orders")
 
 # By hand, never on a schedule: `plan` tells what would be done, `restore` does it where the parameter confirm was set.
@@ -50,12 +73,15 @@ with DAG(
     start_date=START,
     catchup=False,
     max_active_runs=1,
-    default_args={**COMMON, "retries": 0, "env": {**COMMON["env"], "TO": "{{ params.to }}", "CONFIRM": "{{ params.confirm }}"}},
+    default_args={
+        **COMMON,
+        "retries": 0,
+        "env": {**COMMON["env"], "TO": "{{ params.to }}", "CONFIRM": "{{ params.confirm }}"},
+    },
     params={"to": "", "confirm": False},
 ):
     plan = BashOperator(
-        task_id="plan",
-        bash_command='venv/bin/python jobs/restore.py --topic orders --to "$TO" --dry-run',
+        task_id="plan", bash_command='venv/bin/python jobs/restore.py --topic orders --to "$TO" --dry-run'
     )
     # Exit code 99 marks a task as skipped.
     restore = BashOperator(

@@ -28,7 +28,14 @@ COMMON: dict[str, Any] = {
     "py_files": "/opt/lakelog/lakelog.zip",
 }
 
-with DAG("lakelog_orders_cluster", schedule="30 2 * * *", start_date=START, catchup=False, max_active_runs=1, default_args=COMMON):
+with DAG(
+    "lakelog_orders_cluster",
+    schedule="30 2 * * *",
+    start_date=START,
+    catchup=False,
+    max_active_runs=1,
+    default_args=COMMON,
+):
     # Every file that was not taken yet, of nights that were missed too.
     append = SparkSubmitOperator(
         task_id="append",

@@ -35,14 +35,22 @@ class Checkpoint:
         """That of a log that was never cleaned."""
         return cls(0, start, 0, {})
 
-    def next(self, dirty: int, now: int, segments: Mapping[int, tuple[int, int]], *, before: int, after: int) -> Checkpoint:
+    def next(
+        self, dirty: int, now: int, segments: Mapping[int, tuple[int, int]], *, before: int, after: int
+    ) -> Checkpoint:
         """The one that follows."""
         return Checkpoint(self.sequence + 1, dirty, now, segments, before, after)
 
     def row(self, partition: int, epoch: int, topic: str, batch: str) -> tuple[Any, ...]:
         """The checkpoint as a control row."""
         held = [[base, *sizes] for base, sizes in sorted(self.segments.items())]
-        content: dict[str, Any] = {"type": "checkpoint", "topic": topic, "sequence": self.sequence, "dirty": self.dirty, "at": self.at}
+        content: dict[str, Any] = {
+            "type": "checkpoint",
+            "topic": topic,
+            "sequence": self.sequence,
+            "dirty": self.dirty,
+            "at": self.at,
+        }
         content |= {"segments": held, "before": self.before, "after": self.after}
         return control_row(partition, CLEANER_SEGMENT, -1 - self.sequence, epoch, content, batch)
 
@@ -54,7 +62,9 @@ def checkpoints(log: TopicLog, at: int) -> dict[int, tuple[int, Checkpoint]]:
     """
     from pyspark.sql import functions as F
 
-    rows = past.pinned(log.spark, log.table, at).filter((F.col("segment") == CLEANER_SEGMENT) & (F.col("partition") >= 0))
+    rows = past.pinned(log.spark, log.table, at).filter(
+        (F.col("segment") == CLEANER_SEGMENT) & (F.col("partition") >= 0)
+    )
     newest = rows.groupBy("partition").agg(F.min_by(F.struct("epoch", "control"), "offset").alias("newest"))
     with tables.door(log.table), interpreted(log.spark):
         found = newest.collect()

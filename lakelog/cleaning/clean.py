@@ -84,20 +84,29 @@ def plan(
             for index, one in figures.items():
                 one["forgotten"] = 0 if withheld is None else max(0, one["forgotten"] - len(withheld.get(index, ())))
     looked_at = {
-        index: [segment for segment in _looked_at(one, to.get(index), figures.get(index)) if segment.end <= merged[index]]
+        index: [
+            segment for segment in _looked_at(one, to.get(index), figures.get(index)) if segment.end <= merged[index]
+        ]
         for index, one in held.logs.items()
     }
     found, unread = dropping.drops(log, rows, end, to, looked_at, now=now)
     broken |= unread
-    return Plan(end, held, _unread(decisions, broken), found, without(figures, broken), now, withheld, late, merged, broken)
+    return Plan(
+        end, held, _unread(decisions, broken), found, without(figures, broken), now, withheld, late, merged, broken
+    )
 
 
 def _unread(decisions: Mapping[int, Decision], broken: Mapping[int, LakelogError]) -> dict[int, Decision]:
     """The decisions where some partitions could not be read: those are left alone."""
-    return {index: replace(one, selected=False, reason=ERROR) if index in broken else one for index, one in decisions.items()}
+    return {
+        index: replace(one, selected=False, reason=ERROR) if index in broken else one
+        for index, one in decisions.items()
+    }
 
 
-def _withheld(log: TopicLog, end: LogEnd, dirty: Mapping[int, int], rows: DataFrame) -> Mapping[int, Sequence[int]] | None:
+def _withheld(
+    log: TopicLog, end: LogEnd, dirty: Mapping[int, int], rows: DataFrame
+) -> Mapping[int, Sequence[int]] | None:
     """`forgetting.withheld`; None, so that all stay, where the log cannot be read to its end."""
     try:
         return forgetting.withheld(log, end, dirty, rows)
@@ -109,7 +118,9 @@ def _merged_alone(decisions: Mapping[int, Decision], held: Segments, merged: Map
     """The decisions with the cleanable part ending before the first segment that holds a record which is not merged."""
     found = dict(decisions)
     for index, one in decisions.items():
-        beyond = min((segment.base for segment in held.logs[index].closed if segment.end > merged[index]), default=one.to)
+        beyond = min(
+            (segment.base for segment in held.logs[index].closed if segment.end > merged[index]), default=one.to
+        )
         if one.selected and beyond < one.to:
             found[index] = replace(one, to=max(one.first_dirty, beyond))
     return found
@@ -119,12 +130,15 @@ def _looked_at(log: PartitionLog, to: int | None, figures: Mapping[str, int] | N
     """The closed segments from which something may go: those of the cleanable part, and those with expired tombstones."""
     first, last = (figures["first"], figures["last"]) if figures else (-1, -1)
     return [
-        one for one in log.closed
+        one
+        for one in log.closed
         if one.records and ((to is not None and one.base < to) or (last >= 0 and one.base <= last and first < one.end))
-    ]  # fmt: skip
+    ]
 
 
-def carry_out(log: TopicLog, made: Plan, rows: DataFrame, require_rule: Callable[[], None]) -> tuple[Plan, dict[int, LakelogError]]:
+def carry_out(
+    log: TopicLog, made: Plan, rows: DataFrame, require_rule: Callable[[], None]
+) -> tuple[Plan, dict[int, LakelogError]]:
     """Do what a plan says. A partition that cannot be cleaned does not stop the others.
 
     Args:
@@ -204,7 +218,9 @@ def _announce(log: TopicLog, made: Plan) -> LogEnd:
         if version is not None:
             tails = {index: replace(tail, state=states.get(index, tail.state)) for index, tail in end.tails.items()}
             return _after(replace(end, tails=tails), version)
-    raise Conflict(f"{log.name}: the log's state was changed by other writers again and again. Nothing was cleaned; try again later.")
+    raise Conflict(
+        f"{log.name}: the log's state was changed by other writers again and again. Nothing was cleaned; try again later."
+    )
 
 
 def _state(end: LogEnd, partition: int) -> tuple[int, int, str]:
@@ -242,7 +258,11 @@ def _write_tombstones(log: TopicLog, made: Plan, errors: Mapping[int, LakelogErr
             as_planned = known is None or known.next == dict(made.merged)
             withheld, late = (made.withheld, made.late) if as_planned else (None, None)
             replace(tombstones, withheld=withheld, late=late, known=known).write(log)
-            return made if as_planned else replace(made, figures={index: {**one, "forgotten": 0} for index, one in made.figures.items()})
+            return (
+                made
+                if as_planned
+                else replace(made, figures={index: {**one, "forgotten": 0} for index, one in made.figures.items()})
+            )
         except Conflict:
             if attempt == ATTEMPTS - 1:
                 raise
@@ -262,19 +282,28 @@ def _write_checkpoints(log: TopicLog, made: Plan, errors: Mapping[int, LakelogEr
         for base, gone in ((base, gone) for (partition, base), gone in made.drops.items() if partition == index):
             segment = next(one for one in log_.segments if one.base == base)
             sizes[base] = (segment.records - gone.records, segment.octets - gone.octets)
-        if index in errors or (dirty, sizes) == (mark.dirty, dict(mark.segments)) or end.tails[index].epoch != made.end.tails[index].epoch:
+        if (
+            index in errors
+            or (dirty, sizes) == (mark.dirty, dict(mark.segments))
+            or end.tails[index].epoch != made.end.tails[index].epoch
+        ):
             continue
         before = sum(one.octets for one in log_.segments if one.end > log_.start)
         after = before - sum(gone.octets for (partition, _), gone in made.drops.items() if partition == index)
         rows.append(
-            mark.next(dirty, made.now, sizes, before=before, after=after).row(index, end.tails[index].epoch, log.uuid, uuid.uuid4().hex)
+            mark.next(dirty, made.now, sizes, before=before, after=after).row(
+                index, end.tails[index].epoch, log.uuid, uuid.uuid4().hex
+            )
         )
     if not rows:
         return True
     text = note("clean", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
     frame = control_frame(log.spark, log.types, rows, made.now)
     known = {row[0]: end.tails[row[0]] for row in rows}
-    return guard.insert(log, frame, known, None, now=made.now, count=len(rows), user_metadata=text, of_state=True) is not None
+    return (
+        guard.insert(log, frame, known, None, now=made.now, count=len(rows), user_metadata=text, of_state=True)
+        is not None
+    )
 
 
 def winners_of(log: TopicLog, held: Progress, end: LogEnd, *, ahead: bool) -> DataFrame:

@@ -6,7 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 # Why a record is not the latest of its key.
-OLDER_VERSION, NO_VERSION, EARLIER_OFFSET, BEFORE_DELETE = "older-version", "no-version", "earlier-offset", "before-unversioned-delete"
+OLDER_VERSION, NO_VERSION, EARLIER_OFFSET, BEFORE_DELETE = (
+    "older-version",
+    "no-version",
+    "earlier-offset",
+    "before-unversioned-delete",
+)
 
 
 @dataclass(frozen=True)

@@ -64,7 +64,13 @@ class Drops:
 
 
 def drops(
-    log: TopicLog, rows: DataFrame, end: LogEnd, to: Mapping[int, int], segments: Mapping[int, Sequence[Segment]], *, now: int
+    log: TopicLog,
+    rows: DataFrame,
+    end: LogEnd,
+    to: Mapping[int, int],
+    segments: Mapping[int, Sequence[Segment]],
+    *,
+    now: int,
 ) -> tuple[dict[tuple[int, int], Drops], dict[int, LakelogError]]:
     """(Partition, segment) to what goes from it; segments from which nothing goes are left out; partitions that cannot be read, and why.
 
@@ -98,11 +104,20 @@ def _counted(
     stored = past.pinned(log.spark, log.table, end.version).filter(in_segments(chosen) & F.col("control").isNull())
     stored = stored.withColumn("value", shaped(F.col("value"), stored.schema["value"].dataType, log.types.value))
     barrier = F.col("tombstone") & log.rule.version().isNull() if log.rule.barriers else F.lit(False)
-    size = F.expr(f"{octets('key', log.types.key)} + {octets('value', log.types.value)}") + header_octets(F.col("headers"))
-    records = stored.select(
-        "partition", "segment", "offset", F.col("key").isNull().alias("keyless"), barrier.alias("barrier"), size.alias("octets")
+    size = F.expr(f"{octets('key', log.types.key)} + {octets('value', log.types.value)}") + header_octets(
+        F.col("headers")
     )
-    held = rows.filter(~F.col("remembered") & F.col("partition").isin(sorted(chosen))).select("partition", "offset", due(now).alias("due"))
+    records = stored.select(
+        "partition",
+        "segment",
+        "offset",
+        F.col("key").isNull().alias("keyless"),
+        barrier.alias("barrier"),
+        size.alias("octets"),
+    )
+    held = rows.filter(~F.col("remembered") & F.col("partition").isin(sorted(chosen))).select(
+        "partition", "offset", due(now).alias("due")
+    )
     joined = records.join(held, ["partition", "offset"], "left")
     below = F.col("offset") < looked_up([to.get(index, -1) for index in range(log.partitions)], F.col("partition"))
     expired = F.coalesce("due", F.lit(False))
@@ -111,21 +126,30 @@ def _counted(
     goes = expired | unkeyed | superseded
     reasons = {"superseded": superseded, "expired": expired, "unkeyed": unkeyed}
     found = (
-        joined.filter(goes).groupBy("partition", "segment")
+        joined.filter(goes)
+        .groupBy("partition", "segment")
         .agg(
             *[F.count_if(one).alias(name) for name, one in reasons.items()],
-            *[F.coalesce(F.sum(F.when(one, F.col("octets"))), F.lit(0)).alias(f"{name}_octets") for name, one in reasons.items()],
+            *[
+                F.coalesce(F.sum(F.when(one, F.col("octets"))), F.lit(0)).alias(f"{name}_octets")
+                for name, one in reasons.items()
+            ],
             F.max("offset").alias("last"),
-            F.coalesce(F.max(F.when(expired | (superseded & F.col("barrier")), F.col("offset"))), F.lit(-1)).alias("last_delete"),
+            F.coalesce(F.max(F.when(expired | (superseded & F.col("barrier")), F.col("offset"))), F.lit(-1)).alias(
+                "last_delete"
+            ),
         )
-    )  # fmt: skip
+    )
     with tables.door(log.table):
         return {
-            (row["partition"], row["segment"]): Drops(**{one.name: int(row[one.name]) for one in fields(Drops)}) for row in found.collect()
+            (row["partition"], row["segment"]): Drops(**{one.name: int(row[one.name]) for one in fields(Drops)})
+            for row in found.collect()
         }
 
 
-def rewrite(log: TopicLog, rows: DataFrame, end: LogEnd, run: Sequence[tuple[int, Segment]], to: Mapping[int, int], *, now: int) -> int:
+def rewrite(
+    log: TopicLog, rows: DataFrame, end: LogEnd, run: Sequence[tuple[int, Segment]], to: Mapping[int, int], *, now: int
+) -> int:
     """Write closed segments again without what goes, in one commit. Batch rows stay, so that the log's places can be found.
 
     The commit holds only if the state of these partitions is still as in ``end``: a restore or truncation that was begun meanwhile stops it.
@@ -156,7 +180,11 @@ def rewrite(log: TopicLog, rows: DataFrame, end: LogEnd, run: Sequence[tuple[int
     marks = F.broadcast(_marks(log, rows, held, to, now))
     table = tables.read(log.spark, log.table)
     where = in_segments({index: [one.base for one in segments] for index, segments in held.items()})
-    same = (F.col("partition") == F.col("m_partition")) & (F.col("offset") == F.col("m_offset")) & F.col("control").isNull()
+    same = (
+        (F.col("partition") == F.col("m_partition"))
+        & (F.col("offset") == F.col("m_offset"))
+        & F.col("control").isNull()
+    )
     joined = table.filter(where).join(marks, same, "left")
     goes, stays = F.coalesce("m_due", F.lit(False)), F.col("m_due").isNotNull() & F.col("key").isNotNull()
     keep = F.col("control").isNotNull() | (~goes & (stays | (F.col("segment") >= cleanable)))
@@ -176,7 +204,9 @@ def rewrite(log: TopicLog, rows: DataFrame, end: LogEnd, run: Sequence[tuple[int
         ) from error
 
 
-def _marks(log: TopicLog, rows: DataFrame, held: Mapping[int, Sequence[Segment]], to: Mapping[int, int], now: int) -> DataFrame:
+def _marks(
+    log: TopicLog, rows: DataFrame, held: Mapping[int, Sequence[Segment]], to: Mapping[int, int], now: int
+) -> DataFrame:
     """The winners that tell what goes from segments: ``m_partition``, ``m_offset``, and whether it is a tombstone that is due (``m_due``).
 
     Of segments that begin in the cleanable part all winners, since what is none goes too; of others those that are due.
@@ -184,10 +214,19 @@ def _marks(log: TopicLog, rows: DataFrame, held: Mapping[int, Sequence[Segment]]
     from pyspark.sql import functions as F
 
     partition, offset = F.col("partition"), F.col("offset")
-    inside = [(partition == index) & (offset >= low) & (offset < high) for index, segments in held.items() for low, high in spans(segments)]
-    reach = {index: max((one.end for one in segments if one.base < to.get(index, -1)), default=-1) for index, segments in held.items()}
+    inside = [
+        (partition == index) & (offset >= low) & (offset < high)
+        for index, segments in held.items()
+        for low, high in spans(segments)
+    ]
+    reach = {
+        index: max((one.end for one in segments if one.base < to.get(index, -1)), default=-1)
+        for index, segments in held.items()
+    }
     below = offset < looked_up([reach.get(index, -1) for index in range(log.partitions)], partition)
-    found = rows.filter(any_of(inside) & ~F.col("remembered")).withColumn("m_due", due(now)).filter(below | F.col("m_due"))
+    found = (
+        rows.filter(any_of(inside) & ~F.col("remembered")).withColumn("m_due", due(now)).filter(below | F.col("m_due"))
+    )
     return found.select(partition.alias("m_partition"), offset.alias("m_offset"), "m_due")
 
 
@@ -196,8 +235,12 @@ def _gated(rows: DataFrame, log: TopicLog, end: LogEnd, partitions: Sequence[int
     from pyspark.sql import functions as F
 
     tails = {index: end.tails[index] for index in partitions}
-    states = tables.read(log.spark, log.table).filter(F.col("partition").isin(partitions) & (F.col("segment") == STATE_SEGMENT))
+    states = tables.read(log.spark, log.table).filter(
+        F.col("partition").isin(partitions) & (F.col("segment") == STATE_SEGMENT)
+    )
     known = F.broadcast(states.agg(F.expr(states_hold(tails)).alias("g_held")))
     stop = F.raise_error(F.lit(STATE_MOVED)).cast("int")
-    checked = rows.join(known, F.lit(True), "left").withColumn("epoch", F.when(F.col("g_held"), F.col("epoch")).otherwise(stop))
+    checked = rows.join(known, F.lit(True), "left").withColumn(
+        "epoch", F.when(F.col("g_held"), F.col("epoch")).otherwise(stop)
+    )
     return checked.select(*rows.columns)

@@ -32,8 +32,14 @@ if TYPE_CHECKING:
 
 # What the cleaner does with a record.
 LATEST, TOMBSTONE, STAMPED, GOES, WAITS, NO_COMPACTION, GONE = (
-    "latest-stays", "tombstone-waits-for-a-clean", "tombstone-goes-at", "goes-with-the-next-clean", "goes-when-dirty-enough", "policy", "gone",
-)  # fmt: skip
+    "latest-stays",
+    "tombstone-waits-for-a-clean",
+    "tombstone-goes-at",
+    "goes-with-the-next-clean",
+    "goes-when-dirty-enough",
+    "policy",
+    "gone",
+)
 # So many keys of another winner are named.
 NAMED = 20
 
@@ -99,21 +105,33 @@ def _rows(log: TopicLog, held: TopicLog, end: LogEnd, state: Progress, key: Name
     records = records.select(*columns, log.rule.version().alias("version"), log.rule.invalid_version().alias("invalid"))
     latest = silver.rows(held, state.version).filter(key.test())
     latest = latest.select(
-        *columns, log.rule.version().alias("version"), F.lit(False).alias("invalid"), F.col("delete_horizon").alias("horizon")
+        *columns,
+        log.rule.version().alias("version"),
+        F.lit(False).alias("invalid"),
+        F.col("delete_horizon").alias("horizon"),
     )
     if log.rule == held.rule and log.rule.versioned:
         gone = silver.remembered(held).filter(key.test())
         latest = latest.unionAll(gone.select(*columns, "version", F.lit(False), F.lit(None).cast("timestamp")))
     beside = latest.select(
-        F.col("partition").alias("s_partition"), F.col("offset").alias("s_offset"), F.unix_millis("horizon").alias("horizon")
-    )  # fmt: skip
+        F.col("partition").alias("s_partition"),
+        F.col("offset").alias("s_offset"),
+        F.unix_millis("horizon").alias("horizon"),
+    )
     same = (F.col("partition") == F.col("s_partition")) & (F.col("offset") == F.col("s_offset"))
     with tables.door(log.table):
-        rows = frames.kept(records.join(F.broadcast(beside), same, "left").drop("s_partition").withColumn("in_log", F.lit(True)))
+        rows = frames.kept(
+            records.join(F.broadcast(beside), same, "left").drop("s_partition").withColumn("in_log", F.lit(True))
+        )
         missing = latest.join(rows.select("partition", "offset"), ["partition", "offset"], "left_anti")
         missing = missing.select(
-            *columns, "version", "invalid", F.unix_millis("horizon").alias("horizon"), F.col("offset").alias("s_offset"), F.lit(False).alias("in_log")
-        )  # fmt: skip
+            *columns,
+            "version",
+            "invalid",
+            F.unix_millis("horizon").alias("horizon"),
+            F.col("offset").alias("s_offset"),
+            F.lit(False).alias("in_log"),
+        )
         whole = rows.select(*columns, "version", "invalid", "horizon", "s_offset", "in_log").unionAll(missing)
         places = F.dense_rank().over(Window.partitionBy("partition", F.col("version").isNotNull()).orderBy("version"))
         placed = whole.withColumn("place", F.when(F.col("version").isNotNull(), places))
@@ -136,10 +154,23 @@ class _Place:
         action, at = self.action(row, outcome, segment)
         headers = [] if row["headers"] is None else [[one["key"], one["value"]] for one in row["headers"]]
         return ExplainedRecord(
-            row["offset"], row["epoch"], None if segment is None or not row["in_log"] else segment.base, as_datetime(row["ms"]), row["tombstone"],
-            plain(row["value"], kinds["value"]), headers, plain(row["version"], kinds["version"]), row["invalid"], row["offset"] < self.merged,
-            row["in_log"], outcome.reason, outcome.lost_to, outcome.late_behind, action, None if at is None else as_datetime(at),
-        )  # fmt: skip
+            row["offset"],
+            row["epoch"],
+            None if segment is None or not row["in_log"] else segment.base,
+            as_datetime(row["ms"]),
+            row["tombstone"],
+            plain(row["value"], kinds["value"]),
+            headers,
+            plain(row["version"], kinds["version"]),
+            row["invalid"],
+            row["offset"] < self.merged,
+            row["in_log"],
+            outcome.reason,
+            outcome.lost_to,
+            outcome.late_behind,
+            action,
+            None if at is None else as_datetime(at),
+        )
 
     def action(self, row: Row, outcome: Outcome, segment: Segment | None) -> tuple[str, int | None]:
         """What the cleaner does with a record, and from which time on."""
@@ -172,20 +203,24 @@ def what_if(log: TopicLog, held: TopicLog, end: LogEnd) -> WhatIf:
     ends = end.ends()
     now_ = recompute.winners(held, ends).select(
         "partition", "key", F.col("offset").alias("from_offset"), F.col("tombstone").alias("from_tombstone")
-    )  # fmt: skip
+    )
     other = recompute.winners(log, ends, remembered=False)
     names = {"partition": "t_partition", "key": "t_key", "offset": "to_offset", "tombstone": "to_tombstone"}
     then = other.select([F.col(name).alias(alias) for name, alias in names.items()])
     same_key = (F.col("partition") == F.col("t_partition")) & F.col("key").eqNullSafe(F.col("t_key"))
     both = then.join(now_, same_key, "left")
     with tables.door(log.table):
-        both = frames.kept(both.select("t_partition", "t_key", "from_offset", "from_tombstone", "to_offset", "to_tombstone"))
+        both = frames.kept(
+            both.select("t_partition", "t_key", "from_offset", "from_tombstone", "to_offset", "to_tombstone")
+        )
         changed = ~F.col("from_offset").eqNullSafe(F.col("to_offset"))
         was, is_ = ~F.coalesce("from_tombstone", F.lit(True)), ~F.col("to_tombstone")
         told = both.agg(
-            F.count(F.lit(1)).alias("keys"), F.count_if(changed).alias("changed"), F.count_if(changed & was & ~is_).alias("deleted"),
+            F.count(F.lit(1)).alias("keys"),
+            F.count_if(changed).alias("changed"),
+            F.count_if(changed & was & ~is_).alias("deleted"),
             F.count_if(changed & ~was & is_).alias("live_again"),
-        ).collect()[0]  # fmt: skip
+        ).collect()[0]
         first = both.filter(changed).orderBy("t_partition", "to_offset").limit(NAMED)
         named = frames.in_python(first).collect() if told["changed"] else []
         keys = [plain(row["t_key"], log.types.key) for row in named]
@@ -195,7 +230,15 @@ def what_if(log: TopicLog, held: TopicLog, end: LogEnd) -> WhatIf:
     ]
     cleaned = _incomplete(end)
     return WhatIf(
-        log.name, str(held.rule), str(log.rule), told["keys"], told["changed"], told["deleted"], told["live_again"], examples, cleaned
+        log.name,
+        str(held.rule),
+        str(log.rule),
+        told["keys"],
+        told["changed"],
+        told["deleted"],
+        told["live_again"],
+        examples,
+        cleaned,
     )
 
 

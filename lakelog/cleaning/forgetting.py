@@ -61,7 +61,11 @@ def withheld(log: TopicLog, end: LogEnd, dirty: Mapping[int, int], rows: DataFra
     same = (F.col("partition") == F.col("h_partition")) & (F.col("key") == F.col("h_key"))
     with tables.door(log.table):
         found = (
-            rows.select("partition", "key", "offset").join(held, same, "left_semi").select("partition", "offset").limit(MOST + 1).collect()
+            rows.select("partition", "key", "offset")
+            .join(held, same, "left_semi")
+            .select("partition", "offset")
+            .limit(MOST + 1)
+            .collect()
         )
     if len(found) > MOST:
         return None

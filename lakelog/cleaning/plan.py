@@ -13,7 +13,13 @@ from lakelog.model.config import LONG_MAX, TopicConfig
 
 # Why a partition is cleaned, or not.
 FORCED, RATIO, OVERDUE = "forced", "dirty-ratio", "max-compaction-lag"
-NOT_DIRTY, BELOW_RATIO, BEYOND_BYTES, NO_COMPACTION, ERROR = "nothing-dirty", "below-ratio", "max-bytes", "policy", "error"
+NOT_DIRTY, BELOW_RATIO, BEYOND_BYTES, NO_COMPACTION, ERROR = (
+    "nothing-dirty",
+    "below-ratio",
+    "max-bytes",
+    "policy",
+    "error",
+)
 # Why a segment is not cleaned.
 ACTIVE, LAG, NOT_SELECTED = "active", "min-compaction-lag", "not-selected"
 
@@ -131,7 +137,11 @@ def bounded(decisions: Mapping[int, Decision], logs: Mapping[int, PartitionLog],
     """
     found, left, first = dict(decisions), max_bytes, True
     for index, one in sorted(decisions.items(), key=lambda item: -item[1].dirty_ratio):
-        dirty = [segment for segment in logs[index].closed if segment.base < one.to and one.first_dirty < min(segment.end, one.to)]
+        dirty = [
+            segment
+            for segment in logs[index].closed
+            if segment.base < one.to and one.first_dirty < min(segment.end, one.to)
+        ]
         if not (one.selected and dirty):
             continue
         to = one.first_dirty
@@ -139,7 +149,9 @@ def bounded(decisions: Mapping[int, Decision], logs: Mapping[int, PartitionLog],
             if segment.octets > left and not first:
                 break
             first, left, to = False, left - segment.octets, min(segment.end, one.to)
-        found[index] = replace(one, to=to) if to > one.first_dirty else replace(one, selected=False, reason=BEYOND_BYTES)
+        found[index] = (
+            replace(one, to=to) if to > one.first_dirty else replace(one, selected=False, reason=BEYOND_BYTES)
+        )
     return found
 
 

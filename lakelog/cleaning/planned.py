@@ -51,7 +51,9 @@ class Plan:
     def carried_out(self, rewritten: Collection[tuple[int, int]], failed: Collection[int]) -> Plan:
         """What was done of the plan: nothing went from segments that were not written again, nor of the tombstones of partitions that failed."""
         figures = without(self.figures, failed)
-        return replace(self, drops={place: gone for place, gone in self.drops.items() if place in rewritten}, figures=figures)
+        return replace(
+            self, drops={place: gone for place, gone in self.drops.items() if place in rewritten}, figures=figures
+        )
 
     def result(
         self,
@@ -76,22 +78,39 @@ class Plan:
         logs, errors = self.held.logs, {**self.errors, **errors}
         partitions = [
             PartitionCleaning(
-                index, one.selected, one.reason, one.first_dirty, one.to if one.selected and index not in errors else one.first_dirty, starts[index],
+                index,
+                one.selected,
+                one.reason,
+                one.first_dirty,
+                one.to if one.selected and index not in errors else one.first_dirty,
+                starts[index],
                 logs[index].start,
-                one.clean_octets, one.cleanable_octets, round(one.dirty_ratio, 6), one.delay_ms,
+                one.clean_octets,
+                one.cleanable_octets,
+                round(one.dirty_ratio, 6),
+                one.delay_ms,
                 [*_retired(retired.get(index, [])), *self._segments(logs[index], one)],
-                blocked.get(index, []), None if index not in errors else str(errors[index]), None if index not in errors else errors[index].exit_code,
+                blocked.get(index, []),
+                None if index not in errors else str(errors[index]),
+                None if index not in errors else errors[index].exit_code,
             )
             for index, one in sorted(self.decisions.items())
-        ]  # fmt: skip
+        ]
         before = sum(one.octets for log in logs.values() for one in log.segments if one.end > log.start)
         after = before - sum(one.octets for one in self.drops.values())
         before += sum(one.octets for gone in retired.values() for one in gone)
         last = max((mark.at for mark in self.held.checkpoints.values() if mark.sequence), default=None)
         return Cleaned(
-            topic, dry_run, partitions, self.count("stamped"), self.count("expired"), self.count("forgotten"), before, after,
+            topic,
+            dry_run,
+            partitions,
+            self.count("stamped"),
+            self.count("expired"),
+            self.count("forgotten"),
+            before,
+            after,
             None if last is None else self.now - last,
-        )  # fmt: skip
+        )
 
     def _segments(self, log: PartitionLog, decision: Decision) -> list[SegmentCleaning]:
         found = []
@@ -101,10 +120,21 @@ class Plan:
             gone = self.drops.get((log.partition, one.base), Drops())
             found.append(
                 SegmentCleaning(
-                    one.base, one.end, one.records, one.octets, decision.why_not(one, log.active), gone.superseded, gone.expired, gone.unkeyed,
-                    gone.octets, 0, gone.superseded_octets, gone.expired_octets, gone.unkeyed_octets,
+                    one.base,
+                    one.end,
+                    one.records,
+                    one.octets,
+                    decision.why_not(one, log.active),
+                    gone.superseded,
+                    gone.expired,
+                    gone.unkeyed,
+                    gone.octets,
+                    0,
+                    gone.superseded_octets,
+                    gone.expired_octets,
+                    gone.unkeyed_octets,
                 )
-            )  # fmt: skip
+            )
         return found
 
 
@@ -116,6 +146,8 @@ def without(figures: Mapping[int, Mapping[str, int]], failed: Collection[int]) -
 
 def _retired(gone: Sequence[Segment]) -> list[SegmentCleaning]:
     return [
-        SegmentCleaning(one.base, one.end, one.records, one.octets, None, dropped_octets=one.octets, past_retention=one.records)
+        SegmentCleaning(
+            one.base, one.end, one.records, one.octets, None, dropped_octets=one.octets, past_retention=one.records
+        )
         for one in gone
     ]

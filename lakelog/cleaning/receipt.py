@@ -34,7 +34,9 @@ CUT = 32
 TIMES = {"timestampFormat": "yyyy-MM-dd'T'HH:mm:ss.SSS[XXX]", "timeZone": "UTC"}
 
 
-def receipt(log: TopicLog, key: NamedKey, target: Target, found: Found, outside: InExports, *, dry_run: bool, now: int) -> Erased:
+def receipt(
+    log: TopicLog, key: NamedKey, target: Target, found: Found, outside: InExports, *, dry_run: bool, now: int
+) -> Erased:
     """The answer of an erasure.
 
     Args:
@@ -50,14 +52,31 @@ def receipt(log: TopicLog, key: NamedKey, target: Target, found: Found, outside:
     alone); the registries; verdicts and runs.
     """
     mine = [one for one in erased.entries(log.spark, log.root, log.uuid) if one.digest == target.digest]
-    removed = {"log": found.records, "silver": found.silver, "quarantine": found.quarantine, "verdicts": found.verdicts, "runs": found.runs}
+    removed = {
+        "log": found.records,
+        "silver": found.silver,
+        "quarantine": found.quarantine,
+        "verdicts": found.verdicts,
+        "runs": found.runs,
+    }
     removed["exports"] = outside.rows
-    held = [] if dry_run else [*_held(log, key, target, max((one.at for one in mine), default=now), found, now=now), *outside.held]
+    held = (
+        []
+        if dry_run
+        else [*_held(log, key, target, max((one.at for one in mine), default=now), found, now=now), *outside.held]
+    )
     first = min((one.at for one in mine), default=None)
     return Erased(
-        log.name, target.digest, dry_run, None if first is None else as_datetime(first), removed, found.live > 0, list(found.snapshots), held,
+        log.name,
+        target.digest,
+        dry_run,
+        None if first is None else as_datetime(first),
+        removed,
+        found.live > 0,
+        list(found.snapshots),
+        held,
         found.unread,
-    )  # fmt: skip
+    )
 
 
 def _held(log: TopicLog, key: NamedKey, target: Target, at: int, found: Found, *, now: int) -> list[Holder]:
@@ -70,9 +89,18 @@ def _held(log: TopicLog, key: NamedKey, target: Target, at: int, found: Found, *
         if name in files:
             held.append(Holder(f"old files of {table}: time travel shows it", files[name], as_datetime(over), FILES))
         elif table.path is None and over > now:
-            held.append(Holder(f"old files of {table}, which a catalog manages: not searched", None, as_datetime(over), FILES))
+            held.append(
+                Holder(f"old files of {table}, which a catalog manages: not searched", None, as_datetime(over), FILES)
+            )
         if name in commits:
-            held.append(Holder(f"commit files of {table}: {EDGES}", commits[name], as_datetime(at + log_retention_ms(log, name)), COMMITS))
+            held.append(
+                Holder(
+                    f"commit files of {table}: {EDGES}",
+                    commits[name],
+                    as_datetime(at + log_retention_ms(log, name)),
+                    COMMITS,
+                )
+            )
     held += [
         Holder(f"the table {table}, a copy of a snapshot", files.get(name, commits.get(name)), None, COPIES)
         for name, table in copies(log).items()
@@ -82,16 +110,24 @@ def _held(log: TopicLog, key: NamedKey, target: Target, at: int, found: Found, *
     until = as_datetime(at + retention_ms(log, "verdicts"))
     held += [Holder(f"old files of the lake's {name}", count, until, FILES) for name, count in quoting.items()]
     if log.table.path is None and (found.verdicts or found.runs):
-        held.append(Holder("old files of the lake's verdicts and runs, which a catalog manages: not searched", None, until, FILES))
+        held.append(
+            Holder(
+                "old files of the lake's verdicts and runs, which a catalog manages: not searched", None, until, FILES
+            )
+        )
     if "silver" in files:
-        versions = [one for one in registry.entries(log.spark, log.root, log.uuid) if one.copy is None and one.created <= at]
+        versions = [
+            one for one in registry.entries(log.spark, log.root, log.uuid) if one.copy is None and one.created <= at
+        ]
         held += [
             Holder(
-                f"snapshot {one.id.text}, silver version {one.version}", None,
-                None if one.kept_until is None else as_datetime(one.kept_until), "It expires by snapshot.retention.ms; delete it to be done sooner.",
+                f"snapshot {one.id.text}, silver version {one.version}",
+                None,
+                None if one.kept_until is None else as_datetime(one.kept_until),
+                "It expires by snapshot.retention.ms; delete it to be done sooner.",
             )
             for one in versions
-        ]  # fmt: skip
+        ]
     return held
 
 
@@ -105,7 +141,9 @@ def _holds_row(log: TopicLog, table: TableRef, target: Target) -> bool:
     try:
         with tables.door(table):
             rows = tables.read(log.spark, table)
-            return not rows.filter(f"bucket >= 0 AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'").isEmpty()
+            return not rows.filter(
+                f"bucket >= 0 AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'"
+            ).isEmpty()
     except (Damaged, NotFound):
         return table in copies(log).values()
 
@@ -124,14 +162,20 @@ def files_holding(log: TopicLog, target: Target) -> dict[str, int]:
     for name, table in {**erase.stored_tables(log), **copies(log)}.items():
         if table.path is None:
             continue
-        every = log.spark.read.options(recursiveFileLookup="true", pathGlobFilter="*.parquet", ignoreCorruptFiles="true")
+        every = log.spark.read.options(
+            recursiveFileLookup="true", pathGlobFilter="*.parquet", ignoreCorruptFiles="true"
+        )
         files = every.schema(StructType([StructField("key", log.types.key)])).parquet(table.path)
         hit = F.expr(f"{digest_sql(log.uuid, log.types.key)} = '{target.digest}'")
         with tables.door(table):
-            rows = files.groupBy(F.col("_metadata.file_name").alias("file")).agg(F.count_if(hit).alias("hits")).collect()
+            rows = (
+                files.groupBy(F.col("_metadata.file_name").alias("file")).agg(F.count_if(hit).alias("hits")).collect()
+            )
         hits = {row["file"]: row["hits"] for row in rows}
         silent = [address for address in past.files(files) if os.path.basename(address) not in hits]
-        found[name] = sum(1 for count in hits.values() if count) + sum(not _is_readable(log, address) for address in silent)
+        found[name] = sum(1 for count in hits.values() if count) + sum(
+            not _is_readable(log, address) for address in silent
+        )
     return {name: count for name, count in found.items() if count}
 
 
@@ -162,11 +206,19 @@ def commit_files_holding(log: TopicLog, key: NamedKey, at: int) -> dict[str, int
         if table.path is None or (columns is not None and not re.search(r"(^|,)\s*key\s*(,|\.|$)", columns)):
             continue
         shown = F.from_json("stats", edges, TIMES)
-        place = (F.col("_metadata.file_path").alias("file"), F.unix_millis("_metadata.file_modification_time").alias("written"))
+        place = (
+            F.col("_metadata.file_path").alias("file"),
+            F.unix_millis("_metadata.file_modification_time").alias("written"),
+        )
         with tables.door(table):
             hit = None
             for stats in _statistics(log, f"{table.path}/_delta_log", place):
-                rows = stats.select("file", "written", shown.alias("edges")).filter(_is_edge(key, at)).select("file").distinct()
+                rows = (
+                    stats.select("file", "written", shown.alias("edges"))
+                    .filter(_is_edge(key, at))
+                    .select("file")
+                    .distinct()
+                )
                 hit = rows if hit is None else hit.unionAll(rows)
             found[name] = 0 if hit is None else hit.count()
     return {name: count for name, count in found.items() if count}
@@ -179,9 +231,14 @@ def _statistics(log: TopicLog, folder: str, place: Sequence[Column]) -> list[Dat
     texts = log.spark.read.options(pathGlobFilter="*.{json,crc}").text(folder).select("value", *place)
     added = texts.select(*PLACE, F.get_json_object("value", "$.add.stats").alias("stats"))
     listed = texts.select(
-        *PLACE, F.explode(F.from_json("value", "allFiles ARRAY<STRUCT<stats: STRING>>")["allFiles"]["stats"]).alias("stats")
+        *PLACE,
+        F.explode(F.from_json("value", "allFiles ARRAY<STRUCT<stats: STRING>>")["allFiles"]["stats"]).alias("stats"),
     )
-    points = log.spark.read.options(pathGlobFilter="*.checkpoint*.parquet").schema("add STRUCT<stats: STRING>").parquet(folder)
+    points = (
+        log.spark.read.options(pathGlobFilter="*.checkpoint*.parquet")
+        .schema("add STRUCT<stats: STRING>")
+        .parquet(folder)
+    )
     points = points.select(*place, F.col("add.stats").alias("stats"))
     return [rows.filter(F.col("stats").isNotNull()) for rows in (added, listed, points)]
 

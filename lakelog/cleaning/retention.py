@@ -32,7 +32,10 @@ class Moves:
 
     def retired(self, before: Mapping[int, int], starts: Mapping[int, int]) -> dict[int, list[Segment]]:
         """The segments that lie between two log starts of each partition: they go as a whole."""
-        return {index: [one for one in log.segments if before[index] < one.end <= starts[index]] for index, log in self.logs.items()}
+        return {
+            index: [one for one in log.segments if before[index] < one.end <= starts[index]]
+            for index, log in self.logs.items()
+        }
 
 
 def moves(log: TopicLog, end: LogEnd, held: Held, *, now: int) -> Moves:
@@ -52,7 +55,9 @@ def allowed(log: TopicLog, end: LogEnd, wanted: Mapping[int, int], held: Held) -
     starts, blocked = end.starts(), dict[int, list[str]]()
     for index, start in sorted(wanted.items()):
         if start > states[index].start:
-            found = truncate.blockers(states, end.ends(), {**end.starts(), index: start}, held, versioned=log.rule.versioned)
+            found = truncate.blockers(
+                states, end.ends(), {**end.starts(), index: start}, held, versioned=log.rule.versioned
+            )
             if found:
                 blocked[index] = found
             else:
@@ -83,7 +88,9 @@ def move(log: TopicLog, end: LogEnd, starts: Mapping[int, int], merged: Mapping[
     Cost: a small file per partition twice; in between as the removal of a truncation.
     """
     if any(start > merged[index] for index, start in starts.items()):
-        raise Conflict(f"{log.name}: records were appended meanwhile that are not merged yet. Nothing was changed; try again.")
+        raise Conflict(
+            f"{log.name}: records were appended meanwhile that are not merged yet. Nothing was changed; try again."
+        )
     state.require_writable(log, end)
     if starts == end.starts():
         return truncate.remove_below(log, end, uuid.uuid4().hex)
@@ -95,12 +102,20 @@ def move(log: TopicLog, end: LogEnd, starts: Mapping[int, int], merged: Mapping[
         known = log_end(log, pin=True)
         found = {index: tail.state for index, tail in known.tails.items()}
         # Written all the same where its answer was lost; by now another may have finished it.
-        if changed or all(one in (states[index], states[index].next(one.batch, intent=None)) for index, one in found.items()):
+        if changed or all(
+            one in (states[index], states[index].next(one.batch, intent=None)) for index, one in found.items()
+        ):
             return truncate.carry_out(log, known, intent, now=now)
-        if any(one != end.tails[index].state for index, one in found.items() if starts[index] > end.tails[index].state.start):
+        if any(
+            one != end.tails[index].state
+            for index, one in found.items()
+            if starts[index] > end.tails[index].state.start
+        ):
             raise Conflict(f"{log.name}: the log's state was changed meanwhile. Nothing was changed; try again.")
         state.require_writable(log, known)
-    raise Conflict(f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later.")
+    raise Conflict(
+        f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later."
+    )
 
 
 def lies_below(log: TopicLog, end: LogEnd) -> bool:
@@ -123,7 +138,8 @@ def _records_below(log: TopicLog, starts: Mapping[int, int]) -> int:
     if not starts:
         return 0
     below = [
-        (F.col("partition") == index) & F.col("segment").between(0, start) & (F.col("offset") < start) for index, start in starts.items()
+        (F.col("partition") == index) & F.col("segment").between(0, start) & (F.col("offset") < start)
+        for index, start in starts.items()
     ]
     with tables.door(log.table):
         return tables.read(log.spark, log.table).filter(reduce(or_, below) & F.col("control").isNull()).count()
@@ -140,20 +156,28 @@ def require_deletable(log: TopicLog, end: LogEnd, held: Held, partition: int, of
         policy = log.config.text("cleanup.policy")
         raise Refused(
             f"{log.name}: cleanup.policy={policy}: records are deleted from logs with the policy delete alone. Nothing was changed. Set"
-            " cleanup.policy=compact,delete, or truncate to a snapshot.", name="POLICY_VIOLATION", expected="delete", actual=policy,
-        )  # fmt: skip
+            " cleanup.policy=compact,delete, or truncate to a snapshot.",
+            name="POLICY_VIOLATION",
+            expected="delete",
+            actual=policy,
+        )
     tail = end.tails[partition]
     if not -1 <= offset <= tail.end:
         raise OffsetOutOfRange(
             f"{log.name}: offset {offset} of partition {partition} lies outside the log [{tail.state.start}, {tail.end}]; -1 is its end. Nothing"
-            " was changed.", expected=tail.end, actual=offset,
-        )  # fmt: skip
+            " was changed.",
+            expected=tail.end,
+            actual=offset,
+        )
     wanted = tail.end if offset == -1 else offset
     blocked = allowed(log, end, {partition: wanted}, held).blocked.get(partition)
     if blocked:
         raise Refused(
             f"{log.name}: the log is still needed below offset {wanted} of partition {partition}: {'; '.join(blocked)}. Nothing was changed."
             " Wait until the groups have moved on or take their registration away (forget), or delete the snapshots (delete_snapshot).",
-            name="LOG_HELD", expected=tail.state.start, actual=wanted, blockers=blocked,
-        )  # fmt: skip
+            name="LOG_HELD",
+            expected=tail.state.start,
+            actual=wanted,
+            blockers=blocked,
+        )
     return max(wanted, tail.state.start)

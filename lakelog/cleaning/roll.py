@@ -32,7 +32,9 @@ def closed(end: LogEnd, which: Callable[[Tail], bool]) -> dict[int, Tail]:
 
 def rolled(end: LogEnd, which: Callable[[Tail], bool]) -> LogEnd:
     """The log's end as `roll` would leave it; nothing is written."""
-    tails = {index: replace(tail, state=replace(tail.state, rolled=tail.end)) for index, tail in closed(end, which).items()}
+    tails = {
+        index: replace(tail, state=replace(tail.state, rolled=tail.end)) for index, tail in closed(end, which).items()
+    }
     return replace(end, tails={**end.tails, **tails})
 
 
@@ -54,4 +56,6 @@ def roll(log: TopicLog, which: Callable[[Tail], bool], *, now: int) -> dict[int,
         states = {index: tail.state.next(uuid.uuid4().hex, rolled=tail.end) for index, tail in tails.items()}
         if not states or state.change_state(log, end, states, "roll", now=now):
             return {index: tail.end for index, tail in sorted(tails.items())}
-    raise Conflict(f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later.")
+    raise Conflict(
+        f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later."
+    )

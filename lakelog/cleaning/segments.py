@@ -63,7 +63,9 @@ def by_partition(
     return found, broken
 
 
-def assembled(held: Mapping[int, Sequence[Segment]], known: Mapping[int, tuple[int, Checkpoint]], end: LogEnd) -> Segments:
+def assembled(
+    held: Mapping[int, Sequence[Segment]], known: Mapping[int, tuple[int, Checkpoint]], end: LogEnd
+) -> Segments:
     """The segments as their appends left them and the newest checkpoints (with their epochs), put together."""
     logs, marks = {}, {}
     for index, tail in sorted(end.tails.items()):
@@ -90,16 +92,25 @@ def _by_batches(log: TopicLog, end: LogEnd, chosen: Collection[int]) -> dict[int
     wanted = F.col("partition") >= 0 if len(chosen) == len(end.tails) else F.col("partition").isin(sorted(chosen))
     rows = rows.filter(wanted & (F.col("segment") >= 0) & F.col("control").isNotNull())
     said = rows.select(
-        "partition", "segment", "offset",
-        *[F.get_json_object("control", f"$.{name}").cast("bigint").alias(name) for name in ("records", "octets", "first", "largest")],
+        "partition",
+        "segment",
+        "offset",
+        *[
+            F.get_json_object("control", f"$.{name}").cast("bigint").alias(name)
+            for name in ("records", "octets", "first", "largest")
+        ],
         F.coalesce(F.get_json_object("control", "$.undated") == "true", F.lit(False)).alias("undated"),
-    )  # fmt: skip
+    )
     first = F.when(F.col("first").isNotNull(), F.col("offset"))
     by_segment = said.groupBy("partition", "segment").agg(
-        (F.max("offset") + 1).alias("end"), F.coalesce(F.sum("records"), F.lit(0)).alias("records"),
-        F.max_by("octets", "offset").alias("octets"), F.min_by("first", first).alias("first"), F.min_by("undated", first).alias("undated"),
-        F.max("largest").alias("largest"), F.count_if(F.col("largest").isNull() & (F.col("records") > 0)).alias("unknown"),
-    )  # fmt: skip
+        (F.max("offset") + 1).alias("end"),
+        F.coalesce(F.sum("records"), F.lit(0)).alias("records"),
+        F.max_by("octets", "offset").alias("octets"),
+        F.min_by("first", first).alias("first"),
+        F.min_by("undated", first).alias("undated"),
+        F.max("largest").alias("largest"),
+        F.count_if(F.col("largest").isNull() & (F.col("records") > 0)).alias("unknown"),
+    )
     with tables.door(log.table), interpreted(log.spark):
         found = by_segment.orderBy("partition", "segment").collect()
     missing = [(row["partition"], row["segment"]) for row in found if row["unknown"]]
@@ -118,7 +129,11 @@ def _largest_times(log: TopicLog, at: int, wanted: list[tuple[int, int]]) -> dic
     from pyspark.sql import functions as F
 
     limits = frames.small_frame(log.spark, "partition INT, segment BIGINT", wanted)
-    rows = past.pinned(log.spark, log.table, at).filter(F.col("control").isNull()).join(F.broadcast(limits), ["partition", "segment"])
+    rows = (
+        past.pinned(log.spark, log.table, at)
+        .filter(F.col("control").isNull())
+        .join(F.broadcast(limits), ["partition", "segment"])
+    )
     time = F.when(F.unix_millis("timestamp") == -1, F.unix_millis("appended_at")).otherwise(F.unix_millis("timestamp"))
     with tables.door(log.table):
         found = rows.groupBy("partition", "segment").agg(F.max(time).alias("largest")).collect()
@@ -145,7 +160,9 @@ def of_control_rows(rows: Iterable[tuple[int, int, int, int, str]], end: LogEnd)
         first_ms = None if str(first.get("undated", False)).lower() == "true" else first.get("first")
         size = ordered[-1].get("octets") or 0
         records = sum(one.get("records") or 0 for one in ordered)
-        held.setdefault(partition, []).append(Segment(base, max(offset for offset, _ in said) + 1, records, size, first_ms, largest))
+        held.setdefault(partition, []).append(
+            Segment(base, max(offset for offset, _ in said) + 1, records, size, first_ms, largest)
+        )
     return assembled(held, {index: (epoch, of_control(text)) for index, (_, epoch, text) in marks.items()}, end)
 
 
@@ -158,8 +175,16 @@ def cleaning_status(held: Segments, config: TopicConfig, *, due: int, now: int) 
     retained = {index: retained_from(one, config, now=now) for index, one in held.logs.items()}
     return CleaningStatus(
         sum(one.octets for log in held.logs.values() for one in log.segments if one.end > log.start),
-        round(max((one.dirty_ratio for one in decisions), default=0.0), 6), max((one.delay_ms for one in decisions), default=0), due,
+        round(max((one.dirty_ratio for one in decisions), default=0.0), 6),
+        max((one.delay_ms for one in decisions), default=0),
+        due,
         now - max(one.at for one in marks) if marks else None,
-        sum(one.before or 0 for one in known) if known else None, sum(one.after or 0 for one in known) if known else None,
-        sum(one.octets for index, log in held.logs.items() for one in log.segments if log.start < one.end <= retained[index]),
-    )  # fmt: skip
+        sum(one.before or 0 for one in known) if known else None,
+        sum(one.after or 0 for one in known) if known else None,
+        sum(
+            one.octets
+            for index, log in held.logs.items()
+            for one in log.segments
+            if log.start < one.end <= retained[index]
+        ),
+    )

@@ -70,9 +70,7 @@ class Tombstones:
         at_once = "FALSE" if log.rule.versioned else "TRUE"
         if moved is not None and self.version_retention_ms == 0 and self.late is not None:
             at_once = " AND ".join(["TRUE", *(f"NOT ({one})" for one in _places(self.late))])
-        remember = (
-            f"UPDATE SET value = NULL, headers = NULL, control = {literal(REMEMBERED)}, delete_horizon = timestamp_millis({self.now})"
-        )
+        remember = f"UPDATE SET value = NULL, headers = NULL, control = {literal(REMEMBERED)}, delete_horizon = timestamp_millis({self.now})"
         stamped = f"UPDATE SET delete_horizon = timestamp_millis({min(self.now + self.delete_retention_ms, LAST_MS)})"
         rows = f"t.bucket >= 0 AND (({expire}) OR ({stamp}) OR ({forget}))"
         rows = rows if moved is None else f"(({rows}) OR ({moved}))"
@@ -81,7 +79,9 @@ class Tombstones:
         stop = f"UPDATE SET bucket = CAST(raise_error('{PROGRESS_MOVED}') AS INT)"
         try:
             return tables.merge(
-                frames.small_frame(log.spark, "partition INT, stamp_below BIGINT, expire_below BIGINT, known STRING", gated),
+                frames.small_frame(
+                    log.spark, "partition INT, stamp_below BIGINT, expire_below BIGINT, known STRING", gated
+                ),
                 log.silver,
                 on=f"{row} AND {rows}",
                 clauses=(
@@ -94,7 +94,9 @@ class Tombstones:
         except Exception as error:
             if not raised(error, PROGRESS_MOVED):
                 raise
-            raise Conflict(f"{log.silver}: it was merged while versions were to be forgotten. Nothing was changed.") from error
+            raise Conflict(
+                f"{log.silver}: it was merged while versions were to be forgotten. Nothing was changed."
+            ) from error
 
     def _forget(self) -> tuple[str, str | None]:
         """Which rows of silver are forgotten, and which tell that it was merged since, both in SQL; None where nothing is forgotten.

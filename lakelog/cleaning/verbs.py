@@ -76,9 +76,13 @@ class CleaningVerbs:
         rows = clean.winners_of(log, state, end, ahead=True)
         made = clean.plan(log, end, rows, end.ends(), starts=moves.starts, force=force, max_bytes=max_bytes, now=now)
         retired = moves.retired(end.starts(), moves.starts)
-        return made.result(self.name, dry_run=True, starts=end.starts(), retired=retired, errors={}, blocked=moves.blocked)
+        return made.result(
+            self.name, dry_run=True, starts=end.starts(), retired=retired, errors={}, blocked=moves.blocked
+        )
 
-    def clean(self, *, dry_run: bool = False, force: bool = False, max_bytes: int | None = None, roll_idle: bool = False) -> Cleaned:
+    def clean(
+        self, *, dry_run: bool = False, force: bool = False, max_bytes: int | None = None, roll_idle: bool = False
+    ) -> Cleaned:
         """Remove from the log's closed segments what nobody needs any more: superseded records, expired tombstones, records without a key.
 
         What is not merged yet is merged first. Under ``cleanup.policy=delete`` old
@@ -122,7 +126,9 @@ class CleaningVerbs:
         moves = retention.moves(log, end, self._held(), now=now)
         state = progress(log, from_rows=True)
         # What was appended since the merge is not in the latest table yet: its segments wait for the next clean.
-        starts = {index: start if start <= state.next[index] else before[index] for index, start in moves.starts.items()}
+        starts = {
+            index: start if start <= state.next[index] else before[index] for index, start in moves.starts.items()
+        }
         if starts != before or retention.lies_below(log, end):
             retention.move(log, end, starts, state.next, now=now)
             # In this order: what a restore does in between is told by the progress that is read after the log's end.
@@ -132,14 +138,18 @@ class CleaningVerbs:
         made = clean.plan(log, end, rows, state.next, force=force, max_bytes=max_bytes, now=now)
         made, errors = clean.carry_out(log, made, rows, lambda: self._require_rule(log, state))
         retired = moves.retired(before, starts)
-        done = made.result(self.name, dry_run=False, starts=before, retired=retired, errors=errors, blocked=moves.blocked)
+        done = made.result(
+            self.name, dry_run=False, starts=before, retired=retired, errors=errors, blocked=moves.blocked
+        )
         told = "%s: cleaned: %d records, %d past retention, %d tombstones expired, %d stamped"
         LOGGER.info(told, self.name, done.records, done.past_retention, done.expired, done.stamped)
         for index, error in errors.items():
             LOGGER.warning("%s: partition %d was not cleaned: %s", self.name, index, error)
         for one in done.partitions:
             if overdue := still_overdue_ms(vars(one)):
-                told = "%s: compaction of partition %d is overdue for %d s (max.compaction.lag.ms), and was not done: %s"
+                told = (
+                    "%s: compaction of partition %d is overdue for %d s (max.compaction.lag.ms), and was not done: %s"
+                )
                 LOGGER.warning(told, self.name, one.partition, overdue // 1000, one.error or one.reason)
         return done
 
@@ -193,11 +203,15 @@ class CleaningVerbs:
         check_whole("offset", offset, needed=True)
         end = self._end_for(dry_run=dry_run)
         if not 0 <= partition < self.partitions:
-            raise InvalidRequest(f"{self.name}: there is no partition {partition}; partitions are 0 to {self.partitions - 1}.")
+            raise InvalidRequest(
+                f"{self.name}: there is no partition {partition}; partitions are 0 to {self.partitions - 1}."
+            )
         start = retention.require_deletable(self.log, end, self._held(), partition, offset)
         if dry_run:
             at = end.tails[partition].state.start
-            return RecordsDeleted(self.name, partition, at, start, retention.records_below(self.log, partition, start), True)
+            return RecordsDeleted(
+                self.name, partition, at, start, retention.records_below(self.log, partition, start), True
+            )
         while self.merge().remaining:
             pass
         end = self._ready(pin=True)
@@ -244,7 +258,9 @@ class CleaningVerbs:
         target = operation.Target.of(self.log, wanted)
         found = operation.find(self.log, target)
         if dry_run:
-            return receipt(self.log, wanted, target, found, exports.find(self.log, target.digest), dry_run=True, now=self.clock())
+            return receipt(
+                self.log, wanted, target, found, exports.find(self.log, target.digest), dry_run=True, now=self.clock()
+            )
         known = {one.digest for one in erased.entries(self.spark, self.root, self.uuid)}
         for _ in range(ATTEMPTS):
             if target.digest in known and not found.in_tables:
@@ -256,11 +272,15 @@ class CleaningVerbs:
                 break
             end = self._ready(pin=True)
         else:
-            raise Conflict(f"{self.name}: other writers were first again and again. Nothing was erased; try again later.")
+            raise Conflict(
+                f"{self.name}: other writers were first again and again. Nothing was erased; try again later."
+            )
         self.expire_snapshots()
         keeping.follow(self.log, self.config, now=self.clock())
         operation.vacuum(self.log, self._ready(pin=True))
-        done = receipt(self.log, wanted, target, found, exports.remove(self.log, target.digest), dry_run=False, now=self.clock())
+        done = receipt(
+            self.log, wanted, target, found, exports.remove(self.log, target.digest), dry_run=False, now=self.clock()
+        )
         LOGGER.info("%s: erased the key %s: %s", self.name, target.digest[:12], done.removed)
         return done
 

@@ -37,7 +37,11 @@ def winners_ahead(log: TopicLog, state: Progress, ends: Mapping[int, int], at: i
     replaced = changes.filter("old_offset IS NOT NULL").select("partition", F.col("old_offset").alias("offset"))
     stays = winners(log, state).join(replaced, ["partition", "offset"], "left_anti")
     new = changes.select(
-        "partition", "offset", "tombstone", F.lit(None).cast("timestamp").alias("delete_horizon"), F.lit(False).alias("remembered")
+        "partition",
+        "offset",
+        "tombstone",
+        F.lit(None).cast("timestamp").alias("delete_horizon"),
+        F.lit(False).alias("remembered"),
     )
     return frames.kept(stays.unionAll(new))
 
@@ -56,7 +60,9 @@ def due(now: int) -> Column:
     return F.col("tombstone") & ~F.col("remembered") & horizon
 
 
-def figures(rows: DataFrame, to: Mapping[int, int], partitions: int, *, now: int, forget_ms: int) -> dict[int, dict[str, int]]:
+def figures(
+    rows: DataFrame, to: Mapping[int, int], partitions: int, *, now: int, forget_ms: int
+) -> dict[int, dict[str, int]]:
     """By partition what becomes of silver's tombstones.
 
     Args:
@@ -78,12 +84,18 @@ def figures(rows: DataFrame, to: Mapping[int, int], partitions: int, *, now: int
     stamp = F.col("tombstone") & ~F.col("remembered") & F.col("delete_horizon").isNull() & (F.col("offset") < below)
     forget = F.col("remembered") & is_due(now, forget_ms)
     found = (
-        rows.filter("tombstone").groupBy("partition")
+        rows.filter("tombstone")
+        .groupBy("partition")
         .agg(
-            F.count_if(expires).alias("expired"), F.count_if(stamp).alias("stamped"), F.count_if(forget).alias("forgotten"),
+            F.count_if(expires).alias("expired"),
+            F.count_if(stamp).alias("stamped"),
+            F.count_if(forget).alias("forgotten"),
             F.coalesce(F.min(F.when(expires, F.col("offset"))), F.lit(-1)).alias("first"),
             F.coalesce(F.max(F.when(expires, F.col("offset"))), F.lit(-1)).alias("last"),
         )
         .collect()
-    )  # fmt: skip
-    return {row["partition"]: {name: int(row[name]) for name in ("expired", "stamped", "forgotten", "first", "last")} for row in found}
+    )
+    return {
+        row["partition"]: {name: int(row[name]) for name in ("expired", "stamped", "forgotten", "first", "last")}
+        for row in found
+    }

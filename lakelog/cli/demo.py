@@ -38,7 +38,19 @@ STEPS: Sequence[tuple[str, Sequence[Sequence[str]]]] = (
     (
         "A topic is a log and a table of the latest record per key. Here the key is a file's path, and the latest is the one with the"
         " largest timestamp, whatever the order of arrival.",
-        [["topic", "create", "files", "--key", "STRING", "--value", VALUE, "--config", "compaction.strategy=timestamp"]],
+        [
+            [
+                "topic",
+                "create",
+                "files",
+                "--key",
+                "STRING",
+                "--value",
+                VALUE,
+                "--config",
+                "compaction.strategy=timestamp",
+            ]
+        ],
     ),
     (
         "Append the first year of the history to the log, and fold the log into the table.",
@@ -60,7 +72,12 @@ STEPS: Sequence[tuple[str, Sequence[Sequence[str]]]] = (
 )
 # Each answers without Spark.
 NEXT: Sequence[Sequence[str]] = (
-    ["sql", "--engine", "duckdb", "SELECT key, count(*) AS changes FROM files_log GROUP BY key ORDER BY changes DESC LIMIT 5"],
+    [
+        "sql",
+        "--engine",
+        "duckdb",
+        "SELECT key, count(*) AS changes FROM files_log GROUP BY key ORDER BY changes DESC LIMIT 5",
+    ],
     ["read", "files", "--offset", "978", "--limit", "3"],
     ["latest", "files", "--at", "1", "--limit", "5"],
     ["topic", "describe", "files"],
@@ -95,9 +112,13 @@ def run(main: Callable[[Sequence[str]], int], *, folder: Path | None = None) -> 
             for command in commands:
                 output.line(f"\n$ {typed('lakelog', command)}")
                 if code := main(command):
-                    raise LakelogError(f"The demo stopped: `{typed('lakelog', command)}` ended with exit code {code}.", name="DEMO")
+                    raise LakelogError(
+                        f"The demo stopped: `{typed('lakelog', command)}` ended with exit code {code}.", name="DEMO"
+                    )
     output.line("")
-    tell(f"The lake lies in {where / 'lake'}, as plain Delta tables, and stays there: remove {where} when you are done. What next:")
+    tell(
+        f"The lake lies in {where / 'lake'}, as plain Delta tables, and stays there: remove {where} when you are done. What next:"
+    )
     output.line(f"\n  cd {shlex.quote(str(where))}")
     for command in NEXT:
         output.line("  " + typed(program(), command))
@@ -120,7 +141,9 @@ def tell(text: str) -> None:
 
 def typed(name: str, command: Sequence[str]) -> str:
     """A command as one would type it: in double quotes what holds single ones."""
-    return " ".join(f'"{word}"' if "'" in word and not set(word) & set('"$`\\!') else shlex.quote(word) for word in [name, *command])
+    return " ".join(
+        f'"{word}"' if "'" in word and not set(word) & set('"$`\\!') else shlex.quote(word) for word in [name, *command]
+    )
 
 
 def program() -> str:
@@ -133,7 +156,11 @@ def program() -> str:
 def inside(folder: Path) -> Iterator[None]:
     """Work in a folder, with its own lakelog.toml and nothing else saying where the lake is, on a Java that compiles little."""
     before = Path.cwd()
-    kept = {name: os.environ.pop(name) for name in ("LAKELOG_ROOT", "LAKELOG_CONFIG", "JDK_JAVA_OPTIONS") if name in os.environ}
+    kept = {
+        name: os.environ.pop(name)
+        for name in ("LAKELOG_ROOT", "LAKELOG_CONFIG", "JDK_JAVA_OPTIONS")
+        if name in os.environ
+    }
     os.environ["JDK_JAVA_OPTIONS"] = f"{kept.get('JDK_JAVA_OPTIONS', '')} {SHORT_LIVED}".strip()
     os.chdir(folder)
     try:

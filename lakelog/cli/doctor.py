@@ -65,7 +65,11 @@ def examine(settings: Callable[[], Settings], *, spark: bool = False) -> list[Ch
         checks.append(_failed("root", error))
     if spark:
         broken = [check.name for check in checks if check.state == "fail"]
-        checks.append(Check("spark", "fail", f"not tried: {', '.join(broken)} first", "See above.") if broken else try_spark(given))
+        checks.append(
+            Check("spark", "fail", f"not tried: {', '.join(broken)} first", "See above.")
+            if broken
+            else try_spark(given)
+        )
     return checks
 
 
@@ -78,7 +82,9 @@ def _failed(name: str, error: LakelogError, topic: str | None = None) -> Check:
 def report(checks: Sequence[Check], *, as_json: bool) -> None:
     """Print the findings, as text or as one JSON object."""
     if as_json:
-        return output.document({"ok": all(check.state != "fail" for check in checks), "checks": [check.to_dict() for check in checks]})
+        return output.document(
+            {"ok": all(check.state != "fail" for check in checks), "checks": [check.to_dict() for check in checks]}
+        )
     for check in checks:
         output.line(f"{MARKS[check.state]}  {check.name:<12} {check.found}")
         if check.todo:
@@ -140,7 +146,9 @@ def jars() -> Check:
     found = prerequisites.cached_jars(folder)
     if found:
         return Check("delta jars", "ok", f"{len(found)} in {folder}")
-    return Check("delta jars", "warn", f"not yet in {folder}", "The first Spark start fetches them, once: lakelog doctor --spark")
+    return Check(
+        "delta jars", "warn", f"not yet in {folder}", "The first Spark start fetches them, once: lakelog doctor --spark"
+    )
 
 
 def kafka() -> Iterator[Check]:
@@ -148,13 +156,22 @@ def kafka() -> Iterator[Check]:
     with contextlib.suppress(NotReady):
         found = prerequisites.cached_jars(prerequisites.kafka_folder())
         avro = "fastavro" if importlib.util.find_spec("fastavro") else "no fastavro (pip install 'lakelog[kafka]')"
-        yield Check("kafka", "ok", f"{len(found)} jars, {avro}" if found else f"no jars yet: the first Kafka source fetches them; {avro}")
+        yield Check(
+            "kafka",
+            "ok",
+            f"{len(found)} jars, {avro}" if found else f"no jars yet: the first Kafka source fetches them; {avro}",
+        )
 
 
 def lake(settings: Settings) -> Iterator[Check]:
     """Where the lake is, whether there is one, and whether two writers are safe there."""
     if not settings.root:
-        yield Check("root", "warn", "nothing says where the lake is", "Give --root, set LAKELOG_ROOT, or write root into lakelog.toml.")
+        yield Check(
+            "root",
+            "warn",
+            "nothing says where the lake is",
+            "Give --root, set LAKELOG_ROOT, or write root into lakelog.toml.",
+        )
         return
     root = settings.root
     if scheme_of(root) in S3_SCHEMES:
@@ -210,21 +227,27 @@ def disk(root: Path) -> Check:
     there = next(folder for folder in (root, *root.absolute().parents) if folder.exists())
     free = shutil.disk_usage(there).free
     if free < FREE_BYTES_LEAST:
-        return Check("disk", "warn", f"{free >> 20} MB free at {there}", "Make room: merges and time travel need space.")
+        return Check(
+            "disk", "warn", f"{free >> 20} MB free at {there}", "Make room: merges and time travel need space."
+        )
     return Check("disk", "ok", f"{free >> 30} GB free at {there}")
 
 
 def classes() -> Check:
     """The archive of Spark's classes, which makes its start quicker."""
     try:
-        archive = class_archive.class_archive(class_archive.beside_spark(prerequisites.cached_jars(prerequisites.jar_folder())))
+        archive = class_archive.class_archive(
+            class_archive.beside_spark(prerequisites.cached_jars(prerequisites.jar_folder()))
+        )
     except NotReady:
         return Check("class archive", "ok", "unknown before pyspark and delta-spark are installed")
     if archive is None:
         return Check("class archive", "ok", f"switched off ({class_archive.SWITCH}), or there is no Java")
     if archive.exists:
         return Check("class archive", "ok", f"{archive.file.stat().st_size >> 20} MB, {archive.file}")
-    return Check("class archive", "ok", "not made yet: `lakelog doctor --spark` makes it, or the first command that starts Spark")
+    return Check(
+        "class archive", "ok", "not made yet: `lakelog doctor --spark` makes it, or the first command that starts Spark"
+    )
 
 
 def try_spark(settings: Settings) -> Check:
@@ -244,7 +267,9 @@ def try_spark(settings: Settings) -> Check:
             return Check("spark", "fail", str(error), "See above.")
         except Exception as error:
             first = next(iter(str(error).splitlines()), type(error).__name__)
-            return Check("spark", "fail", first, f"Java's own words are in {prerequisites.cache_folder() / 'spark.log'}.")
+            return Check(
+                "spark", "fail", first, f"Java's own words are in {prerequisites.cache_folder() / 'spark.log'}."
+            )
         return Check("spark", "ok" if rows == 3 else "fail", f"Spark {version} wrote and read a Delta table")
 
 
@@ -267,7 +292,9 @@ def walk(spark: SparkSession, root: str) -> None:
     from lakelog.lake.lake import Lake
 
     lake = Lake(spark, root)
-    topic = lake.create_topic("orders", key="id BIGINT", value="name STRING, at TIMESTAMP", config={"compaction.strategy": "timestamp"})
+    topic = lake.create_topic(
+        "orders", key="id BIGINT", value="name STRING, at TIMESTAMP", config={"compaction.strategy": "timestamp"}
+    )
     topic.append([{"key": {"id": number}, "value": {"name": "a", "at": None}} for number in range(3)])
     topic.merge()
     topic.snapshot("first")

@@ -52,7 +52,9 @@ def lakelog(
     json: Json = False,
     yes: Yes = False,
     debug: Debug = False,
-    version: Annotated[bool, typer.Option("--version", callback=_version, is_eager=True, help="Show the version.")] = False,
+    version: Annotated[
+        bool, typer.Option("--version", callback=_version, is_eager=True, help="Show the version.")
+    ] = False,
 ) -> None:
     """Kafka-style compacted topics on Delta Lake: append, merge, query, travel in time."""
     context.obj = Call(root, config, json, yes, debug, context.obj or Signals())
@@ -70,7 +72,10 @@ app.add_typer(readers)
 
 @verb(app, example="lakelog doctor")
 def doctor(
-    call: Call, spark: Annotated[bool, typer.Option("--spark", help="Start Spark too, and write and read a small Delta table.")] = False
+    call: Call,
+    spark: Annotated[
+        bool, typer.Option("--spark", help="Start Spark too, and write and read a small Delta table.")
+    ] = False,
 ) -> None:
     """Tell what is wrong here, and what to do."""
     from lakelog.cli import doctor as checks
@@ -85,7 +90,10 @@ def doctor(
 def shell(
     call: Call,
     engine: Annotated[
-        str | None, typer.Option(metavar="duckdb|spark", help="Who answers queries; else DuckDB where the lake can be read without Java.")
+        str | None,
+        typer.Option(
+            metavar="duckdb|spark", help="Who answers queries; else DuckDB where the lake can be read without Java."
+        ),
     ] = None,
 ) -> None:
     """Type verbs and SQL, one start for all; or give a script on standard input."""
@@ -100,7 +108,9 @@ def shell(
     options = ["--root", settings.lake_root(), *(["--config", call.config] if call.config else [])]
     options += [f"--{flag}" for flag in ("json", "yes", "debug") if getattr(call, flag)]
     verbs = {name: [*getattr(one, "commands", ())] for name, one in typer.main.get_group(app).commands.items()}
-    opened = shells.Shell(main, options, verbs, settings.open_native if native else None, engine or ("duckdb" if native else "spark"))
+    opened = shells.Shell(
+        main, options, verbs, settings.open_native if native else None, engine or ("duckdb" if native else "spark")
+    )
     code = shells.converse(opened) if shells.is_terminal() else opened.script(standard_input())
     if code:
         raise typer.Exit(code)
@@ -108,7 +118,8 @@ def shell(
 
 @verb(app, example="lakelog demo --into ./demo")
 def demo(
-    call: Call, into: Annotated[Path | None, typer.Option(help="A new or empty folder; else a temporary one, which stays.")] = None
+    call: Call,
+    into: Annotated[Path | None, typer.Option(help="A new or empty folder; else a temporary one, which stays.")] = None,
 ) -> None:
     """The whole path on real data, step by step."""
     from lakelog.cli import demo as tour
@@ -132,7 +143,12 @@ def main(argv: Sequence[str] | None = None, signals: Signals | None = None) -> i
     try:
         with _while_read(), warnings.catch_warnings(), signals.guarding():
             warnings.simplefilter("ignore")
-            code = int(typer.main.get_command(app).main(args=arguments, prog_name="lakelog", standalone_mode=False, obj=signals) or 0)
+            code = int(
+                typer.main.get_command(app).main(
+                    args=arguments, prog_name="lakelog", standalone_mode=False, obj=signals
+                )
+                or 0
+            )
     except (KeyboardInterrupt, Exception) as error:
         caught = error
     # A run reports by itself what ended it.

@@ -12,7 +12,9 @@ from lakelog.terminal import output, told
 from lakelog.terminal.context import Call, Form, Limit, Name, verb
 from lakelog.terminal.input import key_of
 
-quarantine = typer.Typer(help="List, requeue and drop records that are not in the log.", no_args_is_help=True, rich_markup_mode=None)
+quarantine = typer.Typer(
+    help="List, requeue and drop records that are not in the log.", no_args_is_help=True, rich_markup_mode=None
+)
 
 Rule = Annotated[str | None, typer.Option(help="Only records that break this rule.")]
 Key = Annotated[str | None, typer.Option(help="Only records of this key: text, or JSON of another type.")]
@@ -43,9 +45,15 @@ SHOWN = (
 def check(
     call: Call,
     topic: Name,
-    init: Annotated[bool, typer.Option("--init", help="Write a starting set of suites from the topic's types and table.")] = False,
-    folder: Annotated[str | None, typer.Option(metavar="DIRECTORY", help="With --init: where to; else quality.suites.")] = None,
-    page: Annotated[str | None, typer.Option(metavar="FILE", help="Write the newest verdicts to this HTML file.")] = None,
+    init: Annotated[
+        bool, typer.Option("--init", help="Write a starting set of suites from the topic's types and table.")
+    ] = False,
+    folder: Annotated[
+        str | None, typer.Option(metavar="DIRECTORY", help="With --init: where to; else quality.suites.")
+    ] = None,
+    page: Annotated[
+        str | None, typer.Option(metavar="FILE", help="Write the newest verdicts to this HTML file.")
+    ] = None,
 ) -> None:
     """Audit the latest table with the topic's expectations; exit code 3 where it fails."""
     if folder is not None and not init:
@@ -71,9 +79,13 @@ def list_quarantine(
     key: Key = None,
     source: Source = None,
     token: Token = None,
-    since: Annotated[str | None, typer.Option(metavar="TIME", help="Only what was put there at or after this time.")] = None,
+    since: Annotated[
+        str | None, typer.Option(metavar="TIME", help="Only what was put there at or after this time.")
+    ] = None,
     until: Annotated[str | None, typer.Option(metavar="TIME", help="Only what was put there before it.")] = None,
-    closed: Annotated[bool, typer.Option("--closed", help="What has left it, without content: requeued, or dropped and why.")] = False,
+    closed: Annotated[
+        bool, typer.Option("--closed", help="What has left it, without content: requeued, or dropped and why.")
+    ] = False,
     format: Form = "table",
     limit: Limit = None,
 ) -> None:
@@ -84,10 +96,15 @@ def list_quarantine(
 
     output.check_form(format)
     target = call.lake([topic]).topic(topic)
-    times = {name: None if text is None else time_of(text, what=f"--{name}") for name, text in (("since", since), ("until", until))}
+    times = {
+        name: None if text is None else time_of(text, what=f"--{name}")
+        for name, text in (("since", since), ("until", until))
+    }
     shown = [*SHOWN[:6], *SHOWN[10:13], "outcome", "closed_at", "note"] if closed else list(SHOWN)
     with door(topic):
-        found: Any = target.quarantined(rule=rule, key=key_of(key, target), source=source, token=token, closed=closed, **times)
+        found: Any = target.quarantined(
+            rule=rule, key=key_of(key, target), source=source, token=token, closed=closed, **times
+        )
         rows.frame(found.orderBy(*order()).select(*shown), format, limit=limit, whole=call.json)
 
 
@@ -102,11 +119,15 @@ def requeue(
     end: End = None,
     source: Source = None,
     token: Token = None,
-    fix: Annotated[list[str] | None, typer.Option(metavar="COLUMN=SQL", help="Set a column to an SQL expression; may be repeated.")] = None,
+    fix: Annotated[
+        list[str] | None, typer.Option(metavar="COLUMN=SQL", help="Set a column to an SQL expression; may be repeated.")
+    ] = None,
     corrected: Annotated[
         str | None, typer.Option(metavar="FILE", help="Records in their place, one for each, as list orders them.")
     ] = None,
-    overwrite: Annotated[bool, typer.Option("--overwrite", help="Overwrite newer records of their keys (rule offset).")] = False,
+    overwrite: Annotated[
+        bool, typer.Option("--overwrite", help="Overwrite newer records of their keys (rule offset).")
+    ] = False,
     dry_run: Dry = False,
 ) -> None:
     """Append records of the quarantine to the log again, and take them out of it."""
@@ -114,9 +135,18 @@ def requeue(
     target = call.lake([topic], writing=not dry_run).topic(topic)
     with output.working(f"{topic}: requeueing"):
         done = target.requeue(
-            rule=rule, key=key_of(key, target), partition=partition, first=first, end=end, source=source, token=token, fix=fixes or None,
-            corrected=corrected, overwrite=overwrite, dry_run=dry_run,
-        )  # fmt: skip
+            rule=rule,
+            key=key_of(key, target),
+            partition=partition,
+            first=first,
+            end=end,
+            source=source,
+            token=token,
+            fix=fixes or None,
+            corrected=corrected,
+            overwrite=overwrite,
+            dry_run=dry_run,
+        )
     call.answer(done, told.requeued)
 
 
@@ -136,7 +166,13 @@ def drop(
 ) -> None:
     """Take records out of the quarantine for good; asks first. The reason is recorded."""
     target = call.lake([topic], writing=not dry_run).topic(topic)
-    which: dict[str, Any] = {"rule": rule, "key": key_of(key, target), "partition": partition, "first": first, "end": end}
+    which: dict[str, Any] = {
+        "rule": rule,
+        "key": key_of(key, target),
+        "partition": partition,
+        "first": first,
+        "end": end,
+    }
     which |= {"source": source, "token": token}
     planned = target.drop(reason, **which, dry_run=True)
     if not dry_run:

@@ -14,20 +14,29 @@ from lakelog.terminal import output
 from lakelog.terminal.context import Call, Engine, Form, Limit, Name, OfText, verb
 
 At = Annotated[
-    str | None, typer.Option("--at", metavar="POINT", help="As it was: a snapshot's name, a silver version, or a time (ISO 8601, UTC).")
+    str | None,
+    typer.Option(
+        "--at", metavar="POINT", help="As it was: a snapshot's name, a silver version, or a time (ISO 8601, UTC)."
+    ),
 ]
 
 
 def sql(
     call: Call,
     query: Annotated[
-        str, typer.Argument(metavar="QUERY", help="One SELECT, WITH, VALUES, SHOW, DESCRIBE or EXPLAIN; - reads it from stdin.")
+        str,
+        typer.Argument(
+            metavar="QUERY", help="One SELECT, WITH, VALUES, SHOW, DESCRIBE or EXPLAIN; - reads it from stdin."
+        ),
     ],
     at: At = None,
     format: Form = "table",
     limit: Limit = None,
     engine: Annotated[
-        str, typer.Option(metavar="spark|duckdb", help='duckdb is without Java, and in DuckDB\'s dialect ("offset" in quotes).')
+        str,
+        typer.Option(
+            metavar="spark|duckdb", help='duckdb is without Java, and in DuckDB\'s dialect ("offset" in quotes).'
+        ),
     ] = "spark",
 ) -> None:
     """Query the views of every topic.
@@ -45,10 +54,14 @@ def sql(
         query = standard_input().read().removeprefix("\ufeff")
     _, word = begun(query)
     if engine not in ("spark", "duckdb"):
-        raise InvalidRequest(f"--engine {engine}: must be one of spark, duckdb.{did_you_mean(engine, ('spark', 'duckdb'))}")
+        raise InvalidRequest(
+            f"--engine {engine}: must be one of spark, duckdb.{did_you_mean(engine, ('spark', 'duckdb'))}"
+        )
     lake = call.lake() if engine == "spark" else call.reading(engine="native")
     if at is not None and at.isdecimal() and len(lake.topics()) > 1:
-        raise InvalidRequest(f"--at {at}: every topic counts its own versions. Give a time, or ask one: lakelog latest TOPIC --at {at}")
+        raise InvalidRequest(
+            f"--at {at}: every topic counts its own versions. Give a time, or ask one: lakelog latest TOPIC --at {at}"
+        )
     with output.working("querying"), _query(engine), lake.reading(at):
         found = lake.sql(query, at=at, engine=engine)
         if word == "EXPLAIN" and format == "table" and not call.json:
@@ -83,7 +96,9 @@ def verify(
     repair: Annotated[
         bool, typer.Option("--repair", help="Mend what is wrong: a new epoch at the log's end, the latest table anew.")
     ] = False,
-    sample: Annotated[float, typer.Option(metavar="SHARE", help="Recompute this share of the keys, above 0 and at most 1.")] = 1.0,
+    sample: Annotated[
+        float, typer.Option(metavar="SHARE", help="Recompute this share of the keys, above 0 and at most 1.")
+    ] = 1.0,
 ) -> None:
     """Prove a topic by recomputation: other writers, offsets, the latest table."""
     if repair:
@@ -106,8 +121,14 @@ def _query(engine: str) -> Iterator[None]:
         return
     from pyspark import errors
 
-    wrong = (errors.AnalysisException, errors.ArithmeticException, errors.ArrayIndexOutOfBoundsException, errors.DateTimeException,
-             errors.NumberFormatException, errors.SparkRuntimeException)  # fmt: skip
+    wrong = (
+        errors.AnalysisException,
+        errors.ArithmeticException,
+        errors.ArrayIndexOutOfBoundsException,
+        errors.DateTimeException,
+        errors.NumberFormatException,
+        errors.SparkRuntimeException,
+    )
     try:
         yield
     except wrong as error:

@@ -27,9 +27,14 @@ def read(
     partition: Annotated[int | None, typer.Option(min=0, help="Only this partition.")] = None,
     offset: Annotated[int | None, typer.Option(min=0, help="From the first record at or above this offset.")] = None,
     since: Annotated[
-        str | None, typer.Option(metavar="POSITION|TIME|start|end", help="What came after it; the next position is told at the end.")
+        str | None,
+        typer.Option(
+            metavar="POSITION|TIME|start|end", help="What came after it; the next position is told at the end."
+        ),
     ] = None,
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on with what is appended, until interrupted or --limit.")] = False,
+    follow: Annotated[
+        bool, typer.Option("--follow", "-f", help="Go on with what is appended, until interrupted or --limit.")
+    ] = False,
     limit: Limit = None,
     format: Form = "table",
     engine: Engine = "auto",
@@ -87,7 +92,9 @@ def _since(topic: Topic, position: Position, format: str, limit: int | None, *, 
         limit = rows.TABLE_ROWS
     found = topic.read(since=position, max_records=limit)
     if whole:
-        return output.document({"records": list(rows.records(found.records, placed=True)), "next": found.next.to_dict()})
+        return output.document(
+            {"records": list(rows.records(found.records, placed=True)), "next": found.next.to_dict()}
+        )
     _shown(found.records, format, limit, whole=False)
     return output.say(f"next: {found.next.to_json()}")
 
@@ -122,7 +129,9 @@ def commit(
     call: Call,
     topic: Name,
     group: Annotated[str, typer.Argument(metavar="GROUP", help="The name of a group of readers.")],
-    position: Annotated[str, typer.Argument(metavar="POSITION|TIME|start|end", help="Where it is, as read --since tells it.")] = "end",
+    position: Annotated[
+        str, typer.Argument(metavar="POSITION|TIME|start|end", help="Where it is, as read --since tells it.")
+    ] = "end",
     forget: Annotated[bool, typer.Option("--forget", help="Take its registration away instead.")] = False,
 ) -> None:
     """Register where a group of readers is: the log is not truncated beyond it."""
@@ -140,14 +149,18 @@ def commit(
 def _committed(result: Committed) -> None:
     places = ", ".join(f"{index}: {offset}" for index, offset in result.position.offsets.items())
     holds = output.age(result.expires_ms - result.committed_ms)
-    output.line(f"{result.topic}: the group {result.group} is at {places} of epoch {result.position.epoch}; this holds the log for {holds}")
+    output.line(
+        f"{result.topic}: the group {result.group} is at {places} of epoch {result.position.epoch}; this holds the log for {holds}"
+    )
 
 
 @verb(readers, example="lakelog lag orders")
 def lag(
     call: Call,
     topic: Annotated[list[str] | None, typer.Argument(metavar="TOPIC", help="All topics when none is named.")] = None,
-    cleaning: Annotated[bool, typer.Option("--cleaning", help="Tell what there is to clean too, which takes longer.")] = False,
+    cleaning: Annotated[
+        bool, typer.Option("--cleaning", help="Tell what there is to clean too, which takes longer.")
+    ] = False,
     engine: Engine = "auto",
 ) -> None:
     """Show how far registered groups of readers are behind the log's end."""
@@ -158,7 +171,9 @@ def lag(
     if topic and unknown:
         raise unknown[0].error
     if call.json:
-        output.document({"root": lake.root, "topics": [*(one.to_dict() for one in found), *(one.to_dict() for one in unknown)]})
+        output.document(
+            {"root": lake.root, "topics": [*(one.to_dict() for one in found), *(one.to_dict() for one in unknown)]}
+        )
     else:
         columns = ["topic", "group", "position", "behind", "records", "waiting", "state", "holds the log for"]
         output.table(columns, [row for one in found for row in _lag_rows(one, lake.clock())])
@@ -174,24 +189,36 @@ def lag(
 def _lag_rows(lag: Lag, now: int) -> list[list[Any]]:
     return [
         [
-            lag.topic, one.group, ", ".join(f"{index}: {offset}" for index, offset in one.position.offsets.items()),
-            sum(one.offsets.values()), one.records, output.age(one.age_ms), one.answer,
+            lag.topic,
+            one.group,
+            ", ".join(f"{index}: {offset}" for index, offset in one.position.offsets.items()),
+            sum(one.offsets.values()),
+            one.records,
+            output.age(one.age_ms),
+            one.answer,
             "-" if one.expired else output.age(one.expires_ms - now),
         ]
         for one in lag.groups
-    ]  # fmt: skip
+    ]
 
 
 @verb(readers, example="lakelog truncate orders --to-snapshot latest --dry-run")
 def truncate(
     call: Call,
     topic: Name,
-    to_snapshot: Annotated[str | None, typer.Option("--to-snapshot", metavar="NAME", help="A snapshot's name or id.")] = None,
+    to_snapshot: Annotated[
+        str | None, typer.Option("--to-snapshot", metavar="NAME", help="A snapshot's name or id.")
+    ] = None,
     before: Annotated[
         str | None,
-        typer.Option(metavar="PARTITION:OFFSET", help="One partition below an offset, under cleanup.policy=delete; OFFSET -1 is its end."),
+        typer.Option(
+            metavar="PARTITION:OFFSET",
+            help="One partition below an offset, under cleanup.policy=delete; OFFSET -1 is its end.",
+        ),
     ] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Tell what would go and who needs it; change nothing.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Tell what would go and who needs it; change nothing.")
+    ] = False,
 ) -> None:
     """Cut the log off below a snapshot, or a partition below an offset: the latest table and all offsets stay."""
     if (to_snapshot is None) == (before is None):
@@ -221,7 +248,10 @@ def truncate(
 
 
 Rule = Annotated[
-    list[str] | None, typer.Option("--if", metavar="NAME=VALUE", help="Under another ordering rule: a setting of it; may be given again.")
+    list[str] | None,
+    typer.Option(
+        "--if", metavar="NAME=VALUE", help="Under another ordering rule: a setting of it; may be given again."
+    ),
 ]
 
 

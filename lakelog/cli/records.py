@@ -20,15 +20,22 @@ def append(
     call: Call,
     topic: Name,
     files: Annotated[
-        list[str] | None, typer.Argument(metavar="FILE", help="NDJSON, CSV or Parquet files, .gz too; - is standard input.")
+        list[str] | None,
+        typer.Argument(metavar="FILE", help="NDJSON, CSV or Parquet files, .gz too; - is standard input."),
     ] = None,
     source: Annotated[
         list[str] | None,
-        typer.Option("--from", metavar="SOURCE", help="A directory, or kafka://HOST:PORT/TOPIC, each file and message once."),
+        typer.Option(
+            "--from", metavar="SOURCE", help="A directory, or kafka://HOST:PORT/TOPIC, each file and message once."
+        ),
     ] = None,
-    mirror: Annotated[bool, typer.Option("--mirror", help="Of Kafka: keep partitions, offsets and timestamps.")] = False,
+    mirror: Annotated[
+        bool, typer.Option("--mirror", help="Of Kafka: keep partitions, offsets and timestamps.")
+    ] = False,
     decode: running.Decode = None,
-    format: Annotated[str | None, typer.Option(metavar="ndjson|csv|parquet", help="What the files are; else by their names.")] = None,
+    format: Annotated[
+        str | None, typer.Option(metavar="ndjson|csv|parquet", help="What the files are; else by their names.")
+    ] = None,
     delimiter: Delimiter = None,
     encoding: Encoding = None,
     null: Annotated[
@@ -39,13 +46,20 @@ def append(
         ),
     ] = None,
     expected_offset: Annotated[
-        list[str] | None, typer.Option(metavar="PARTITION:OFFSET", help="Refuse unless the partition's log ends there; may be repeated.")
+        list[str] | None,
+        typer.Option(metavar="PARTITION:OFFSET", help="Refuse unless the partition's log ends there; may be repeated."),
     ] = None,
     token: Annotated[str | None, typer.Option(help="A name for this batch: it is written at most once.")] = None,
-    epoch: Annotated[int | None, typer.Option(min=0, help="The generation of the log the writer knows; an older one is refused.")] = None,
-    bulk: Annotated[bool, typer.Option("--bulk", help="Write in chunks; killed and started again, go on where the log ends.")] = False,
+    epoch: Annotated[
+        int | None, typer.Option(min=0, help="The generation of the log the writer knows; an older one is refused.")
+    ] = None,
+    bulk: Annotated[
+        bool, typer.Option("--bulk", help="Write in chunks; killed and started again, go on where the log ends.")
+    ] = False,
     chunk: Annotated[int, typer.Option(min=1, help="With --bulk: records a chunk.")] = 1_000_000,
-    problems: Annotated[Path | None, typer.Option(metavar="FILE", help="Write every bad record's place and reason there.")] = None,
+    problems: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Write every bad record's place and reason there.")
+    ] = None,
 ) -> None:
     """Append files to a topic's log: as one batch, or with --bulk in chunks.
 
@@ -61,9 +75,13 @@ def append(
             raise InvalidRequest(
                 "--from takes the files or messages of a source once each: no FILE, --bulk, --token, --expected-offset, --epoch or --problems."
             )
-        return running.append_from(call, topic, source or [], said(format=format) | written, mirror=mirror, decode=decode)
+        return running.append_from(
+            call, topic, source or [], said(format=format) | written, mirror=mirror, decode=decode
+        )
     if bulk and (expected or token or epoch is not None or "-" in files):
-        raise InvalidRequest("--bulk names its chunks and expects their offsets itself: no --token, --expected-offset, --epoch or -.")
+        raise InvalidRequest(
+            "--bulk names its chunks and expects their offsets itself: no --token, --expected-offset, --epoch or -."
+        )
     call.require_input_free(files)
     require_files(files, format)
     with problems_to(problems) as listed:
@@ -75,19 +93,31 @@ def append(
             if bulk:
                 from lakelog.inputs.identity import of_files
 
-                loaded = target.load(paths, format=form, **written, identity=of_files(paths), chunk=chunk, tell=tell, problems=listed)
+                loaded = target.load(
+                    paths, format=form, **written, identity=of_files(paths), chunk=chunk, tell=tell, problems=listed
+                )
                 return call.answer(loaded, output.loaded)
-            result = target.append(paths, format=form, **written, expected_offset=expected, token=token, epoch=epoch, problems=listed)
+            result = target.append(
+                paths, format=form, **written, expected_offset=expected, token=token, epoch=epoch, problems=listed
+            )
     return call.answer(result, output.appended)
 
 
 def merge(
     call: Call,
     topic: Annotated[list[str], typer.Argument(metavar="TOPIC", help="The topics, merged one after the other.")],
-    max_records: Annotated[int | None, typer.Option(min=1, help="At most so many records, rounded up to whole batches.")] = None,
-    rebuild: Annotated[bool, typer.Option(help="Fold the whole log anew, as after a change of the ordering rule.")] = False,
-    expected_version: Annotated[int | None, typer.Option(min=0, help="Refuse unless the latest table is at this version.")] = None,
-    accept: Annotated[str | None, typer.Option(metavar="RUN", help="Let through what this run of the gate refused.")] = None,
+    max_records: Annotated[
+        int | None, typer.Option(min=1, help="At most so many records, rounded up to whole batches.")
+    ] = None,
+    rebuild: Annotated[
+        bool, typer.Option(help="Fold the whole log anew, as after a change of the ordering rule.")
+    ] = False,
+    expected_version: Annotated[
+        int | None, typer.Option(min=0, help="Refuse unless the latest table is at this version.")
+    ] = None,
+    accept: Annotated[
+        str | None, typer.Option(metavar="RUN", help="Let through what this run of the gate refused.")
+    ] = None,
     reason: Annotated[str | None, typer.Option(help="With --accept: why; recorded.")] = None,
 ) -> None:
     """Fold what was appended into the latest table."""
@@ -99,9 +129,15 @@ def merge(
     done: list[Mapping[str, Any]] = []
     for number, one in enumerate(topic, start=1):
         try:
-            with watching(f"{one}: merging" + (f", {number} of {len(topic)} topics" if len(topic) > 1 else ""), lake.spark):
+            with watching(
+                f"{one}: merging" + (f", {number} of {len(topic)} topics" if len(topic) > 1 else ""), lake.spark
+            ):
                 result = lake.topic(one).merge(
-                    max_records=max_records, rebuild=rebuild, expected_version=expected_version, accept=accept, reason=reason
+                    max_records=max_records,
+                    rebuild=rebuild,
+                    expected_version=expected_version,
+                    accept=accept,
+                    reason=reason,
                 )
         except LakelogError as error:
             if len(topic) > 1:
@@ -122,7 +158,9 @@ def _offsets(stated: Sequence[str]) -> dict[int, int]:
             raise InvalidRequest(f"--expected-offset {text}: write PARTITION:OFFSET, for example 0:120.")
         partition, offset = map(int, text.split(":"))
         if partition in found:
-            raise InvalidRequest(f"--expected-offset names partition {partition} twice: {found[partition]} and {offset}. Name each once.")
+            raise InvalidRequest(
+                f"--expected-offset names partition {partition} twice: {found[partition]} and {offset}. Name each once."
+            )
         found[partition] = offset
     return found
 

@@ -27,10 +27,14 @@ if TYPE_CHECKING:
     from lakelog.sources.configured import Lookup, Source
 
 From = Annotated[
-    list[str] | None, typer.Option("--from", metavar="SOURCE", help="A directory, or kafka://HOST:PORT/TOPIC; else lakelog.toml's sources.")
+    list[str] | None,
+    typer.Option(
+        "--from", metavar="SOURCE", help="A directory, or kafka://HOST:PORT/TOPIC; else lakelog.toml's sources."
+    ),
 ]
 Decode = Annotated[
-    str | None, typer.Option(metavar="key=FORM,value=FORM", help="Of Kafka: json, debezium, avro:FILE, avro:ID=FILE;ID=FILE.")
+    str | None,
+    typer.Option(metavar="key=FORM,value=FORM", help="Of Kafka: json, debezium, avro:FILE, avro:ID=FILE;ID=FILE."),
 ]
 DOING = {"append": "appending", "merge": "merging", "snapshot": "snapshot", "clean": "cleaning", "check": "checking"}
 
@@ -60,7 +64,10 @@ def append_from(
 
 
 Wait = Annotated[
-    str | None, typer.Option(metavar="TIME", help="Where another run is under way, wait so long: '10 minutes'; else refused with 75.")
+    str | None,
+    typer.Option(
+        metavar="TIME", help="Where another run is under way, wait so long: '10 minutes'; else refused with 75."
+    ),
 ]
 
 
@@ -94,11 +101,21 @@ def run(
     except BaseException as error:
         call.signals.defer()
         root = _root(call)
-        return _told(call, not_begun(root, topic, as_error(error), clock=system_clock, report=report, metrics=metrics_file))
+        return _told(
+            call, not_begun(root, topic, as_error(error), clock=system_clock, report=report, metrics=metrics_file)
+        )
     made = run_topic(
-        lake, topic, sources, watcher=_watcher(call, lake, topic, quiet), signals=call.signals, as_error=as_error,
-        report=report, metrics=metrics_file, wait_ms=wait_ms, lookup=lookup,
-    )  # fmt: skip
+        lake,
+        topic,
+        sources,
+        watcher=_watcher(call, lake, topic, quiet),
+        signals=call.signals,
+        as_error=as_error,
+        report=report,
+        metrics=metrics_file,
+        wait_ms=wait_ms,
+        lookup=lookup,
+    )
     return _told(call, made)
 
 
@@ -170,7 +187,8 @@ def status(
     call: Call,
     topic: Annotated[list[str] | None, typer.Argument(metavar="TOPIC", help="All topics when none is named.")] = None,
     html: Annotated[
-        Path | None, typer.Option("--html", metavar="FILE", help="Write a page there: growth, lag, runs, snapshots, verdicts.")
+        Path | None,
+        typer.Option("--html", metavar="FILE", help="Write a page there: growth, lag, runs, snapshots, verdicts."),
     ] = None,
     engine: Engine = "auto",
 ) -> None:
@@ -186,7 +204,9 @@ def status(
     if html is not None:
         _page(lake, found, html)
     if call.json:
-        output.document({"root": lake.root, "topics": [one.to_dict() for one in found], **({"html": str(html)} if html else {})})
+        output.document(
+            {"root": lake.root, "topics": [one.to_dict() for one in found], **({"html": str(html)} if html else {})}
+        )
     elif html is not None:
         output.line(f"{html}: {output.count(len(found), 'topic')} of {lake.root}")
     else:

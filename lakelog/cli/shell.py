@@ -33,9 +33,31 @@ Main = Callable[[Sequence[str], Signals], int]
 PROMPT, MORE = "lakelog> ", "      -> "
 ENGINES = ("duckdb", "spark")
 SQL_WORDS = (
-    "SELECT", "FROM", "WHERE", "GROUP BY", "ORDER BY", "LIMIT", "WITH", "JOIN", "ON", "AS", "AND", "OR", "NOT", "NULL", "IS", "IN", "COUNT(*)",
-    "SHOW TABLES", "DESCRIBE", "EXPLAIN", "VALUES", "DISTINCT", "HAVING", "DESC",
-)  # fmt: skip
+    "SELECT",
+    "FROM",
+    "WHERE",
+    "GROUP BY",
+    "ORDER BY",
+    "LIMIT",
+    "WITH",
+    "JOIN",
+    "ON",
+    "AS",
+    "AND",
+    "OR",
+    "NOT",
+    "NULL",
+    "IS",
+    "IN",
+    "COUNT(*)",
+    "SHOW TABLES",
+    "DESCRIBE",
+    "EXPLAIN",
+    "VALUES",
+    "DISTINCT",
+    "HAVING",
+    "DESC",
+)
 HELP = """A verb of the command line:  status · latest orders --limit 5 · topic list · append orders new.ndjson (help VERB tells of one)
 A query, ended by ;          SELECT * FROM orders;     (orders, orders_deleted, orders_log)
 engine duckdb | spark        who answers queries, each in its own dialect; now {engine}
@@ -92,10 +114,14 @@ class Shell:
         if first in LEAVING and len(words) == 1:
             return None
         if first in ("help", "?") and len(words) == 1:
-            output.line(HELP.format(engine=self.engine, verbs=textwrap.fill("Verbs: " + " ".join(sorted(self.verbs)), 100)))
+            output.line(
+                HELP.format(engine=self.engine, verbs=textwrap.fill("Verbs: " + " ".join(sorted(self.verbs)), 100))
+            )
             return 0
         if first == "help":
-            return self.main([*self.options, *(word.lower() for word in words[1:]), "--help"], Signals(ends_session=False))
+            return self.main(
+                [*self.options, *(word.lower() for word in words[1:]), "--help"], Signals(ends_session=False)
+            )
         if first == "engine":
             return self._choose(words[1:])
         unknown = unknown_word(text, self.verbs)
@@ -158,7 +184,9 @@ class Shell:
             named = [topic for topic in topics if re.search(rf"(?<!\w){topic}(_deleted)?(?!\w)", before)]
             columns = [name for topic in named or topics[:20] for name in self._columns_of(topic)]
             found = [*views, *columns, *SQL_WORDS]
-        return sorted({one for one in found if one.lower().startswith(typed.lower())}, key=lambda one: (found.index(one), one))
+        return sorted(
+            {one for one in found if one.lower().startswith(typed.lower())}, key=lambda one: (found.index(one), one)
+        )
 
     def _topics(self) -> list[str]:
         if self.lake is None:
@@ -187,7 +215,9 @@ def converse(shell: Shell) -> int:
         from prompt_toolkit.completion import Completer, Completion
         from prompt_toolkit.history import FileHistory, InMemoryHistory
     except ImportError as error:
-        raise NotReady("prompt_toolkit is not installed: pip install 'lakelog[local]'. A script on standard input needs none.") from error
+        raise NotReady(
+            "prompt_toolkit is not installed: pip install 'lakelog[local]'. A script on standard input needs none."
+        ) from error
 
     class Words(Completer):
         def get_completions(self, document: Any, complete_event: Any) -> Iterator[Completion]:
@@ -205,7 +235,9 @@ def converse(shell: Shell) -> int:
         # Nothing can be kept there.
         history = InMemoryHistory()
     session: Any = PromptSession(history=history, completer=Words(), complete_while_typing=False)
-    output.say(f"Verbs as on the command line, and queries ended by ; (answered by {shell.engine}). help tells more, Tab completes.")
+    output.say(
+        f"Verbs as on the command line, and queries ended by ; (answered by {shell.engine}). help tells more, Tab completes."
+    )
     text = ""
     # A Ctrl-C that comes when a statement has just ended.
     signal.signal(signal.SIGINT, signal.default_int_handler)

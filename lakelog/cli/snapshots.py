@@ -14,7 +14,9 @@ from lakelog.terminal.context import Call, Engine, Form, Limit, Name, verb
 if TYPE_CHECKING:
     from lakelog.reader_results import Exported
 
-snapshots = typer.Typer(help="Take, list, describe, compare, delete snapshots.", no_args_is_help=True, rich_markup_mode=None)
+snapshots = typer.Typer(
+    help="Take, list, describe, compare, delete snapshots.", no_args_is_help=True, rich_markup_mode=None
+)
 
 Topics = Annotated[str | None, typer.Argument(metavar="[TOPIC]", help="The topic.")]
 Which = Annotated[str, typer.Argument(metavar="NAME", help="The snapshot's name or id, or latest or earliest.")]
@@ -26,7 +28,9 @@ def create(
     call: Call,
     topic: Topics = None,
     name: Annotated[str | None, typer.Option(help="Its name; without one, retention may remove it.")] = None,
-    keep: Annotated[str | None, typer.Option(metavar="SPAN", help="How long the name is kept: '90 days', '12 hours', forever.")] = None,
+    keep: Annotated[
+        str | None, typer.Option(metavar="SPAN", help="How long the name is kept: '90 days', '12 hours', forever.")
+    ] = None,
     note: Annotated[str | None, typer.Option(help="A text for people.")] = None,
     at: Annotated[str | None, typer.Option(metavar="VERSION|TIME", help="That earlier state, without a merge.")] = None,
     all: Annotated[bool, typer.Option("--all", help="Of every topic, under one name.")] = False,
@@ -133,7 +137,9 @@ def _exported(result: Exported) -> None:
 def import_topic(
     call: Call,
     directory: Annotated[str, typer.Argument(metavar="DIRECTORY", help="An export.")],
-    name: Annotated[str | None, typer.Option("--name", metavar="TOPIC", help="The new topic's name; else the original's.")] = None,
+    name: Annotated[
+        str | None, typer.Option("--name", metavar="TOPIC", help="The new topic's name; else the original's.")
+    ] = None,
 ) -> None:
     """Make a topic of an export, under this root: offsets, epochs, rows and settings as they were."""
     from lakelog.reader_results import Imported
@@ -147,8 +153,12 @@ def import_topic(
 def restore(
     call: Call,
     topic: Topics = None,
-    to: Annotated[str, typer.Option("--to", metavar="POINT", help="A snapshot's name or id, a silver version, or a time.")] = "",
-    log: Annotated[str, typer.Option(metavar="truncate|keep", help="What lies beyond leaves the log, or is replayed.")] = "truncate",
+    to: Annotated[
+        str, typer.Option("--to", metavar="POINT", help="A snapshot's name or id, a silver version, or a time.")
+    ] = "",
+    log: Annotated[
+        str, typer.Option(metavar="truncate|keep", help="What lies beyond leaves the log, or is replayed.")
+    ] = "truncate",
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Tell what would be done, and do nothing.")] = False,
     all: Annotated[bool, typer.Option("--all", help="Every topic that has a snapshot of this name.")] = False,
 ) -> None:
@@ -166,7 +176,11 @@ def restore(
 
     def run(point: str, *, dry: bool) -> list[Any]:
         with output.working("comparing" if dry else "restoring"):
-            return lake.restore(point, log=log, dry_run=dry) if topic is None else [lake.topic(topic).restore(point, log=log, dry_run=dry)]
+            return (
+                lake.restore(point, log=log, dry_run=dry)
+                if topic is None
+                else [lake.topic(topic).restore(point, log=log, dry_run=dry)]
+            )
 
     if dry_run or not call.yes:
         planned = run(to, dry=True)
@@ -188,7 +202,9 @@ def restore(
     return None
 
 
-def maintain(call: Call, topic: Annotated[list[str], typer.Argument(metavar="TOPIC", help="The topics, one after the other.")]) -> None:
+def maintain(
+    call: Call, topic: Annotated[list[str], typer.Argument(metavar="TOPIC", help="The topics, one after the other.")]
+) -> None:
     """Write small files together, remove snapshots whose time is over, and old files; never past a kept snapshot."""
     lake = call.lake(topic[:1], writing=True)
     done = []
@@ -204,12 +220,23 @@ def maintain(call: Call, topic: Annotated[list[str], typer.Argument(metavar="TOP
 def clean(
     call: Call,
     topic: Annotated[list[str], typer.Argument(metavar="TOPIC", help="The topics, one after the other.")],
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Tell what would go from which segment; write nothing.")] = False,
-    force: Annotated[bool, typer.Option("--force", help="Whatever the dirty ratio; young segments stay all the same.")] = False,
-    roll: Annotated[bool, typer.Option("--roll", help="Close the active segments first, so that they are cleaned too.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Tell what would go from which segment; write nothing.")
+    ] = False,
+    force: Annotated[
+        bool, typer.Option("--force", help="Whatever the dirty ratio; young segments stay all the same.")
+    ] = False,
+    roll: Annotated[
+        bool, typer.Option("--roll", help="Close the active segments first, so that they are cleaned too.")
+    ] = False,
     max_bytes: Annotated[
         int | None,
-        typer.Option("--max-bytes", metavar="N", min=1, help="Octets of dirty segments to clean at most, the dirtiest partitions first."),
+        typer.Option(
+            "--max-bytes",
+            metavar="N",
+            min=1,
+            help="Octets of dirty segments to clean at most, the dirtiest partitions first.",
+        ),
     ] = None,
 ) -> None:
     """Merge, then remove from the log what nobody needs: superseded records, expired tombstones, old segments."""

@@ -23,7 +23,8 @@ WHOLE = {
         re.DOTALL,
     ),
     "spark": re.compile(
-        rf"(?<!\w)[rR](?:'[^']*'|\"[^\"]*\")|'(?:[^'\\]|\\.|'')*'|\"(?:[^\"\\]|\\.|\"\")*\"|`(?:[^`]|``)*`|{COMMENT}", re.DOTALL
+        rf"(?<!\w)[rR](?:'[^']*'|\"[^\"]*\")|'(?:[^'\\]|\\.|'')*'|\"(?:[^\"\\]|\\.|\"\")*\"|`(?:[^`]|``)*`|{COMMENT}",
+        re.DOTALL,
     ),
 }
 # What begins such a thing; where one is left, the thing goes on in the next line.

@@ -16,27 +16,48 @@ from lakelog.terminal.context import Call, Delimiter, Encoding, Engine, Name, sa
 from lakelog.terminal.input import settings_of
 from lakelog.terminal.words import spoken
 
-topics = typer.Typer(help="Create, list, describe, configure, delete topics.", no_args_is_help=True, rich_markup_mode=None)
-lakes = typer.Typer(help="Describe, configure the lake's defaults; upgrade its tables.", no_args_is_help=True, rich_markup_mode=None)
+topics = typer.Typer(
+    help="Create, list, describe, configure, delete topics.", no_args_is_help=True, rich_markup_mode=None
+)
+lakes = typer.Typer(
+    help="Describe, configure the lake's defaults; upgrade its tables.", no_args_is_help=True, rich_markup_mode=None
+)
 
-Settings = Annotated[list[str] | None, typer.Option("--config", metavar="NAME=VALUE", help="A setting; may be given again.")]
-Unset = Annotated[list[str] | None, typer.Option("--unset", metavar="NAME", help="A setting to take back; may be given again.")]
+Settings = Annotated[
+    list[str] | None, typer.Option("--config", metavar="NAME=VALUE", help="A setting; may be given again.")
+]
+Unset = Annotated[
+    list[str] | None, typer.Option("--unset", metavar="NAME", help="A setting to take back; may be given again.")
+]
 
 
-@verb(topics, example='lakelog topic create orders --key "order_id BIGINT" --value "status STRING, updated_at TIMESTAMP"')
+@verb(
+    topics, example='lakelog topic create orders --key "order_id BIGINT" --value "status STRING, updated_at TIMESTAMP"'
+)
 def create(
     call: Call,
     topic: Name,
     key: Annotated[
-        str | None, typer.Option(help="Type of the keys: an atomic type, or fields: 'order_id BIGINT, region STRING'. Default: BINARY.")
+        str | None,
+        typer.Option(
+            help="Type of the keys: an atomic type, or fields: 'order_id BIGINT, region STRING'. Default: BINARY."
+        ),
     ] = None,
     value: Annotated[str | None, typer.Option(help="Type of the values, likewise.")] = None,
     partitions: Annotated[int, typer.Option(help="How many partitions the log has, for good.")] = 1,
     setting: Settings = None,
-    like: Annotated[str | None, typer.Option(metavar="FILE", help="Take the types from a file's columns; shows them, and asks.")] = None,
-    key_columns: Annotated[str | None, typer.Option(metavar="NAMES", help="With --like: the columns that are the key, a,b.")] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="With --like: show the types, and create nothing.")] = False,
-    format: Annotated[str | None, typer.Option(metavar="ndjson|csv|parquet", help="What the file is; else by its name.")] = None,
+    like: Annotated[
+        str | None, typer.Option(metavar="FILE", help="Take the types from a file's columns; shows them, and asks.")
+    ] = None,
+    key_columns: Annotated[
+        str | None, typer.Option(metavar="NAMES", help="With --like: the columns that are the key, a,b.")
+    ] = None,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="With --like: show the types, and create nothing.")
+    ] = False,
+    format: Annotated[
+        str | None, typer.Option(metavar="ndjson|csv|parquet", help="What the file is; else by its name.")
+    ] = None,
     delimiter: Delimiter = None,
     encoding: Encoding = None,
 ) -> None:

@@ -112,9 +112,14 @@ class ClassArchive:
                 if not mine:
                     return
             subprocess.Popen(
-                [*LOWEST, sys.executable, "-c", MAKER], cwd=self.file.parent, env=environment, start_new_session=True,
-                stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-            )  # fmt: skip
+                [*LOWEST, sys.executable, "-c", MAKER],
+                cwd=self.file.parent,
+                env=environment,
+                start_new_session=True,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+            )
 
     @property
     def _lock(self) -> Path:

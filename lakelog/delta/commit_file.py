@@ -20,9 +20,19 @@ if TYPE_CHECKING:
 NAME = re.compile(r"\d{20}\.json")
 # What DESCRIBE HISTORY tells of a commit in the words of its file.
 HISTORY = (
-    "userId", "userName", "operation", "job", "notebook", "clusterId", "readVersion", "isolationLevel", "isBlindAppend", "operationMetrics",
-    "userMetadata", "engineInfo",
-)  # fmt: skip
+    "userId",
+    "userName",
+    "operation",
+    "job",
+    "notebook",
+    "clusterId",
+    "readVersion",
+    "isolationLevel",
+    "isBlindAppend",
+    "operationMetrics",
+    "userMetadata",
+    "engineInfo",
+)
 
 
 @dataclass(frozen=True)

@@ -88,7 +88,11 @@ def version_committed(spark: SparkSession, table: TableRef, sign: str, before: i
     if before is not None:
         version = _first_unsigned(spark, table, before)
     else:
-        version = int(told) if told and commit_file.note(spark, table, int(told)) == sign else version_with(spark, table, sign)
+        version = (
+            int(told)
+            if told and commit_file.note(spark, table, int(told)) == sign
+            else version_with(spark, table, sign)
+        )
     if version is None:
         raise Damaged(f"{table}: the history does not show the commit that was just made. Look at it before going on.")
     return version
@@ -99,7 +103,9 @@ def _first_unsigned(spark: SparkSession, table: TableRef, before: int) -> int | 
     from pyspark.sql import functions as F
 
     with door(table), interpreted(spark):
-        commits = spark.sql(f"DESCRIBE HISTORY {table.sql()}").filter((F.col("version") > before) & F.col("userMetadata").isNull())
+        commits = spark.sql(f"DESCRIBE HISTORY {table.sql()}").filter(
+            (F.col("version") > before) & F.col("userMetadata").isNull()
+        )
         writing = commits.filter(F.col("operation").rlike("^(CREATE|REPLACE)"))
         return writing.agg(F.min("version").alias("version")).collect()[0]["version"]  # type: ignore[no-any-return]
 
@@ -115,7 +121,9 @@ def version_with(spark: SparkSession, table: TableRef, sign: str) -> int | None:
         with door(table), interpreted(spark):
             commits = spark.sql(f"DESCRIBE HISTORY {table.sql()}{limit}")
             hidden = F.contains(F.element_at("operationParameters", F.lit("predicate")), F.lit(sign.encode().hex()))
-            found = commits.filter(F.contains("userMetadata", F.lit(sign)) | hidden).select("version").limit(1).collect()
+            found = (
+                commits.filter(F.contains("userMetadata", F.lit(sign)) | hidden).select("version").limit(1).collect()
+            )
         if found:
             return int(found[0]["version"])
     return None

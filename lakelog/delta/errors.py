@@ -12,11 +12,25 @@ from lakelog.errors import Conflict, Damaged, InvalidRequest, LakelogError, NotF
 from lakelog.model.names import TableRef, scheme_of, shown
 
 NOT_THERE = (
-    "DELTA_TABLE_NOT_FOUND", "DELTA_MISSING_DELTA_TABLE", "DELTA_TABLE_ONLY_OPERATION", "PATH_NOT_FOUND", "TABLE_OR_VIEW_NOT_FOUND",
-    "DELTA_PATH_DOES_NOT_EXIST", "SCHEMA_NOT_FOUND", "DELTA_NOT_A_DELTA_TABLE",
-)  # fmt: skip
-GONE = ("DELTA_UNSUPPORTED_TIME_TRAVEL", "DELTA_VERSIONS_NOT_CONTIGUOUS", "DELTA_CANNOT_RECREATE", "DELTA_TIMESTAMP",
-        "DELTA_VERSION_NOT_FOUND", "DELTA_FILE_NOT_FOUND", "VersionNotFound", "DELTA_NO_RECREATABLE")  # fmt: skip
+    "DELTA_TABLE_NOT_FOUND",
+    "DELTA_MISSING_DELTA_TABLE",
+    "DELTA_TABLE_ONLY_OPERATION",
+    "PATH_NOT_FOUND",
+    "TABLE_OR_VIEW_NOT_FOUND",
+    "DELTA_PATH_DOES_NOT_EXIST",
+    "SCHEMA_NOT_FOUND",
+    "DELTA_NOT_A_DELTA_TABLE",
+)
+GONE = (
+    "DELTA_UNSUPPORTED_TIME_TRAVEL",
+    "DELTA_VERSIONS_NOT_CONTIGUOUS",
+    "DELTA_CANNOT_RECREATE",
+    "DELTA_TIMESTAMP",
+    "DELTA_VERSION_NOT_FOUND",
+    "DELTA_FILE_NOT_FOUND",
+    "VersionNotFound",
+    "DELTA_NO_RECREATABLE",
+)
 
 # What RESTORE says, without a condition, where files of the version were removed; and Java, where a table's whole folder was
 # (over Connect the class of the exception is in brackets).
@@ -102,9 +116,17 @@ def lost_file(error: BaseException | None) -> str | None:
 def damaged(table: object, found: str) -> Damaged:
     """The refusal of a table of which a file is missing or broken."""
     # By the table, or where that is a topic's name, by the file: the last of the folders that tables lie in.
-    named = [str(table)] if isinstance(table, TableRef) else re.findall(r"[/.](bronze|silver|quarantine|runs|snapshots)/", found)
+    named = (
+        [str(table)]
+        if isinstance(table, TableRef)
+        else re.findall(r"[/.](bronze|silver|quarantine|runs|snapshots)/", found)
+    )
     is_silver = bool(named) and named[-1].endswith("silver")
-    anew = " If the log holds all its records, the latest table can be written anew, too: run merge with rebuild once." if is_silver else ""
+    anew = (
+        " If the log holds all its records, the latest table can be written anew, too: run merge with rebuild once."
+        if is_silver
+        else ""
+    )
     return Damaged(
         f"{table}: {found.rstrip('.')}. A file of the table is missing or broken: put it back from a copy before going on.{anew}"
     )
@@ -133,8 +155,9 @@ def translated(error: BaseException, table: object) -> LakelogError | None:
     if raised(error, SOURCE_CHANGED):
         return Refused(
             f"{table}: the source gave other records when it was read again: it changed while it was appended. Nothing was written. Append"
-            " files that stay as they are, then try again.", name="SOURCE_CHANGED",
-        )  # fmt: skip
+            " files that stay as they are, then try again.",
+            name="SOURCE_CHANGED",
+        )
     if condition.startswith(NOT_THERE) or FOLDER_GONE.search(str(error)):
         return NotFound(f"{table}: there is no Delta table or file of that name.")
     if is_out_of_date(error):
@@ -143,10 +166,18 @@ def translated(error: BaseException, table: object) -> LakelogError | None:
     if unknown:
         return no_version(table, int(unknown[1]), (int(unknown[2]), int(unknown[3])))
     if condition.startswith(GONE) or FILES_GONE.search(str(error)):
-        return NotFound(f"{table}: that version cannot be read any more or does not exist: {first}", name="SNAPSHOT_NOT_FOUND")
+        return NotFound(
+            f"{table}: that version cannot be read any more or does not exist: {first}", name="SNAPSHOT_NOT_FOUND"
+        )
     if (
         condition.startswith(
-            ("DELTA_TRUNCATED_TRANSACTION_LOG", "DELTA_STATE_RECOVER", "DELTA_LOG_FILE", "FAILED_READ_FILE", "DELTA_CHECKPOINT")
+            (
+                "DELTA_TRUNCATED_TRANSACTION_LOG",
+                "DELTA_STATE_RECOVER",
+                "DELTA_LOG_FILE",
+                "FAILED_READ_FILE",
+                "DELTA_CHECKPOINT",
+            )
         )
         or (not condition or condition.startswith(BROKEN_WITHIN))
         and BROKEN.search(str(error))
@@ -160,7 +191,9 @@ def translated(error: BaseException, table: object) -> LakelogError | None:
 UNWRITABLE = re.compile(
     r"DELTA_CANNOT_CREATE_LOG_PATH|Permission denied|AccessDenied|AccessControlException|Read-only file system|Mkdirs failed"
 )
-UNCONNECTED = re.compile(r"No FileSystem for scheme \W?(\w+)|Class (org\.apache\.hadoop\.fs\.\S+|com\.google\.\S+) not found")
+UNCONNECTED = re.compile(
+    r"No FileSystem for scheme \W?(\w+)|Class (org\.apache\.hadoop\.fs\.\S+|com\.google\.\S+) not found"
+)
 
 
 def _unreachable(error: BaseException, table: object) -> LakelogError | None:
@@ -177,7 +210,9 @@ def _unreachable(error: BaseException, table: object) -> LakelogError | None:
     found = UNWRITABLE.search(told)
     if found:
         why = "" if "_" in found[0] else f" ({found[0]})"
-        return NotReady(f"{place}: nothing can be written there{why}. Make it writable for the user who runs this, or name another root.")
+        return NotReady(
+            f"{place}: nothing can be written there{why}. Make it writable for the user who runs this, or name another root."
+        )
     return None
 
 
@@ -192,12 +227,16 @@ def source_door() -> Iterator[None]:
     except Exception as error:
         # Spark Connect looks for a file no sooner than it is read.
         gone = (
-            re.search(r"Path does not exist: (\S+?)\.?(?:\s|$)", str(error)) if condition_of(error).startswith("PATH_NOT_FOUND") else None
+            re.search(r"Path does not exist: (\S+?)\.?(?:\s|$)", str(error))
+            if condition_of(error).startswith("PATH_NOT_FOUND")
+            else None
         )
         if gone:
             raise NotFound(f"{shown(gone[1])}: there is no Delta table or file of that name.") from error
         if condition_of(error).startswith((*NOT_THERE, *GONE)) or FOLDER_GONE.search(str(error)):
-            raise NotFound(f"The source of the records cannot be read: {first_line(error).rstrip('.')}. Nothing was written.") from error
+            raise NotFound(
+                f"The source of the records cannot be read: {first_line(error).rstrip('.')}. Nothing was written."
+            ) from error
         if is_out_of_date(error):
             raise InvalidRequest(
                 "The table that the frame of the records reads has other columns by now, or is gone. Nothing was written. Read it anew."

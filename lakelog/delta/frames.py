@@ -43,7 +43,11 @@ def small_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, ...]]) 
     schema = pyarrow.schema([(name, kinds[kind]) for name, kind in columns])
     table = pyarrow.table([[row[index] for row in rows] for index in range(len(schema))], schema=schema)
     # Spark Connect asks for the schema of an empty table, although Arrow has it. What TIMESTAMP means is a setting of the session.
-    return spark.createDataFrame(table) if rows else spark.createDataFrame(table, schema=ddl.replace("TIMESTAMP", "TIMESTAMP_LTZ"))
+    return (
+        spark.createDataFrame(table)
+        if rows
+        else spark.createDataFrame(table, schema=ddl.replace("TIMESTAMP", "TIMESTAMP_LTZ"))
+    )
 
 
 def at_most(rows: DataFrame, number: int) -> DataFrame:
@@ -76,7 +80,9 @@ def in_python(rows: DataFrame) -> DataFrame:
 
     # Names of columns may be there twice.
     numbered = rows.toDF(*[f"_{place}" for place in range(len(fields))])
-    return numbered.select(*[_changed(F.col(f"_{place}"), field.dataType, changed).alias(field.name) for place, field in enumerate(fields)])
+    return numbered.select(
+        *[_changed(F.col(f"_{place}"), field.dataType, changed).alias(field.name) for place, field in enumerate(fields)]
+    )
 
 
 def _is_changed(kind: Any, changed: Set[str]) -> bool:
@@ -91,7 +97,11 @@ def _changed(column: Column, kind: Any, changed: Set[str]) -> Column:
 
     name = kind.typeName()
     # Of a struct with one name twice no field can be told from the other.
-    if not _is_changed(kind, changed) or name == "struct" and len({one.lower() for one in kind.names}) < len(kind.names):
+    if (
+        not _is_changed(kind, changed)
+        or name == "struct"
+        and len({one.lower() for one in kind.names}) < len(kind.names)
+    ):
         return column
     if name == "timestamp":
         return F.unix_micros(column)
@@ -102,7 +112,9 @@ def _changed(column: Column, kind: Any, changed: Set[str]) -> Column:
     if name == "map":
         return F.transform(
             F.map_entries(column),
-            lambda one: F.struct(_changed(one["key"], kind.keyType, changed), _changed(one["value"], kind.valueType, changed)),
+            lambda one: F.struct(
+                _changed(one["key"], kind.keyType, changed), _changed(one["value"], kind.valueType, changed)
+            ),
         )
     fields = [_changed(column[field.name], field.dataType, changed).alias(field.name) for field in kind.fields]
     return F.when(column.isNotNull(), F.struct(*fields))
@@ -112,7 +124,9 @@ def sums(rows: DataFrame, **columns: Column) -> dict[str, int]:
     """The sums of some columns over all rows; 0 of none. Cost: one Spark job."""
     from pyspark.sql import functions as F
 
-    found = rows.agg(*[F.coalesce(F.sum(column), F.lit(0)).alias(name) for name, column in columns.items()]).collect()[0]
+    found = rows.agg(*[F.coalesce(F.sum(column), F.lit(0)).alias(name) for name, column in columns.items()]).collect()[
+        0
+    ]
     return {name: int(found[name]) for name in columns}
 
 

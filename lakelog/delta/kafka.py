@@ -27,8 +27,13 @@ LOST = re.compile(
     r"KAFKA_DATA_LOSS|data may have been lost|OffsetOutOfRangeException|is greater than the end offset|don't match what are assigned",
     re.IGNORECASE,
 )
-MISSING = re.compile(r"Failed to find (the )?data source:? [`\"']?kafka|DATA_SOURCE_NOT_FOUND|find .*kafka.* data source", re.IGNORECASE)
-UNKNOWN = re.compile(r"UnknownTopicOrPartition|does not host this topic-partition|topic[^\n]{0,80} (does not|doesn't) exist", re.IGNORECASE)
+MISSING = re.compile(
+    r"Failed to find (the )?data source:? [`\"']?kafka|DATA_SOURCE_NOT_FOUND|find .*kafka.* data source", re.IGNORECASE
+)
+UNKNOWN = re.compile(
+    r"UnknownTopicOrPartition|does not host this topic-partition|topic[^\n]{0,80} (does not|doesn't) exist",
+    re.IGNORECASE,
+)
 DENIED = re.compile(
     r"((?:Sasl|Ssl)AuthenticationException|IllegalSaslStateException|UnsupportedSaslMechanismException"
     r"|(?:Topic|Group|Cluster)AuthorizationException)[: ]*([^\n]{0,200})"
@@ -39,7 +44,9 @@ UNREACHABLE = re.compile(
 )
 # Java does not say why; a name that cannot be resolved, or options that do not go together.
 REFUSED = re.compile(r"Failed to (create new KafkaAdminClient|construct kafka (consumer|admin client))", re.IGNORECASE)
-UNSOUND = re.compile(r"(ConfigException|No resolvable bootstrap urls|IllegalArgumentException|KafkaException)[: ]*([^\n]{0,200})")
+UNSOUND = re.compile(
+    r"(ConfigException|No resolvable bootstrap urls|IllegalArgumentException|KafkaException)[: ]*([^\n]{0,200})"
+)
 
 
 @dataclass(frozen=True)
@@ -83,7 +90,9 @@ def ends(spark: SparkSession, connection: Connection) -> dict[int, int]:
     """
     with door(connection):
         stream = (
-            spark.readStream.format("kafka").options(**connection.settings(), subscribe=connection.topic, startingOffsets="latest").load()
+            spark.readStream.format("kafka")
+            .options(**connection.settings(), subscribe=connection.topic, startingOffsets="latest")
+            .load()
         )
         query = stream.select("partition").writeStream.format("noop").trigger(availableNow=True).start()
         query.awaitTermination()
@@ -92,7 +101,8 @@ def ends(spark: SparkSession, connection: Connection) -> dict[int, int]:
         said = None if progress is None else json.loads(progress.json)["sources"][0]["endOffset"]
     if not said:
         raise Conflict(
-            f"{connection}: the broker did not tell where the topic ends. Nothing was written; try again.", name="NETWORK_EXCEPTION"
+            f"{connection}: the broker did not tell where the topic ends. Nothing was written; try again.",
+            name="NETWORK_EXCEPTION",
         )
     found = (json.loads(said) if isinstance(said, str) else said)[connection.topic]
     return {int(index): int(end) for index, end in sorted(found.items(), key=lambda one: int(one[0]))}
@@ -106,11 +116,15 @@ def records(spark: SparkSession, connection: Connection, spans: Mapping[int, tup
 
     assigned = json.dumps({connection.topic: sorted(spans)})
     with door(connection):
-        reader = spark.read.format("kafka").options(**connection.settings(), assign=assigned, startingOffsets=offsets(0))
+        reader = spark.read.format("kafka").options(
+            **connection.settings(), assign=assigned, startingOffsets=offsets(0)
+        )
         return reader.option("endingOffsets", offsets(1)).load()
 
 
-def firsts(spark: SparkSession, connection: Connection, partitions: Sequence[int], until: Mapping[int, int]) -> dict[int, int]:
+def firsts(
+    spark: SparkSession, connection: Connection, partitions: Sequence[int], until: Mapping[int, int]
+) -> dict[int, int]:
     """Partition to the offset of the first record below its end; that end where there is none. Cost: one Spark job, of each a record is read."""
     read = [
         records(spark, connection, {index: (EARLIEST, until[index])}).select("partition", "offset").limit(1)
@@ -158,7 +172,9 @@ def door(connection: Connection) -> Iterator[None]:
             raise
         if ours is None:
             first = connection.scrubbed(str(error).strip().splitlines()[0][:300])
-            ours = InvalidConfig(f"{connection}: the source cannot be read: {first}. Nothing was written. Correct the source's options.")
+            ours = InvalidConfig(
+                f"{connection}: the source cannot be read: {first}. Nothing was written. Correct the source's options."
+            )
         raise ours from (None if connection.secrets else error)
 
 
@@ -182,7 +198,10 @@ def translated(text: str, connection: Connection) -> LakelogError | None:
             f"{connection}: the broker denies access: {found[2] or found[1]}. Nothing was written. Correct the source's options."
         )
     if UNREACHABLE.search(text):
-        return Conflict(f"{connection}: the broker does not answer. Nothing was written; try again when it does.", name="NETWORK_EXCEPTION")
+        return Conflict(
+            f"{connection}: the broker does not answer. Nothing was written; try again when it does.",
+            name="NETWORK_EXCEPTION",
+        )
     if REFUSED.search(text):
         return InvalidConfig(
             f"{connection}: Kafka's client refuses its settings: there is no such host, or its options are wrong. Nothing was written. Correct"

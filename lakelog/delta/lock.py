@@ -130,8 +130,9 @@ class _TableLock:
                     raise self._unusable(error) from error
                 warnings.warn(
                     f"{self.file}: this file system has no locks. Delta cannot arbitrate two writers there: let one process write at a"
-                    " time.", stacklevel=2,
-                )  # fmt: skip
+                    " time.",
+                    stacklevel=2,
+                )
                 return None
             os.close(descriptor)
 

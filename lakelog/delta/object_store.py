@@ -25,7 +25,9 @@ if TYPE_CHECKING:
 
 S3_SCHEMES = ("s3", "s3a", "s3n")
 # Delta's LogStores that look first and write then, or rename, on S3 too.
-UNSAFE = re.compile(r"(io\.delta\.storage|org\.apache\.spark\.sql\.delta\.storage)\.(S3SingleDriver|GCS|HDFS|Azure|Local|Cloud)LogStore$")
+UNSAFE = re.compile(
+    r"(io\.delta\.storage|org\.apache\.spark\.sql\.delta\.storage)\.(S3SingleDriver|GCS|HDFS|Azure|Local|Cloud)LogStore$"
+)
 REMEDY = (
     "Let one process write at a time, or name a LogStore that can, such as Delta's with a lock table in DynamoDB (a jar of its own):"
     " spark.delta.logStore.{scheme}.impl=io.delta.storage.S3DynamoDBLogStore."
@@ -99,7 +101,11 @@ def warn_of_two_writers(spark: SparkSession, table: TableRef) -> None:
 
 def native_options(settings: Mapping[str, str]) -> dict[str, str]:
     """delta-rs' options for what Spark's settings say of S3; what they do not say, the environment does (``AWS_…``)."""
-    hadoop = {name.removeprefix("spark.hadoop."): value for name, value in settings.items() if name.startswith("spark.hadoop.fs.s3a.")}
+    hadoop = {
+        name.removeprefix("spark.hadoop."): value
+        for name, value in settings.items()
+        if name.startswith("spark.hadoop.fs.s3a.")
+    }
     options = {NATIVE[name]: value for name, value in hadoop.items() if name in NATIVE and value}
     endpoint = options.get("aws_endpoint", "")
     if endpoint and "://" not in endpoint:

@@ -44,7 +44,9 @@ def commits(spark: SparkSession, table: TableRef) -> list[Row]:
 
     with door(table), interpreted(spark):
         age = (F.unix_millis(F.current_timestamp()) - F.unix_millis("timestamp")).alias("age")
-        told = F.map_filter("operationParameters", lambda name, _: name.isin("properties", "version")).alias("operationParameters")
+        told = F.map_filter("operationParameters", lambda name, _: name.isin("properties", "version")).alias(
+            "operationParameters"
+        )
         rows = spark.sql(f"DESCRIBE HISTORY {table.sql()}").select("version", age, "operation", told).collect()
     return sorted(rows, key=lambda row: -int(row["version"]))
 
@@ -87,7 +89,9 @@ def files(rows: DataFrame) -> list[str]:
     return list(rows.inputFiles())
 
 
-def optimize(spark: SparkSession, table: TableRef, where: str | None = None, *, user_metadata: str | None = None) -> tuple[int, int]:
+def optimize(
+    spark: SparkSession, table: TableRef, where: str | None = None, *, user_metadata: str | None = None
+) -> tuple[int, int]:
     """Write small files of some partitions together. Returns how many files there are fewer: (removed, added).
 
     Args:

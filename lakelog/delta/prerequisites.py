@@ -42,7 +42,14 @@ CONNECTORS = {
     "gs": "com.google.cloud.bigdataoss:gcs-connector",
 }
 # What another program's settings would change about our Java process.
-LEAKING_VARIABLES = ("PYSPARK_SUBMIT_ARGS", "SPARK_HOME", "SPARK_CONF_DIR", "HADOOP_CONF_DIR", "SPARK_REMOTE", "SPARK_API_MODE")
+LEAKING_VARIABLES = (
+    "PYSPARK_SUBMIT_ARGS",
+    "SPARK_HOME",
+    "SPARK_CONF_DIR",
+    "HADOOP_CONF_DIR",
+    "SPARK_REMOTE",
+    "SPARK_API_MODE",
+)
 # By these PySpark knows that the session of its process is one of Connect's. Its children inherit them: a notebook's `!lakelog`, which has none.
 CONNECT_MODE = ("SPARK_CONNECT_MODE_ENABLED", "SPARK_LOCAL_REMOTE")
 
@@ -77,11 +84,17 @@ def check_java(environment: Mapping[str, str] = os.environ) -> int:
     remedy = "Install a JDK 17 or 21 (Debian: apt-get install openjdk-17-jre-headless) and set JAVA_HOME to it."
     command = java_command(environment)
     if command is None:
-        where = f"JAVA_HOME={environment['JAVA_HOME']} holds no bin/java" if environment.get("JAVA_HOME") else "no java on the PATH"
+        where = (
+            f"JAVA_HOME={environment['JAVA_HOME']} holds no bin/java"
+            if environment.get("JAVA_HOME")
+            else "no java on the PATH"
+        )
         raise NotReady(f"Spark needs Java 17 or 21: {where}. {remedy}")
     major = java_major(command)
     if major not in JAVA_MAJORS:
-        raise NotReady(f"Spark needs Java 17 or 21, but {command} is {f'version {major}' if major else 'not a working Java'}. {remedy}")
+        raise NotReady(
+            f"Spark needs Java 17 or 21, but {command} is {f'version {major}' if major else 'not a working Java'}. {remedy}"
+        )
     return major
 
 
@@ -107,12 +120,18 @@ def missing_connector(scheme: str, settings: Mapping[str, str]) -> str:
         scheme: of the URI, such as ``s3a``.
         settings: Spark's, as they were given; they may bring the connector.
     """
-    named = " ".join(text for name, text in settings.items() if name.startswith(("spark.jars", "spark.driver.extraClassPath")))
+    named = " ".join(
+        text for name, text in settings.items() if name.startswith(("spark.jars", "spark.driver.extraClassPath"))
+    )
     found = importlib.util.find_spec("pyspark")
     if found is None or scheme not in ("s3", *CONNECTORS):
         return ""
     if scheme == "s3":
-        return "" if "spark.hadoop.fs.s3.impl" in settings else "Spark calls this file system s3a: write s3a:// in place of s3://."
+        return (
+            ""
+            if "spark.hadoop.fs.s3.impl" in settings
+            else "Spark calls this file system s3a: write s3a:// in place of s3://."
+        )
     group, artifact = CONNECTORS[scheme].split(":")
     jars = Path((found.submodule_search_locations or [""])[0], "jars")
     if artifact in named or any(jars.glob(f"{artifact}*.jar")) or f"spark.hadoop.fs.{scheme}.impl" in settings:
@@ -227,16 +246,26 @@ def _resolve(coordinates: str, work: Path) -> list[Path]:
     settings = os.environ.get("LAKELOG_IVY_SETTINGS", str(work / "ivysettings.xml"))
     command = [
         str(Path(pyspark.__file__).parent / "bin" / "spark-submit"),
-        "--master", "local[1]", "--packages", coordinates,
-        "--conf", f"spark.jars.ivy={work / 'ivy'}", "--conf", f"spark.jars.ivySettings={settings}",
+        "--master",
+        "local[1]",
+        "--packages",
+        coordinates,
+        "--conf",
+        f"spark.jars.ivy={work / 'ivy'}",
+        "--conf",
+        f"spark.jars.ivySettings={settings}",
         str(work / "nothing.py"),
-    ]  # fmt: skip
+    ]
     environment = {name: value for name, value in os.environ.items() if name not in LEAKING_VARIABLES}
     environment |= {"PYSPARK_PYTHON": sys.executable, "PYSPARK_DRIVER_PYTHON": sys.executable}
     answer = subprocess.run(command, capture_output=True, text=True, env=environment, check=False)
     jars = sorted((work / "ivy" / "jars").glob("*.jar"))
     if answer.returncode != 0 or not jars:
-        trouble = [line.strip() for line in answer.stderr.splitlines() if "unresolved" in line.lower() or "exception" in line.lower()]
+        trouble = [
+            line.strip()
+            for line in answer.stderr.splitlines()
+            if "unresolved" in line.lower() or "exception" in line.lower()
+        ]
         reason = "; ".join(trouble[:3]) or answer.stderr.strip()[-300:]
         raise NotReady(
             f"The jars could not be fetched ({coordinates}): {reason}. "

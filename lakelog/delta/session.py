@@ -17,7 +17,14 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import prerequisites
 from lakelog.delta.class_archive import beside_spark, class_archive
-from lakelog.delta.prerequisites import LEAKING_VARIABLES, cache_folder, check_extras, check_java, delta_jars, kafka_jars
+from lakelog.delta.prerequisites import (
+    LEAKING_VARIABLES,
+    cache_folder,
+    check_extras,
+    check_java,
+    delta_jars,
+    kafka_jars,
+)
 from lakelog.errors import NotReady
 
 if TYPE_CHECKING:
@@ -53,7 +60,13 @@ LOG_MOST = 16 * 1024 * 1024
 # How Java begins when it says why it does not start.
 NOT_STARTED = ("Error", "Invalid", "Unrecognized", "Conflicting", "Exception in thread", "Could not")
 # What every start of Spark writes.
-CHATTER = ("WARNING: Using incubator", "Using Spark's default", "Setting default log level", "To adjust logging level", "NOTE: Picked up")
+CHATTER = (
+    "WARNING: Using incubator",
+    "Using Spark's default",
+    "Setting default log level",
+    "To adjust logging level",
+    "NOTE: Picked up",
+)
 
 
 @contextlib.contextmanager
@@ -232,7 +245,9 @@ def local_session(
                 builder = builder.config(name, value)
             return _asking_once(builder.getOrCreate())
     except Exception as error:
-        raise NotReady(f"Spark did not start: {_reason(error, written, before)} See {written} and `lakelog doctor`.") from error
+        raise NotReady(
+            f"Spark did not start: {_reason(error, written, before)} See {written} and `lakelog doctor`."
+        ) from error
 
 
 class _Remembered:

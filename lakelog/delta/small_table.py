@@ -56,12 +56,16 @@ class SmallTable:
             except Conflict as error:
                 if error.name == LOCKED or attempt == ATTEMPTS - 1:
                     raise
-                logging.getLogger("lakelog").warning("%s: another writer was first; try %d of %d", self.table, attempt + 2, ATTEMPTS)
+                logging.getLogger("lakelog").warning(
+                    "%s: another writer was first; try %d of %d", self.table, attempt + 2, ATTEMPTS
+                )
         return False
 
     def _create(self, spark: SparkSession) -> None:
         empty = frames.small_frame(spark, self.columns, [])
         try:
-            tables.create(empty, self.table, partitioned_by=self.partitioned_by, properties={FORMAT: str(FORMAT_VERSION)})
+            tables.create(
+                empty, self.table, partitioned_by=self.partitioned_by, properties={FORMAT: str(FORMAT_VERSION)}
+            )
         except Conflict:
             table_properties.wait_for(spark, self.table, FORMAT)

@@ -152,7 +152,10 @@ def within_retention(rows: DataFrame) -> DataFrame:
     """
     spark = rows.sparkSession
     if over_connect(spark):
-        with _planning, during(spark, {ENFORCE_RETENTION: _enforced_before[spark] or "true"} if spark in _enforced_before else {}):
+        with (
+            _planning,
+            during(spark, {ENFORCE_RETENTION: _enforced_before[spark] or "true"} if spark in _enforced_before else {}),
+        ):
             rows.schema  # noqa: B018
     return rows
 

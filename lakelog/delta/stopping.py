@@ -19,7 +19,9 @@ def running_tasks(spark: SparkSession) -> tuple[int, int] | None:
         stages = [stage for stage in map(tracker.getStageInfo, tracker.getActiveStageIds()) if stage is not None]
     except Exception:
         return None
-    return (sum(stage.numCompletedTasks for stage in stages), sum(stage.numTasks for stage in stages)) if stages else None
+    return (
+        (sum(stage.numCompletedTasks for stage in stages), sum(stage.numTasks for stage in stages)) if stages else None
+    )
 
 
 def end(spark: SparkSession, *, patience: float) -> None:

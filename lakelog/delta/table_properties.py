@@ -52,7 +52,9 @@ def read(spark: SparkSession, table: TableRef) -> dict[str, str] | None:
     return dict(found)
 
 
-def parsed(table: object, stored: Mapping[str, str], name: str, parse: Callable[[str], T], *, optional: bool = False) -> T:
+def parsed(
+    table: object, stored: Mapping[str, str], name: str, parse: Callable[[str], T], *, optional: bool = False
+) -> T:
     """A property of a table of lakelog's as the value that it stands for; ``optional`` is one without which there is a default.
 
     Raises:
@@ -63,7 +65,9 @@ def parsed(table: object, stored: Mapping[str, str], name: str, parse: Callable[
     except (AttributeError, InvalidConfig, LookupError, StopIteration, TypeError, ValueError) as error:
         found = f"is {stored[name]!r}, which lakelog does not write" if name in stored else "is missing"
         remedy = (
-            f"or take it off for the default: ALTER TABLE … UNSET TBLPROPERTIES ('{name}')" if optional else "DESCRIBE HISTORY tells it"
+            f"or take it off for the default: ALTER TABLE … UNSET TBLPROPERTIES ('{name}')"
+            if optional
+            else "DESCRIBE HISTORY tells it"
         )
         raise Damaged(
             f"{table}: its property {name} {found}. Give it the value that it had: ALTER TABLE … SET TBLPROPERTIES ('{name}' = '…'); {remedy}."
@@ -91,7 +95,9 @@ def require_readable(what: str, stored: Mapping[str, str], table: object = None)
     """
     written = stored.get(FORMAT, "1")
     if parsed(table or what, {FORMAT: written}, FORMAT, int) > FORMAT_VERSION:
-        raise InvalidConfig(f"{what} was written by a newer lakelog (format {written}, this one knows {FORMAT_VERSION}). Upgrade lakelog.")
+        raise InvalidConfig(
+            f"{what} was written by a newer lakelog (format {written}, this one knows {FORMAT_VERSION}). Upgrade lakelog."
+        )
 
 
 def require_writable(what: str, stored: Mapping[str, str]) -> None:
@@ -104,8 +110,9 @@ def require_writable(what: str, stored: Mapping[str, str]) -> None:
     if int(written) < FORMAT_VERSION:
         raise InvalidConfig(
             f"{what} has format {written}, this lakelog writes format {FORMAT_VERSION}: it can be read as it is; to write it, upgrade the lake"
-            " once (lake upgrade), when no older lakelog writes it any more. Nothing was changed.", name="UNSUPPORTED_VERSION",
-        )  # fmt: skip
+            " once (lake upgrade), when no older lakelog writes it any more. Nothing was changed.",
+            name="UNSUPPORTED_VERSION",
+        )
 
 
 def appears(spark: SparkSession, table: TableRef, name: str, value: str | None = None) -> bool:

@@ -83,7 +83,9 @@ def create(
         return version_committed(spark, table, sign, before)
 
 
-def overwrite(rows: DataFrame, table: TableRef, *, partitioned_by: tuple[str, ...], user_metadata: str | None = None) -> int:
+def overwrite(
+    rows: DataFrame, table: TableRef, *, partitioned_by: tuple[str, ...], user_metadata: str | None = None
+) -> int:
     """Replace all rows, the schema and the partitioning of a table in one commit; its properties and its identity stay.
 
     The rows may be made of the table itself, read in the transaction (`replace`). Where columns and partitioning stay as they are it is
@@ -223,7 +225,8 @@ def version_at(spark: SparkSession, table: TableRef, at: datetime.datetime) -> i
     if known is None:
         oldest = datetime.datetime.fromtimestamp(first / 1000, tz=datetime.timezone.utc).isoformat()
         raise NotFound(
-            f"{table}: there is nothing to read at {at.isoformat()}: its versions go back to {oldest}.", name="SNAPSHOT_NOT_FOUND"
+            f"{table}: there is nothing to read at {at.isoformat()}: its versions go back to {oldest}.",
+            name="SNAPSHOT_NOT_FOUND",
         )
     return int(known)
 
@@ -279,7 +282,9 @@ def merge(
             forget_version(spark)
             with during(spark, settings):
                 condition = on if carries(spark, sign) else f"{on} AND {marked(f's.{quoted(source.columns[0])}', sign)}"
-                answer = spark.sql(f"MERGE INTO {table.sql()} t USING {quoted(view)} s ON {condition} {clauses}").collect()
+                answer = spark.sql(
+                    f"MERGE INTO {table.sql()} t USING {quoted(view)} s ON {condition} {clauses}"
+                ).collect()
             if not answer or not answer[0][0]:
                 return None
             return version_committed(spark, table, sign)

@@ -98,7 +98,9 @@ def _from_pandas(source: Any) -> tuple[pyarrow.Table, Sequence[str | None]]:
     for place in range(source.shape[1]):
         column = source.iloc[:, place]
         floats = getattr(column.dtype, "kind", "") == "f" and type(column.dtype).__module__.startswith("numpy")
-        arrays.append(pyarrow.array(column.to_numpy(), from_pandas=False) if floats else pyarrow.Array.from_pandas(column))
+        arrays.append(
+            pyarrow.array(column.to_numpy(), from_pandas=False) if floats else pyarrow.Array.from_pandas(column)
+        )
         if source.columns[place] == "value" and not floats:
             problems = _guessed_deletes(source, column)
     return pyarrow.Table.from_arrays(arrays, [str(name) for name in source.columns]), problems
@@ -115,7 +117,11 @@ def _guessed_deletes(source: Any, column: Any) -> list[str | None]:
     for value, lost, said in zip(column, column.isna(), flagged, strict=True):
         guessed = lost and value is not None and not said
         name = next((name for sign, name in missing.items() if value is sign), "NaN")
-        found.append(f"value is {name}: a delete is not guessed; a value of None, or a tombstone flag, says it" if guessed else None)
+        found.append(
+            f"value is {name}: a delete is not guessed; a value of None, or a tombstone flag, says it"
+            if guessed
+            else None
+        )
     return found
 
 
@@ -167,7 +173,9 @@ def _readable(kind: Any, where: str) -> Any:
     if are.is_timestamp(kind):
         return pyarrow.timestamp("us", "UTC" if kind.tz else None)
     if are.is_struct(kind):
-        return pyarrow.struct([pyarrow.field(field.name, _readable(field.type, f"{where}.{field.name}")) for field in kind])
+        return pyarrow.struct(
+            [pyarrow.field(field.name, _readable(field.type, f"{where}.{field.name}")) for field in kind]
+        )
     if are.is_map(kind):
         return pyarrow.map_(_readable(kind.key_type, where), _readable(kind.item_type, where))
     if are.is_list(kind) or are.is_large_list(kind) or are.is_fixed_size_list(kind) or "list_view" in str(kind):
@@ -189,8 +197,19 @@ def _quoted(name: str) -> str:
 def _sql(kind: Any) -> str:
     from pyarrow import types as are
 
-    names = {"bool": "BOOLEAN", "int8": "TINYINT", "int16": "SMALLINT", "int32": "INT", "int64": "BIGINT", "float": "FLOAT", "double": "DOUBLE",
-             "string": "STRING", "binary": "BINARY", "date32[day]": "DATE", "null": "VOID"}  # fmt: skip
+    names = {
+        "bool": "BOOLEAN",
+        "int8": "TINYINT",
+        "int16": "SMALLINT",
+        "int32": "INT",
+        "int64": "BIGINT",
+        "float": "FLOAT",
+        "double": "DOUBLE",
+        "string": "STRING",
+        "binary": "BINARY",
+        "date32[day]": "DATE",
+        "null": "VOID",
+    }
     if are.is_decimal(kind):
         return f"DECIMAL({kind.precision},{kind.scale})"
     if are.is_timestamp(kind):
@@ -221,14 +240,18 @@ def normalized(batch: pyarrow.RecordBatch, schema: pyarrow.Schema) -> pyarrow.Re
         if pyarrow.types.is_timestamp(column.type) and column.type.unit == "ns":
             whole = compute.multiply(compute.divide(column.cast(pyarrow.int64()), 1000), 1000)
             for row in compute.indices_nonzero(compute.not_equal(column.cast(pyarrow.int64()), whole)).to_pylist():
-                problems[row] = problems[row] or f"{field.name} has nanoseconds, a timestamp has microseconds: {column[row]}"
+                problems[row] = (
+                    problems[row] or f"{field.name} has nanoseconds, a timestamp has microseconds: {column[row]}"
+                )
             column = whole.cast(column.type)
         try:
             arrays.append(column.cast(field.type))
         except pyarrow.ArrowException as error:
             problems = [problem or f"{field.name}: {error}" for problem in problems]
             arrays.append(pyarrow.nulls(batch.num_rows, field.type))
-    return pyarrow.RecordBatch.from_arrays([*arrays, pyarrow.array(problems, pyarrow.string())], [*schema.names, PROBLEM])
+    return pyarrow.RecordBatch.from_arrays(
+        [*arrays, pyarrow.array(problems, pyarrow.string())], [*schema.names, PROBLEM]
+    )
 
 
 # ---- Parquet ----
@@ -275,7 +298,9 @@ def schema_of(_: str, data: Any) -> Iterator[pyarrow.RecordBatch]:
     import pyarrow
     from pyarrow import parquet as files
 
-    yield pyarrow.RecordBatch.from_arrays([pyarrow.array([files.read_schema(data).serialize().to_pybytes()], pyarrow.binary())], ["schema"])
+    yield pyarrow.RecordBatch.from_arrays(
+        [pyarrow.array([files.read_schema(data).serialize().to_pybytes()], pyarrow.binary())], ["schema"]
+    )
 
 
 def parquet_batches(uri: str, data: Any, *, schema: pyarrow.Schema, src: str) -> Iterator[pyarrow.RecordBatch]:
@@ -285,4 +310,6 @@ def parquet_batches(uri: str, data: Any, *, schema: pyarrow.Schema, src: str) ->
 
     for batch in files.ParquetFile(data).iter_batches(batch_size=20_000):
         made = normalized(batch, schema)
-        yield pyarrow.RecordBatch.from_arrays([pyarrow.array([uri] * batch.num_rows), *made.columns], [src, *made.schema.names])
+        yield pyarrow.RecordBatch.from_arrays(
+            [pyarrow.array([uri] * batch.num_rows), *made.columns], [src, *made.schema.names]
+        )

@@ -33,7 +33,9 @@ def schemas(text: str, where: str) -> dict[int, str]:
     try:
         import fastavro
     except ImportError as error:
-        raise NotReady("fastavro is not installed: Avro needs it. Install it with: pip install 'lakelog[kafka]'") from error
+        raise NotReady(
+            "fastavro is not installed: Avro needs it. Install it with: pip install 'lakelog[kafka]'"
+        ) from error
     found: dict[int, str] = {}
     for one in text.split(";"):
         identity, file = named(one, where)
@@ -43,7 +45,9 @@ def schemas(text: str, where: str) -> dict[int, str]:
         except OSError as error:
             raise InvalidConfig(f"{where}: {file} cannot be read: {error.strerror}.", setting=where) from error
         except Exception as error:
-            raise InvalidConfig(f"{where}: {file} is no Avro schema: {str(error).splitlines()[0][:200]}.", setting=where) from error
+            raise InvalidConfig(
+                f"{where}: {file} is no Avro schema: {str(error).splitlines()[0][:200]}.", setting=where
+            ) from error
         found[identity] = json.dumps(schema)
     return found
 
@@ -59,7 +63,8 @@ def named(text: str, where: str) -> tuple[int, str]:
         return int(head), tail.strip()
     if equals or not head:
         raise InvalidConfig(
-            f"{where}: avro needs a schema file, avro:FILE, or one for each identity of a wire header: avro:7=FILE;9=FILE.", setting=where
+            f"{where}: avro needs a schema file, avro:FILE, or one for each identity of a wire header: avro:7=FILE;9=FILE.",
+            setting=where,
         )
     return WITHOUT, head
 
@@ -94,7 +99,10 @@ def decoded(octets: bytes | None, known: Mapping[int, str]) -> tuple[str | None,
         identity = int.from_bytes(octets[1:HEADER], "big")
         octets = octets[HEADER:]
         if identity not in known:
-            return None, f"was written with schema {identity}, of which there is no file: known are {', '.join(map(str, sorted(known)))}"
+            return (
+                None,
+                f"was written with schema {identity}, of which there is no file: known are {', '.join(map(str, sorted(known)))}",
+            )
     try:
         value, rest = _read(octets, known[identity])
     except Exception as error:

@@ -101,7 +101,9 @@ def frame(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tup
     # Plain values: what travels to Spark's tasks must not need this package there.
     said = {name: getattr(options, name) for name in ("delimiter", "encoding", "codec", "octets", "errors")}
     read = functools.partial(batches, names=names, of=of, options=SimpleNamespace(**said, null=options.null or ""))
-    return read_by(spark, paths, read, f"src STRING, line BIGINT, problem STRING, rest BOOLEAN, raw STRING, {columns}"), names
+    return read_by(
+        spark, paths, read, f"src STRING, line BIGINT, problem STRING, rest BOOLEAN, raw STRING, {columns}"
+    ), names
 
 
 def header(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tuple[list[str], str]:
@@ -114,7 +116,9 @@ def header(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tu
 
     lines = spark.read.option("lineSep", "\n").text(list(paths)).filter(F.col("_metadata.file_block_start") == 0)
     lines = lines.select(
-        F.col("value").cast("binary").alias("line"), F.col("_metadata.file_path").alias("src"), F.btrim("value", F.lit(" \r")).alias("t")
+        F.col("value").cast("binary").alias("line"),
+        F.col("_metadata.file_path").alias("src"),
+        F.btrim("value", F.lit(" \r")).alias("t"),
     )
     # Without the text: Spark Connect sends none that is not UTF-8.
     first = lines.filter(F.length("t") > 0).select("line", "src").limit(1).collect()
@@ -129,7 +133,9 @@ def header(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tu
             f"{src}, line 1: is not {options.encoding} text. Name the encoding (encoding='cp1252', for example)."
         ) from error
     except csv.Error as error:
-        raise InvalidRequest(f"{src}, line 1: the column names cannot be read: {error}.{_other_delimiter(text, options)}") from error
+        raise InvalidRequest(
+            f"{src}, line 1: the column names cannot be read: {error}.{_other_delimiter(text, options)}"
+        ) from error
     hint = _other_delimiter(text, options)
     if len(names) == 1 and hint:
         raise InvalidRequest(f"{src}: its first line has no {options.delimiter!r}.{hint}")
@@ -138,7 +144,10 @@ def header(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tu
         nameless = "column {} has no name.".format(names.index("") + 1 if "" in names else 0)
         if names[0] == "":
             nameless += " pandas writes its index so: write the file with to_csv(…, index=False), or name the index."
-        raise InvalidRequest(f"{src}, line 1: " + (f"the column {repeated[0]!r} is named twice." if repeated and repeated[0] else nameless))
+        raise InvalidRequest(
+            f"{src}, line 1: "
+            + (f"the column {repeated[0]!r} is named twice." if repeated and repeated[0] else nameless)
+        )
     return names, src
 
 
@@ -157,7 +166,9 @@ def _other_delimiter(text: str, options: CsvOptions) -> str:
 # ---- within Spark's tasks ----
 
 
-def batches(src: str, data: Any, *, names: list[str], of: str, options: SimpleNamespace) -> Iterator[pyarrow.RecordBatch]:
+def batches(
+    src: str, data: Any, *, names: list[str], of: str, options: SimpleNamespace
+) -> Iterator[pyarrow.RecordBatch]:
     """The records of a file; one that cannot be read has a problem in place of its fields.
 
     Behind a problem of the ``rest`` of the file nothing is read: where the next record begins, or what its fields are, is not certain.
@@ -171,7 +182,10 @@ def batches(src: str, data: Any, *, names: list[str], of: str, options: SimpleNa
             first = False
             if fields == names:
                 continue
-            rest, problem = True, f"names the columns {', '.join(fields)[:200]}, but {of} names {', '.join(names)[:200]}: append it alone"
+            rest, problem = (
+                True,
+                f"names the columns {', '.join(fields)[:200]}, but {of} names {', '.join(names)[:200]}: append it alone",
+            )
         elif problem is None and len(fields) != len(names):
             problem = f"does not have as many fields as the first line names: {len(fields)} instead of {len(names)}"
         lines = "" if rest else "".join(raw)
@@ -218,7 +232,12 @@ def records(data: Any, options: SimpleNamespace) -> Iterator[tuple[int, list[str
             )
             return
         except (OSError, EOFError, ValueError) as error:
-            yield before + 1, [], raw, f"cannot be read, here or shortly after: the file is broken, or not what its name says ({error})"
+            yield (
+                before + 1,
+                [],
+                raw,
+                f"cannot be read, here or shortly after: the file is broken, or not what its name says ({error})",
+            )
             return
         if fields:
             yield before + 1, fields, raw, None
@@ -250,7 +269,9 @@ def batch(rows: list[tuple[Any, ...]], options: SimpleNamespace) -> pyarrow.Reco
     def made() -> pyarrow.RecordBatch:
         columns = list(zip(*rows))  # noqa: B905
         # Of a record that can be read its fields say all.
-        columns[4] = tuple(None if problem is None else as_read(raw, options) for problem, raw in zip(columns[2], columns[4]))  # noqa: B905
+        columns[4] = tuple(
+            None if problem is None else as_read(raw, options) for problem, raw in zip(columns[2], columns[4])  # noqa: B905
+        )
         arrays = [pyarrow.array(column, kinds.get(index, pyarrow.string())) for index, column in enumerate(columns)]
         names = ["src", "line", "problem", "rest", "raw", *[f"c{index}" for index in range(len(arrays) - 5)]]
         return pyarrow.RecordBatch.from_arrays(arrays, names)

@@ -53,7 +53,11 @@ class Decoding:
             InvalidConfig: a side or a form is unknown, or a schema file is wrong.
         """
         forms = {side: form(side, text, where) for side, text in said.items()}
-        read = {side: avro.schemas(said[side].partition(":")[2], f"{where}.{side}") for side, one in forms.items() if one == "avro"}
+        read = {
+            side: avro.schemas(said[side].partition(":")[2], f"{where}.{side}")
+            for side, one in forms.items()
+            if one == "avro"
+        }
         return cls(forms, read)
 
     def side(self, rows: DataFrame, side: str, kind: DataType) -> tuple[DataFrame, Decoded]:
@@ -93,12 +97,16 @@ def form(side: str, text: str, where: str) -> str:
         InvalidConfig: it is unknown.
     """
     if side not in SIDES:
-        raise InvalidConfig(f"{where}: there is no side {side}.{did_you_mean(side, SIDES)} Messages have a key and a value.", setting=where)
+        raise InvalidConfig(
+            f"{where}: there is no side {side}.{did_you_mean(side, SIDES)} Messages have a key and a value.",
+            setting=where,
+        )
     found, _, more = text.partition(":")
     if found not in FORMS or (more and found != "avro"):
         hint = did_you_mean(found, FORMS) if found not in FORMS else ""
         raise InvalidConfig(
-            f"{where}.{side}: {text} is unknown.{hint} Forms: json, debezium, avro:FILE, avro:ID=FILE;ID=FILE.", setting=where
+            f"{where}.{side}: {text} is unknown.{hint} Forms: json, debezium, avro:FILE, avro:ID=FILE;ID=FILE.",
+            setting=where,
         )
     if found == "avro":
         for one in more.split(";"):
@@ -127,7 +135,9 @@ def _unreadable(side: str) -> Column:
     problem = F.when(~F.is_valid_utf8(text), f"{side} is not UTF-8 text")
     problem = problem.when(text.isNotNull() & F.col(f"{side}_halves").isNull(), f"{side} is not JSON")
     problem = problem.when(text.isNotNull() & ~is_whole(F.col(f"{side}_halves")), f"{side} is not one JSON value")
-    return problem.when(lone_surrogate(text), f"{side} has half of a surrogate pair (\\ud800 to \\udfff), which is no text")
+    return problem.when(
+        lone_surrogate(text), f"{side} has half of a surrogate pair (\\ud800 to \\udfff), which is no text"
+    )
 
 
 def _payload(json: Column) -> Column:
@@ -152,7 +162,8 @@ def _change(problem: Column, kind: DataType, zoned: bool) -> Decoded:
     there = F.col("value").isNotNull()
     wrong = F.when(there & op.isNull(), "value is no change of Debezium's: it has no op")
     wrong = wrong.when(
-        there & ~op.isin(*ROWS, GONE), F.concat(F.lit("value: op "), op, F.lit(" is no change of a row, as c, r, u and d are"))
+        there & ~op.isin(*ROWS, GONE),
+        F.concat(F.lit("value: op "), op, F.lit(" is no change of a row, as c, r, u and d are")),
     )
     empty = row.isNull() | (F.schema_of_variant(row) == "VOID")
     wrong = wrong.when(there & ~deleted & empty, F.concat(F.lit("value: op "), op, F.lit(" has no row after it")))

@@ -13,7 +13,9 @@ if TYPE_CHECKING:
 CODECS = {"gz": "gzip", "bz2": "bz2", "zst": "zstd", "lz4": "lz4"}
 
 
-def read_by(spark: SparkSession, paths: Sequence[str], read: Callable[[str, Any], Iterator[pyarrow.RecordBatch]], schema: str) -> DataFrame:
+def read_by(
+    spark: SparkSession, paths: Sequence[str], read: Callable[[str, Any], Iterator[pyarrow.RecordBatch]], schema: str
+) -> DataFrame:
     """A frame of what a function makes of each file.
 
     Local files (of the machine or mounted) are opened where the task runs and read as a stream. Others are fetched by Spark, with its own

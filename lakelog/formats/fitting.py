@@ -28,7 +28,9 @@ def in_utc(column: Column) -> Column:
     return F.concat(column.cast("string"), F.lit("Z")).try_cast(LTZ)
 
 
-def fitted(column: Column, have: DataType, want: DataType | str, name: str, *, text: bool) -> tuple[Column, Column | None]:
+def fitted(
+    column: Column, have: DataType, want: DataType | str, name: str, *, text: bool
+) -> tuple[Column, Column | None]:
     """A column as the topic's type, where nothing can be lost: (the column, a problem of single records where there can be one)."""
     from pyspark.sql import functions as F
     from pyspark.sql.types import DecimalType, StructType
@@ -36,33 +38,45 @@ def fitted(column: Column, have: DataType, want: DataType | str, name: str, *, t
     source, target = nullable(have).simpleString(), want if isinstance(want, str) else want.simpleString()
     if source == target and not text:
         wrong = no_text(column, have)
-        return _without_nulls(column, have), None if wrong is None else F.when(wrong, F.lit(f"{name} is not UTF-8 text"))
+        return _without_nulls(column, have), None if wrong is None else F.when(
+            wrong, F.lit(f"{name} is not UTF-8 text")
+        )
     if source in (target, "void"):
         return column if source == target else column.cast(want), None
     if text and any(word in target for word in ("struct<", "array<", "map<", "variant")):
         raise InvalidRequest(
-            f"Column {name}: a field of CSV cannot be {target}. Give its fields columns of their own, or use NDJSON.", column=name
+            f"Column {name}: a field of CSV cannot be {target}. Give its fields columns of their own, or use NDJSON.",
+            column=name,
         )
     if text or (source == "string" and target == "binary"):
         if target == "binary":
             return F.encode(column, "UTF-8"), None
         cast = instant_of(column) if target == "timestamp" else column.try_cast(want)
         unread = cast.isNull() | ~spells(column, target)
-        rounded = spells(column, target) & has_more_places(column, want.scale) if isinstance(want, DecimalType) else F.lit(False)
+        rounded = (
+            spells(column, target) & has_more_places(column, want.scale)
+            if isinstance(want, DecimalType)
+            else F.lit(False)
+        )
         if isinstance(want, DecimalType):
             unread = unread | rounded
         elif target in ("float", "double"):
             unread = unread | ~spells_number(column, cast)
         hint = F.when(rounded, ": it has more decimal places than that")
         hint = hint.when(
-            F.lit(target in NUMBERS or isinstance(want, DecimalType)) & column.rlike(COMMA), ": write a decimal point, not a comma"
+            F.lit(target in NUMBERS or isinstance(want, DecimalType)) & column.rlike(COMMA),
+            ": write a decimal point, not a comma",
         )
         if target == "timestamp":
             hint = hint.when(abbreviates_zone(column), NO_ZONE)
-        says = F.concat(F.lit(f"{name} should be {target} but is "), F.substring(column, 1, 60), F.coalesce(hint, F.lit("")))
+        says = F.concat(
+            F.lit(f"{name} should be {target} but is "), F.substring(column, 1, 60), F.coalesce(hint, F.lit(""))
+        )
         return cast, F.when(column.isNotNull() & unread, says)
     if source == "binary" and target == "string":
-        return column.cast("string"), F.when(~F.is_valid_utf8(column.cast("string")), F.lit(f"{name} is not UTF-8 text"))
+        return column.cast("string"), F.when(
+            ~F.is_valid_utf8(column.cast("string")), F.lit(f"{name} is not UTF-8 text")
+        )
     if WIDER.get(source, 9) < WIDER.get(target, 0):
         return column.cast(want), None
     if source in WIDER and target in WIDER:
@@ -82,8 +96,14 @@ def fitted(column: Column, have: DataType, want: DataType | str, name: str, *, t
         return column.cast(want), None
     if isinstance(have, StructType) and isinstance(want, StructType):
         return _fitted_struct(column, have, want, name)
-    gaps = " pandas makes double of whole numbers where one is missing: astype('Int64')." if source == "double" and target in WIDER else ""
-    raise InvalidRequest(f"Column {name} is {source}, the topic has {target}. Cast it before the append.{gaps}", column=name)
+    gaps = (
+        " pandas makes double of whole numbers where one is missing: astype('Int64')."
+        if source == "double" and target in WIDER
+        else ""
+    )
+    raise InvalidRequest(
+        f"Column {name} is {source}, the topic has {target}. Cast it before the append.{gaps}", column=name
+    )
 
 
 def _without_nulls(column: Column, kind: DataType) -> Column:
@@ -94,7 +114,9 @@ def _without_nulls(column: Column, kind: DataType) -> Column:
     if "variant" not in (one.simpleString() for one in kinds_within(kind)):
         return column
     if isinstance(kind, StructType):
-        fields = [_without_nulls(column.getField(field.name), field.dataType).alias(field.name) for field in kind.fields]
+        fields = [
+            _without_nulls(column.getField(field.name), field.dataType).alias(field.name) for field in kind.fields
+        ]
         return F.when(column.isNotNull(), F.struct(*fields))
     if isinstance(kind, ArrayType):
         return F.transform(column, lambda one: _without_nulls(one, kind.elementType))
@@ -140,7 +162,11 @@ def _fitted_struct(column: Column, have: StructType, want: StructType, name: str
     for field in want.fields:
         if field.name in have.names:
             value, problem = fitted(
-                column.getField(field.name), have[field.name].dataType, field.dataType, f"{name}.{field.name}", text=False
+                column.getField(field.name),
+                have[field.name].dataType,
+                field.dataType,
+                f"{name}.{field.name}",
+                text=False,
             )
             problems.extend([] if problem is None else [problem])
         else:
@@ -170,6 +196,10 @@ def fitted_timestamp(column: Column, kind: DataType | None, name: str, *, text: 
     if source == "string" and text:
         ms = column.try_cast("bigint")
         stamp = F.coalesce(from_ms(ms), F.when(spells(column, "timestamp"), instant_of(column)))
-        unread = F.when(column.isNotNull() & ms.isNull() & stamp.isNull(), F.concat(F.lit("timestamp cannot be read: "), column))
+        unread = F.when(
+            column.isNotNull() & ms.isNull() & stamp.isNull(), F.concat(F.lit("timestamp cannot be read: "), column)
+        )
         return stamp, timestamp_problem(unread, ms)
-    raise InvalidRequest(f"Column {name} is {source}; a timestamp is a TIMESTAMP or a whole number of milliseconds since 1970.")
+    raise InvalidRequest(
+        f"Column {name} is {source}; a timestamp is a TIMESTAMP or a whole number of milliseconds since 1970."
+    )

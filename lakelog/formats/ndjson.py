@@ -24,7 +24,9 @@ BATCH = 100_000
 END = uuid.uuid4().hex
 
 
-def from_records(spark: SparkSession, records: Iterable[Mapping[str, Any]], types: Types, *, raw: bool = False) -> DataFrame:
+def from_records(
+    spark: SparkSession, records: Iterable[Mapping[str, Any]], types: Types, *, raw: bool = False
+) -> DataFrame:
     """Records as Python values, each as an NDJSON line would have it, as a request; consumed in batches."""
     from pyspark.sql import functions as F
 
@@ -35,7 +37,11 @@ def from_records(spark: SparkSession, records: Iterable[Mapping[str, Any]], type
     while len(parts) > 1:
         parts = [left.unionAll(right) for left, right in zip(parts[::2], parts[1::2])] + parts[len(parts) // 2 * 2 :]  # noqa: B905
     frame = parts[0] if parts else frames.small_frame(spark, "text STRING", [])
-    return from_lines(frame.select(F.lit(None).cast("string").alias("src"), F.lit(0).cast("bigint").alias("block"), "text"), types, raw=raw)
+    return from_lines(
+        frame.select(F.lit(None).cast("string").alias("src"), F.lit(0).cast("bigint").alias("block"), "text"),
+        types,
+        raw=raw,
+    )
 
 
 def from_lines(lines: DataFrame, types: Types, *, raw: bool = False) -> DataFrame:
@@ -45,9 +51,13 @@ def from_lines(lines: DataFrame, types: Types, *, raw: bool = False) -> DataFram
     numbered = lines.withColumn("line", F.monotonically_increasing_id()).filter(F.trim("text") != "")
     # Spark's parser stops where a first value ends: within an object of two fields, with a name that no line knows, the line must be one value.
     framed = F.try_parse_json(F.concat(F.lit('{"":'), "text", F.lit(f',"{END}":0}}')))
-    parsed = numbered.select("src", "block", "line", F.monotonically_increasing_id().alias("row_order"), "text", framed.alias("framed"))
+    parsed = numbered.select(
+        "src", "block", "line", F.monotonically_increasing_id().alias("row_order"), "text", framed.alias("framed")
+    )
     halves = F.try_variant_get(F.col("framed"), "$", "map<string,variant>")
-    parsed = parsed.withColumn("halves", halves).withColumn("json", F.when(is_whole(halves), F.try_element_at("halves", F.lit(""))))
+    parsed = parsed.withColumn("halves", halves).withColumn(
+        "json", F.when(is_whole(halves), F.try_element_at("halves", F.lit("")))
+    )
     fields = F.try_variant_get(F.col("json"), "$", "map<string,variant>")
     parsed = parsed.withColumn("fields", fields).withColumn("names", F.map_keys("fields"))
 
@@ -63,26 +73,49 @@ def from_lines(lines: DataFrame, types: Types, *, raw: bool = False) -> DataFram
     )
     flag, flag_problem = _json_scalar(field("tombstone"), "boolean", "BOOLEAN", "tombstone should be true or false")
     part, part_problem = _json_scalar(field("partition"), "int", "BIGINT", "partition should be a whole number")
-    expected, expected_problem = _json_scalar(field("expected_offset"), "bigint", "BIGINT", "expected_offset should be a whole number")
+    expected, expected_problem = _json_scalar(
+        field("expected_offset"), "bigint", "BIGINT", "expected_offset should be a whole number"
+    )
     unknown = F.array_except(F.col("names"), F.array(*[F.lit(name) for name in RECORD_FIELDS]))
     problem = F.when(~F.is_valid_utf8("text"), "is not UTF-8 text: NDJSON is UTF-8, convert the file")
     problem = problem.when(
-        F.col("json").isNull() & F.try_parse_json("text").isNotNull(), "has text behind its object: NDJSON has one record a line"
+        F.col("json").isNull() & F.try_parse_json("text").isNotNull(),
+        "has text behind its object: NDJSON has one record a line",
     )
-    problem = problem.when(F.col("json").isNull(), no_json(F.col("text"))).when(F.col("fields").isNull(), "is not a JSON object")
-    problem = problem.when(lone_surrogate(F.col("text")), "has half of a surrogate pair (\\ud800 to \\udfff), which is no text")
+    problem = problem.when(F.col("json").isNull(), no_json(F.col("text"))).when(
+        F.col("fields").isNull(), "is not a JSON object"
+    )
+    problem = problem.when(
+        lone_surrogate(F.col("text")), "has half of a surrogate pair (\\ud800 to \\udfff), which is no text"
+    )
     problem = problem.when(
         F.size(unknown) > 0,
-        F.concat(F.lit("has an unknown field "), F.element_at(unknown, 1), F.lit(f"; a record has {', '.join(RECORD_FIELDS)}. {FORM}")),
+        F.concat(
+            F.lit("has an unknown field "),
+            F.element_at(unknown, 1),
+            F.lit(f"; a record has {', '.join(RECORD_FIELDS)}. {FORM}"),
+        ),
     )
     problem = problem.when(~F.array_contains("names", "key"), "has no key")
-    problem = first_problem([problem, key_problem, value_problem, headers_problem, flag_problem, part_problem, expected_problem])
+    problem = first_problem(
+        [problem, key_problem, value_problem, headers_problem, flag_problem, part_problem, expected_problem]
+    )
     said = F.coalesce(F.concat(F.lit("INVALID_RECORD\t"), problem), timestamp_problem(stamp_problem, stamp))
     return parsed.select(
-        "src", "block", "line", "row_order", part.alias("partition"), key.alias("key"), value.alias("value"), headers.alias("headers"),
-        from_ms(stamp).alias("timestamp"), F.coalesce(flag, F.lit(False)).alias("tombstone"), expected.alias("expected_offset"),
-        said.alias("problem"), (F.when(said.isNotNull(), as_text(F.col("text"))) if raw else F.lit(None).cast("string")).alias("raw"),
-    )  # fmt: skip
+        "src",
+        "block",
+        "line",
+        "row_order",
+        part.alias("partition"),
+        key.alias("key"),
+        value.alias("value"),
+        headers.alias("headers"),
+        from_ms(stamp).alias("timestamp"),
+        F.coalesce(flag, F.lit(False)).alias("tombstone"),
+        expected.alias("expected_offset"),
+        said.alias("problem"),
+        (F.when(said.isNotNull(), as_text(F.col("text"))) if raw else F.lit(None).cast("string")).alias("raw"),
+    )
 
 
 def is_whole(halves: Column) -> Column:
@@ -96,7 +129,10 @@ def no_json(text: Column) -> Column:
     """What is said of a line that is no JSON: the cause where it is a mark that no line begins with, or a name that stands twice in an object."""
     from pyspark.sql import functions as F
 
-    says = F.when(text.startswith("\ufeff"), "begins with a byte order mark, and NDJSON has none: save the file as UTF-8 without it")
+    says = F.when(
+        text.startswith("\ufeff"),
+        "begins with a byte order mark, and NDJSON has none: save the file as UTF-8 without it",
+    )
     for where, json in (
         ("", text),
         (" in its key", F.get_json_object(text, "$.key")),
@@ -124,7 +160,9 @@ def lone_surrogate(text: Column) -> Column:
 
     # Something stays in the place of an escaped backslash, or what stands on its two sides would look like one pair.
     escapes = F.regexp_replace(text, r"\\\\", "_")
-    alone = F.regexp_replace(escapes, r"(?i)\\ud[89ab][0-9a-f]{2}\\ud[c-f][0-9a-f]{2}", "").rlike(r"(?i)\\ud[89a-f][0-9a-f]{2}")
+    alone = F.regexp_replace(escapes, r"(?i)\\ud[89ab][0-9a-f]{2}\\ud[c-f][0-9a-f]{2}", "").rlike(
+        r"(?i)\\ud[89a-f][0-9a-f]{2}"
+    )
     return F.lower(text).contains("\\ud") & alone
 
 

@@ -71,7 +71,11 @@ def instant_of(text: Column) -> Column:
     from pyspark.sql import functions as F
 
     day, clock = F.trim(text).rlike(rf"\A{DAY}\z"), F.trim(text).rlike(rf"\A{DAY}[ T]{CLOCK}\z")
-    zoned = F.when(day, F.concat(F.trim(text), F.lit("T00:00:00Z"))).when(clock, F.concat(F.trim(text), F.lit("Z"))).otherwise(text)
+    zoned = (
+        F.when(day, F.concat(F.trim(text), F.lit("T00:00:00Z")))
+        .when(clock, F.concat(F.trim(text), F.lit("Z")))
+        .otherwise(text)
+    )
     return zoned.try_cast(LTZ)
 
 

@@ -56,9 +56,15 @@ def lines(records: Iterable[Any], kinds: Mapping[str, DataType]) -> Iterator[str
         try:
             yield line(record, kinds)
         except (TypeError, ValueError, RecursionError) as error:
-            says = str(error) if not isinstance(error, UnicodeEncodeError) else "has half of a surrogate pair, which is no text"
+            says = (
+                str(error)
+                if not isinstance(error, UnicodeEncodeError)
+                else "has half of a surrogate pair, which is no text"
+            )
             problem = {"record": number, "reason": says}
-            raise InvalidRecords(f"record {number}: {says}. Nothing of the batch was written.", problems=[problem], count=1) from error
+            raise InvalidRecords(
+                f"record {number}: {says}. Nothing of the batch was written.", problems=[problem], count=1
+            ) from error
 
 
 def line(record: Mapping[str, Any], kinds: Mapping[str, DataType]) -> str:
@@ -68,7 +74,9 @@ def line(record: Mapping[str, Any], kinds: Mapping[str, DataType]) -> str:
         # JSON's own writer makes text of names that are none.
         _require_names(record, "the record")
     except (TypeError, ValueError):
-        members = [f"{json.dumps(_name(name, 'the record'))}: {_member(name, value, kinds)}" for name, value in record.items()]
+        members = [
+            f"{json.dumps(_name(name, 'the record'))}: {_member(name, value, kinds)}" for name, value in record.items()
+        ]
         text = "{" + ", ".join(members) + "}"
     if not text.isascii():
         text.encode()
@@ -137,7 +145,11 @@ def _plain(value: Any, where: str) -> Any:
     """A value of numpy's as Python has it. What is masked, and what numpy itself would make an integer or None of (times finer than microseconds,
     NaT, spans of time), is not guessed."""
     # Texts and octets are Python's already; made anew, they would lose zeros at their end.
-    if type(value).__module__.partition(".")[0] != "numpy" or not hasattr(value, "tolist") or isinstance(value, (str, bytes)):
+    if (
+        type(value).__module__.partition(".")[0] != "numpy"
+        or not hasattr(value, "tolist")
+        or isinstance(value, (str, bytes))
+    ):
         return value
     import numpy
 

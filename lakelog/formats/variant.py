@@ -58,14 +58,23 @@ def _value(json: Column, kind: DataType, zoned: bool) -> Column:
             else whole.getField(field.name)
             for field in kind.fields
         ]
-        return F.when(fields.isNotNull(), F.struct(*[value.alias(field.name) for value, field in zip(values, kind.fields, strict=True)]))
+        return F.when(
+            fields.isNotNull(),
+            F.struct(*[value.alias(field.name) for value, field in zip(values, kind.fields, strict=True)]),
+        )
     if isinstance(kind, ArrayType):
-        return F.transform(F.try_variant_get(json, "$", "array<variant>"), lambda one: _value(one, kind.elementType, zoned))
+        return F.transform(
+            F.try_variant_get(json, "$", "array<variant>"), lambda one: _value(one, kind.elementType, zoned)
+        )
     if isinstance(kind, MapType):
-        return F.transform_values(F.try_variant_get(json, "$", "map<string,variant>"), lambda _, one: _value(one, kind.valueType, zoned))
+        return F.transform_values(
+            F.try_variant_get(json, "$", "map<string,variant>"), lambda _, one: _value(one, kind.valueType, zoned)
+        )
     if kind.simpleString() == "timestamp":
         return instant_of(F.try_variant_get(json, "$", "string"))
-    return F.when(F.schema_of_variant(json) == "STRING", whole).otherwise(F.unhex(F.try_variant_get(json, "$.hex", "string")))
+    return F.when(F.schema_of_variant(json) == "STRING", whole).otherwise(
+        F.unhex(F.try_variant_get(json, "$.hex", "string"))
+    )
 
 
 def _holds_own(kind: DataType, zoned: bool) -> bool:
@@ -89,7 +98,12 @@ def _problem(json: Column, kind: DataType, where: Column) -> Column:
     tag, name = F.schema_of_variant(json), kind.simpleString()
 
     def wrong(fits: Column, more: Column | None = None) -> Column:
-        says = F.concat(where, F.lit(f" should be {name} but is "), F.lower(F.substring(tag, 1, 60)), F.lit("") if more is None else more)
+        says = F.concat(
+            where,
+            F.lit(f" should be {name} but is "),
+            F.lower(F.substring(tag, 1, 60)),
+            F.lit("") if more is None else more,
+        )
         return F.when(~_absent(json) & ~F.coalesce(fits, F.lit(False)), says)
 
     if name == "variant":
@@ -103,7 +117,9 @@ def _problem(json: Column, kind: DataType, where: Column) -> Column:
         elements, inside = F.map_values(elements_by_name), kind.valueType
     elif isinstance(kind, DecimalType):
         text = F.try_variant_get(json, "$", "string")
-        rounded = (tag.startswith("DECIMAL") | (tag == "STRING")) & spells(text, name) & has_more_places(text, kind.scale)
+        rounded = (
+            (tag.startswith("DECIMAL") | (tag == "STRING")) & spells(text, name) & has_more_places(text, kind.scale)
+        )
         return wrong(_fits(json, tag, kind), F.when(rounded, ": it has more decimal places than that").otherwise(""))
     elif name == "timestamp":
         guessed = abbreviates_zone(F.try_variant_get(json, "$", "string"))
@@ -155,7 +171,9 @@ def _problem_of_many(fields: Column, names: list[str] | None, kind: DataType, wh
     some = F.map_entries(fields)
     if names is not None:
         some = F.filter(some, lambda entry: F.array_contains(_texts(names), entry["key"]))
-    return _first_of(F.transform(some, lambda entry: _problem(entry["value"], kind, F.concat(where, F.lit("."), entry["key"]))))
+    return _first_of(
+        F.transform(some, lambda entry: _problem(entry["value"], kind, F.concat(where, F.lit("."), entry["key"])))
+    )
 
 
 def _fits(json: Column, tag: Column, kind: DataType) -> Column:
@@ -177,7 +195,9 @@ def _fits(json: Column, tag: Column, kind: DataType) -> Column:
         return fits & ((tag == "BIGINT") | ((tag.startswith("DECIMAL") | (tag == "STRING")) & exact))
     if name in ("double", "float"):
         number = (tag.startswith("DECIMAL") | tag.isin("BIGINT", "DOUBLE")) & is_finite(value)
-        return fits & (number | ((tag == "STRING") & F.try_variant_get(json, "$", "string").isin("NaN", "Infinity", "-Infinity")))
+        return fits & (
+            number | ((tag == "STRING") & F.try_variant_get(json, "$", "string").isin("NaN", "Infinity", "-Infinity"))
+        )
     if name == "boolean":
         return fits & (tag == "BOOLEAN")
     if name in TIMES:
@@ -201,7 +221,9 @@ def headers_from_variant(json: Column) -> tuple[Column, Column]:
             .when(tag == "STRING", F.encode(F.try_variant_get(value, "$", "string"), "UTF-8"))
             .when((tag == "OBJECT<hex: STRING>") & hexed.rlike(HEX), F.unhex(hexed))
         )
-        return F.struct(F.try_variant_get(F.try_element_at(pair, F.lit(1)), "$", "string").alias("key"), data.alias("value"))
+        return F.struct(
+            F.try_variant_get(F.try_element_at(pair, F.lit(1)), "$", "string").alias("key"), data.alias("value")
+        )
 
     def fits(pair: Column) -> Column:
         name, value = F.try_element_at(pair, F.lit(1)), F.try_element_at(pair, F.lit(2))

@@ -113,12 +113,16 @@ def _on_this_machine(directory: str, path: str, recursive: bool) -> list[File]:
             raise _table(directory)
         linked = [name for name in folders if recursive and os.path.islink(os.path.join(folder, name))]
         if linked:
-            logging.getLogger("lakelog").warning("%s: links to folders are not followed: %s", folder, ", ".join(sorted(linked)))
+            logging.getLogger("lakelog").warning(
+                "%s: links to folders are not followed: %s", folder, ", ".join(sorted(linked))
+            )
         for file in names:
             whole = os.path.join(folder, file)
             name = os.path.relpath(whole, path)
             if not _is_text(name):
-                raise InvalidRequest(f"{whole!r}: the name of this file is no UTF-8 text. Nothing was written. Give it another name.")
+                raise InvalidRequest(
+                    f"{whole!r}: the name of this file is no UTF-8 text. Nothing was written. Give it another name."
+                )
             # A link to nothing, or to itself, and what was removed meanwhile are no files; neither are pipes and sockets.
             with contextlib.suppress(FileNotFoundError, NotADirectoryError):
                 said = _stat(whole)
@@ -159,7 +163,9 @@ def _missing(directory: str) -> NotFound:
 
 
 def _table(directory: str) -> InvalidRequest:
-    return InvalidRequest(f"{directory} is a Delta table, and its files are not what it holds: name it as a table. Nothing was written.")
+    return InvalidRequest(
+        f"{directory} is a Delta table, and its files are not what it holds: name it as a table. Nothing was written."
+    )
 
 
 def content_of(file: File) -> Content:
@@ -176,7 +182,9 @@ def content_of(file: File) -> Content:
                 head = head or block[:HEAD_MOST]
                 whole.update(block)
     except FileNotFoundError as error:
-        raise NotFound(f"{file.path}: the file is gone since the directory was listed. Nothing of it was written; run again.") from error
+        raise NotFound(
+            f"{file.path}: the file is gone since the directory was listed. Nothing of it was written; run again."
+        ) from error
     except OSError as error:
         raise NotReady(f"{file.path} cannot be read: {error}. Nothing of it was written.") from error
     line, end, _ = head.partition(b"\n")

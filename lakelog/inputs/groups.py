@@ -68,7 +68,9 @@ def require_each_file_once(groups: list[Row], positions: Mapping[Group, tuple[in
         first, least, last = positions[(row["src"], row["block"], row["task"])]
         # Rows of another file stand between those of this one.
         if row["src"] is not None and row["greatest"] - least > last - first:
-            raise InvalidRequest(f"{file_shown(row['src'])}: the file is named more than once. Name each file once. Nothing was written.")
+            raise InvalidRequest(
+                f"{file_shown(row['src'])}: the file is named more than once. Name each file once. Nothing was written."
+            )
 
 
 def positions_of(groups: list[Row], counted: str = "all") -> dict[Group, tuple[int, int, int]]:

@@ -59,15 +59,18 @@ class InputIdentity:
         Cost: each file is asked for its size and time.
         """
         try:
-            now = {(one.place, one.size, one.modified) for files in _listed(self.paths) for one in files if not one.hidden}
+            now = {
+                (one.place, one.size, one.modified) for files in _listed(self.paths) for one in files if not one.hidden
+            }
         except NotFound:
             now = set()
         changed = sorted(place for place, _, _ in now.symmetric_difference(self.seen))
         if changed:
             raise Refused(
                 f"{changed[0]} was changed while it was read: somebody is still writing it. Nothing was written. Run again when it is complete.",
-                name="SOURCE_CHANGED", file=changed[0],
-            )  # fmt: skip
+                name="SOURCE_CHANGED",
+                file=changed[0],
+            )
 
 
 @dataclass(frozen=True)
@@ -143,7 +146,15 @@ def _listed(paths: Sequence[str]) -> list[list[_File]]:
         named = [(one, str(one.path)[above:]) for one in files]
         listed.append(
             [
-                _File(whole + below, system, one.path, one.base_name, int(one.size), int(one.mtime_ns or 0), _lies_hidden(below))
+                _File(
+                    whole + below,
+                    system,
+                    one.path,
+                    one.base_name,
+                    int(one.size),
+                    int(one.mtime_ns or 0),
+                    _lies_hidden(below),
+                )
                 for one, below in named
             ]
         )

@@ -66,16 +66,22 @@ def types_like(
     moment = _moment(spark)
     if "key" in schema.names:
         if key_columns:
-            raise InvalidRequest("The source has a column key: its records have their key already. Leave out key_columns.")
+            raise InvalidRequest(
+                "The source has a column key: its records have their key already. Leave out key_columns."
+            )
         _require_known(schema.names, (*RECORD_FIELDS, *KAFKA_FIELDS))
         value = _declared(schema["value"].dataType, moment) if "value" in schema.names else "BINARY"
         return {"key": _declared(schema["key"].dataType, moment), "value": value}
     if not key_columns:
-        raise InvalidRequest(f"Name the columns that are the key (key_columns=[…]). Columns: {', '.join(schema.names)}.")
+        raise InvalidRequest(
+            f"Name the columns that are the key (key_columns=[…]). Columns: {', '.join(schema.names)}."
+        )
     missing = [name for name in key_columns if name not in schema.names]
     if missing:
         hint = did_you_mean(missing[0], schema.names)
-        raise InvalidRequest(f"The source has no column {missing[0]}.{hint} Columns: {', '.join(schema.names)}.", column=missing[0])
+        raise InvalidRequest(
+            f"The source has no column {missing[0]}.{hint} Columns: {', '.join(schema.names)}.", column=missing[0]
+        )
     fields = [field for field in schema.fields if field.name not in (*key_columns, *FLAT_FIELDS)]
     if not fields:
         raise InvalidRequest("All columns are the key's: a topic has a value too.")
@@ -86,7 +92,8 @@ def _require_known(names: Sequence[str], known: Sequence[str]) -> None:
     for name in names:
         if name not in known:
             raise InvalidRequest(
-                f"Unknown column {name} beside key.{did_you_mean(name, known)} Known here: {', '.join(known)}.", column=name
+                f"Unknown column {name} beside key.{did_you_mean(name, known)} Known here: {', '.join(known)}.",
+                column=name,
             )
 
 
@@ -109,7 +116,9 @@ def _declared(kind: DataType, moment: str) -> str:
     from pyspark.sql.types import ArrayType, MapType, NullType, StructType, TimestampNTZType, TimestampType
 
     if isinstance(kind, StructType):
-        return f"STRUCT<{', '.join(f'{_name(field.name)}: {_declared(field.dataType, moment)}' for field in kind.fields)}>"
+        return (
+            f"STRUCT<{', '.join(f'{_name(field.name)}: {_declared(field.dataType, moment)}' for field in kind.fields)}>"
+        )
     if isinstance(kind, ArrayType):
         return f"ARRAY<{_declared(kind.elementType, moment)}>"
     if isinstance(kind, MapType):
@@ -162,13 +171,19 @@ def _of_csv(spark: SparkSession, paths: Sequence[str], how: FileOptions) -> Stru
     frame, names = csv.frame(spark, paths, how.csv)
     texts = {name: F.when(F.col(f"c{index}") != "", F.col(f"c{index}")) for index, name in enumerate(names)}
     problem = F.min(
-        F.when(F.col("problem").isNotNull(), F.concat("src", F.lit(", line "), F.col("line").cast("string"), F.lit(": "), "problem"))
+        F.when(
+            F.col("problem").isNotNull(),
+            F.concat("src", F.lit(", line "), F.col("line").cast("string"), F.lit(": "), "problem"),
+        )
     )
     found = frame.agg(problem.alias("problem"), *_facts(texts.values())).collect()[0]
     if found["problem"] is not None:
         raise InvalidRequest(f"{shown(found['problem'])}.")
     kinds = [_narrowest(found, index).replace("timestamp", LTZ) for index in range(len(names))]
-    return cast(StructType, StructType.fromDDL(", ".join(f"{quoted(name)} {kind}" for name, kind in zip(names, kinds, strict=True))))
+    return cast(
+        StructType,
+        StructType.fromDDL(", ".join(f"{quoted(name)} {kind}" for name, kind in zip(names, kinds, strict=True))),
+    )
 
 
 def _facts(texts: Any) -> Iterator[Column]:
@@ -183,12 +198,13 @@ def _facts(texts: Any) -> Iterator[Column]:
             F.count(text).alias("texts"),
             F.count(F.when(text.rlike(WHOLE), text.try_cast("bigint"))).alias("bigint"),
             F.count(F.when(text.rlike(FRACTION), 1)).alias("decimal"),
-            F.max(digits).alias("digits"), F.max(fraction).alias("scale"),
+            F.max(digits).alias("digits"),
+            F.max(fraction).alias("scale"),
             F.count(F.when(text.rlike(FLOATING), text.try_cast("double"))).alias("double"),
             F.count(F.when(text.isin("true", "false", "True", "False"), 1)).alias("boolean"),
             F.count(F.when(text.rlike(DAY), text.try_cast("date"))).alias("date"),
             F.count(F.when(text.rlike(MOMENT), text.try_cast("timestamp"))).alias("timestamp"),
-        ).alias(f"f{index}")  # fmt: skip
+        ).alias(f"f{index}")
 
 
 def _narrowest(found: Any, index: int) -> str:
@@ -209,7 +225,9 @@ def _of_ndjson(spark: SparkSession, paths: Sequence[str]) -> StructType:
     from pyspark.sql.types import StringType, StructType
 
     text = spark.read.text(list(paths)).filter(F.trim("value") != "")
-    lines = text.select(F.try_parse_json("value").alias("json"), F.col("value").alias("text"), F.col("_metadata.file_path").alias("src"))
+    lines = text.select(
+        F.try_parse_json("value").alias("json"), F.col("value").alias("text"), F.col("_metadata.file_path").alias("src")
+    )
     broken = F.min(F.when(F.col("json").isNull(), F.concat("src", F.lit(": "), F.substring("text", 1, 60))))
     found = lines.agg(broken.alias("broken"), F.schema_of_variant_agg("json").alias("seen")).collect()[0]
     if found["broken"] is not None:
@@ -227,9 +245,16 @@ def _of_ndjson(spark: SparkSession, paths: Sequence[str]) -> StructType:
     leaves = [path for path, kind in _leaves(schema, ()) if isinstance(kind, StringType)]
     typed: dict[tuple[str, ...], Any] = {}
     if leaves:
-        texts = [F.try_variant_get("json", "$" + "".join(f"[{json.dumps(name)}]" for name in path), "string") for path in leaves]
+        texts = [
+            F.try_variant_get("json", "$" + "".join(f"[{json.dumps(name)}]" for name in path), "string")
+            for path in leaves
+        ]
         facts = lines.agg(*_facts(texts)).collect()[0]
-        typed = {path: kind for index, path in enumerate(leaves) if (kind := _narrowest(facts, index)) in ("date", "timestamp")}
+        typed = {
+            path: kind
+            for index, path in enumerate(leaves)
+            if (kind := _narrowest(facts, index)) in ("date", "timestamp")
+        }
     return _typed(schema, (), typed)
 
 
@@ -252,7 +277,9 @@ def _in_order(schema: StructType, examples: Sequence[Any]) -> StructType:
     objects = [one for one in examples if isinstance(one, Mapping)]
     order = list(dict.fromkeys(itertools.chain.from_iterable(objects)))
     fields = []
-    for field in sorted(schema.fields, key=lambda field: order.index(field.name) if field.name in order else len(order)):
+    for field in sorted(
+        schema.fields, key=lambda field: order.index(field.name) if field.name in order else len(order)
+    ):
         kind = field.dataType
         if isinstance(kind, StructType):
             kind = _in_order(kind, [one.get(field.name) for one in objects])

@@ -40,7 +40,9 @@ class KafkaRecords(Requesting):
 
         missing = [name for name in COLUMNS if name not in self.frame.columns]
         if missing:
-            raise InvalidRequest(f"The frame has no column {', '.join(missing)}: messages have those of Spark's Kafka source.")
+            raise InvalidRequest(
+                f"The frame has no column {', '.join(missing)}: messages have those of Spark's Kafka source."
+            )
         rows = self.frame.withColumn("row_order", F.monotonically_increasing_id())
         rows, key = self.decoding.side(rows, "key", types.key)
         rows, value = self.decoding.side(rows, "value", types.value)
@@ -52,11 +54,20 @@ class KafkaRecords(Requesting):
         kept = F.col("partition") if self.partitioned or self.mirrored is not None else F.lit(None).cast("int")
         flag = F.lit(False) if value.deleted is None else value.deleted
         wanted = rows.select(
-            F.concat_ws("-", "topic", "partition").alias("src"), F.lit(0).cast("bigint").alias("block"), F.col("offset").alias("line"), "row_order",
-            kept.alias("partition"), key.value.alias("key"), value.value.alias("value"), headers.cast(HEADERS).alias("headers"),
-            stamp.alias("timestamp"), flag.alias("tombstone"), F.lit(None).cast("bigint").alias("expected_offset"), said.alias("problem"),
+            F.concat_ws("-", "topic", "partition").alias("src"),
+            F.lit(0).cast("bigint").alias("block"),
+            F.col("offset").alias("line"),
+            "row_order",
+            kept.alias("partition"),
+            key.value.alias("key"),
+            value.value.alias("value"),
+            headers.cast(HEADERS).alias("headers"),
+            stamp.alias("timestamp"),
+            flag.alias("tombstone"),
+            F.lit(None).cast("bigint").alias("expected_offset"),
+            said.alias("problem"),
             (F.when(said.isNotNull(), _message()) if raw else F.lit(None).cast("string")).alias("raw"),
-        )  # fmt: skip
+        )
         return Request(wanted, offsets=True, mirrored=self.mirrored)
 
 
@@ -68,4 +79,8 @@ def _message() -> Column:
         text = F.col(side).cast("string")
         return F.coalesce(F.when(F.is_valid_utf8(text), text), F.concat(F.lit("hex "), F.hex(side))).alias(side)
 
-    return F.to_json(F.struct("topic", "partition", "offset", F.unix_millis("timestamp").alias("timestamp"), shown("key"), shown("value")))
+    return F.to_json(
+        F.struct(
+            "topic", "partition", "offset", F.unix_millis("timestamp").alias("timestamp"), shown("key"), shown("value")
+        )
+    )

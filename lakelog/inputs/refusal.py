@@ -39,18 +39,28 @@ def refused(
 
     names = [row["name"] for row in problems.select(F.split("problem", "\t")[0].alias("name")).distinct().collect()]
     told = listing(problems, positions, listed=listed, text_files=text_files, numbered=numbered, offsets=offsets)
-    name = next((name for name in ("INVALID_TIMESTAMP", "INVALID_RECORD", "MESSAGE_TOO_LARGE") if name in names), "INVALID_RECORD")
+    name = next(
+        (name for name in ("INVALID_TIMESTAMP", "INVALID_RECORD", "MESSAGE_TOO_LARGE") if name in names),
+        "INVALID_RECORD",
+    )
     first = told[0]
     more = f" (and {count - 1} more)" if count > 1 else ""
     return InvalidRecords(
-        f"{place(first)}: {first['reason']}{more}. Nothing of the batch was written.{remedy}", name=name, problems=told, count=count
+        f"{place(first)}: {first['reason']}{more}. Nothing of the batch was written.{remedy}",
+        name=name,
+        problems=told,
+        count=count,
     )
 
 
 def place(problem: Mapping[str, Any]) -> str:
     """Where a record that is wrong stands, as messages say it: file and line, partition and offset, or its number in the request."""
     where = [f"{word} {problem[word]}" for word in ("line", "row", "offset") if word in problem]
-    return ", ".join([str(problem["file"]), *where]) if "file" in problem else ", ".join(where) or f"record {problem['record']}"
+    return (
+        ", ".join([str(problem["file"]), *where])
+        if "file" in problem
+        else ", ".join(where) or f"record {problem['record']}"
+    )
 
 
 def listing(
@@ -102,11 +112,16 @@ def _line_numbers(spark: SparkSession, files: Sequence[str]) -> dict[tuple[Any, 
 
     rows = (
         spark.read.text(list(files))
-        .select(F.col("_metadata.file_path").alias("src"), F.col("_metadata.file_block_start").alias("block"),
-                F.monotonically_increasing_id().alias("line"))
-        .groupBy("src", "block", F.shiftright("line", 33).alias("task")).agg(F.count(F.lit(1)).alias("n"), F.min("line").alias("least"))
-        .orderBy("src", "block").collect()
-    )  # fmt: skip
+        .select(
+            F.col("_metadata.file_path").alias("src"),
+            F.col("_metadata.file_block_start").alias("block"),
+            F.monotonically_increasing_id().alias("line"),
+        )
+        .groupBy("src", "block", F.shiftright("line", 33).alias("task"))
+        .agg(F.count(F.lit(1)).alias("n"), F.min("line").alias("least"))
+        .orderBy("src", "block")
+        .collect()
+    )
     found: dict[tuple[Any, ...], tuple[int, int]] = {}
     before: dict[str, int] = {}
     for row in rows:

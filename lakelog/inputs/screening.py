@@ -81,7 +81,9 @@ def digest(found: Screening) -> str:
     return hashlib.sha256(f"{found.records} {found.aside} {total}".encode()).hexdigest()
 
 
-def screening(rules: RowRules, rows: DataFrame, groups: Sequence[Row], positions: Mapping[Group, tuple[int, int, int]]) -> Screening:
+def screening(
+    rules: RowRules, rows: DataFrame, groups: Sequence[Row], positions: Mapping[Group, tuple[int, int, int]]
+) -> Screening:
     """The figures of all groups together.
 
     Args:
@@ -147,7 +149,9 @@ def aside(found: Screening, *, ordered: bool, partitions: int) -> DataFrame:
     first = _by_group({keys[key]: base - least for key, (base, least, _) in found.positions.items()}, out)
     out = out.withColumn("record", F.col("row_order") + first)
     time = F.when(F.col("problem").isNotNull() & F.col("stamped"), F.unix_micros("timestamp")).alias("time")
-    content = F.to_json(F.struct("key", "value", "headers", "tombstone", "partition", "raw", F.expr(PROBLEM).alias("problem"), time))
+    content = F.to_json(
+        F.struct("key", "value", "headers", "tombstone", "partition", "raw", F.expr(PROBLEM).alias("problem"), time)
+    )
     same = Window.partitionBy("content").orderBy("record")
     out = out.withColumn("content", F.sha2(content, 256))
     out = out.withColumn("identity", F.concat_ws("#", "content", F.row_number().over(same).cast("string")))
@@ -161,12 +165,25 @@ def aside(found: Screening, *, ordered: bool, partitions: int) -> DataFrame:
         placed = out.withColumn("position", (before + F.col("row_order") - least - inside).cast("bigint"))
     else:
         places = rows.select("src", "block", "row_order", "partition", let_in(rules).alias("good"))
-        running = Window.partitionBy("partition").orderBy("src", "block", "row_order").rowsBetween(Window.unboundedPreceding, -1)
-        places = places.withColumn("position", F.coalesce(F.count_if("good").over(running), F.lit(0))).filter(~F.col("good"))
-        places = places.select(
-            F.col("row_order").alias("p_order"), F.col("src").alias("p_src"), F.col("block").alias("p_block"), "position"
+        running = (
+            Window.partitionBy("partition")
+            .orderBy("src", "block", "row_order")
+            .rowsBetween(Window.unboundedPreceding, -1)
         )
-        same_row = (F.col("row_order") == F.col("p_order")) & F.col("src").eqNullSafe(F.col("p_src")) & (F.col("block") == F.col("p_block"))
+        places = places.withColumn("position", F.coalesce(F.count_if("good").over(running), F.lit(0))).filter(
+            ~F.col("good")
+        )
+        places = places.select(
+            F.col("row_order").alias("p_order"),
+            F.col("src").alias("p_src"),
+            F.col("block").alias("p_block"),
+            "position",
+        )
+        same_row = (
+            (F.col("row_order") == F.col("p_order"))
+            & F.col("src").eqNullSafe(F.col("p_src"))
+            & (F.col("block") == F.col("p_block"))
+        )
         placed = out.join(places, same_row, "left")
     names = F.when(F.col("problem").isNull(), rules.names()).otherwise(F.array(F.expr(PROBLEM)))
     return placed.select(*ASIDE_COLUMNS, names.alias("rules"), "record", "identity", "position")

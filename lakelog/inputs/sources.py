@@ -20,15 +20,7 @@ from lakelog.inputs.plans import repeats
 from lakelog.inputs.request import REST_OF_FILE, Request, Requesting
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import local_path
-from lakelog.model.records import (
-    FLAT_FIELDS,
-    HEADERS,
-    KAFKA_FIELDS,
-    RECORD_FIELDS,
-    Types,
-    any_set,
-    first_problem,
-)
+from lakelog.model.records import FLAT_FIELDS, HEADERS, KAFKA_FIELDS, RECORD_FIELDS, Types, any_set, first_problem
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession
@@ -74,9 +66,13 @@ def requested(spark: SparkSession, source: Any, how: FileOptions | None, types: 
         # Spark Connect looks for what a frame reads when it is first asked about the frame.
         with tables.source_door():
             if source.isStreaming:
-                raise InvalidRequest("append takes no streaming frame: append each batch of it, in foreachBatch. Nothing was written.")
+                raise InvalidRequest(
+                    "append takes no streaming frame: append each batch of it, in foreachBatch. Nothing was written."
+                )
             level = source.storageLevel
-            return Request(from_frame(source, types, raw), repeatable=level.useMemory or level.useDisk or repeats(source))
+            return Request(
+                from_frame(source, types, raw), repeatable=level.useMemory or level.useDisk or repeats(source)
+            )
     if arrow.is_arrow(source):
         return Request(from_frame(arrow.frame(spark, source), types, raw), repeatable=True, held=True)
     if isinstance(source, Iterable) and not isinstance(source, (bytes, bytearray)):
@@ -121,13 +117,17 @@ def file_format(paths: Sequence[str], stated: str | None) -> str:
     """
     if stated is not None:
         if not isinstance(stated, str) or stated not in FORMATS:
-            raise InvalidRequest(f"There is no file format {stated!r}.{did_you_mean(str(stated), FORMATS)} Formats: ndjson, csv, parquet.")
+            raise InvalidRequest(
+                f"There is no file format {stated!r}.{did_you_mean(str(stated), FORMATS)} Formats: ndjson, csv, parquet."
+            )
         return FORMATS[stated]
     found = set()
     for path in paths:
         ending = path.rstrip("/").removesuffix(".gz").rsplit(".", 1)[-1].lower()
         if ending not in FORMATS:
-            raise InvalidRequest(f"{path}: the name does not tell the format. Name it: format='ndjson', 'csv' or 'parquet'.")
+            raise InvalidRequest(
+                f"{path}: the name does not tell the format. Name it: format='ndjson', 'csv' or 'parquet'."
+            )
         found.add(FORMATS[ending])
     if len(found) != 1:
         raise InvalidRequest(f"Files of one append have one format, these have {', '.join(sorted(found)) or 'none'}.")
@@ -157,9 +157,14 @@ def from_csv(spark: SparkSession, paths: Sequence[str], types: Types, how: CsvOp
     frame, names = csv.frame(spark, paths, how)
     schema = StructType([StructField(name, StringType()) for name in names])
     shown = frame.select(
-        F.col("src").alias(SRC), F.lit(0).cast("bigint").alias(BLOCK), F.col("line").alias(LINE), F.col("problem").alias(CORRUPT),
-        F.col("rest").alias(REST), F.col("raw").alias(RAW), *[F.col(f"c{index}").alias(name) for index, name in enumerate(names)],
-    )  # fmt: skip
+        F.col("src").alias(SRC),
+        F.lit(0).cast("bigint").alias(BLOCK),
+        F.col("line").alias(LINE),
+        F.col("problem").alias(CORRUPT),
+        F.col("rest").alias(REST),
+        F.col("raw").alias(RAW),
+        *[F.col(f"c{index}").alias(name) for index, name in enumerate(names)],
+    )
     return _request(shown, schema, types, text=True, nulls_stated=how.null is not None, raw=raw)
 
 
@@ -175,7 +180,9 @@ def from_parquet(spark: SparkSession, paths: Sequence[str], types: Types, raw: b
     if frame is None:
         return from_frame(arrow.parquet(spark, paths), types, raw), False
     place = [F.col("_metadata.file_path").alias(SRC), F.col("_metadata.file_block_start").alias(BLOCK)]
-    return _request(frame.select(*place, *[F.col(_tick(name)) for name in frame.columns]), frame.schema, types, text=False, raw=raw), True
+    return _request(
+        frame.select(*place, *[F.col(_tick(name)) for name in frame.columns]), frame.schema, types, text=False, raw=raw
+    ), True
 
 
 def from_frame(frame: DataFrame, types: Types, raw: bool = False) -> DataFrame:
@@ -185,7 +192,10 @@ def from_frame(frame: DataFrame, types: Types, raw: bool = False) -> DataFrame:
 
     arrow.require_once(frame.columns)
     schema, added = frame.schema, [name for name in (SRC, CORRUPT) if name in frame.columns]
-    place = [F.col(SRC) if SRC in added else F.lit(None).cast("string").alias(SRC), F.lit(0).cast("bigint").alias(BLOCK)]
+    place = [
+        F.col(SRC) if SRC in added else F.lit(None).cast("string").alias(SRC),
+        F.lit(0).cast("bigint").alias(BLOCK),
+    ]
     own = StructType([field for field in schema.fields if field.name not in added])
     shown = frame.select(*place, *[CORRUPT] * (CORRUPT in added), *[F.col(_tick(name)) for name in own.names])
     return _request(shown, own, types, text=False, raw=raw)
@@ -219,14 +229,17 @@ def _require_known(names: Sequence[str], types: Types, *, flat: bool) -> None:
     unknown = [name for name in names if name not in known]
     if unknown and all(name in TOLD for name in unknown):
         raise InvalidRequest(
-            f"Columns that lakelog gives are no part of a record: leave out {', '.join(unknown)}. Nothing was written.", columns=unknown
+            f"Columns that lakelog gives are no part of a record: leave out {', '.join(unknown)}. Nothing was written.",
+            columns=unknown,
         )
     if unknown:
         hint = did_you_mean(unknown[0], known)
         raise InvalidRequest(f"Unknown column {unknown[0]}.{hint} Known here: {', '.join(known)}.", columns=unknown)
 
 
-def _request(frame: DataFrame, schema: StructType, types: Types, *, text: bool, nulls_stated: bool = True, raw: bool = False) -> DataFrame:
+def _request(
+    frame: DataFrame, schema: StructType, types: Types, *, text: bool, nulls_stated: bool = True, raw: bool = False
+) -> DataFrame:
     """A frame with `SRC` and `BLOCK` in front of its own columns, checked against the topic and brought to the request's columns.
 
     Of CSV (``text``) with `LINE`, `CORRUPT`, `REST` and `RAW` too; ``nulls_stated``: the caller has said what means NULL, so it may be a delete.
@@ -260,8 +273,12 @@ def _request(frame: DataFrame, schema: StructType, types: Types, *, text: bool, 
     if CORRUPT in frame.columns:
         problems.insert(0, F.col(CORRUPT))
     if not nulls_stated and not isinstance(types.value, StructType):
-        problems.append(_guessed_delete(value, flag, [name for name in ("value", f"{prefix}tombstone") if name in schema.names]))
-    given = StructType([field for field in schema.fields if isinstance(types.value, StructType) and field.name in types.value.names])
+        problems.append(
+            _guessed_delete(value, flag, [name for name in ("value", f"{prefix}tombstone") if name in schema.names])
+        )
+    given = StructType(
+        [field for field in schema.fields if isinstance(types.value, StructType) and field.name in types.value.names]
+    )
     numbered = frame.withColumn(ROW_ORDER, F.monotonically_increasing_id())
     named = F.concat(
         F.when(F.col(REST), f"{REST_OF_FILE}\t").otherwise("INVALID_RECORD\t") if text else F.lit("INVALID_RECORD\t"),
@@ -272,17 +289,28 @@ def _request(frame: DataFrame, schema: StructType, types: Types, *, text: bool, 
         as_json = F.to_json(F.struct(*[F.col(_tick(name)) for name in schema.names]))
         kept = F.when(said.isNotNull(), F.coalesce(F.col(RAW), as_json) if text else as_json)
     request = numbered.select(
-        F.col(SRC).alias("src"), F.col(BLOCK).alias("block"), F.col(LINE if text else ROW_ORDER).alias("line"), F.col(ROW_ORDER).alias("row_order"),
-        part.alias("partition"), key.alias("key"), value.alias("value"), headers.alias("headers"),
-        stamp.alias("timestamp"), flag.alias("tombstone"), expected.alias("expected_offset"),
-        said.alias("problem"), kept.alias("raw"),
+        F.col(SRC).alias("src"),
+        F.col(BLOCK).alias("block"),
+        F.col(LINE if text else ROW_ORDER).alias("line"),
+        F.col(ROW_ORDER).alias("row_order"),
+        part.alias("partition"),
+        key.alias("key"),
+        value.alias("value"),
+        headers.alias("headers"),
+        stamp.alias("timestamp"),
+        flag.alias("tombstone"),
+        expected.alias("expected_offset"),
+        said.alias("problem"),
+        kept.alias("raw"),
         F.expr(any_set("", given)).alias(SET),
-    )  # fmt: skip
+    )
     if not prefix or not isinstance(types.value, StructType):
         return request.drop(SET)
     # A delete of flat columns whose value's fields are all NULL carries no value. The condition is always there, or Spark would put the whole
     # STRUCT in the place of each of its fields where they are looked at: thousands of times thousands.
-    return request.withColumn("value", F.when((F.col("row_order") >= 0) & (~F.col("tombstone") | F.col(SET)), F.col("value"))).drop(SET)
+    return request.withColumn(
+        "value", F.when((F.col("row_order") >= 0) & (~F.col("tombstone") | F.col(SET)), F.col("value"))
+    ).drop(SET)
 
 
 def _guessed_delete(value: Column, flag: Column, columns: list[str]) -> Column:
@@ -290,7 +318,9 @@ def _guessed_delete(value: Column, flag: Column, columns: list[str]) -> Column:
     from pyspark.sql import functions as F
 
     if not columns:
-        raise InvalidRequest("The file has neither a column value nor a column that flags tombstones: every record would be a delete.")
+        raise InvalidRequest(
+            "The file has neither a column value nor a column that flags tombstones: every record would be a delete."
+        )
     says = (
         'the value is empty: a delete is not guessed. Quote an empty text (""), flag deletes in a column tombstone,'
         " or say what means NULL: null=''"

@@ -38,19 +38,26 @@ def validated(log: TopicLog, request: DataFrame, now: int) -> DataFrame:
 
     config = log.config
     stamp = instant(now, "row_order")
-    size = F.expr(f"{octets('key', log.types.key)} + {octets('value', log.types.value)}") + header_octets(F.col("headers"))
+    size = F.expr(f"{octets('key', log.types.key)} + {octets('value', log.types.value)}") + header_octets(
+        F.col("headers")
+    )
     keyless = F.lit(config.policy("compact"))
     problem = F.when(keyless & F.col("key").isNull(), "INVALID_RECORD\thas no key, and the log is compacted by key")
     problem = problem.when(
-        F.col("key").isNotNull() & ~F.expr(any_set("key", log.types.key)), "INVALID_RECORD\thas a key whose fields are all null"
+        F.col("key").isNotNull() & ~F.expr(any_set("key", log.types.key)),
+        "INVALID_RECORD\thas a key whose fields are all null",
     )
     problem = problem.when(
         ~F.col("partition").between(0, log.partitions - 1),
-        F.concat(F.lit(f"INVALID_RECORD\tpartition should be from 0 to {log.partitions - 1} but is "), F.col("partition").cast("string")),
+        F.concat(
+            F.lit(f"INVALID_RECORD\tpartition should be from 0 to {log.partitions - 1} but is "),
+            F.col("partition").cast("string"),
+        ),
     )
     if config.flag("tombstone.strict"):
         problem = problem.when(
-            F.col("value").isNull() & ~F.col("tombstone"), "INVALID_RECORD\thas a null value without the tombstone flag (tombstone.strict)"
+            F.col("value").isNull() & ~F.col("tombstone"),
+            "INVALID_RECORD\thas a null value without the tombstone flag (tombstone.strict)",
         )
     if config.text("compaction.header.invalid") == "reject":
         problem = problem.when(
@@ -68,11 +75,20 @@ def validated(log: TopicLog, request: DataFrame, now: int) -> DataFrame:
         ),
     )
     return request.select(
-        *ORDER, "line", F.coalesce("partition", partition_of(log, F.col("key"))).alias("partition"), "key", "value", "headers",
-        (F.coalesce("timestamp", stamp) if created else stamp).alias("timestamp"), F.col("timestamp").isNotNull().alias("stamped"),
-        (F.col("tombstone") | F.col("value").isNull()).alias("tombstone"), "expected_offset", size.alias("octets"),
-        F.coalesce("problem", late, problem, large).alias("problem"), "raw",
-    )  # fmt: skip
+        *ORDER,
+        "line",
+        F.coalesce("partition", partition_of(log, F.col("key"))).alias("partition"),
+        "key",
+        "value",
+        "headers",
+        (F.coalesce("timestamp", stamp) if created else stamp).alias("timestamp"),
+        F.col("timestamp").isNotNull().alias("stamped"),
+        (F.col("tombstone") | F.col("value").isNull()).alias("tombstone"),
+        "expected_offset",
+        size.alias("octets"),
+        F.coalesce("problem", late, problem, large).alias("problem"),
+        "raw",
+    )
 
 
 def _window_problem(now: int, config: TopicConfig) -> Column:
@@ -86,9 +102,12 @@ def _window_problem(now: int, config: TopicConfig) -> Column:
     for side, outside, span in bounds:
         setting = f"message.timestamp.{side}.max.ms"
         says = F.concat(
-            F.lit("INVALID_TIMESTAMP\ttimestamp "), ms.cast("string"), F.lit(" ("), F.date_format(F.col("timestamp"), "yyyy-MM-dd HH:mm:ss"),
+            F.lit("INVALID_TIMESTAMP\ttimestamp "),
+            ms.cast("string"),
+            F.lit(" ("),
+            F.date_format(F.col("timestamp"), "yyyy-MM-dd HH:mm:ss"),
             F.lit(f") lies more than {setting}={span} {side} now, which is {now}: correct it, or raise that setting"),
-        )  # fmt: skip
+        )
         problem = problem.when((ms != -1) & outside, says)
     return problem
 
@@ -123,13 +142,20 @@ class Batch:
         if len(by_task) == len(self.bases):
             rows = self.rows
             base, last = (
-                looked_up([by_task.get(number, (0, -1))[place] for number in range(max(by_task, default=0) + 1)], task.cast("int"))
+                looked_up(
+                    [by_task.get(number, (0, -1))[place] for number in range(max(by_task, default=0) + 1)],
+                    task.cast("int"),
+                )
                 for place in (0, 1)
             )
         else:
             ddl = "b_src STRING, b_block BIGINT, b_task BIGINT, b_base BIGINT, b_last BIGINT"
             frame = frames.small_frame(self.rows.sparkSession, ddl, self.bases)
-            same_group = F.col("src").eqNullSafe(F.col("b_src")) & (F.col("block") == F.col("b_block")) & (task == F.col("b_task"))
+            same_group = (
+                F.col("src").eqNullSafe(F.col("b_src"))
+                & (F.col("block") == F.col("b_block"))
+                & (task == F.col("b_task"))
+            )
             rows, base, last = self.rows.join(F.broadcast(frame), same_group, "left"), F.col("b_base"), F.col("b_last")
         # A source that gives other rows when it is read again, or rows that would have been refused, fails here, before anything is committed.
         position = F.col("row_order") + base
@@ -140,10 +166,14 @@ class Batch:
         rows = rows.withColumn("record", F.when(as_checked, position).otherwise(changed))
         if len(self.shares) == 1:
             return rows.withColumn("position", F.col("record"))
-        return rows.withColumn("position", F.row_number().over(Window.partitionBy("partition").orderBy("record")).cast("bigint") - 1)
+        return rows.withColumn(
+            "position", F.row_number().over(Window.partitionBy("partition").orderBy("record")).cast("bigint") - 1
+        )
 
 
-def staged(log: TopicLog, request: Request, now: int, *, listed: int = 20, rules: RowRules | None = None, assume: bool = False) -> Batch:
+def staged(
+    log: TopicLog, request: Request, now: int, *, listed: int = 20, rules: RowRules | None = None, assume: bool = False
+) -> Batch:
     """Sum a request up, so that what is counted here is what is written later.
 
     A frame is evaluated exactly once and kept: it might give other rows, or another order, the next time. What is repeatable (`Request`) is
@@ -197,7 +227,14 @@ def staged(log: TopicLog, request: Request, now: int, *, listed: int = 20, rules
     elif whole:
         batch = _batch(rows, groups)
         broken = rows.withColumn("problem", _problem(rules)).filter("problem IS NOT NULL")
-        told = listing(broken, positions, listed=listed, text_files=request.text_files, numbered=request.numbered, offsets=request.offsets)
+        told = listing(
+            broken,
+            positions,
+            listed=listed,
+            text_files=request.text_files,
+            numbered=request.numbered,
+            offsets=request.offsets,
+        )
         found = replace(found, problems=told)
     else:
         batch = _batch(screening.good_rows(rows, rules), groups, screening.renumbered(groups))
@@ -223,9 +260,17 @@ def _without_problems(
     if wrong:
         problems = rows.filter(of_file() if of_files else F.col("problem").isNotNull())
         raise refused(
-            problems, positions, wrong, listed=listed, text_files=request.text_files, numbered=request.numbered, offsets=request.offsets,
-            remedy=" The rest of that file was not read and cannot be put aside: mend the file, or leave it out." if of_files else "",
-        )  # fmt: skip
+            problems,
+            positions,
+            wrong,
+            listed=listed,
+            text_files=request.text_files,
+            numbered=request.numbered,
+            offsets=request.offsets,
+            remedy=" The rest of that file was not read and cannot be put aside: mend the file, or leave it out."
+            if of_files
+            else "",
+        )
     return groups
 
 
@@ -238,7 +283,10 @@ def _batch(rows: DataFrame, groups: list[Row], renumbered: Mapping[Group, int] |
     """Rows as a batch, by their groups; of those that are let in alone with the numbers that they begin with (``renumbered``)."""
     counted = "all" if renumbered is None else "records"
     begin = renumbered or {}
-    bases = [(*group, first - begin.get(group, least), last) for group, (first, least, last) in positions_of(groups, counted).items()]
+    bases = [
+        (*group, first - begin.get(group, least), last)
+        for group, (first, least, last) in positions_of(groups, counted).items()
+    ]
     shares: dict[int, Share] = {}
     for row in groups:
         if not row[counted]:

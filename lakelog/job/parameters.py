@@ -46,7 +46,11 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
 
 
 def _parser() -> Parser:
-    parser = Parser(prog="lakelog-job", description="Run one verb on one topic, and report it as one line of JSON.", allow_abbrev=False)
+    parser = Parser(
+        prog="lakelog-job",
+        description="Run one verb on one topic, and report it as one line of JSON.",
+        allow_abbrev=False,
+    )
     verbs = parser.add_subparsers(dest="verb", metavar="VERB", required=True, parser_class=Parser)
 
     def verb(name: str, says: str) -> Parser:
@@ -59,7 +63,11 @@ def _parser() -> Parser:
     run = verb("run", "All that is due: append from the sources of lakelog.toml, merge, snapshot, clean, check.")
     run.add_argument("--report", type=_stated, help="a file that gets the report too")
     run.add_argument("--metrics-file", type=_stated, help="a file that gets figures for node-exporter")
-    run.add_argument("--wait", type=_stated, help="how long to wait where another run is under way: '10 minutes'; else refused with 75")
+    run.add_argument(
+        "--wait",
+        type=_stated,
+        help="how long to wait where another run is under way: '10 minutes'; else refused with 75",
+    )
 
     _takes_records(
         verb(
@@ -70,7 +78,9 @@ def _parser() -> Parser:
 
     merge = verb("merge", "Fold what was appended into the latest table.")
     merge.add_argument("--max-records", type=int, help="at most so many, rounded up to whole batches")
-    merge.add_argument("--rebuild", action="store_true", help="fold the whole log anew, once after a change of the ordering rule")
+    merge.add_argument(
+        "--rebuild", action="store_true", help="fold the whole log anew, once after a change of the ordering rule"
+    )
 
     snapshot = verb("snapshot", "Merge, and take a snapshot of the latest table.")
     snapshot.add_argument("--name", type=_stated, help="its name; without one, retention may remove it")
@@ -78,8 +88,15 @@ def _parser() -> Parser:
     snapshot.add_argument("--note", help="a text for people")
 
     restore = verb("restore", "Bring the topic back to a snapshot; it does not ask.")
-    restore.add_argument("--to", required=True, type=_stated, help="a snapshot's name or id, a silver version, or a time")
-    restore.add_argument("--log", choices=["truncate", "keep"], default="truncate", help="what lies beyond leaves the log, or is replayed")
+    restore.add_argument(
+        "--to", required=True, type=_stated, help="a snapshot's name or id, a silver version, or a time"
+    )
+    restore.add_argument(
+        "--log",
+        choices=["truncate", "keep"],
+        default="truncate",
+        help="what lies beyond leaves the log, or is replayed",
+    )
     restore.add_argument("--dry-run", action="store_true", help="tell what would be done")
 
     check = verb("check", "Audit the latest table with the topic's expectations.")
@@ -104,16 +121,25 @@ def _takes_records(append: Parser) -> None:
         metavar="SOURCE",
         help="a directory, or kafka://HOST:PORT/TOPIC; else lakelog.toml's",
     )
-    append.add_argument("--mirror", action="store_true", help="of Kafka: keep partitions, offsets and timestamps of the messages")
     append.add_argument(
-        "--decode", type=_stated, metavar="key=FORM,value=FORM", help="of Kafka: json, debezium, avro:FILE, avro:ID=FILE;ID=FILE"
+        "--mirror", action="store_true", help="of Kafka: keep partitions, offsets and timestamps of the messages"
+    )
+    append.add_argument(
+        "--decode",
+        type=_stated,
+        metavar="key=FORM,value=FORM",
+        help="of Kafka: json, debezium, avro:FILE, avro:ID=FILE;ID=FILE",
     )
     append.add_argument("--format", choices=["ndjson", "csv", "parquet"], help="of files; else by their names")
     append.add_argument("--delimiter", help="of CSV; else a comma")
     append.add_argument("--encoding", help="of CSV; else utf-8")
     append.add_argument("--null", help="of CSV: the unquoted text that means NULL")
-    append.add_argument("--token", help="the batch's name; else made of the files' names, sizes and contents, never of the time")
-    append.add_argument("files", nargs="*", type=_stated, metavar="FILE", help="one batch; else what is new in the sources")
+    append.add_argument(
+        "--token", help="the batch's name; else made of the files' names, sizes and contents, never of the time"
+    )
+    append.add_argument(
+        "files", nargs="*", type=_stated, metavar="FILE", help="one batch; else what is new in the sources"
+    )
 
 
 def _stated(text: str) -> str:

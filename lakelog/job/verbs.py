@@ -96,7 +96,14 @@ def _run(given: Namespace, signals: Signals) -> Outcome:
         made = not_begun(root, given.topic, as_error(error), clock=system_clock, **files)
     else:
         made = run(
-            lake, given.topic, sources, signals=signals, as_error=as_error, wait_ms=wait_ms, lookup=settings.lookup(given.topic), **files
+            lake,
+            given.topic,
+            sources,
+            signals=signals,
+            as_error=as_error,
+            wait_ms=wait_ms,
+            lookup=settings.lookup(given.topic),
+            **files,
         )
     said = made.error or {}
     return Outcome(made.to_json(), made.exit_code, str(said.get("error", "")), str(said.get("message", "")))
@@ -104,7 +111,11 @@ def _run(given: Namespace, signals: Signals) -> Outcome:
 
 def _written(given: Namespace) -> dict[str, Any]:
     """How files are written, where the parameters say it."""
-    return {name: getattr(given, name) for name in ("format", "delimiter", "encoding", "null") if getattr(given, name) is not None}
+    return {
+        name: getattr(given, name)
+        for name in ("format", "delimiter", "encoding", "null")
+        if getattr(given, name) is not None
+    }
 
 
 def _sources(given: Namespace, settings: Settings) -> list[Source]:
@@ -117,7 +128,9 @@ def _sources(given: Namespace, settings: Settings) -> list[Source]:
     if given.files:
         return []
     if given.token is not None:
-        raise InvalidRequest("--token is the name of a batch of files: name some. What sources hold is appended once without it.")
+        raise InvalidRequest(
+            "--token is the name of a batch of files: name some. What sources hold is appended once without it."
+        )
     return sources_of(settings, given.topic, given.sources or (), _written(given), messages)
 
 
@@ -172,6 +185,11 @@ def _maintain(work: Work) -> Outcome:
 
 # Beside `_run`.
 _VERBS: dict[str, Callable[[Work], Outcome]] = {
-    "append": _append, "merge": _merge, "snapshot": _snapshot, "restore": _restore,
-    "check": _check, "clean": _clean, "maintain": _maintain,
-}  # fmt: skip
+    "append": _append,
+    "merge": _merge,
+    "snapshot": _snapshot,
+    "restore": _restore,
+    "check": _check,
+    "clean": _clean,
+    "maintain": _maintain,
+}

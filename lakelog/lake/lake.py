@@ -69,7 +69,9 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
     ) -> None:
         session, place = (None, spark) if isinstance(spark, (str, os.PathLike)) and root is None else (spark, root)
         if isinstance(place, os.PathLike) and scheme_of(os.fspath(place).replace(":/", "://", 1)):
-            raise InvalidRequest(f"{place} lost a / of its address as a path of Python's. Give the root as text: 's3a://bucket/lake'.")
+            raise InvalidRequest(
+                f"{place} lost a / of its address as a path of Python's. Give the root as text: 's3a://bucket/lake'."
+            )
         # A folder, whether it looks like one or not.
         place = os.path.join(os.curdir, os.fspath(place)) if isinstance(place, os.PathLike) else place
         if not isinstance(place, str) or isinstance(session, (str, os.PathLike)):
@@ -138,7 +140,9 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
         stored = self._own.opened()
         from lakelog.operations import upgrade
 
-        done = [sentence for topic in self._there(self._topic) for sentence in upgrade.upgrade(topic.log, now=self.clock())]
+        done = [
+            sentence for topic in self._there(self._topic) for sentence in upgrade.upgrade(topic.log, now=self.clock())
+        ]
         if int(stored[FORMAT]) < FORMAT_VERSION:
             table_properties.change(self.spark, self._own.table, {FORMAT: str(FORMAT_VERSION)})
             done.append(f"{self._own.table}: format {FORMAT_VERSION}")
@@ -153,7 +157,14 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
             if not setting.fixed:
                 set_here = setting.lake_name in stored
                 value = setting.parse(stored[setting.lake_name]) if set_here else setting.default
-                shown.append({"name": setting.lake_name, "value": value, "origin": "lake" if set_here else "default", "says": setting.says})
+                shown.append(
+                    {
+                        "name": setting.lake_name,
+                        "value": value,
+                        "origin": "lake" if set_here else "default",
+                        "says": setting.says,
+                    }
+                )
         return shown
 
     # ---- topics (those there are: `LakeTopics`) ----
@@ -201,7 +212,9 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
             seen = types_like(self.spark, like, key_columns)
             key, value = key or seen["key"], value or seen["value"]
         elif key_columns:
-            raise InvalidRequest("key_columns names columns of what like= is given. Without it, declare the key: key='order_id BIGINT'.")
+            raise InvalidRequest(
+                "key_columns names columns of what like= is given. Without it, declare the key: key='order_id BIGINT'."
+            )
         key, value = key or "BINARY", value or "BINARY"
         types = Types(frames.declared(self.spark, key, what="key"), frames.declared(self.spark, value, what="value"))
         flat_columns(types.key, types.value)
@@ -212,17 +225,23 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
             table_properties.require_writable(self.root, self._own.opened())
             if name in self._own.topics():
                 create.require_not_lost(self.spark, self.root, name)
-        made = create.make_log(self.spark, self.root, name, types, partitions=partitions, settings=stored, now=self.clock())
+        made = create.make_log(
+            self.spark, self.root, name, types, partitions=partitions, settings=stored, now=self.clock()
+        )
         topic = self._topic(name)
         if not made and self._finish_deletion(topic):
-            made = create.make_log(self.spark, self.root, name, types, partitions=partitions, settings=stored, now=self.clock())
+            made = create.make_log(
+                self.spark, self.root, name, types, partitions=partitions, settings=stored, now=self.clock()
+            )
             topic = self._topic(name)
         # Whoever made it is given the time to complete it.
         if made or not self._own.is_listed(name, topic.uuid):
             self._complete(topic)
         if not made:
-            raise InvalidRequest(f"The topic {name} exists already in {self.root}. Open it with topic({name!r}), or choose another name.",
-                                 name="TOPIC_ALREADY_EXISTS")  # fmt: skip
+            raise InvalidRequest(
+                f"The topic {name} exists already in {self.root}. Open it with topic({name!r}), or choose another name.",
+                name="TOPIC_ALREADY_EXISTS",
+            )
         for setting, warning in settings.warnings().items():
             warnings.warn(f"{setting}: {warning}", stacklevel=2)
         return topic

@@ -53,7 +53,8 @@ class LakeImport(LakeTopics):
             self._own.create()
         if called in self._own.topics():
             raise InvalidRequest(
-                f"The topic {called} exists already in {self.root}. Import under another name.", name="TOPIC_ALREADY_EXISTS"
+                f"The topic {called} exists already in {self.root}. Import under another name.",
+                name="TOPIC_ALREADY_EXISTS",
             )
         if not self._was_cut_off(called, said.identity):
             try:

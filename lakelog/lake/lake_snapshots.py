@@ -47,7 +47,8 @@ class LakeSnapshots(LakeTopics):
                 name="SNAPSHOT_EXISTS",
             )
         return [
-            have[topic.uuid].result(self.root) if topic.uuid in have else topic.snapshot(name, keep=keep, note=note) for topic in topics
+            have[topic.uuid].result(self.root) if topic.uuid in have else topic.snapshot(name, keep=keep, note=note)
+            for topic in topics
         ]
 
     def restore(self, name: str, *, log: str = TRUNCATE, dry_run: bool = False) -> list[Restored]:
@@ -70,7 +71,9 @@ class LakeSnapshots(LakeTopics):
         have = {one.uuid for one in registry.entries(self.spark, self.root) if one.name == name}
         topics = [topic for topic in self._there(self.topic) if topic.uuid in have]
         if not topics:
-            raise NotFound(f"{self.root}: no topic has a snapshot {name}. Nothing was changed.", name="SNAPSHOT_NOT_FOUND")
+            raise NotFound(
+                f"{self.root}: no topic has a snapshot {name}. Nothing was changed.", name="SNAPSHOT_NOT_FOUND"
+            )
         return [topic.restore(name, log=log, dry_run=dry_run, unless_there=True) for topic in topics]
 
     def snapshots(self) -> list[Snapshot]:

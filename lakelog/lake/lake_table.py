@@ -74,13 +74,18 @@ class LakeTable:
         """
         stored = self.properties()
         if stored is None:
-            raise NotFound(f"{self.root} is not a lake: there is no table {self.table}. create_topic makes it one.", name="NOT_A_LAKE")
+            raise NotFound(
+                f"{self.root} is not a lake: there is no table {self.table}. create_topic makes it one.",
+                name="NOT_A_LAKE",
+            )
         return stored
 
     def topics(self) -> dict[str, str]:
         """The topics that are listed, by name: their identities; else as `opened`."""
         stored = self.opened()
-        return {name.removeprefix(LISTED): identity for name, identity in sorted(stored.items()) if name.startswith(LISTED)}
+        return {
+            name.removeprefix(LISTED): identity for name, identity in sorted(stored.items()) if name.startswith(LISTED)
+        }
 
     def defaults(self) -> dict[str, str]:
         """The lake-wide defaults that were set, under their broker names. No Spark job.
@@ -103,7 +108,9 @@ class LakeTable:
             except Conflict:
                 if attempt == 19:
                     raise
-                logging.getLogger("lakelog").warning("%s: another writer changed the list of topics; try %d of 20", self.root, attempt + 2)
+                logging.getLogger("lakelog").warning(
+                    "%s: another writer changed the list of topics; try %d of 20", self.root, attempt + 2
+                )
                 time.sleep(0.1 * attempt)
         return None
 
@@ -123,11 +130,17 @@ class LakeTable:
             self._refuse_foreign_files()
         else:
             with tables.door(self.root):
-                schemas = self.spark.sql("SHOW SCHEMAS" + (f" IN {quoted(self.root.split('.')[0])}" if "." in self.root else "")).collect()
+                schemas = self.spark.sql(
+                    "SHOW SCHEMAS" + (f" IN {quoted(self.root.split('.')[0])}" if "." in self.root else "")
+                ).collect()
             if self.root.split(".")[-1] not in {row[0] for row in schemas}:
-                raise NotFound(f"There is no schema {self.root}. Create it first: CREATE SCHEMA {self.root}", name="NOT_A_LAKE")
+                raise NotFound(
+                    f"There is no schema {self.root}. Create it first: CREATE SCHEMA {self.root}", name="NOT_A_LAKE"
+                )
         try:
-            tables.create(frames.small_frame(self.spark, RUNS, []), self.table, properties={FORMAT: str(FORMAT_VERSION)})
+            tables.create(
+                frames.small_frame(self.spark, RUNS, []), self.table, properties={FORMAT: str(FORMAT_VERSION)}
+            )
         except Conflict:
             table_properties.wait_for(self.spark, self.table, FORMAT)
 

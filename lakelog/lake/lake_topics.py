@@ -98,7 +98,8 @@ class LakeTopics:
         existing = self.topics()
         listed = ", ".join(existing) or "none"
         return TopicNotFound(
-            f"There is no topic {name} in {self.root}.{did_you_mean(str(name), existing)} Topics: {listed}.", existing=existing
+            f"There is no topic {name} in {self.root}.{did_you_mean(str(name), existing)} Topics: {listed}.",
+            existing=existing,
         )
 
     def _lost(self, name: str) -> LakelogError:

@@ -87,7 +87,9 @@ def require_once(log: TopicLog, found: list[Any]) -> None:
     """
     for row in found:
         if row["again"]:
-            raise more_than_once(log, f"partition {row['partition']}: {row['again']} rows more than keys among those to be merged")
+            raise more_than_once(
+                log, f"partition {row['partition']}: {row['again']} rows more than keys among those to be merged"
+            )
 
 
 def more_than_once(log: TopicLog, told: str) -> Damaged:
@@ -195,11 +197,18 @@ def late_after_delete(log: TopicLog, rows: DataFrame) -> list[dict[str, Any]]:
     from pyspark.sql import functions as F
 
     _, lost, no_version, forgotten = _lost(log)
-    named = rows.filter(lost & ~no_version & forgotten).select("partition", "key", "offset", "old_offset").orderBy("partition", "offset")
+    named = (
+        rows.filter(lost & ~no_version & forgotten)
+        .select("partition", "key", "offset", "old_offset")
+        .orderBy("partition", "offset")
+    )
     first = named.limit(NAMED)
     try:
         found = [(row, plain(row["key"], log.types.key)) for row in frames.in_python(first).collect()]
     except (OverflowError, ValueError):
         # A key with a date or time that Python does not know, as Spark writes it: it stops no merge.
         found = [(row, row["key"]) for row in first.withColumn("key", F.col("key").cast("string")).collect()]
-    return [{"partition": row["partition"], "key": key, "offset": row["offset"], "lost_to": row["old_offset"]} for row, key in found]
+    return [
+        {"partition": row["partition"], "key": key, "offset": row["offset"], "lost_to": row["old_offset"]}
+        for row, key in found
+    ]

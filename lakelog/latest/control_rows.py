@@ -34,7 +34,9 @@ def control_rows_of(silver: DataFrame, table: TableRef) -> list[Row]:
     with tables.door(table):
         if not has_control(silver.columns):
             return []
-        return list(silver.filter(f"bucket = {CONTROL_BUCKET}").select("partition", "offset", "epoch", "control").collect())
+        return list(
+            silver.filter(f"bucket = {CONTROL_BUCKET}").select("partition", "offset", "epoch", "control").collect()
+        )
 
 
 def last_merged(spark: SparkSession, table: TableRef, at: int | None = None) -> int | None:

@@ -28,9 +28,11 @@ COLUMNS = "uuid STRING, id STRING, digest STRING, epoch INT, ends STRING, erased
 MARKS = "e_digest STRING, e_partition INT, e_epoch INT, e_end BIGINT"
 # How values are written that are to be told apart, a key for its digest among them: with all microseconds, in no time zone of a session's.
 JSON = {
-    "timeZone": "UTC", "ignoreNullFields": "false", "timestampFormat": "yyyy-MM-dd'T'HH:mm:ss.SSSSSSXXX",
+    "timeZone": "UTC",
+    "ignoreNullFields": "false",
+    "timestampFormat": "yyyy-MM-dd'T'HH:mm:ss.SSSSSSXXX",
     "timestampNTZFormat": "yyyy-MM-dd'T'HH:mm:ss.SSSSSS",
-}  # fmt: skip
+}
 
 
 @dataclass(frozen=True)
@@ -120,11 +122,15 @@ def without(rows: DataFrame, uuid: str, held: Sequence[Erasure]) -> DataFrame:
     if not held:
         return rows
     marks = F.broadcast(_marks(rows.sparkSession, held))
-    within = F.expr(f"e_digest = {digest_sql(uuid, rows.schema['key'].dataType)} AND {_below('partition', 'epoch', 'offset')}")
+    within = F.expr(
+        f"e_digest = {digest_sql(uuid, rows.schema['key'].dataType)} AND {_below('partition', 'epoch', 'offset')}"
+    )
     return rows.join(marks, within, "left_anti")
 
 
-def sweep(spark: SparkSession, table: TableRef, uuid: str, held: Sequence[Erasure], *, user_metadata: str | None = None) -> int | None:
+def sweep(
+    spark: SparkSession, table: TableRef, uuid: str, held: Sequence[Erasure], *, user_metadata: str | None = None
+) -> int | None:
     """Delete the erased rows of silver or of a copy of it. Returns the version, None where there were none.
 
     Raises:
@@ -136,10 +142,13 @@ def sweep(spark: SparkSession, table: TableRef, uuid: str, held: Sequence[Erasur
         return None
     kind = tables.read(spark, table).schema["key"].dataType
     return tables.merge(
-        _marks(spark, held), table,
+        _marks(spark, held),
+        table,
         on=f"t.bucket >= 0 AND s.e_digest = {digest_sql(uuid, kind, 't.key')} AND {_below('t.partition', 't.epoch', 't.offset')}",
-        clauses="WHEN MATCHED THEN DELETE", scatter=False, user_metadata=user_metadata,
-    )  # fmt: skip
+        clauses="WHEN MATCHED THEN DELETE",
+        scatter=False,
+        user_metadata=user_metadata,
+    )
 
 
 def _below(partition: str, epoch: str, offset: str) -> str:

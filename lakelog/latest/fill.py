@@ -48,7 +48,9 @@ def fill(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: i
         else:
             rows = rows.filter("key IS NOT NULL")
     counts = {index: {name: int(total.get(name) or 0) for name in COUNTS} for index, total in totals.items()}
-    return Compared(rows, counts, list(range(log.config.number("silver.buckets"))), least=None, replaced=None, touched=0)
+    return Compared(
+        rows, counts, list(range(log.config.number("silver.buckets"))), least=None, replaced=None, touched=0
+    )
 
 
 def _hash() -> Column:
@@ -63,7 +65,9 @@ def _seen(rows: DataFrame) -> DataFrame:
     from pyspark.sql import functions as F
 
     invalid = F.col("invalid") if "invalid" in rows.columns else F.lit(False)
-    narrow = rows.select("partition", _hash().alias("hash"), "tombstone", "offset", invalid.cast("int").alias("invalid"))
+    narrow = rows.select(
+        "partition", _hash().alias("hash"), "tombstone", "offset", invalid.cast("int").alias("invalid")
+    )
     return narrow.groupBy("partition", "hash").agg(
         F.count(F.lit(1)).alias("records"),
         F.max("tombstone").alias("tombstone"),
@@ -77,15 +81,21 @@ def _totals(log: TopicLog, seen: DataFrame) -> list[Any]:
     from pyspark.sql import functions as F
 
     none = F.lit(0).cast("bigint")
-    return seen.groupBy("partition").agg(
-        F.sum("records").alias("records"),
-        F.coalesce(F.sum(F.expr("if(hash IS NULL, records, 0)")), none).alias("unkeyed"),
-        F.sum("invalid").alias("invalid_versions") if log.rule.strategy == "header" else none.alias("invalid_versions"),
-        F.expr(f"count_if({ONE} AND NOT tombstone)").alias("inserted"),
-        F.expr(f"count_if({ONE} AND tombstone)").alias("deleted"),
-        *[none.alias(name) for name in RANKED[2:]],
-        F.expr(f"count_if({SEVERAL})").alias("repeated"),
-    ).collect()  # fmt: skip
+    return (
+        seen.groupBy("partition")
+        .agg(
+            F.sum("records").alias("records"),
+            F.coalesce(F.sum(F.expr("if(hash IS NULL, records, 0)")), none).alias("unkeyed"),
+            F.sum("invalid").alias("invalid_versions")
+            if log.rule.strategy == "header"
+            else none.alias("invalid_versions"),
+            F.expr(f"count_if({ONE} AND NOT tombstone)").alias("inserted"),
+            F.expr(f"count_if({ONE} AND tombstone)").alias("deleted"),
+            *[none.alias(name) for name in RANKED[2:]],
+            F.expr(f"count_if({SEVERAL})").alias("repeated"),
+        )
+        .collect()
+    )
 
 
 def _best(log: TopicLog, rows: DataFrame, seen: DataFrame, repeated: int, size: int) -> Fold:
@@ -95,7 +105,9 @@ def _best(log: TopicLog, rows: DataFrame, seen: DataFrame, repeated: int, size: 
     keys = seen.filter(SEVERAL).select("partition", "hash")
     keys = F.broadcast(keys) if repeated <= BROADCAST else keys
     invalid = ["invalid"] * ("invalid" in rows.columns)
-    narrow = rows.select("partition", "offset", "key", "tombstone", "version", "bucket", *invalid, _hash().alias("hash"))
+    narrow = rows.select(
+        "partition", "offset", "key", "tombstone", "version", "bucket", *invalid, _hash().alias("hash")
+    )
     narrow = narrow.join(keys, ["partition", "hash"], "left_semi").drop("hash")
     return Fold(log.types, frames.kept(ranked(log, narrow)), size)
 

@@ -86,10 +86,20 @@ def fold(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: i
     if log.rule.versioned:
         return Fold(log.types, frames.kept(ranked(log, rows)), size)
     records = frames.kept(rows)
-    last = records.filter("key IS NOT NULL").groupBy("partition", "key").agg(F.max("offset").alias("offset")).select("partition", "offset")
+    last = (
+        records.filter("key IS NOT NULL")
+        .groupBy("partition", "key")
+        .agg(F.max("offset").alias("offset"))
+        .select("partition", "offset")
+    )
     last = F.broadcast(last) if size <= BROADCAST else last
     winners = records.join(last, ["partition", "offset"], "left_semi")
-    return Fold(log.types, frames.kept(winners.select("*", F.col("offset").alias("rank"), F.col("offset").alias("best"))), size, records)
+    return Fold(
+        log.types,
+        frames.kept(winners.select("*", F.col("offset").alias("rank"), F.col("offset").alias("best"))),
+        size,
+        records,
+    )
 
 
 def sliced(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> DataFrame:
@@ -100,7 +110,9 @@ def sliced(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at:
     buckets = log.config.number("silver.buckets")
     bucket = F.lit(0) if buckets == 1 else F.pmod(F.xxhash64("key"), F.lit(buckets))
     invalid = [log.rule.invalid_version().alias("invalid")] * (log.rule.strategy == "header")
-    return rows.select(*RECORD_COLUMNS, bucket.cast("int").alias("bucket"), log.rule.version().alias("version"), *invalid)
+    return rows.select(
+        *RECORD_COLUMNS, bucket.cast("int").alias("bucket"), log.rule.version().alias("version"), *invalid
+    )
 
 
 def ranked(log: TopicLog, rows: DataFrame) -> DataFrame:
@@ -114,7 +126,9 @@ def ranked(log: TopicLog, rows: DataFrame) -> DataFrame:
     if log.rule.barriers:
         until_now = ordered.rowsBetween(Window.unboundedPreceding, Window.currentRow)
         unversioned_delete = F.when(F.col("tombstone") & F.col("version").isNull(), F.col("offset"))
-        rows = rows.withColumn("barrier", F.coalesce(F.max(unversioned_delete).over(until_now), F.lit(-1).cast("bigint")))
+        rows = rows.withColumn(
+            "barrier", F.coalesce(F.max(unversioned_delete).over(until_now), F.lit(-1).cast("bigint"))
+        )
         barrier = F.col("barrier")
     rows = rows.withColumn("rank", log.rule.rank(barrier=barrier))
     if not log.rule.versioned:

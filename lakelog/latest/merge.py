@@ -18,18 +18,14 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.results import Merged
 
 # Where the log lacks records, a rebuild may not be: another rule could have kept others.
-NOT_WHOLE = (
-    " Where the latest table is not as it was left, run verify with repair: it begins with what a snapshot holds, or silver remembers."
-)
+NOT_WHOLE = " Where the latest table is not as it was left, run verify with repair: it begins with what a snapshot holds, or silver remembers."
 
 
 def not_whole(log: TopicLog, state: Progress | None) -> str:
     """What to do where silver is to be computed anew, and the log lacks records."""
     if state is None or state.rule == log.rule:
         return NOT_WHOLE
-    return (
-        f" Configure the topic back to the rule {state.rule}: the latest table was made under it, nothing has to be computed anew for that."
-    )
+    return f" Configure the topic back to the rule {state.rule}: the latest table was made under it, nothing has to be computed anew for that."
 
 
 @dataclass(frozen=True)
@@ -47,9 +43,11 @@ class Span:
         """The span from some offsets to places in the log."""
         moved = {index: place for index, place in sorted(places.items()) if place.end > start[index]}
         return cls(
-            dict(start), {index: place.end for index, place in places.items()}, {index: place.epoch for index, place in moved.items()},
+            dict(start),
+            {index: place.end for index, place in places.items()},
+            {index: place.epoch for index, place in moved.items()},
             {index: place.batch for index, place in moved.items()},
-        )  # fmt: skip
+        )
 
 
 @dataclass(frozen=True)
@@ -94,8 +92,9 @@ def merge(
     if state is not None and options.expected_version is not None and state.version != options.expected_version:
         raise VersionMismatch(
             f"{log.name}: silver is at version {state.version}, not at {options.expected_version}. Nothing was changed. Look at it, then decide.",
-            expected=options.expected_version, actual=state.version,
-        )  # fmt: skip
+            expected=options.expected_version,
+            actual=state.version,
+        )
     anew = state is None or options.rebuild or (state.rule != log.rule and state.empty)
     if anew and not options.rebuild:
         known_rows = rebuild.found(log)
@@ -149,7 +148,9 @@ def _exactly(log: TopicLog, state: Progress, end: LogEnd, ends: Mapping[int, int
     inside = {index: stop for index, stop in ends.items() if index in last and start[index] < stop < last[index].end}
     known = bronze.batches_at(log, {index: stop - 1 for index, stop in inside.items()}, end.version) if inside else {}
     found = {
-        index: LogPlace(stop, end.tails[index].state.epoch_at(stop - 1), known[index]) for index, stop in inside.items() if index in known
+        index: LogPlace(stop, end.tails[index].state.epoch_at(stop - 1), known[index])
+        for index, stop in inside.items()
+        if index in known
     }
     kept = {
         index: LogPlace(stop, end.tails[index].state.epoch_at(stop - 1), state.batches.get(index))
@@ -178,8 +179,10 @@ def require_rule(log: TopicLog, state: Progress) -> None:
     if state.rule != log.rule:
         raise Refused(
             f"{log.name}: silver was made under the rule {state.rule}, the topic now says {log.rule}. Run merge with rebuild once.",
-            name="RULE_CHANGED", expected=str(log.rule), actual=str(state.rule),
-        )  # fmt: skip
+            name="RULE_CHANGED",
+            expected=str(log.rule),
+            actual=str(state.rule),
+        )
 
 
 def require_same_log(log: TopicLog, state: Progress, end: LogEnd) -> None:
@@ -195,14 +198,17 @@ def require_same_log(log: TopicLog, state: Progress, end: LogEnd) -> None:
     for index, one in other_appends(log, state, end).items():
         raise Damaged(
             f"{log.name}: silver holds partition {index} up to offset {state.next[index]} of the append {one.merged}, but the log holds"
-            f" {one.held or 'none'} there: offsets were given a second time. {REPAIR}", expected=one.merged, actual=one.held,
-        )  # fmt: skip
+            f" {one.held or 'none'} there: offsets were given a second time. {REPAIR}",
+            expected=one.merged,
+            actual=one.held,
+        )
     for index, shared in parted(state, end).items():
         raise Damaged(
             f"{log.name}: silver holds partition {index} up to offset {state.next[index]}, of epoch {state.marks[index].epoch}, but shares only what is"
             f" below offset {shared} with the log: a restore or a repair began another history there. {REPAIR}",
-            expected=state.next[index], actual=shared,
-        )  # fmt: skip
+            expected=state.next[index],
+            actual=shared,
+        )
 
 
 def parted(state: Progress, end: LogEnd) -> dict[int, int]:
@@ -225,12 +231,16 @@ class Appends(NamedTuple):
 
 def other_appends(log: TopicLog, state: Progress, end: LogEnd) -> dict[int, Appends]:
     """The partitions in which the last append that silver holds is not the one that ends there in the log. Cost: as `require_same_log`."""
-    wanted = {index: batch for index, batch in state.batches.items() if state.next[index] > end.tails[index].state.start}
+    wanted = {
+        index: batch for index, batch in state.batches.items() if state.next[index] > end.tails[index].state.start
+    }
     found = {index: end.tails[index].batch for index in wanted if end.tails[index].end == state.next[index]}
     behind = {index: state.next[index] - 1 for index in wanted if index not in found}
     if behind:
         found |= bronze.batches_at(log, behind, end.version)
-    return {index: Appends(batch, found.get(index)) for index, batch in sorted(wanted.items()) if found.get(index) != batch}
+    return {
+        index: Appends(batch, found.get(index)) for index, batch in sorted(wanted.items()) if found.get(index) != batch
+    }
 
 
 def require_reached(log: TopicLog, state: Progress, end: LogEnd) -> None:
@@ -244,17 +254,23 @@ def require_reached(log: TopicLog, state: Progress, end: LogEnd) -> None:
         start = tail.state.tells_from if tail.state.lacks else 0
         least = max(start, tail.state.deletes_from if state.by_hand else 0)
         if state.next[index] < least:
-            what = {tail.state.start: "begins", tail.state.records_from: "holds every record"}.get(least, "holds every delete")
+            what = {tail.state.start: "begins", tail.state.records_from: "holds every record"}.get(
+                least, "holds every delete"
+            )
             raise Damaged(
                 f"{log.name}: silver holds partition {index} up to offset {state.next[index]}, but the log {what} from offset {least} on: silver was"
                 " brought back by hand to before that. Restore the topic to a later version of silver, or to a snapshot, with the log truncated.",
-                expected=least, actual=state.next[index],
-            )  # fmt: skip
+                expected=least,
+                actual=state.next[index],
+            )
 
 
 def places(end: LogEnd) -> dict[int, LogPlace]:
     """Partition to the log's end as a place."""
-    return {index: LogPlace(tail.end, tail.state.epoch_at(tail.end - 1), tail.batch) for index, tail in sorted(end.tails.items())}
+    return {
+        index: LogPlace(tail.end, tail.state.epoch_at(tail.end - 1), tail.batch)
+        for index, tail in sorted(end.tails.items())
+    }
 
 
 def _up_to(log: TopicLog, state: Progress, end: LogEnd, max_records: int | None) -> dict[int, LogPlace]:
@@ -268,7 +284,9 @@ def _up_to(log: TopicLog, state: Progress, end: LogEnd, max_records: int | None)
     return {
         index: last[index]
         if step == all_ends[index]
-        else LogPlace(step, end.tails[index].state.epoch_at(step - 1), known.get((index, step)) or state.batches.get(index))
+        else LogPlace(
+            step, end.tails[index].state.epoch_at(step - 1), known.get((index, step)) or state.batches.get(index)
+        )
         for index, step in steps.items()
     }
 

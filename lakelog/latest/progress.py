@@ -28,8 +28,17 @@ if TYPE_CHECKING:
     from pyspark.sql import Row, SparkSession
 
 COUNTS = (
-    "records", "inserted", "updated", "deleted", "late", "late_after_delete", "duplicates", "invalid_versions", "ignored_deletes", "unkeyed",
-)  # fmt: skip
+    "records",
+    "inserted",
+    "updated",
+    "deleted",
+    "late",
+    "late_after_delete",
+    "duplicates",
+    "invalid_versions",
+    "ignored_deletes",
+    "unkeyed",
+)
 # So many commits of silver are looked at for one that brought it back.
 LOOK_BACK = 50
 # The key of the user metadata, and how many characters a commit carries at most; beyond, the control rows are read.
@@ -80,11 +89,22 @@ class Progress:
 
     @classmethod
     def start(
-        cls, ends: Mapping[int, LogPlace], counts: Mapping[int, Mapping[str, int]], *, rule: OrderingRule, uuid: str, generation: int,
+        cls,
+        ends: Mapping[int, LogPlace],
+        counts: Mapping[int, Mapping[str, int]],
+        *,
+        rule: OrderingRule,
+        uuid: str,
+        generation: int,
         remembers: bool = False,
-    ) -> Progress:  # fmt: skip
+    ) -> Progress:
         """The progress of a silver that was just created, or computed anew up to ``ends``; with ``remembers`` rows of an earlier one stay in it."""
-        common = {"topic": uuid, "rule": rule.to_json(), "generation": generation, **({"remembers": True} if remembers else {})}
+        common = {
+            "topic": uuid,
+            "rule": rule.to_json(),
+            "generation": generation,
+            **({"remembers": True} if remembers else {}),
+        }
         return cls({index: _mark(place, common, counts.get(index, {})) for index, place in sorted(ends.items())})
 
     def after(self, ends: Mapping[int, LogPlace], counts: Mapping[int, Mapping[str, int]]) -> Progress:
@@ -93,13 +113,17 @@ class Progress:
         for index, place in ends.items():
             if place.end > self.next[index]:
                 before, known = self.controls[index]["counts"], counts.get(index, {})
-                marks[index] = _mark(place, self.controls[index], {n: before.get(n, 0) + known.get(n, 0) for n in COUNTS})
+                marks[index] = _mark(
+                    place, self.controls[index], {n: before.get(n, 0) + known.get(n, 0) for n in COUNTS}
+                )
         return Progress(marks)
 
     def restored(self, identity: str) -> Progress:
         """The progress behind a fence: the same, but no merge that knew the one before can commit (its gate does not find it)."""
         marks = {
-            index: Mark(mark.offset, mark.epoch, json.dumps({**self.controls[index], "restore": identity}, sort_keys=True))
+            index: Mark(
+                mark.offset, mark.epoch, json.dumps({**self.controls[index], "restore": identity}, sort_keys=True)
+            )
             for index, mark in self.marks.items()
         }
         return Progress(marks, by_hand=self.by_hand)
@@ -123,7 +147,9 @@ class Progress:
             for control in self.controls.values():
                 numbers += [control["generation"], *control["counts"].values()]
             rules = {(control["topic"], control["rule"]) for control in self.controls.values()}
-            return all(isinstance(one, int) for one in numbers) and all(topic and OrderingRule.from_json(rule) for topic, rule in rules)
+            return all(isinstance(one, int) for one in numbers) and all(
+                topic and OrderingRule.from_json(rule) for topic, rule in rules
+            )
         except (AttributeError, KeyError, TypeError, ValueError):
             return False
 
@@ -175,12 +201,16 @@ class Progress:
         """The user metadata of the commit that writes this progress; None when it would be too long, or would hide a RESTORE by hand."""
         if self.by_hand:
             return None
-        text = json.dumps({NOTE: {str(index): [mark.offset, mark.epoch, mark.control] for index, mark in self.marks.items()}})
+        text = json.dumps(
+            {NOTE: {str(index): [mark.offset, mark.epoch, mark.control] for index, mark in self.marks.items()}}
+        )
         return text if len(text) <= NOTE_MOST else None
 
 
 def _mark(place: LogPlace, common: Mapping[str, Any], counts: Mapping[str, int]) -> Mark:
-    return Mark(place.end - 1, place.epoch, json.dumps({**common, "batch": place.batch, "counts": dict(counts)}, sort_keys=True))
+    return Mark(
+        place.end - 1, place.epoch, json.dumps({**common, "batch": place.batch, "counts": dict(counts)}, sort_keys=True)
+    )
 
 
 def progress(log: TopicLog, *, from_rows: bool = False, passing_over: Sequence[int] = ()) -> Progress:
@@ -218,8 +248,9 @@ def own(log: TopicLog, state: Progress) -> Progress:
     if made_for != {log.uuid}:
         raise Damaged(
             f"{log.name}: {log.silver} is the latest table of another log. Bring the right one back, or run verify with repair: it computes it anew.",
-            expected=log.uuid, actual=state.uuid,
-        )  # fmt: skip
+            expected=log.uuid,
+            actual=state.uuid,
+        )
     if sorted(state.marks) != list(range(log.partitions)):
         raise not_as_left(log.silver)
     return state
@@ -268,7 +299,9 @@ def stored(spark: SparkSession, table: TableRef, at: int | None = None) -> Progr
     return from_control_rows(table, control_rows(spark, table, at))
 
 
-def from_control_rows(table: object, rows: Sequence[Row], version: int | None = None, *, remedy: str = REBUILD) -> Progress:
+def from_control_rows(
+    table: object, rows: Sequence[Row], version: int | None = None, *, remedy: str = REBUILD
+) -> Progress:
     """The progress that control rows of silver say.
 
     Raises:
@@ -295,5 +328,6 @@ def require_held(topic: str, state: Progress, ends: Mapping[int, int]) -> None:
         if end < state.next[index]:
             raise Damaged(
                 f"{topic}: silver holds partition {index} up to offset {state.next[index]}, its log ends at {end}: the log lost records. {REPAIR}",
-                expected=state.next[index], actual=end,
-            )  # fmt: skip
+                expected=state.next[index],
+                actual=end,
+            )

@@ -45,9 +45,16 @@ def found(log: TopicLog) -> list[Row] | Unread | None:
 
 
 def rebuild(
-    log: TopicLog, starts: Mapping[int, int], places: Mapping[int, LogPlace], known: list[Row] | Unread | None, *, bronze_version: int,
-    now: int, admit: Admit | None = None, remember: Mapping[int, int] | None = None,
-) -> tuple[int | None, Step]:  # fmt: skip
+    log: TopicLog,
+    starts: Mapping[int, int],
+    places: Mapping[int, LogPlace],
+    known: list[Row] | Unread | None,
+    *,
+    bronze_version: int,
+    now: int,
+    admit: Admit | None = None,
+    remember: Mapping[int, int] | None = None,
+) -> tuple[int | None, Step]:
     """Compute silver anew from the whole log under the topic's present rule, in one commit that replaces all rows; ``admit`` as for `merge`.
 
     Works whatever state silver is in: its control rows missing, lost or twice, another log's (its columns and properties are replaced), or gone.
@@ -85,7 +92,11 @@ def rebuild(
     if any(end > start[index] for index, end in ends.items()):
         # Where versions are remembered the rank of each winner is needed.
         whole = remembered is None and large(start, ends)
-        compared = fill(log, start, ends, bronze_version) if whole else compare(log, fold(log, start, ends, bronze_version), None)
+        compared = (
+            fill(log, start, ends, bronze_version)
+            if whole
+            else compare(log, fold(log, start, ends, bronze_version), None)
+        )
         changes = compared.changes
         if remembered is not None:
             changes, stays = silver.carried(log, remembered, ends, changes)
@@ -98,7 +109,9 @@ def rebuild(
     return _written(log, after, data, known, replace=known is not None, ours=ours, now=now), Step(start, ends, counts)
 
 
-def create(log: TopicLog, places: Mapping[int, LogPlace], known: list[Row] | Unread | None, *, replace: bool, now: int) -> bool:
+def create(
+    log: TopicLog, places: Mapping[int, LogPlace], known: list[Row] | Unread | None, *, replace: bool, now: int
+) -> bool:
     """Make an empty silver whose progress is at the log's end, or ``replace`` what is there by it, if its control rows are still ``known``.
 
     Where ``known`` is None what is there, a table without control rows, is not looked at.
@@ -114,8 +127,15 @@ def create(log: TopicLog, places: Mapping[int, LogPlace], known: list[Row] | Unr
 
 
 def _written(
-    log: TopicLog, after: Progress, data: DataFrame | None, known: list[Row] | Unread | None, *, replace: bool, ours: bool, now: int
-) -> int | None:  # fmt: skip
+    log: TopicLog,
+    after: Progress,
+    data: DataFrame | None,
+    known: list[Row] | Unread | None,
+    *,
+    replace: bool,
+    ours: bool,
+    now: int,
+) -> int | None:
     """Write silver's rows and progress in one commit, if it is still as ``known``; returns its version, or None.
 
     Where there is a silver, they ``replace`` its rows where it is ``ours``, and else the table.
@@ -165,7 +185,9 @@ def _taken_out(log: TopicLog, known: Unread, like: DataFrame) -> bool:
     with held(log.spark, log.silver):
         if tables.newest_version(log.spark, log.silver) != known.version:
             return False
-        made = tables.replace(like.filter(F.lit(False)), log.silver, F.col("bucket") == CONTROL_BUCKET, user_metadata=None)
+        made = tables.replace(
+            like.filter(F.lit(False)), log.silver, F.col("bucket") == CONTROL_BUCKET, user_metadata=None
+        )
     return made == known.version + 1
 
 

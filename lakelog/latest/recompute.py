@@ -76,22 +76,36 @@ def compared(log: TopicLog, held: Progress, end: LogEnd, base: Base | None = Non
     same_rule = held.rule == log.rule
     base = None if base is None else _unexpired(log, held, end, base)
     wanted = winners(
-        log, held.next, base, share, remembered=same_rule, deletes_from=end.deletes_from(), at=end.version, silver_at=held.version
+        log,
+        held.next,
+        base,
+        share,
+        remembered=same_rule,
+        deletes_from=end.deletes_from(),
+        at=end.version,
+        silver_at=held.version,
     )
     have = _stored(log, held, wanted.schema["version"].dataType if same_rule else None, share)
     joined = wanted.join(have, (F.col("partition") == F.col("s_partition")) & (F.col("key") == F.col("s_key")), "full")
     changed = ~F.col("content").eqNullSafe(F.col("s_content")) | ~F.col("tombstone").eqNullSafe(F.col("s_tombstone"))
     difference = (
-        F.when(F.col("copies") > 1, "twice").when(F.col("copies").isNull(), "missing").when(F.col("offset").isNull(), "unknown")
-        .when(~F.col("offset").eqNullSafe(F.col("s_offset")), "other").when(changed, "changed")
-        .when(F.xxhash64("version") != F.col("s_version"), "version").when(F.col("time") != F.col("s_time"), "time")
-    )  # fmt: skip
+        F.when(F.col("copies") > 1, "twice")
+        .when(F.col("copies").isNull(), "missing")
+        .when(F.col("offset").isNull(), "unknown")
+        .when(~F.col("offset").eqNullSafe(F.col("s_offset")), "other")
+        .when(changed, "changed")
+        .when(F.xxhash64("version") != F.col("s_version"), "version")
+        .when(F.col("time") != F.col("s_time"), "time")
+    )
     judged = frames.kept(
         joined.select(
-            F.coalesce("partition", "s_partition").alias("partition"), F.coalesce("key", "s_key").alias("key"), F.col("offset").alias("expected"),
-            F.col("s_offset").alias("found"), difference.alias("difference"),
+            F.coalesce("partition", "s_partition").alias("partition"),
+            F.coalesce("key", "s_key").alias("key"),
+            F.col("offset").alias("expected"),
+            F.col("s_offset").alias("found"),
+            difference.alias("difference"),
         )
-    )  # fmt: skip
+    )
     with tables.door(log.silver):
         counts = _counts(judged)
         if (counts["unknown"] or counts["other"]) and _may_be_back(held, end):
@@ -126,12 +140,17 @@ def _stored(log: TopicLog, held: Progress, version: DataType | None, share: floa
     rows = _sampled(silver.with_remembered(log, past.pinned(log.spark, log.silver, held.version)), share)
     is_row = F.col("control").isNull()
     parts = {
-        "offset": F.col("offset"), "tombstone": F.col("tombstone"), "content": _content(), "version": _version(rows, version), "time": _time(),
-    }  # fmt: skip
+        "offset": F.col("offset"),
+        "tombstone": F.col("tombstone"),
+        "content": _content(),
+        "version": _version(rows, version),
+        "time": _time(),
+    }
     keys = rows.groupBy(F.col("partition").alias("s_partition"), F.col("key").alias("s_key")).agg(
-        F.count(F.lit(1)).alias("copies"), F.count_if(is_row).alias("rows"),
+        F.count(F.lit(1)).alias("copies"),
+        F.count_if(is_row).alias("rows"),
         *[F.min(F.when(is_row, part)).alias(f"s_{name}") for name, part in parts.items()],
-    )  # fmt: skip
+    )
     return keys.filter("rows > 0 OR copies > 1")
 
 
@@ -179,7 +198,10 @@ def _counts(judged: DataFrame) -> Row:
 
 def _may_be_back(held: Progress, end: LogEnd) -> bool:
     """Whether silver may have been brought back to before what the cleaner went by: the log was cleaned, and goes on behind silver."""
-    return any(tail.state.cleaned > tail.state.origin and tail.end > held.next.get(index, 0) for index, tail in end.tails.items())
+    return any(
+        tail.state.cleaned > tail.state.origin and tail.end > held.next.get(index, 0)
+        for index, tail in end.tails.items()
+    )
 
 
 def _replaced_since(log: TopicLog, judged: DataFrame, held: Progress, end: LogEnd) -> DataFrame:
@@ -198,7 +220,9 @@ def _replaced_since(log: TopicLog, judged: DataFrame, held: Progress, end: LogEn
     seen = beside.groupBy("d_partition", "d_key").agg(
         F.max(F.col("offset") >= merged).alias("behind"), F.max(F.col("offset") == F.col("found")).alias("there")
     )
-    return seen.filter("behind AND NOT there").select(F.col("d_partition").alias("partition"), F.col("d_key").alias("key"))
+    return seen.filter("behind AND NOT there").select(
+        F.col("d_partition").alias("partition"), F.col("d_key").alias("key")
+    )
 
 
 def _first(judged: DataFrame) -> list[Row]:
@@ -244,13 +268,22 @@ def _sampled(rows: DataFrame, share: float) -> DataFrame:
     """The rows of a share of the keys."""
     from pyspark.sql import functions as F
 
-    return rows if share >= 1 else rows.filter(F.pmod(F.xxhash64("partition", "key"), F.lit(PARTS)) < round(share * PARTS))
+    return (
+        rows if share >= 1 else rows.filter(F.pmod(F.xxhash64("partition", "key"), F.lit(PARTS)) < round(share * PARTS))
+    )
 
 
 def winners(
-    log: TopicLog, ends: Mapping[int, int], base: Base | None = None, share: float = 1.0, *, remembered: bool = True,
-    deletes_from: Mapping[int, int] | None = None, at: int | None = None, silver_at: int | None = None,
-) -> DataFrame:  # fmt: skip
+    log: TopicLog,
+    ends: Mapping[int, int],
+    base: Base | None = None,
+    share: float = 1.0,
+    *,
+    remembered: bool = True,
+    deletes_from: Mapping[int, int] | None = None,
+    at: int | None = None,
+    silver_at: int | None = None,
+) -> DataFrame:
     """The first of each key by the rule, of the base's rows and the log's records from there to ``ends``.
 
     Args:
@@ -271,9 +304,15 @@ def winners(
 
     starts = dict.fromkeys(ends, 0) if base is None else base.ends
     limits = frames.small_frame(
-        log.spark, "l_partition INT, l_start BIGINT, l_end BIGINT", [(i, starts[i], end) for i, end in sorted(ends.items())]
+        log.spark,
+        "l_partition INT, l_start BIGINT, l_end BIGINT",
+        [(i, starts[i], end) for i, end in sorted(ends.items())],
     )
-    inside = (F.col("partition") == F.col("l_partition")) & (F.col("offset") >= F.col("l_start")) & (F.col("offset") < F.col("l_end"))
+    inside = (
+        (F.col("partition") == F.col("l_partition"))
+        & (F.col("offset") >= F.col("l_start"))
+        & (F.col("offset") < F.col("l_end"))
+    )
     rows = bronze.records(log, at=at).join(F.broadcast(limits), inside, "left_semi").filter(F.col("key").isNotNull())
     columns = ("partition", "key", "value", "headers", "offset", "tombstone", "version", "timestamp", "epoch")
     rows = _sampled(rows, share).withColumn("version", log.rule.version()).select(*columns)
@@ -282,13 +321,19 @@ def winners(
     # A delete that the cleaner removed is no row of either side, but what is older than it loses to it.
     rows = rows.withColumn("remembered", F.lit(False)).withColumn("stamped", F.lit(False))
     if remembered and log.rule.versioned:
-        rows = rows.unionAll(_sampled(silver.remembered(log, silver_at), share).select(*columns, F.lit(True), F.lit(False)))
+        rows = rows.unionAll(
+            _sampled(silver.remembered(log, silver_at), share).select(*columns, F.lit(True), F.lit(False))
+        )
     if remembered and deletes_from is not None and any(deletes_from.values()):
         stamped = _sampled(silver.stamped(log, deletes_from, silver_at), share)
         rows = rows.unionAll(stamped.select(*columns, F.lit(False), F.lit(True)))
     rows = rows.withColumn("content", _content()).withColumn("time", _time())
     keys = Window.partitionBy("partition", "key")
-    order: list[Column] = [F.col("version").isNotNull().desc(), F.col("version").desc_nulls_last(), F.col("offset").desc()]
+    order: list[Column] = [
+        F.col("version").isNotNull().desc(),
+        F.col("version").desc_nulls_last(),
+        F.col("offset").desc(),
+    ]
     # The log's own record is compared, where it has it.
     order.append(F.col("stamped").asc())
     if log.rule.barriers:

@@ -34,9 +34,20 @@ if TYPE_CHECKING:
 def schema(key: DataType, value: DataType, version: DataType) -> StructType:
     """Silver's columns."""
     return columns(
-        bucket="integer", partition="integer", key=key, value=value, headers=HEADERS, timestamp="timestamp", version=version, offset="long",
-        epoch="integer", tombstone="boolean", delete_horizon="timestamp", merged_at="timestamp", control="string",
-    )  # fmt: skip
+        bucket="integer",
+        partition="integer",
+        key=key,
+        value=value,
+        headers=HEADERS,
+        timestamp="timestamp",
+        version=version,
+        offset="long",
+        epoch="integer",
+        tombstone="boolean",
+        delete_horizon="timestamp",
+        merged_at="timestamp",
+        control="string",
+    )
 
 
 def skipping_columns(key: DataType) -> str:
@@ -64,7 +75,17 @@ REMEMBERED = json.dumps({"type": "remembered"})
 # Delta wants both of them, together.
 RETENTIONS = ("delta.logRetentionDuration", "delta.deletedFileRetentionDuration")
 # Delta's operations that leave these as they are.
-LEAVING_RETENTIONS = ("MERGE", "WRITE", "DELETE", "UPDATE", "OPTIMIZE", "REORG", "VACUUM", "ADD COLUMN", "CHANGE COLUMN")
+LEAVING_RETENTIONS = (
+    "MERGE",
+    "WRITE",
+    "DELETE",
+    "UPDATE",
+    "OPTIMIZE",
+    "REORG",
+    "VACUUM",
+    "ADD COLUMN",
+    "CHANGE COLUMN",
+)
 # What stands for ever: Delta's intervals end where microseconds do.
 AGES_MS = 36500 * 86_400_000
 
@@ -82,7 +103,9 @@ def delta_properties(settings: TopicConfig, kept_ms: int = 0) -> dict[str, str]:
     return {**kept, "delta.enableDeletionVectors": str(settings.flag("deletion.vectors")).lower()}
 
 
-def follow(spark: SparkSession, table: TableRef, settings: TopicConfig, kept_ms: int = 0, *, raising: bool = False) -> bool:
+def follow(
+    spark: SparkSession, table: TableRef, settings: TopicConfig, kept_ms: int = 0, *, raising: bool = False
+) -> bool:
     """Give silver the Delta properties that follow from a configuration, where it has others: a lake's default may have changed.
 
     Returns whether it had.
@@ -201,7 +224,11 @@ def remembered(log: TopicLog, at: int | None = None) -> DataFrame:
     """Silver's remembered versions: deleted keys whose tombstone the cleaner removed, with offset and version, without value and headers."""
     from pyspark.sql import functions as F
 
-    return with_remembered(log, past.pinned(log.spark, log.silver, at)).filter(F.col("control").isNotNull()).drop("control")
+    return (
+        with_remembered(log, past.pinned(log.spark, log.silver, at))
+        .filter(F.col("control").isNotNull())
+        .drop("control")
+    )
 
 
 def stamped(log: TopicLog, below: Mapping[int, int], at: int | None = None) -> DataFrame:
@@ -222,7 +249,9 @@ def withheld(log: TopicLog, below: Mapping[int, int]) -> DataFrame:
     return remembered(log).unionAll(bare)
 
 
-def carried(log: TopicLog, rows: DataFrame, below: Mapping[int, int], changes: DataFrame) -> tuple[DataFrame, DataFrame]:
+def carried(
+    log: TopicLog, rows: DataFrame, below: Mapping[int, int], changes: DataFrame
+) -> tuple[DataFrame, DataFrame]:
     """Changes for a silver that is computed anew, and the remembered versions that stay in it: the log does not give them any more.
 
     Args:
@@ -240,7 +269,9 @@ def carried(log: TopicLog, rows: DataFrame, below: Mapping[int, int], changes: D
     ends = looked_up([below.get(index, 0) for index in range(log.partitions)], F.col("partition"))
     # Of a key that another writer brought back beside itself the strongest.
     strongest = F.row_number().over(Window.partitionBy("partition", "key").orderBy(log.rule.rank().desc()))
-    mine = rows.filter(F.col("offset") < ends).withColumn("strongest", strongest).filter("strongest = 1").drop("strongest")
+    mine = (
+        rows.filter(F.col("offset") < ends).withColumn("strongest", strongest).filter("strongest = 1").drop("strongest")
+    )
     place = [F.col("partition").alias("r_partition"), F.col("key").alias("r_key")]
     same = (F.col("partition") == F.col("r_partition")) & (F.col("key") == F.col("r_key"))
     stronger = same & (F.col("rank") < F.col("r_rank"))

@@ -51,9 +51,7 @@ def outdated(log: TopicLog, name: str) -> dict[str, str]:
         return {}
     if state.empty or state.rule == log.rule:
         return {}
-    says = (
-        f"{name}: silver was made under the rule {state.rule}, the topic now says {log.rule}. Merges are refused until then: run merge with"
-    )
+    says = f"{name}: silver was made under the rule {state.rule}, the topic now says {log.rule}. Merges are refused until then: run merge with"
     return {"compaction.strategy": f"{says} rebuild once."}
 
 
@@ -103,7 +101,12 @@ def status_of(
     ends = end.ends()
     partitions = [
         PartitionStatus(
-            index, tail.state.start, tail.end, state.next[index], tail.active, tail.octets if tail.active == tail.segment else 0
+            index,
+            tail.state.start,
+            tail.end,
+            state.next[index],
+            tail.active,
+            tail.octets if tail.active == tail.segment else 0,
         )
         for index, tail in sorted(end.tails.items())
     ]
@@ -133,7 +136,9 @@ def _oldest_age(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int]
     if not waiting:
         return None
     rows: DataFrame = tables.read(log.spark, log.table).filter((F.col("segment") >= 0) & F.col("control").isNull())
-    rows = rows.filter(F.col("partition").isin([index for index, _ in waiting]) & (F.col("offset") >= min(low for _, low in waiting)))
+    rows = rows.filter(
+        F.col("partition").isin([index for index, _ in waiting]) & (F.col("offset") >= min(low for _, low in waiting))
+    )
     limits = frames.small_frame(log.spark, "w_partition INT, w_low BIGINT", waiting)
     behind = (F.col("partition") == F.col("w_partition")) & (F.col("offset") >= F.col("w_low"))
     first = rows.join(F.broadcast(limits), behind, "left_semi").agg(F.min(F.unix_millis("appended_at"))).collect()[0][0]

@@ -68,7 +68,13 @@ Admit = Callable[[Winners], None]
 
 
 def merge(
-    log: TopicLog, state: Progress, places: Mapping[int, LogPlace], *, bronze_version: int, now: int, admit: Admit | None = None
+    log: TopicLog,
+    state: Progress,
+    places: Mapping[int, LogPlace],
+    *,
+    bronze_version: int,
+    now: int,
+    admit: Admit | None = None,
 ) -> tuple[int | None, Step]:
     """Fold the log up to ``places`` into silver, in one commit.
 
@@ -185,7 +191,9 @@ class Upsert:
         places = ("bucket", "partition", "offset")
         stays = held.filter(F.col("bucket").isin(compared.buckets))
         if self.folded is not None:
-            replaced = compared.changes.filter("old_offset IS NOT NULL").select("bucket", "partition", F.col("old_offset").alias("offset"))
+            replaced = compared.changes.filter("old_offset IS NOT NULL").select(
+                "bucket", "partition", F.col("old_offset").alias("offset")
+            )
             stays = stays.join(self.folded.hinted(replaced), list(places), "left_anti")
         rows = stays.select(*names).unionAll(silver.stored_rows(log, compared.changes, self.now))
         rows = rows.unionAll(gated(silver.control_frame(log, self.after, self.now), held, self.before.fingerprint))

@@ -107,7 +107,9 @@ def verify(log: TopicLog, snapshots: Snapshots, share: float = 1.0) -> Verified:
     Cost: the history of the log, one pass over the log for its offsets, one fold of the merged part, one full join with silver.
     """
     commits = tables.history(log.spark, log.table, WHOLE_HISTORY)
-    problems = [f"another writer changed the log: {describe_commit(row)}" for row in foreign_commits(since_repair(commits))]
+    problems = [
+        f"another writer changed the log: {describe_commit(row)}" for row in foreign_commits(since_repair(commits))
+    ]
     if not problems:
         # What a RESTORE took back, as whoever writes the log next is told.
         problems += _refused(log)
@@ -127,7 +129,16 @@ def verify(log: TopicLog, snapshots: Snapshots, share: float = 1.0) -> Verified:
         return Verified(log.name, records, 0, len(commits), problems, share=0.0, unproved=unproved)
     compared = recompute.compared(log, view.held, view.end, chosen.base, share)
     told = None if chosen.place is None else str(chosen.place)
-    return Verified(log.name, records, compared.keys, len(commits), [*problems, *compared.problems], compared.differences, share, told)
+    return Verified(
+        log.name,
+        records,
+        compared.keys,
+        len(commits),
+        [*problems, *compared.problems],
+        compared.differences,
+        share,
+        told,
+    )
 
 
 def _refused(log: TopicLog) -> list[str]:
@@ -146,10 +157,18 @@ def _state_problems(log: TopicLog) -> tuple[list[str], View | None]:
         return [str(error)], None
     end, held = view.end, view.held
     intent = end.intent
-    begun = [f"the operation {intent.operation} was begun and is not finished: the next command that writes finishes it"] if intent else []
+    begun = (
+        [f"the operation {intent.operation} was begun and is not finished: the next command that writes finishes it"]
+        if intent
+        else []
+    )
     if intent is not None and intent.operation not in (CONFIGURE, TRUNCATE):
         return begun, None
-    found = [f"partition {index}: {text}" for index, tail in sorted(end.tails.items()) for text in _wrong(tail, held.next.get(index))]
+    found = [
+        f"partition {index}: {text}"
+        for index, tail in sorted(end.tails.items())
+        for text in _wrong(tail, held.next.get(index))
+    ]
     found += begun
     if found:
         return found, view
@@ -171,8 +190,15 @@ def _wrong(tail: Tail, merged: int | None) -> list[str]:
     state, found = tail.state, []
     firsts = [first for _, first in state.epochs]
     numbers = [number for number, _ in state.epochs]
-    if numbers != sorted(set(numbers)) or numbers[-1] != state.epoch or firsts != sorted(firsts) or firsts[-1] > tail.end:
-        found.append(f"its epochs {[list(pair) for pair in state.epochs]} do not follow one upon the other up to epoch {state.epoch}")
+    if (
+        numbers != sorted(set(numbers))
+        or numbers[-1] != state.epoch
+        or firsts != sorted(firsts)
+        or firsts[-1] > tail.end
+    ):
+        found.append(
+            f"its epochs {[list(pair) for pair in state.epochs]} do not follow one upon the other up to epoch {state.epoch}"
+        )
     if not state.origin <= state.start <= tail.end:
         found.append(f"the log start {state.start} lies outside [{state.origin}, {tail.end}]")
     if max(state.cleaned, state.deletes_from) > tail.end:

@@ -36,7 +36,8 @@ QUERY = re.compile(
 def _columns(types: Types) -> list[str]:
     """The SELECT list of a row shown to people."""
     shown = [
-        f"{side}.{quoted(field)} AS {quoted(name)}" if field else quoted(side) for name, side, field in flat_columns(types.key, types.value)
+        f"{side}.{quoted(field)} AS {quoted(name)}" if field else quoted(side)
+        for name, side, field in flat_columns(types.key, types.value)
     ]
     return [*shown, "partition AS _partition", "offset AS _offset", "timestamp AS _timestamp", "version AS _version"]
 
@@ -56,7 +57,12 @@ def deleted(rows: DataFrame, types: Types) -> DataFrame:
 
 
 def selects(
-    topic: str, silver: TableRef, bronze: TableRef, types: Types, version: int | None = None, have: DataType | None = None
+    topic: str,
+    silver: TableRef,
+    bronze: TableRef,
+    types: Types,
+    version: int | None = None,
+    have: DataType | None = None,
 ) -> dict[str, str]:
     """The SELECT that each of a topic's views is, by the view's name; of the latest table as it is, or at a version.
 
@@ -131,7 +137,12 @@ def unknown(said: str, existing: Sequence[str]) -> NotFound:
     named = re.search(r"name (\S+) does not exist|`(?:\w+`\.`)*(\w+)`", said)
     found = (named[1] or named[2]).strip('"') if named else ""
     hint = did_you_mean(found, existing) if found else ""
-    return NotFound(f"{said}{hint} Views: {', '.join(existing) or 'none'}.", name="UNKNOWN_TABLE", table=found, existing=list(existing))
+    return NotFound(
+        f"{said}{hint} Views: {', '.join(existing) or 'none'}.",
+        name="UNKNOWN_TABLE",
+        table=found,
+        existing=list(existing),
+    )
 
 
 def with_computed(answer: Callable[[Set[str]], Answer]) -> Answer:

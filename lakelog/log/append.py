@@ -11,7 +11,16 @@ from typing import Any, Protocol
 from lakelog.arguments import check_offsets, check_whole
 from lakelog.delta import tables
 from lakelog.delta.lock import LOCKED, held
-from lakelog.errors import OUTCOME_UNKNOWN, Conflict, ExpectedOffsetMismatch, FencedEpoch, InvalidRequest, LakelogError, NotFound, Refused
+from lakelog.errors import (
+    OUTCOME_UNKNOWN,
+    Conflict,
+    ExpectedOffsetMismatch,
+    FencedEpoch,
+    InvalidRequest,
+    LakelogError,
+    NotFound,
+    Refused,
+)
 from lakelog.inputs import staging
 from lakelog.inputs.request import Request
 from lakelog.inputs.sources import FileOptions, requested
@@ -195,7 +204,9 @@ def _request(log: TopicLog, source: Any, how: FileOptions, mark: Token | None, g
     return replace(request, repeatable=False) if mark is not None and mark.knows_input else request
 
 
-def _admitted(log: TopicLog, gate: Gate | None, batch: Batch, terms: bronze.Terms, captured: LogEnd, now: int) -> tuple[str, bronze.Terms]:
+def _admitted(
+    log: TopicLog, gate: Gate | None, batch: Batch, terms: bronze.Terms, captured: LogEnd, now: int
+) -> tuple[str, bronze.Terms]:
     """A batch past its gate: its identity, and its terms. One of which records were put aside bears a mark."""
     if gate is None:
         return uuid.uuid4().hex, terms
@@ -208,7 +219,14 @@ def _admitted(log: TopicLog, gate: Gate | None, batch: Batch, terms: bronze.Term
 
 
 def _written(
-    log: TopicLog, name: str, batch: Batch, terms: bronze.Terms, captured: LogEnd, answer_checked: bool | None, now: int, batch_id: str
+    log: TopicLog,
+    name: str,
+    batch: Batch,
+    terms: bronze.Terms,
+    captured: LogEnd,
+    answer_checked: bool | None,
+    now: int,
+    batch_id: str,
 ) -> tuple[Appended, LogEnd | None]:
     """A staged batch in the log, or the refusal. A batch of no records is written for its token or mark, or for the offsets of its source, alone."""
     mark = terms.token
@@ -239,12 +257,17 @@ def fence(log: TopicLog, batch: str, *, now: int) -> bool:
         row = control_frame(log.spark, log.types, [BatchMark.of(batch).void(end.epoch)], now)
         text = note("void", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
         try:
-            if guard.insert(log, row, {0: end.tails[0]}, None, now=now, count=1, user_metadata=text, of_state=True) is not None:
+            if (
+                guard.insert(log, row, {0: end.tails[0]}, None, now=now, count=1, user_metadata=text, of_state=True)
+                is not None
+            ):
                 return not tokens.marked(log, [batch])
         except Conflict as error:
             if error.name == LOCKED:
                 raise
-    raise Conflict(f"{log.table}: other writers were first {bronze.ATTEMPTS} times in a row. Nothing was written; try again later.")
+    raise Conflict(
+        f"{log.table}: other writers were first {bronze.ATTEMPTS} times in a row. Nothing was written; try again later."
+    )
 
 
 def in_turn(
@@ -286,8 +309,10 @@ def _turn(log: TopicLog, captured: LogEnd) -> Iterator[LogEnd]:
         if current.epoch != captured.epoch:
             raise FencedEpoch(
                 f"{log.table}: the log was restored while the append ran: epoch {current.epoch} instead of {captured.epoch}. Nothing was"
-                " written. Read again, then decide.", expected=captured.epoch, actual=current.epoch,
-            )  # fmt: skip
+                " written. Read again, then decide.",
+                expected=captured.epoch,
+                actual=current.epoch,
+            )
         yield current
 
 
@@ -299,8 +324,10 @@ def _check_epoch(name: str, epoch: int | None, current: int) -> None:
         raise InvalidRequest(f"{name}: epoch {epoch} is beyond the topic's epoch {current}.")
     raise FencedEpoch(
         f"{name}: the writer knows epoch {epoch}, the topic is in epoch {current}: the log was restored. Nothing was written. Read the log"
-        " again, then decide.", expected=epoch, actual=current,
-    )  # fmt: skip
+        " again, then decide.",
+        expected=epoch,
+        actual=current,
+    )
 
 
 def _repeated(log: TopicLog, name: str, token: Token, answer: Mapping[str, Any]) -> Appended:

@@ -32,8 +32,20 @@ def lost(log: TopicLog, last: Last) -> Lost:
     rows = []
     for index, (offset, batch, epoch) in sorted(last.items()):
         held = found.pop((index, batch), None)
-        rows.append(row(index, held["segment"] if held else segments.get(index, 0), offset, epoch, held["records"] if held else 0, batch))
-    rows += [row(one["partition"], one["segment"], one["last"], one["epoch"], one["records"], one["batch"]) for one in found.values()]
+        rows.append(
+            row(
+                index,
+                held["segment"] if held else segments.get(index, 0),
+                offset,
+                epoch,
+                held["records"] if held else 0,
+                batch,
+            )
+        )
+    rows += [
+        row(one["partition"], one["segment"], one["last"], one["epoch"], one["records"], one["batch"])
+        for one in found.values()
+    ]
     return rows
 
 
@@ -43,9 +55,12 @@ def _without(table: DataFrame) -> DataFrame:
 
     is_record = F.col("control").isNull()
     batches = table.groupBy("partition", "batch").agg(
-        F.max_by("segment", "offset").alias("segment"), F.max("epoch").alias("epoch"), F.max("offset").alias("last"),
-        F.count_if(is_record).alias("records"), F.count_if(~is_record).alias("rows"),
-    )  # fmt: skip
+        F.max_by("segment", "offset").alias("segment"),
+        F.max("epoch").alias("epoch"),
+        F.max("offset").alias("last"),
+        F.count_if(is_record).alias("records"),
+        F.count_if(~is_record).alias("rows"),
+    )
     return batches.filter((F.col("rows") == 0) & F.col("batch").isNotNull()).orderBy("partition", "last")
 
 

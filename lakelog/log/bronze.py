@@ -122,8 +122,10 @@ def append(
             if current.tails[index].epoch != epoch:
                 raise FencedEpoch(
                     f"{log.table}: the log was restored while the append ran: epoch {current.tails[index].epoch} instead of {epoch}. Nothing was"
-                    " written. Read again, then decide.", expected=epoch, actual=current.tails[index].epoch,
-                )  # fmt: skip
+                    " written. Read again, then decide.",
+                    expected=epoch,
+                    actual=current.tails[index].epoch,
+                )
         require_writable(log, current)
         terms.require_unmoved(current)
         require_writer(log.table, {index: current.tails[index] for index in touched}, terms.mirrored)
@@ -133,9 +135,13 @@ def append(
         pieces = placed(current.tails, batch.shares, terms.mirrored, **limits)
         after = {index: _after(tail, pieces.get(index), batch_id) for index, tail in current.tails.items()}
         text = note(
-            "append", batch=batch_id, attempts=attempt + 1, checked=current.version, ends=LogEnd(0, after, current.noted).ends(),
+            "append",
+            batch=batch_id,
+            attempts=attempt + 1,
+            checked=current.version,
+            ends=LogEnd(0, after, current.noted).ends(),
             tails={index: after[index].to_note() for index in pieces},
-        )  # fmt: skip
+        )
         rows, count = _rows(log, batch, pieces, epoch, batch_id, now, current, terms)
         tails = {index: current.tails[index] for index in touched}
         try:
@@ -148,7 +154,9 @@ def append(
             if version is None:
                 if not isinstance(error, Conflict):
                     raise
-                logging.getLogger("lakelog").warning("%s: another writer was first; try %d of %d", log.table, attempt + 2, ATTEMPTS)
+                logging.getLogger("lakelog").warning(
+                    "%s: another writer was first; try %d of %d", log.table, attempt + 2, ATTEMPTS
+                )
                 time.sleep(random.uniform(0, min(4.0, 0.25 * 2 ** min(attempt, 4))))
         if version is not None:
             return version, pieces, _end_after(log, version, batch_id, current, after)
@@ -158,7 +166,9 @@ def append(
                 raise TokenKnown(answer)
         current = log_end(log, sorted(current.tails))
         require_same_settings(log)
-    raise Conflict(f"{log.table}: other writers were first {ATTEMPTS} times in a row. Nothing was written; try again later.")
+    raise Conflict(
+        f"{log.table}: other writers were first {ATTEMPTS} times in a row. Nothing was written; try again later."
+    )
 
 
 def _end_after(log: TopicLog, version: int, batch_id: str, before: LogEnd, tails: dict[int, Tail]) -> LogEnd | None:
@@ -171,7 +181,11 @@ def _end_after(log: TopicLog, version: int, batch_id: str, before: LogEnd, tails
 
 
 def _after(tail: Tail, piece: Piece | None, batch_id: str) -> Tail:
-    return tail if piece is None else Tail(tail.partition, piece.end, piece.segment, piece.octets, piece.first_ms, batch_id, tail.state)
+    return (
+        tail
+        if piece is None
+        else Tail(tail.partition, piece.end, piece.segment, piece.octets, piece.first_ms, batch_id, tail.state)
+    )
 
 
 def version_of(log: TopicLog, batch_id: str) -> int | None:
@@ -180,7 +194,14 @@ def version_of(log: TopicLog, batch_id: str) -> int | None:
 
 
 def _rows(
-    log: TopicLog, batch: Batch, pieces: Mapping[int, Piece], epoch: int, batch_id: str, now: int, captured: LogEnd, terms: Terms
+    log: TopicLog,
+    batch: Batch,
+    pieces: Mapping[int, Piece],
+    epoch: int,
+    batch_id: str,
+    now: int,
+    captured: LogEnd,
+    terms: Terms,
 ) -> tuple[DataFrame, int]:
     """The batch's records with their offsets, and the control rows that go with them, in bronze's columns; and how many these are."""
     from pyspark.sql import functions as F
@@ -193,10 +214,16 @@ def _rows(
     }
     numbered = _numbered(log, batch, pieces, keeping=terms.mirrored is not None)
     records = numbered.select(
-        *[given[column.name].alias(column.name) if column.name in given else F.col(column.name) for column in schema(log.types)]
+        *[
+            given[column.name].alias(column.name) if column.name in given else F.col(column.name)
+            for column in schema(log.types)
+        ]
     )
     after = captured.version
-    control = [control_row(index, piece.segment, piece.end - 1, epoch, piece.row(after), batch_id) for index, piece in pieces.items()]
+    control = [
+        control_row(index, piece.segment, piece.end - 1, epoch, piece.row(after), batch_id)
+        for index, piece in pieces.items()
+    ]
     if terms.token is not None:
         spans = {index: (piece.start, piece.end) for index, piece in pieces.items()}
         control += terms.token.rows(batch_id, epoch, spans, batch.records, captured.ends())
@@ -217,7 +244,9 @@ def _numbered(log: TopicLog, batch: Batch, pieces: Mapping[int, Piece], *, keepi
     # A source that gives other rows when it is read again may give them to other partitions.
     changed = F.raise_error(F.lit(tables.SOURCE_CHANGED)).cast("bigint")
     if keeping:
-        own = F.when(F.col("line").between(start, start + size - 1) & F.col("problem").isNull(), F.col("line")).otherwise(changed)
+        own = F.when(
+            F.col("line").between(start, start + size - 1) & F.col("problem").isNull(), F.col("line")
+        ).otherwise(changed)
         return batch.rows.select("*", segment.alias("segment"), own.alias("offset"))
     offset = F.when(F.col("position") < size, F.col("position") + start).otherwise(changed)
     return batch.located().select("*", segment.alias("segment"), offset.alias("offset"))
@@ -226,14 +255,20 @@ def _numbered(log: TopicLog, batch: Batch, pieces: Mapping[int, Piece], *, keepi
 # ---- reading ----
 
 
-def records(log: TopicLog, *, partition: int | None = None, offset: int | None = None, at: int | None = None) -> DataFrame:
+def records(
+    log: TopicLog, *, partition: int | None = None, offset: int | None = None, at: int | None = None
+) -> DataFrame:
     """The log's records (no control rows) from an offset, at a version of bronze or now, unordered, with the columns of `RECORD_COLUMNS`."""
     from pyspark.sql import functions as F
 
-    rows = past.pinned(log.spark, log.table, at).filter((F.col("partition") >= 0) & (F.col("segment") >= 0) & F.col("control").isNull())
+    rows = past.pinned(log.spark, log.table, at).filter(
+        (F.col("partition") >= 0) & (F.col("segment") >= 0) & F.col("control").isNull()
+    )
     if partition is not None:
         if not 0 <= partition < log.partitions:
-            raise InvalidRequest(f"{log.table}: there is no partition {partition}; partitions are 0 to {log.partitions - 1}.")
+            raise InvalidRequest(
+                f"{log.table}: there is no partition {partition}; partitions are 0 to {log.partitions - 1}."
+            )
         rows = rows.filter(F.col("partition") == partition)
     if offset is not None:
         rows = rows.filter(F.col("offset") >= offset)
@@ -263,7 +298,9 @@ def batch_ends(log: TopicLog, after: Mapping[int, int], at: int) -> list[BatchEn
 
     rows = (
         past.pinned(log.spark, log.table, at)
-        .filter((F.col("segment") >= 0) & (F.col("offset") >= min(after.values(), default=0)) & (F.col("partition") >= 0))
+        .filter(
+            (F.col("segment") >= 0) & (F.col("offset") >= min(after.values(), default=0)) & (F.col("partition") >= 0)
+        )
         .filter(F.get_json_object("control", "$.type") == "batch")
         # Where a restore cut the log, its last append has a second row.
         .groupBy("batch", "partition", "offset")

@@ -74,7 +74,9 @@ def load(
     check_whole("problems", problems, least=1, needed=True)
     called = identity.text if isinstance(identity, InputIdentity) else identity
     if not is_text(called) or not 1 <= len(called.encode()) <= IDENTITY_MOST:
-        raise InvalidRequest(f"The identity of a bulk load's input is a text of 1 to {IDENTITY_MOST} octets, not {called!r:.100}.")
+        raise InvalidRequest(
+            f"The identity of a bulk load's input is a text of 1 to {IDENTITY_MOST} octets, not {called!r:.100}."
+        )
     kept = replace(request, repeatable=False)
 
     def stage(rules: RowRules | None, assume: bool) -> Batch:
@@ -104,15 +106,21 @@ def load(
         if captured.epoch != seen.epoch:
             raise FencedEpoch(
                 f"{name}: the log was restored while the load ran: epoch {captured.epoch} instead of {seen.epoch}. Chunks of it may be gone. Start"
-                " the load again: it goes on behind those that are there.", expected=seen.epoch, actual=captured.epoch,
-            )  # fmt: skip
-        expected = {index: Expectation(index, spans[index][1], spans[index][1]) for index in part.shares if index in spans}
+                " the load again: it goes on behind those that are there.",
+                expected=seen.epoch,
+                actual=captured.epoch,
+            )
+        expected = {
+            index: Expectation(index, spans[index][1], spans[index][1]) for index in part.shares if index in spans
+        }
         terms = bronze.Terms(expectations=expected, token=ChunkToken.of(called, done))
         try:
             # Where the end was read anew, or cannot be followed by the table's files, that does not tell what else was committed.
             if end is None or end.file is None:
                 require_same_settings(log)
-            version, pieces, end = in_turn(log, part, batch_id=uuid.uuid4().hex, now=now, terms=terms, captured=captured)
+            version, pieces, end = in_turn(
+                log, part, batch_id=uuid.uuid4().hex, now=now, terms=terms, captured=captured
+            )
             written, got = part.records, {index: (piece.start, piece.end) for index, piece in pieces.items()}
         except TokenKnown as known:
             # Another process with the same load; its chunk may have another size.
@@ -146,15 +154,21 @@ def _finished(log: TopicLog, name: str, identity: str, records: int, now: int) -
     if held > records:
         raise Refused(
             f"{name}: {held} records of a bulk load called {identity} are in the log, this input has {records}: it is another input. Give"
-            " it an identity of its own. Nothing was written.", name="LOAD_DIFFERS", expected=held, actual=records,
-        )  # fmt: skip
+            " it an identity of its own. Nothing was written.",
+            name="LOAD_DIFFERS",
+            expected=held,
+            actual=records,
+        )
     for row in rows:
         if row.content["first"] != done or row.appended_ms <= remembered_since(log, now):
             raise Refused(
                 f"{name}: {held} of {records} records of the bulk load {identity} are in the log, but its tokens have expired. Nothing"
                 " was written. Raise producer.id.expiration.ms and start the load again to go on behind them, or give the input another"
-                " identity to write all of it once more.", name="LOAD_EXPIRED", expected=done, actual=held,
-            )  # fmt: skip
+                " identity to write all of it once more.",
+                name="LOAD_EXPIRED",
+                expected=done,
+                actual=held,
+            )
         done, spans = done + row.records, _joined(spans, row.offsets)
     return Finished(done, len(rows), spans)
 

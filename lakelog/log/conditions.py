@@ -40,7 +40,9 @@ def expectations(batch: Batch) -> dict[int, Expectation]:
     return {row["partition"]: Expectation(row["partition"], row["least"], row["most"]) for row in rows}
 
 
-def check(log: TopicLog, batch: Batch, expected: Mapping[int, Expectation], ends: Mapping[int, int], *, per_key: bool) -> None:
+def check(
+    log: TopicLog, batch: Batch, expected: Mapping[int, Expectation], ends: Mapping[int, int], *, per_key: bool
+) -> None:
     """Hold a request's conditions against a log that ends at ``ends``.
 
     Raises:
@@ -75,12 +77,20 @@ def _mismatch(
             expected = broken[0].most
     start = next(one.least for one in broken if one.partition == partition)
     copy = _duplicate_of(log, batch, partition, start)
-    known = f" The log holds these very records from offset {copy} on: they were written before." if copy is not None else ""
+    known = (
+        f" The log holds these very records from offset {copy} on: they were written before."
+        if copy is not None
+        else ""
+    )
     return ExpectedOffsetMismatch(
         f"{log.table}: record {record} expected offset {expected} of partition {partition}, it would get {actual}: the log ends at"
         f" {ends[partition]}.{known} Nothing was written. Read from the offset you expected, then decide again.",
-        partition=partition, record=record, expected=expected, actual=actual, duplicate_of=copy,
-    )  # fmt: skip
+        partition=partition,
+        record=record,
+        expected=expected,
+        actual=actual,
+        duplicate_of=copy,
+    )
 
 
 def _with_offsets(batch: Batch, ends: Mapping[int, int]) -> DataFrame:
@@ -111,8 +121,11 @@ def _duplicate_of(log: TopicLog, batch: Batch, partition: int, start: int) -> in
     mine = mine.select(
         (F.col("position") + F.lit(start)).alias("offset"),
         *[_comparable(name, kind).alias(name) for name, kind in compared.items()],
-        "headers", "tombstone", "timestamp", "stamped",
-    )  # fmt: skip
+        "headers",
+        "tombstone",
+        "timestamp",
+        "stamped",
+    )
     held = (
         log_rows(log)
         .filter((F.col("partition") == partition) & (F.col("segment") >= 0) & F.col("control").isNull())
@@ -121,8 +134,10 @@ def _duplicate_of(log: TopicLog, batch: Batch, partition: int, start: int) -> in
     held = held.select(
         F.col("offset").alias("o"),
         *[_comparable(name, kind).alias(f"h_{name}") for name, kind in compared.items()],
-        F.col("headers").alias("h_headers"), F.col("tombstone").alias("h_tombstone"), F.col("timestamp").alias("h_timestamp"),
-    )  # fmt: skip
+        F.col("headers").alias("h_headers"),
+        F.col("tombstone").alias("h_tombstone"),
+        F.col("timestamp").alias("h_timestamp"),
+    )
     same = ~F.col("stamped") | (F.col("timestamp") == F.col("h_timestamp"))
     for name in (*compared, "tombstone"):
         same = same & F.col(name).eqNullSafe(F.col(f"h_{name}"))
@@ -149,10 +164,16 @@ def _check_keys(log: TopicLog, batch: Batch, ends: Mapping[int, int]) -> None:
     rows = rows.filter(F.col("expected_offset") > UNCONDITIONAL)
     keys = rows.select("partition", "key").distinct()
     table = log_rows(log)
-    records_held = table.filter(F.col("partition").isin(sorted(batch.shares)) & (F.col("segment") >= 0) & F.col("control").isNull())
+    records_held = table.filter(
+        F.col("partition").isin(sorted(batch.shares)) & (F.col("segment") >= 0) & F.col("control").isNull()
+    )
     silver = tables.read(log.spark, log.silver).filter(F.col("bucket") >= 0)
     known = records_held.select("partition", "key", "offset").unionAll(silver.select("partition", "key", "offset"))
-    last = known.join(F.broadcast(keys), ["partition", "key"]).groupBy("partition", "key").agg(F.max("offset").alias("last"))
+    last = (
+        known.join(F.broadcast(keys), ["partition", "key"])
+        .groupBy("partition", "key")
+        .agg(F.max("offset").alias("last"))
+    )
     compared = rows.join(last, ["partition", "key"], "left")
     actual = F.greatest(F.coalesce("last", F.lit(-1)), F.coalesce("predecessor", F.lit(-1)))
     with tables.door(log.table):
@@ -169,5 +190,9 @@ def _check_keys(log: TopicLog, batch: Batch, ends: Mapping[int, int]) -> None:
         raise ExpectedOffsetMismatch(
             f"{log.table}: record {record} of partition {partition} expects an offset greater than its key's last, {last_offset}, but states"
             f" {expected}. Nothing was written. Read the key again, then decide.",
-            partition=partition, record=record, expected=expected, actual=last_offset, duplicate_of=None,
-        )  # fmt: skip
+            partition=partition,
+            record=record,
+            expected=expected,
+            actual=last_offset,
+            duplicate_of=None,
+        )

@@ -90,7 +90,8 @@ def cut(
     never = [f"CAST({number} AS BIGINT) AS {name}" for number, name in zip((1, 0, 1, 0), _names(kinds), strict=True)]
     written = control_frame(log.spark, log.types, rows, now)
     source = written.selectExpr("*", *never).unionByName(
-        frames.small_frame(log.spark, f"partition INT, {kinds}, m_batch STRING", ranges).coalesce(1), allowMissingColumns=True
+        frames.small_frame(log.spark, f"partition INT, {kinds}, m_batch STRING", ranges).coalesce(1),
+        allowMissingColumns=True,
     )
     columns = ", ".join(quoted(name) for name in written.columns)
     values = ", ".join(f"s.{quoted(name)}" for name in written.columns)

@@ -28,13 +28,19 @@ def octets_between(log: TopicLog, first: Mapping[int, int], ends: Mapping[int, i
     from pyspark.sql import functions as F
 
     content = F.get_json_object("control", "$.octets").cast("bigint")
-    rows = tables.read(log.spark, log.table).filter((F.col("partition") >= 0) & (F.col("segment") >= 0) & F.col("control").isNotNull())
+    rows = tables.read(log.spark, log.table).filter(
+        (F.col("partition") >= 0) & (F.col("segment") >= 0) & F.col("control").isNotNull()
+    )
     rows = rows.filter(F.col("offset") >= min(first.values(), default=0) - 1)
     starts, stops = ([edge.get(index, 0) for index in range(log.partitions)] for edge in (first, ends))
     begin, stop = looked_up(starts, F.col("partition")), looked_up(stops, F.col("partition"))
-    grown = F.max(F.when(F.col("offset") >= begin, content)) - F.coalesce(F.max(F.when(F.col("offset") < begin, content)), F.lit(0))
+    grown = F.max(F.when(F.col("offset") >= begin, content)) - F.coalesce(
+        F.max(F.when(F.col("offset") < begin, content)), F.lit(0)
+    )
     sizes = (
-        rows.filter((F.col("offset") >= begin - 1) & (F.col("offset") < stop)).groupBy("partition", "segment").agg(grown.alias("octets"))
+        rows.filter((F.col("offset") >= begin - 1) & (F.col("offset") < stop))
+        .groupBy("partition", "segment")
+        .agg(grown.alias("octets"))
     )
     with tables.door(log.table), interpreted(log.spark):
         return int(sizes.agg(F.coalesce(F.sum("octets"), F.lit(0))).collect()[0][0])
@@ -49,9 +55,13 @@ def batch_starts(log: TopicLog, batches: Collection[str]) -> dict[tuple[str, int
 
     if not batches:
         return {}
-    rows = tables.read(log.spark, log.table).filter((F.col("partition") >= 0) & (F.col("segment") >= 0) & F.col("control").isNotNull())
+    rows = tables.read(log.spark, log.table).filter(
+        (F.col("partition") >= 0) & (F.col("segment") >= 0) & F.col("control").isNotNull()
+    )
     rows = rows.filter(F.col("batch").isin(sorted(batches)))
-    records, holes = (F.coalesce(F.get_json_object("control", f"$.{name}").cast("bigint"), F.lit(0)) for name in ("records", "holes"))
+    records, holes = (
+        F.coalesce(F.get_json_object("control", f"$.{name}").cast("bigint"), F.lit(0)) for name in ("records", "holes")
+    )
     with tables.door(log.table), interpreted(log.spark):
         found = rows.select("batch", "partition", (F.col("offset") + 1 - records - holes).alias("start")).collect()
     return {(row["batch"], row["partition"]): int(row["start"]) for row in found if row["start"] is not None}

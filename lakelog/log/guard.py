@@ -38,7 +38,10 @@ def condition(rows: str, log: TopicLog, tails: Mapping[int, Tail], token: Token 
     segments: a racer that rolls to a new one must be seen. It reads the last record itself: "nothing at or above" would read no file and
     let a truncation slip in between.
     """
-    from_segment, from_offset = min(tail.segment for tail in tails.values()), min(tail.end for tail in tails.values()) - 1
+    from_segment, from_offset = (
+        min(tail.segment for tail in tails.values()),
+        min(tail.end for tail in tails.values()) - 1,
+    )
     begun = sum(1 for tail in tails.values() if tail.batch is not None)
     beyond = f"offset - {_by_partition({index: tail.end for index, tail in tails.items()})}"
     batch = _by_partition({index: literal(tail.batch or "") for index, tail in tails.items()})
@@ -135,7 +138,10 @@ def insert(
     try:
         with committing(spark, table), tables.door(table), interpreted(spark, count <= FEW):
             # A folder that is not seen may be there all the same, where a mounted file system remembers what it saw.
-            if commit_file.is_gone(spark, table) and (table_properties.read(spark, table) or {}).get(IDENTITY) != log.uuid:
+            if (
+                commit_file.is_gone(spark, table)
+                and (table_properties.read(spark, table) or {}).get(IDENTITY) != log.uuid
+            ):
                 raise _deleted(table)
             tables.forget_version(spark)
             log_rows(log).createOrReplaceTempView(f"{view}_log")
@@ -159,13 +165,21 @@ def insert(
         raise Damaged(
             f"{table}: version {version} holds {found} rows instead of {count}: the source lost records while it was appended. Take"
             f" that commit back (RESTORE to version {version - 1}) before anything else is appended, run verify with repair, then append again.",
-            version=version, expected=count, actual=found,
-        )  # fmt: skip
+            version=version,
+            expected=count,
+            actual=found,
+        )
     return version
 
 
 def landed(
-    log: TopicLog, pieces: Mapping[int, Piece], token: Token | None, batch_id: str, *, user_metadata: str, error: Exception
+    log: TopicLog,
+    pieces: Mapping[int, Piece],
+    token: Token | None,
+    batch_id: str,
+    *,
+    user_metadata: str,
+    error: Exception,
 ) -> int | None:
     """The version in which the batch of an append is in the log, whatever its `insert` raised; None where it is not there.
 
@@ -186,7 +200,10 @@ def landed(
     from pyspark.sql import functions as F
 
     partition, segment = F.col("partition"), F.col("segment")
-    places = [(partition == index) & (segment == piece.segment) & (F.col("offset") == piece.end - 1) for index, piece in pieces.items()]
+    places = [
+        (partition == index) & (segment == piece.segment) & (F.col("offset") == piece.end - 1)
+        for index, piece in pieces.items()
+    ]
     if token is not None:
         places.append((partition == TOKEN_PARTITION) & (segment == token.segment))
     try:
@@ -200,8 +217,10 @@ def landed(
         raise Damaged(
             f"{log.table}: the append failed ({first_line(error)}), and whether its batch is in the log cannot be looked up"
             f" ({first_line(unknown)}). When the log can be read again: with a token or expected offsets repeat the append, it is written once;"
-            f" without look first whether the log's table has rows with batch = '{batch_id}'.", name=OUTCOME_UNKNOWN, batch=batch_id,
-        ) from error  # fmt: skip
+            f" without look first whether the log's table has rows with batch = '{batch_id}'.",
+            name=OUTCOME_UNKNOWN,
+            batch=batch_id,
+        ) from error
 
 
 def _appended(rows: DataFrame, table: TableRef, user_metadata: str) -> int:

@@ -52,7 +52,9 @@ def told(rows: Iterable[Any], partitions: int) -> list[str]:
         if row["missing"]:
             found.append(f"{where}: {row['missing']} records of its batches are missing")
         if row["between"]:
-            found.append(f"{where}: {row['between']} offsets below its end belong to no append: whole appends are missing")
+            found.append(
+                f"{where}: {row['between']} offsets below its end belong to no append: whole appends are missing"
+            )
         if row["outside"]:
             found.append(f"{where}: {row['outside']} batches hold records beyond their last offset")
         if row["first"] is not None and row["first"] < start:
@@ -63,7 +65,11 @@ def told(rows: Iterable[Any], partitions: int) -> list[str]:
 def missing(log: TopicLog) -> dict[int, tuple[int, int]]:
     """Partition to the offsets between which all lies that is missing: from the first append that lacks records, or before which whole appends are
     missing, to the end of the last one (exclusive). Partitions that miss nothing are left out. Cost: as `problems`."""
-    return {row["partition"]: (row["hole"], row["below"]) for row in _by_partition(log).collect() if row["missing"] or row["between"]}
+    return {
+        row["partition"]: (row["hole"], row["below"])
+        for row in _by_partition(log).collect()
+        if row["missing"] or row["between"]
+    }
 
 
 def across(log: TopicLog, places: Mapping[int, tuple[int, str]]) -> list[int]:
@@ -92,7 +98,10 @@ def _by_partition(log: TopicLog) -> DataFrame:
     newest = states.agg(F.max(F.struct(-F.col("offset"), "epoch", "control")).alias("state"))
     # Records below this offset may have been removed.
     floor = F.greatest(
-        *[F.coalesce(F.get_json_object("state.control", f"$.{name}").cast("bigint"), F.lit(0)) for name in ("cleaned", "start")]
+        *[
+            F.coalesce(F.get_json_object("state.control", f"$.{name}").cast("bigint"), F.lit(0))
+            for name in ("cleaned", "start")
+        ]
     )
     batches = _batches(table.filter(F.col("segment").isNull() | (F.col("segment") >= 0)))
     # An offset given twice by two batches overlaps: the batch behind begins before the one in front ends.
@@ -103,11 +112,15 @@ def _by_partition(log: TopicLog) -> DataFrame:
     joined = batches.join(newest, "partition", "full")
     reach = F.coalesce("end", "last")
     joined = joined.withColumn(
-        "behind", F.coalesce(F.lag(reach).over(Window.partitionBy("partition").orderBy(reach.asc_nulls_last())) + 1, F.lit(0))
+        "behind",
+        F.coalesce(F.lag(reach).over(Window.partitionBy("partition").orderBy(reach.asc_nulls_last())) + 1, F.lit(0)),
     )
     own = F.col("end") + 1 - F.coalesce("claimed", "records") - F.coalesce("holes", F.lit(0))
     # Of a batch that lies across the floor as many records may be gone as it has offsets below.
-    owed, gap = F.col("claimed") - F.greatest(floor - own, F.lit(0)) - F.col("records"), own - F.greatest("behind", floor)
+    owed, gap = (
+        F.col("claimed") - F.greatest(floor - own, F.lit(0)) - F.col("records"),
+        own - F.greatest("behind", floor),
+    )
     counted = ours & (F.col("end") >= floor)
     lacking, between = F.when(counted & (owed > 0), owed), F.when(counted & (gap > 0), gap)
     hole = F.when(between.isNotNull(), F.greatest("behind", floor)).when(lacking.isNotNull(), F.greatest(own, floor))
@@ -116,9 +129,12 @@ def _by_partition(log: TopicLog) -> DataFrame:
         .agg(
             F.coalesce(F.sum("records"), F.lit(0)).alias("records"),
             F.coalesce(F.sum((F.col("records") - F.col("offsets")) + overlap), F.lit(0)).alias("twice"),
-            F.coalesce(F.sum(F.when(F.col("batch").isNull(), F.col("records")).otherwise(F.col("unmarked"))), F.lit(0)).alias("strange"),
             F.coalesce(
-                F.sum(F.when(F.col("batch").isNotNull() & F.col("end").isNull(), F.col("records") - F.col("unmarked"))), F.lit(0)
+                F.sum(F.when(F.col("batch").isNull(), F.col("records")).otherwise(F.col("unmarked"))), F.lit(0)
+            ).alias("strange"),
+            F.coalesce(
+                F.sum(F.when(F.col("batch").isNotNull() & F.col("end").isNull(), F.col("records") - F.col("unmarked"))),
+                F.lit(0),
             ).alias("unended"),
             F.coalesce(F.sum(lacking), F.lit(0)).alias("missing"),
             F.coalesce(F.sum(between), F.lit(0)).alias("between"),

@@ -60,7 +60,9 @@ class SourceToken(Token):
     @classmethod
     def of(cls, source: str, entries: Sequence[Entry], unchanged: Callable[[], None] = _unchanged) -> SourceToken:
         """The token for some entries; the same entries have the same."""
-        whole = hashlib.sha256("\n".join([source, *(f"{one.name}\t{one.size}\t{one.content}" for one in entries)]).encode())
+        whole = hashlib.sha256(
+            "\n".join([source, *(f"{one.name}\t{one.size}\t{one.content}" for one in entries)]).encode()
+        )
         return cls(f"source-{whole.hexdigest()}", source, tuple(entries), unchanged)
 
     @property
@@ -71,7 +73,9 @@ class SourceToken(Token):
     @property
     def places(self) -> dict[str, int]:
         """The digest of each entry's name to its place."""
-        return {digest: int(digest[:16], 16) >> 1 for digest in (_digest(self.source, one.name) for one in self.entries)}
+        return {
+            digest: int(digest[:16], 16) >> 1 for digest in (_digest(self.source, one.name) for one in self.entries)
+        }
 
     def guard(self, rows: str, log: TopicLog, now: int) -> str:
         """The condition that the log (``rows``: how SQL names it) holds none of the entries, for the INSERT that writes them."""
@@ -90,10 +94,19 @@ class SourceToken(Token):
         offsets = offsets or {index: (end, end) for index, end in ends.items()}
         for one, (digest, place) in zip(self.entries, self.places.items(), strict=True):
             content = {
-                "type": TYPE, "source": self.source, "name": one.name, "digest": digest, "size": one.size, "content": one.content,
-                "modified": one.modified, "more": dict(one.more or {}), **answer(offsets, records),
-            }  # fmt: skip
-            found.append((TOKEN_PARTITION, self.segment, place, True, epoch, batch, json.dumps(content, sort_keys=True)))
+                "type": TYPE,
+                "source": self.source,
+                "name": one.name,
+                "digest": digest,
+                "size": one.size,
+                "content": one.content,
+                "modified": one.modified,
+                "more": dict(one.more or {}),
+                **answer(offsets, records),
+            }
+            found.append(
+                (TOKEN_PARTITION, self.segment, place, True, epoch, batch, json.dumps(content, sort_keys=True))
+            )
         return found
 
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
@@ -107,7 +120,9 @@ class SourceToken(Token):
         for row in found:
             said = json.loads(row["control"])
             if said["digest"] in places:
-                offsets = {int(index): (int(low), int(high)) for index, (low, high) in said["offsets"].items() if low < high}
+                offsets = {
+                    int(index): (int(low), int(high)) for index, (low, high) in said["offsets"].items() if low < high
+                }
                 return {"batch": row["batch"], "records": int(said["records"]), "offsets": offsets}
         return None
 
@@ -176,7 +191,9 @@ def sources(log: TopicLog) -> list[str]:
     """The sources of which the log holds entries, sorted. Cost: one small Spark query over the directories of all."""
     from pyspark.sql import functions as F
 
-    rows = log_rows(log).filter((F.col("partition") == TOKEN_PARTITION) & F.col("segment").between(SEGMENTS, 2 * SEGMENTS - 1))
+    rows = log_rows(log).filter(
+        (F.col("partition") == TOKEN_PARTITION) & F.col("segment").between(SEGMENTS, 2 * SEGMENTS - 1)
+    )
     with tables.door(log.table), interpreted(log.spark):
         found = rows.select(F.get_json_object("control", "$.source").alias("source")).distinct().collect()
     return sorted(str(row["source"]) for row in found)

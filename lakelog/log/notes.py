@@ -34,14 +34,31 @@ WHOLE_HISTORY = 100_000
 ZONES = tuple(datetime.timedelta(minutes=minutes) for minutes in range(-18 * 60, 18 * 60 + 1, 15))
 # How the names of Delta's operations begin that change no record: properties, columns, constraints, clustering, files rewritten as they are. A table
 # that is made over the one there (CREATE OR REPLACE, which is `saveAsTable` in the mode overwrite) is none of them.
-HARMLESS = ("OPTIMIZE", "VACUUM", "SET TBLPROPERTIES", "UNSET TBLPROPERTIES", "ADD COLUMN", "CHANGE COLUMN", "UPGRADE PROTOCOL", "COMPUTE STATS",
-            "ADD FEATURE", "DROP FEATURE", "REORG", "SET TABLE PROPERTIES", "ADD CONSTRAINT", "DROP CONSTRAINT", "CLUSTER BY",
-            "ROW TRACKING")  # fmt: skip
+HARMLESS = (
+    "OPTIMIZE",
+    "VACUUM",
+    "SET TBLPROPERTIES",
+    "UNSET TBLPROPERTIES",
+    "ADD COLUMN",
+    "CHANGE COLUMN",
+    "UPGRADE PROTOCOL",
+    "COMPUTE STATS",
+    "ADD FEATURE",
+    "DROP FEATURE",
+    "REORG",
+    "SET TABLE PROPERTIES",
+    "ADD CONSTRAINT",
+    "DROP CONSTRAINT",
+    "CLUSTER BY",
+    "ROW TRACKING",
+)
 
 
 def note(kind: str, *, ends: Mapping[int, int], checked: int, **more: Any) -> str:
     """The user metadata of a lakelog commit on bronze."""
-    return json.dumps({"lakelog": kind, **more, "checked": checked, "ends": {str(index): end for index, end in sorted(ends.items())}})
+    return json.dumps(
+        {"lakelog": kind, **more, "checked": checked, "ends": {str(index): end for index, end in sorted(ends.items())}}
+    )
 
 
 def noted(row: Row) -> dict[str, Any]:
@@ -101,7 +118,11 @@ def restored_between(row: Row, older: Sequence[Row]) -> tuple[int, int]:
         # As Delta has them: each later than the one before.
         times[place] = max(times[place], times[place - 1] + datetime.timedelta(milliseconds=1))
     places = {bisect_right(times, said - zone) for zone in ZONES}
-    found = {int(rows[place - 1]["version"]) if place else int(rows[0]["version"]) - 1 for place in places} if rows else set()
+    found = (
+        {int(rows[place - 1]["version"]) if place else int(rows[0]["version"]) - 1 for place in places}
+        if rows
+        else set()
+    )
     found = {version for version in found if 0 <= version < before}
     return (min(found), max(found)) if found else (-1, before)
 
@@ -141,7 +162,9 @@ def foreign_commits(rows: Sequence[Row]) -> list[Row]:
 
 def since_repair(rows: Sequence[Row]) -> list[Row]:
     """Of commits, newest first, those after the newest repair that no RESTORE took back: what was done before it was looked at then."""
-    repaired = next((row["version"] for row in standing(rows, surely=True) if noted(row).get("lakelog") == "repair"), -1)
+    repaired = next(
+        (row["version"] for row in standing(rows, surely=True) if noted(row).get("lakelog") == "repair"), -1
+    )
     return [row for row in rows if row["version"] > repaired]
 
 
@@ -152,7 +175,11 @@ def lost_appends(rows: Sequence[Row]) -> Row | None:
     """
     for place, row in enumerate(rows):
         to = restored_version(row)
-        if is_restore(row) and to is not None and any(noted(older) and older["version"] > to for older in rows[place + 1 :]):
+        if (
+            is_restore(row)
+            and to is not None
+            and any(noted(older) and older["version"] > to for older in rows[place + 1 :])
+        ):
             return row
     return None
 
@@ -234,7 +261,9 @@ def newest_note(
         found = noted(last) if last else {}
         reached = int(found.get("checked", -1))
         # The commit with the note itself too, whatever it had seen: a RESTORE may have taken it back.
-        rows = [row for row in rows if row["version"] > reached or (last is not None and row["version"] >= last["version"])]
+        rows = [
+            row for row in rows if row["version"] > reached or (last is not None and row["version"] >= last["version"])
+        ]
     back_to = [to for row in rows if is_restore(row) and (to := restored_version(row)) is not None]
     if back_to and min(back_to) < rows[-1]["version"]:
         rows = history(version - min(back_to))
@@ -243,14 +272,21 @@ def newest_note(
 
 
 def _refuse_foreign(
-    table: object, rows: Sequence[Row], history: Callable[[int], Sequence[Row]], is_whole: Callable[[Mapping[str, Any]], bool]
+    table: object,
+    rows: Sequence[Row],
+    history: Callable[[int], Sequence[Row]],
+    is_whole: Callable[[Mapping[str, Any]], bool],
 ) -> None:
     """Raise `Damaged` where other writers changed the log in these commits, newest first."""
     rows = since_repair(rows)
     strange = foreign_commits(rows)
     if strange:
         back = int(strange[-1]["version"]) - 1
-        doubt = "" if strange[-1] in standing(rows, surely=True) else " A RESTORE to a time came after it, and may have left it."
+        doubt = (
+            ""
+            if strange[-1] in standing(rows, surely=True)
+            else " A RESTORE to a time came after it, and may have left it."
+        )
         raise Damaged(
             f"{table}: another writer changed the log: {describe_commit(strange[-1])}.{doubt} lakelog gives the offsets itself; take that commit"
             f" back (RESTORE to version {back}), append its records with lakelog, and run verify."
@@ -266,7 +302,11 @@ def _refuse_foreign(
             lost = to_times[0]
     if lost is not None:
         to = restored_version(lost)
-        gone = "" if to is None else _asked_again("It took back appends", [row for row in rows if row["version"] < lost["version"]], to)
+        gone = (
+            ""
+            if to is None
+            else _asked_again("It took back appends", [row for row in rows if row["version"] < lost["version"]], to)
+        )
         raise Damaged(
             f"{table}: the log was restored by hand: {describe_commit(lost)}. Offsets that readers and the latest table may know would be"
             " given again for other records. Run verify with repair: it begins a new epoch at the log's end and computes the latest table"

@@ -31,7 +31,10 @@ def in_segments(chosen: Mapping[int, Sequence[int]]) -> Column:
     """Whether a row lies in one of these segments (partition to base offsets): by partition columns alone, so that other folders are not opened."""
     from pyspark.sql import functions as F
 
-    each = [(F.col("partition") == F.lit(index)) & F.col("segment").isin(list(bases)) for index, bases in sorted(chosen.items())]
+    each = [
+        (F.col("partition") == F.lit(index)) & F.col("segment").isin(list(bases))
+        for index, bases in sorted(chosen.items())
+    ]
     return any_of(each) if each else F.lit(False)
 
 
@@ -46,9 +49,19 @@ def any_of(conditions: Sequence[Column]) -> Column:
 def schema(types: Types) -> StructType:
     """Bronze's columns; what skips files comes first."""
     return columns(
-        partition="integer", segment="long", offset="long", timestamp="timestamp", key=types.key, value=types.value, headers=HEADERS,
-        tombstone="boolean", epoch="integer", batch="string", appended_at="timestamp", control="string",
-    )  # fmt: skip
+        partition="integer",
+        segment="long",
+        offset="long",
+        timestamp="timestamp",
+        key=types.key,
+        value=types.value,
+        headers=HEADERS,
+        tombstone="boolean",
+        epoch="integer",
+        batch="string",
+        appended_at="timestamp",
+        control="string",
+    )
 
 
 def control_row(

@@ -24,12 +24,19 @@ def state_row(state: PartitionState, topic: str) -> tuple[Any, ...]:
     return (state.partition, STATE_SEGMENT, state.row_offset, True, state.epoch, state.batch, state.to_json(topic))
 
 
-def state_note(kind: str, states: Mapping[int, PartitionState], *, ends: Mapping[int, int], checked: int, **more: Any) -> str:
+def state_note(
+    kind: str, states: Mapping[int, PartitionState], *, ends: Mapping[int, int], checked: int, **more: Any
+) -> str:
     """The note of a commit that writes new state rows: it names one of them."""
     first = min(states)
     return note(
-        kind, ends=ends, checked=checked, epoch=max(one.epoch for one in states.values()), state=[first, states[first].batch], **more
-    )  # fmt: skip
+        kind,
+        ends=ends,
+        checked=checked,
+        epoch=max(one.epoch for one in states.values()),
+        state=[first, states[first].batch],
+        **more,
+    )
 
 
 def change_state(
@@ -104,8 +111,10 @@ def require_whole(log: TopicLog, name: str, end: LogEnd, *, remedy: str = "") ->
             raise LogIncomplete(
                 f"{name}: partition {index} of the log began at offset {state.origin}; it starts at {state.start} now and records below"
                 f" {max(state.start, state.cleaned)} were removed: those that could win under another rule may be gone. Nothing was changed.{remedy}",
-                expected=state.origin, actual=max(state.start, state.cleaned), partition=index,
-            )  # fmt: skip
+                expected=state.origin,
+                actual=max(state.start, state.cleaned),
+                partition=index,
+            )
     with tables.door(log.table):
         _, found = inspection.problems(log)
     if found:
@@ -125,4 +134,6 @@ def close(log: TopicLog, intent: Intent, *, now: int, known: LogEnd | None = Non
         states = {index: tail.state.next(uuid.uuid4().hex, intent=None) for index, tail in end.tails.items()}
         if change_state(log, end, states, "done", now=now):
             return
-    raise Conflict(f"{log.name}: {intent.operation} is done, but other writers kept it from saying so. Any writing command goes on.")
+    raise Conflict(
+        f"{log.name}: {intent.operation} is done, but other writers kept it from saying so. Any writing command goes on."
+    )

@@ -106,7 +106,9 @@ def is_newest(tails: Mapping[int, Tail], said: Mapping[str, Any]) -> bool:
     return ends == {index: tail.end for index, tail in tails.items()} and said.get("epoch", epoch) == epoch
 
 
-def log_end(log: TopicLog, partitions: Sequence[int] | None = None, known: LogEnd | None = None, *, pin: bool = False) -> LogEnd:
+def log_end(
+    log: TopicLog, partitions: Sequence[int] | None = None, known: LogEnd | None = None, *, pin: bool = False
+) -> LogEnd:
     """The end of each partition's log (of all, when none are named).
 
     Args:
@@ -185,13 +187,21 @@ def _read(
 
     table = log_rows(log) if version is None else past.pinned(log.spark, log.table, version)
     row = "struct<offset:bigint,segment:bigint,batch:string,control:string>"
-    newest = table.filter(F.col("partition").isin(partitions) & (F.col("segment") == STATE_SEGMENT)).groupBy("partition")
+    newest = table.filter(F.col("partition").isin(partitions) & (F.col("segment") == STATE_SEGMENT)).groupBy(
+        "partition"
+    )
     # Of format 1, whose rows all have the offset -1, the newest epoch's.
-    of_epochs = F.when(F.get_json_object("control", "$.type") != "segment", F.struct(-F.col("offset"), "epoch", "batch", "control"))
+    of_epochs = F.when(
+        F.get_json_object("control", "$.type") != "segment", F.struct(-F.col("offset"), "epoch", "batch", "control")
+    )
     states = newest.agg(F.max(of_epochs).alias("state")).select(
-        "partition", F.col("state.epoch").alias("epoch"), F.lit(-1).cast("bigint").alias("top"),
-        F.struct(F.lit(0).cast("bigint"), F.lit(0).cast("bigint"), F.col("state.batch"), F.col("state.control")).cast(row).alias("last"),
-    )  # fmt: skip
+        "partition",
+        F.col("state.epoch").alias("epoch"),
+        F.lit(-1).cast("bigint").alias("top"),
+        F.struct(F.lit(0).cast("bigint"), F.lit(0).cast("bigint"), F.col("state.batch"), F.col("state.control"))
+        .cast(row)
+        .alias("last"),
+    )
     wanted = states
     for least, group in clusters({index: hints.get(index, 0) for index in partitions}):
         ends = table.filter(F.col("partition").isin(group) & (F.col("segment") >= 0) & (F.col("offset") >= least - 1))
@@ -203,7 +213,9 @@ def _read(
     return tails_of(log.table, partitions, rows, records_beyond=records_beyond)
 
 
-def tails_of(table: object, partitions: Sequence[int], rows: Iterable[Sequence[Any]], *, records_beyond: bool = False) -> dict[int, Tail]:
+def tails_of(
+    table: object, partitions: Sequence[int], rows: Iterable[Sequence[Any]], *, records_beyond: bool = False
+) -> dict[int, Tail]:
     """The tails that a log's newest rows say.
 
     Args:
@@ -235,7 +247,9 @@ def tails_of(table: object, partitions: Sequence[int], rows: Iterable[Sequence[A
             found[index] = Tail(index, top + 1, 0 if last is None else last["segment"], 0, None, None, state)
             continue
         if top >= end:
-            raise Damaged(f"{table}: partition {index} holds offset {top} beyond its log end {end}: another writer was here. Run verify.")
+            raise Damaged(
+                f"{table}: partition {index} holds offset {top} beyond its log end {end}: another writer was here. Run verify."
+            )
         if last is not None and last["offset"] + 1 == end:
             content = json.loads(last["control"])
             found[index] = Tail(index, end, last["segment"], content["octets"], content["first"], last["batch"], state)
@@ -247,14 +261,23 @@ def followed(log: TopicLog, known: LogEnd) -> LogEnd | None:
 
     Only where nothing else was committed meanwhile, and the table is on this machine's disk. No Spark job: a file is opened for each append.
     """
-    if known.file is None or not known.covers(range(log.partitions)) or not commit_file.is_there(log.spark, log.table, known.file):
+    if (
+        known.file is None
+        or not known.covers(range(log.partitions))
+        or not commit_file.is_there(log.spark, log.table, known.file)
+    ):
         return None
     version, tails, noted, newest = known.version, dict(known.tails), dict(known.noted), known.batch
-    while version < known.version + LOOK_BACK and (text := commit_file.note(log.spark, log.table, version + 1)) is not None:
+    while (
+        version < known.version + LOOK_BACK
+        and (text := commit_file.note(log.spark, log.table, version + 1)) is not None
+    ):
         found = parsed(text)
         if found.get("lakelog") != "append" or "tails" not in found:
             return None
-        tails |= {int(index): tails[int(index)].appended(found["batch"], tail) for index, tail in found["tails"].items()}
+        tails |= {
+            int(index): tails[int(index)].appended(found["batch"], tail) for index, tail in found["tails"].items()
+        }
         noted |= {int(index): int(end) for index, end in found["ends"].items()}
         version, newest = version + 1, found["batch"]
     file = commit_file.at(log.spark, log.table, version)

@@ -17,10 +17,21 @@ from lakelog.model.topic_log import TopicLog
 
 # The settings that decide whether records are let in.
 DECIDING = (
-    "check.expected.offsets", "check.expected.offsets.scope", "cleanup.policy", "compaction.header.invalid", "compaction.header.encoding",
-    "compaction.strategy", "compaction.strategy.header", "max.message.bytes", "message.timestamp.type", "message.timestamp.before.max.ms",
-    "message.timestamp.after.max.ms", "tombstone.strict", "quality.suites", "quality.on.failure",
-)  # fmt: skip
+    "check.expected.offsets",
+    "check.expected.offsets.scope",
+    "cleanup.policy",
+    "compaction.header.invalid",
+    "compaction.header.encoding",
+    "compaction.strategy",
+    "compaction.strategy.header",
+    "max.message.bytes",
+    "message.timestamp.type",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.after.max.ms",
+    "tombstone.strict",
+    "quality.suites",
+    "quality.on.failure",
+)
 # The log is no longer as an append was decided on.
 LOG_MOVED = "LOG_MOVED"
 
@@ -50,13 +61,16 @@ class Terms:
             Conflict: LOG_MOVED; nothing was written.
         """
         if self.as_of is None or all(
-            (tail.end, tail.state) == (current.tails[index].end, current.tails[index].state) for index, tail in self.as_of.tails.items()
+            (tail.end, tail.state) == (current.tails[index].end, current.tails[index].state)
+            for index, tail in self.as_of.tails.items()
         ):
             return
         raise Conflict(
-            "Others wrote to the log, or changed its state, while it was looked at. Nothing was written; try again.", name=LOG_MOVED,
-            expected=self.as_of.ends(), actual=current.ends(),
-        )  # fmt: skip
+            "Others wrote to the log, or changed its state, while it was looked at. Nothing was written; try again.",
+            name=LOG_MOVED,
+            expected=self.as_of.ends(),
+            actual=current.ends(),
+        )
 
 
 def require_same_settings(log: TopicLog) -> None:
@@ -72,7 +86,9 @@ def require_same_settings(log: TopicLog) -> None:
         return
     now = table_properties.settings(log.table, stored, {name: SETTINGS[name] for name in DECIDING})
     before = {one.name: one.value for one in log.config.effective() if one.name in DECIDING and one.origin == "topic"}
-    changed = [name for name in DECIDING if (SETTINGS[name].parse(now[name]) if name in now else None) != before.get(name)]
+    changed = [
+        name for name in DECIDING if (SETTINGS[name].parse(now[name]) if name in now else None) != before.get(name)
+    ]
     if changed:
         raise Conflict(
             f"{log.name}: settings by which records are let in were changed while the append ran: {', '.join(changed)}. Nothing was written; try again."

@@ -255,7 +255,10 @@ def named(log: TopicLog, batch: str) -> bool:
 def chunks(log: TopicLog, identity: str) -> list[TokenRow]:
     """The tokens of a bulk load's chunks in the order of their records, expired ones included. Cost: one small Spark query."""
     load = _digest(identity)
-    return sorted((row for row in _at(log, _hash(load)) if row.content.get("load") == load), key=lambda row: int(row.content["first"]))
+    return sorted(
+        (row for row in _at(log, _hash(load)) if row.content.get("load") == load),
+        key=lambda row: int(row.content["first"]),
+    )
 
 
 def _at(log: TopicLog, place: int) -> list[TokenRow]:
@@ -264,7 +267,9 @@ def _at(log: TopicLog, place: int) -> list[TokenRow]:
 
     here = (F.col("partition") == TOKEN_PARTITION) & (F.col("segment") == place % SEGMENTS) & (F.col("offset") == place)
     with tables.door(log.table), interpreted(log.spark):
-        rows: list[Row] = log_rows(log).filter(here).select("batch", "control", F.unix_millis("appended_at").alias("ms")).collect()
+        rows: list[Row] = (
+            log_rows(log).filter(here).select("batch", "control", F.unix_millis("appended_at").alias("ms")).collect()
+        )
     return [TokenRow(row["batch"], json.loads(row["control"]), row["ms"]) for row in rows]
 
 

@@ -43,7 +43,9 @@ def changes(log: TopicLog, places: Places, number: int) -> tuple[list[tuple[int,
     rows = tables.read(log.spark, log.table).filter(F.col("partition") == TOKEN_PARTITION)
     rows = rows.filter((F.col("segment") >= 0) | (F.col("segment") == WITHDRAWN_SEGMENT))
     with tables.door(log.table), interpreted(log.spark):
-        found = rows.select("segment", "offset", "epoch", "batch", "control", F.unix_millis("appended_at").alias("ms")).collect()
+        found = rows.select(
+            "segment", "offset", "epoch", "batch", "control", F.unix_millis("appended_at").alias("ms")
+        ).collect()
     return decided([(row, json.loads(row["control"])) for row in found], places, number)
 
 
@@ -56,7 +58,9 @@ def entries(log: TopicLog, source: str) -> list[Mapping[str, Any]]:
     """The entries of a source that were put aside, whole. Cost: one small Spark query."""
     from pyspark.sql import functions as F
 
-    rows = tables.read(log.spark, log.table).filter((F.col("partition") == TOKEN_PARTITION) & (F.col("segment") == WITHDRAWN_SEGMENT))
+    rows = tables.read(log.spark, log.table).filter(
+        (F.col("partition") == TOKEN_PARTITION) & (F.col("segment") == WITHDRAWN_SEGMENT)
+    )
     with tables.door(log.table), interpreted(log.spark):
         found = [json.loads(row["control"]) for row in rows.select("control").collect()]
     return [said for said in found if said["type"] == ledger.TYPE and said["source"] == source]
@@ -85,12 +89,19 @@ def claimed(log: TopicLog, spans: Mapping[int, tuple[int, int]], *, now: int) ->
     with tables.door(log.table), interpreted(log.spark):
         found = [(row, json.loads(row["control"])) for row in answers.collect()]
         held = {(row["partition"], row["batch"]): row["count"] for row in records.collect()}
-    valid = [(row["batch"], said) for row, said in found if said["type"] == ledger.TYPE or row["ms"] > remembered_since(log, now)]
+    valid = [
+        (row["batch"], said)
+        for row, said in found
+        if said["type"] == ledger.TYPE or row["ms"] > remembered_since(log, now)
+    ]
     return sorted({_named(said) for batch, said in valid if _lacks(batch, said["offsets"], spans, held)})
 
 
 def _lacks(
-    batch: str, offsets: Mapping[str, Sequence[int]], spans: Mapping[int, tuple[int, int]], held: Mapping[tuple[int, str], int]
+    batch: str,
+    offsets: Mapping[str, Sequence[int]],
+    spans: Mapping[int, tuple[int, int]],
+    held: Mapping[tuple[int, str], int],
 ) -> bool:
     """Whether an append of which a row says that it has some offsets has fewer records in ``spans`` than offsets."""
     for name, (low, high) in offsets.items():
@@ -102,7 +113,11 @@ def _lacks(
 
 def _named(said: Mapping[str, Any]) -> str:
     """A token or an entry of a source in words."""
-    return f"{said['name']} of the source {said['source']}" if said["type"] == ledger.TYPE else f"the token {said['token']}"
+    return (
+        f"{said['name']} of the source {said['source']}"
+        if said["type"] == ledger.TYPE
+        else f"the token {said['token']}"
+    )
 
 
 def decided(
@@ -119,13 +134,19 @@ def decided(
             continue
         gone.add((int(row["segment"]), int(row["offset"]), str(row["batch"])))
         if said["type"] == ledger.TYPE:
-            aside = {**said, "lives": [*said.get("lives", []), [row["epoch"], number]], "taken": said.get("taken", row["ms"])}
+            aside = {
+                **said,
+                "lives": [*said.get("lives", []), [row["epoch"], number]],
+                "taken": said.get("taken", row["ms"]),
+            }
             written.append(_row(WITHDRAWN_SEGMENT, row, row["epoch"], {**aside, "segment": row["segment"]}))
     for row, said in rows:
         if row["segment"] != WITHDRAWN_SEGMENT or (said["segment"], said["digest"]) in stay or not _holds(said, places):
             continue
         stay.add((said["segment"], said["digest"]))
-        written.append(_row(said["segment"], row, number, {name: one for name, one in said.items() if name != "segment"}))
+        written.append(
+            _row(said["segment"], row, number, {name: one for name, one in said.items() if name != "segment"})
+        )
     return sorted(gone), written
 
 

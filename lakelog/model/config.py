@@ -87,74 +87,226 @@ def _policies(text: str) -> str:
 SETTINGS: Mapping[str, Setting] = {
     setting.name: setting
     for setting in (
-        Setting("compaction.strategy", "offset", _choice(*STRATEGIES, blank="offset", any_case=True),
-                "which record of a key is the latest: offset, timestamp, header or column (KIP-280)", "log.cleaner.compaction.strategy"),
-        Setting("compaction.strategy.header", "", str,
-                "header: the header that carries the version, matched exactly, the last of that name counts; blank = offset order",
-                "log.cleaner.compaction.strategy.header"),
-        Setting("compaction.strategy.column", "", str,
-                "column: fields of the value that are the version, compared in order, NULL lowest"),
-        Setting("compaction.header.encoding", "int64", _choice("int64", "varlong", "text"),
-                "how the version header is encoded: int64 (8 bytes, big-endian, signed), varlong (zig-zag) or text (decimal)"),
-        Setting("compaction.header.invalid", "absent", _choice("absent", "reject"),
-                "an unusable version header: absent (counts as none, and is counted) or reject (the append is refused)"),
-        Setting("compaction.header.required", False, _boolean,
-                "refuse a blank compaction.strategy.header under the header strategy instead of falling back to offset"),
-        Setting("tombstone.unversioned", "", _choice("lose", "win_by_offset", blank=""),
-                "a delete without a version: lose (and be counted), or win_by_offset (beats all earlier, loses to all later records);"
-                " default lose under header, win_by_offset under column"),
+        Setting(
+            "compaction.strategy",
+            "offset",
+            _choice(*STRATEGIES, blank="offset", any_case=True),
+            "which record of a key is the latest: offset, timestamp, header or column (KIP-280)",
+            "log.cleaner.compaction.strategy",
+        ),
+        Setting(
+            "compaction.strategy.header",
+            "",
+            str,
+            "header: the header that carries the version, matched exactly, the last of that name counts; blank = offset order",
+            "log.cleaner.compaction.strategy.header",
+        ),
+        Setting(
+            "compaction.strategy.column",
+            "",
+            str,
+            "column: fields of the value that are the version, compared in order, NULL lowest",
+        ),
+        Setting(
+            "compaction.header.encoding",
+            "int64",
+            _choice("int64", "varlong", "text"),
+            "how the version header is encoded: int64 (8 bytes, big-endian, signed), varlong (zig-zag) or text (decimal)",
+        ),
+        Setting(
+            "compaction.header.invalid",
+            "absent",
+            _choice("absent", "reject"),
+            "an unusable version header: absent (counts as none, and is counted) or reject (the append is refused)",
+        ),
+        Setting(
+            "compaction.header.required",
+            False,
+            _boolean,
+            "refuse a blank compaction.strategy.header under the header strategy instead of falling back to offset",
+        ),
+        Setting(
+            "tombstone.unversioned",
+            "",
+            _choice("lose", "win_by_offset", blank=""),
+            "a delete without a version: lose (and be counted), or win_by_offset (beats all earlier, loses to all later records);"
+            " default lose under header, win_by_offset under column",
+        ),
         Setting("tombstone.strict", False, _boolean, "refuse a null value without the tombstone flag"),
-        Setting("tombstone.version.retention.ms", -1, _long(-1),
-                "how long the version of a deleted key is remembered after its tombstone expired, against late older records; -1 = for ever"),
-        Setting("check.expected.offsets", True, _boolean, "check expected offsets at append (KIP-27); off = they are ignored, and the result says so"),
-        Setting("check.expected.offsets.scope", "partition", _choice("partition", "key"),
-                "partition: an expected offset must be the one the record gets; key: greater than its key's last (a late loser counts until cleaned)"),
-        Setting("producer.id.expiration.ms", 604800000, _long(1), "how long tokens are remembered", "producer.id.expiration.ms"),
-        Setting("offsets.retention.ms", 604800000, _long(1), "how long a registered reader's position holds the log without a new commit of it"),
-        Setting("segment.ms", 604800000, _long(1), "a segment older than this is closed at the next append", "log.roll.ms"),
-        Setting("segment.bytes", 1073741824, _long(14), "a segment that would grow past this is closed at the next append",
-                "log.segment.bytes"),
-        Setting("cleanup.policy", "compact", _policies,
-                "compact: the cleaner removes superseded records; delete: it drops old segments; or both, as a list", "log.cleanup.policy"),
-        Setting("delete.retention.ms", 86400000, _long(0),
-                "how long a tombstone stays after the first clean that keeps it", "log.cleaner.delete.retention.ms"),
-        Setting("min.compaction.lag.ms", 0, _long(0), "a segment with a younger record is not cleaned, nor what lies behind it",
-                "log.cleaner.min.compaction.lag.ms"),
-        Setting("max.compaction.lag.ms", LONG_MAX, _long(1), "a closed segment older than this is cleaned whatever the dirty ratio",
-                "log.cleaner.max.compaction.lag.ms"),
-        Setting("min.cleanable.dirty.ratio", 0.5, _share, "a partition is cleaned when more than this share of its closed log is dirty",
-                "log.cleaner.min.cleanable.ratio"),
-        Setting("retention.ms", 604800000, _long(-1), "delete: a closed segment whose newest record is older goes; -1 = never",
-                "log.retention.ms"),
-        Setting("retention.bytes", -1, _long(-LONG_MAX - 1), "delete: closed segments go while the partition's log is larger; below 0 = never",
-                "log.retention.bytes"),
-        Setting("max.message.bytes", 1048588, _long(0), "largest record: octets of key, value, header names and values", "message.max.bytes"),
-        Setting("message.timestamp.type", "CreateTime", _choice("CreateTime", "LogAppendTime"),
-                "whose time a record carries: the producer's or the append's", "log.message.timestamp.type"),
-        Setting("message.timestamp.before.max.ms", LONG_MAX, _long(0), "how far a record's time may lie before the append",
-                "log.message.timestamp.before.max.ms"),
-        Setting("message.timestamp.after.max.ms", LONG_MAX, _long(0), "how far a record's time may lie after the append",
-                "log.message.timestamp.after.max.ms"),
+        Setting(
+            "tombstone.version.retention.ms",
+            -1,
+            _long(-1),
+            "how long the version of a deleted key is remembered after its tombstone expired, against late older records; -1 = for ever",
+        ),
+        Setting(
+            "check.expected.offsets",
+            True,
+            _boolean,
+            "check expected offsets at append (KIP-27); off = they are ignored, and the result says so",
+        ),
+        Setting(
+            "check.expected.offsets.scope",
+            "partition",
+            _choice("partition", "key"),
+            "partition: an expected offset must be the one the record gets; key: greater than its key's last (a late loser counts until cleaned)",
+        ),
+        Setting(
+            "producer.id.expiration.ms",
+            604800000,
+            _long(1),
+            "how long tokens are remembered",
+            "producer.id.expiration.ms",
+        ),
+        Setting(
+            "offsets.retention.ms",
+            604800000,
+            _long(1),
+            "how long a registered reader's position holds the log without a new commit of it",
+        ),
+        Setting(
+            "segment.ms", 604800000, _long(1), "a segment older than this is closed at the next append", "log.roll.ms"
+        ),
+        Setting(
+            "segment.bytes",
+            1073741824,
+            _long(14),
+            "a segment that would grow past this is closed at the next append",
+            "log.segment.bytes",
+        ),
+        Setting(
+            "cleanup.policy",
+            "compact",
+            _policies,
+            "compact: the cleaner removes superseded records; delete: it drops old segments; or both, as a list",
+            "log.cleanup.policy",
+        ),
+        Setting(
+            "delete.retention.ms",
+            86400000,
+            _long(0),
+            "how long a tombstone stays after the first clean that keeps it",
+            "log.cleaner.delete.retention.ms",
+        ),
+        Setting(
+            "min.compaction.lag.ms",
+            0,
+            _long(0),
+            "a segment with a younger record is not cleaned, nor what lies behind it",
+            "log.cleaner.min.compaction.lag.ms",
+        ),
+        Setting(
+            "max.compaction.lag.ms",
+            LONG_MAX,
+            _long(1),
+            "a closed segment older than this is cleaned whatever the dirty ratio",
+            "log.cleaner.max.compaction.lag.ms",
+        ),
+        Setting(
+            "min.cleanable.dirty.ratio",
+            0.5,
+            _share,
+            "a partition is cleaned when more than this share of its closed log is dirty",
+            "log.cleaner.min.cleanable.ratio",
+        ),
+        Setting(
+            "retention.ms",
+            604800000,
+            _long(-1),
+            "delete: a closed segment whose newest record is older goes; -1 = never",
+            "log.retention.ms",
+        ),
+        Setting(
+            "retention.bytes",
+            -1,
+            _long(-LONG_MAX - 1),
+            "delete: closed segments go while the partition's log is larger; below 0 = never",
+            "log.retention.bytes",
+        ),
+        Setting(
+            "max.message.bytes",
+            1048588,
+            _long(0),
+            "largest record: octets of key, value, header names and values",
+            "message.max.bytes",
+        ),
+        Setting(
+            "message.timestamp.type",
+            "CreateTime",
+            _choice("CreateTime", "LogAppendTime"),
+            "whose time a record carries: the producer's or the append's",
+            "log.message.timestamp.type",
+        ),
+        Setting(
+            "message.timestamp.before.max.ms",
+            LONG_MAX,
+            _long(0),
+            "how far a record's time may lie before the append",
+            "log.message.timestamp.before.max.ms",
+        ),
+        Setting(
+            "message.timestamp.after.max.ms",
+            LONG_MAX,
+            _long(0),
+            "how far a record's time may lie after the append",
+            "log.message.timestamp.after.max.ms",
+        ),
         # Delta keeps it as an interval, which ends where its microseconds do.
-        Setting("snapshot.retention.ms", 2592000000, _long(-1, LONG_MAX // 1000),
-                "how long silver's versions stay readable (time travel) and snapshots without a name live; -1 = for ever"),
-        Setting("snapshot.retention.count", -1, _long(-1), "how many snapshots without a name are kept at most; -1 = any number"),
-        Setting("max.snapshot.interval.ms", 0, _long(0), "a merge takes a snapshot when the last one is older than this; 0 = off",
-                "metadata.log.max.snapshot.interval.ms"),
-        Setting("max.record.bytes.between.snapshots", 0, _long(0),
-                "a merge takes a snapshot when records of so many octets were merged since the last one; 0 = off",
-                "metadata.log.max.record.bytes.between.snapshots"),
-        Setting("quality.suites", "", str, "the folder that holds the topic's suites, <topic>/append.json, merge.json and table.json; blank = no gate",
-                folder=True),
-        Setting("quality.on.failure", "refuse", _choice("refuse", "quarantine"),
-                "what becomes of records that break a critical row rule: refuse (the batch is refused) or quarantine (they are put aside)"),
-        Setting("deletion.vectors", False, _boolean, "deletion vectors on silver: cheaper merges, but only readers that know them can read the table"),
+        Setting(
+            "snapshot.retention.ms",
+            2592000000,
+            _long(-1, LONG_MAX // 1000),
+            "how long silver's versions stay readable (time travel) and snapshots without a name live; -1 = for ever",
+        ),
+        Setting(
+            "snapshot.retention.count",
+            -1,
+            _long(-1),
+            "how many snapshots without a name are kept at most; -1 = any number",
+        ),
+        Setting(
+            "max.snapshot.interval.ms",
+            0,
+            _long(0),
+            "a merge takes a snapshot when the last one is older than this; 0 = off",
+            "metadata.log.max.snapshot.interval.ms",
+        ),
+        Setting(
+            "max.record.bytes.between.snapshots",
+            0,
+            _long(0),
+            "a merge takes a snapshot when records of so many octets were merged since the last one; 0 = off",
+            "metadata.log.max.record.bytes.between.snapshots",
+        ),
+        Setting(
+            "quality.suites",
+            "",
+            str,
+            "the folder that holds the topic's suites, <topic>/append.json, merge.json and table.json; blank = no gate",
+            folder=True,
+        ),
+        Setting(
+            "quality.on.failure",
+            "refuse",
+            _choice("refuse", "quarantine"),
+            "what becomes of records that break a critical row rule: refuse (the batch is refused) or quarantine (they are put aside)",
+        ),
+        Setting(
+            "deletion.vectors",
+            False,
+            _boolean,
+            "deletion vectors on silver: cheaper merges, but only readers that know them can read the table",
+        ),
         Setting("silver.buckets", 1, _long(1, 4096), "hash buckets of silver", fixed=True),
     )
-}  # fmt: skip
+}
 RULE_SETTINGS = (
-    "compaction.strategy", "compaction.strategy.header", "compaction.strategy.column", "compaction.header.encoding", "tombstone.unversioned",
-)  # fmt: skip
+    "compaction.strategy",
+    "compaction.strategy.header",
+    "compaction.strategy.column",
+    "compaction.header.encoding",
+    "tombstone.unversioned",
+)
 
 
 @dataclass(frozen=True)
@@ -170,7 +322,9 @@ class Effective:
 def did_you_mean(word: str, known: Iterable[str]) -> str:
     """`` Did you mean X?`` for the nearest known word, first one that differs in case or blanks alone, else an empty text."""
     words = list(known)
-    near = [one for one in words if one.strip().lower() == word.strip().lower()] or difflib.get_close_matches(word, words, n=1, cutoff=0.6)
+    near = [one for one in words if one.strip().lower() == word.strip().lower()] or difflib.get_close_matches(
+        word, words, n=1, cutoff=0.6
+    )
     return f" Did you mean {near[0]}?" if near else ""
 
 
@@ -198,12 +352,17 @@ def parse(settings: Mapping[str, Any], *, lake: bool = False) -> dict[str, str]:
     Raises:
         InvalidConfig: an unknown name (with the nearest known one), or an illegal value; nothing is set.
     """
-    known = {setting.lake_name if lake else name: setting for name, setting in SETTINGS.items() if not (lake and setting.fixed)}
+    known = {
+        setting.lake_name if lake else name: setting
+        for name, setting in SETTINGS.items()
+        if not (lake and setting.fixed)
+    }
     stored: dict[str, str] = {}
     for name, value in settings.items():
         if name not in known:
             raise InvalidConfig(
-                f"There is no {'lake-wide default' if lake else 'setting'} {name!r}.{_other_name(name, known)}", setting=name
+                f"There is no {'lake-wide default' if lake else 'setting'} {name!r}.{_other_name(name, known)}",
+                setting=name,
             )
         text = _text(value)
         try:
@@ -266,7 +425,9 @@ class TopicConfig:
     def warnings(self) -> dict[str, str]:
         """Settings that are legal and yet surely not what was meant: name to sentence (SEMANTICS 18)."""
         if self.text("compaction.strategy") == "header" and not self.text("compaction.strategy.header").strip():
-            return {"compaction.strategy.header": "compaction.strategy=header without a header name: records are ordered by offset."}
+            return {
+                "compaction.strategy.header": "compaction.strategy=header without a header name: records are ordered by offset."
+            }
         return {}
 
     def check(self) -> None:
@@ -276,9 +437,13 @@ class TopicConfig:
             InvalidConfig: naming the two settings.
         """
         if self.text("compaction.strategy") == "column" and not self.text("compaction.strategy.column").strip():
-            raise InvalidConfig("compaction.strategy=column needs compaction.strategy.column: the fields of the value that order records.")
+            raise InvalidConfig(
+                "compaction.strategy=column needs compaction.strategy.column: the fields of the value that order records."
+            )
         if self.warnings() and self.flag("compaction.header.required"):
-            raise InvalidConfig("compaction.strategy=header needs compaction.strategy.header (compaction.header.required is set).")
+            raise InvalidConfig(
+                "compaction.strategy=header needs compaction.strategy.header (compaction.header.required is set)."
+            )
         if self.number("min.compaction.lag.ms") > self.number("max.compaction.lag.ms"):
             raise InvalidConfig("min.compaction.lag.ms must not be greater than max.compaction.lag.ms.")
 

@@ -41,7 +41,9 @@ def stated(expected_offset: Mapping[int, int] | None, partitions: int) -> dict[i
         if not 0 <= partition < partitions:
             raise InvalidRequest(f"expected_offset names partition {partition}; partitions are 0 to {partitions - 1}.")
         if offset < UNCONDITIONAL:
-            raise InvalidRequest(f"expected_offset={offset} for partition {partition}: an offset is 0 or more, -1 is unconditional.")
+            raise InvalidRequest(
+                f"expected_offset={offset} for partition {partition}: an offset is 0 or more, -1 is unconditional."
+            )
         if offset != UNCONDITIONAL:
             conditions[partition] = offset
     return conditions

@@ -81,7 +81,9 @@ class PartitionState:
         """What it lacks, in words that begin a sentence."""
         if self.start > self.origin and self.start >= self.records_from:
             return f"the log of partition {self.partition} starts at offset {self.start}, its records from {self.origin} on are gone"
-        return f"the log of partition {self.partition} lacks records below offset {self.records_from}, as a repair found"
+        return (
+            f"the log of partition {self.partition} lacks records below offset {self.records_from}, as a repair found"
+        )
 
     @property
     def whole(self) -> bool:
@@ -101,12 +103,24 @@ class PartitionState:
         if start <= self.start:
             return self.next(intent.id, intent=intent)
         return self.next(
-            intent.id, intent=intent, start=start, cleaned=max(self.cleaned, start), deletes_from=max(self.deletes_from, start)
+            intent.id,
+            intent=intent,
+            start=start,
+            cleaned=max(self.cleaned, start),
+            deletes_from=max(self.deletes_from, start),
         )
 
     def mirroring(self, batch: str, source: str, first: int) -> PartitionState:
         """The state of an empty log that begins to mirror a source at an offset."""
-        return self.next(batch, mirror=source, epochs=((self.epoch, first),), origin=first, start=first, cleaned=first, deletes_from=first)
+        return self.next(
+            batch,
+            mirror=source,
+            epochs=((self.epoch, first),),
+            origin=first,
+            start=first,
+            cleaned=first,
+            deletes_from=first,
+        )
 
     def next_epoch(self, batch: str, first: int, *, number: int | None = None, **changes: Any) -> PartitionState:
         """The state in which a new generation of the log begins, at offset ``first``; generations that began there or beyond are no more."""
@@ -115,7 +129,9 @@ class PartitionState:
         epoch = self.epoch + 1 if number is None else number
         return self.next(batch, epoch=epoch, epochs=(*before, (epoch, first)), **changes)
 
-    def begun_anew(self, batch: str, first: int, *, number: int, last: int, taken: int, **changes: Any) -> PartitionState:
+    def begun_anew(
+        self, batch: str, first: int, *, number: int, last: int, taken: int, **changes: Any
+    ) -> PartitionState:
         """The state of a log that begins anew behind a snapshot, whose records it does not hold: its history is the snapshot's.
 
         Args:
@@ -131,7 +147,9 @@ class PartitionState:
             before.append((last, first - 1))
         before += [(taken, first)] * (taken > last)
         changes.setdefault("rolled", min(self.rolled, first))
-        return self.next(batch, epoch=number, epochs=(*before, (number, first)), start=first, forgotten=first, **changes)
+        return self.next(
+            batch, epoch=number, epochs=(*before, (number, first)), start=first, forgotten=first, **changes
+        )
 
     @property
     def row_offset(self) -> int:
@@ -141,14 +159,26 @@ class PartitionState:
     def to_json(self, topic: str) -> str:
         """The control row's content, with the topic's identity."""
         content: dict[str, Any] = {
-            "type": "state", "topic": topic, "sequence": self.sequence, "epochs": [list(pair) for pair in self.epochs], "origin": self.origin,
-            "start": self.start, "cleaned": self.cleaned, "deletes_from": self.deletes_from, "rolled": self.rolled,
-            "forgotten": self.forgotten, "records_from": self.records_from,
-        }  # fmt: skip
+            "type": "state",
+            "topic": topic,
+            "sequence": self.sequence,
+            "epochs": [list(pair) for pair in self.epochs],
+            "origin": self.origin,
+            "start": self.start,
+            "cleaned": self.cleaned,
+            "deletes_from": self.deletes_from,
+            "rolled": self.rolled,
+            "forgotten": self.forgotten,
+            "records_from": self.records_from,
+        }
         if self.mirror is not None:
             content["mirror"] = self.mirror
         if self.intent is not None:
-            content["intent"] = {"operation": self.intent.operation, "id": self.intent.id, "arguments": dict(self.intent.arguments)}
+            content["intent"] = {
+                "operation": self.intent.operation,
+                "id": self.intent.id,
+                "arguments": dict(self.intent.arguments),
+            }
         return json.dumps(content, sort_keys=True)
 
     @classmethod
@@ -159,9 +189,18 @@ class PartitionState:
             return cls(partition, 0, batch or "", epoch, ((epoch, content.get("start", 0)),))
         intent = content.get("intent")
         return cls(
-            partition, content["sequence"], batch or "", epoch, tuple((number, first) for number, first in content["epochs"]), content["origin"],
-            content["start"], content["cleaned"], content["deletes_from"],
-            Intent(intent["operation"], intent["id"], intent["arguments"]) if intent else None, content.get("rolled", 0),
+            partition,
+            content["sequence"],
+            batch or "",
+            epoch,
+            tuple((number, first) for number, first in content["epochs"]),
+            content["origin"],
+            content["start"],
+            content["cleaned"],
+            content["deletes_from"],
+            Intent(intent["operation"], intent["id"], intent["arguments"]) if intent else None,
+            content.get("rolled", 0),
             content.get("forgotten", 0),
-            content.get("mirror"), content.get("records_from", 0),
-        )  # fmt: skip
+            content.get("mirror"),
+            content.get("records_from", 0),
+        )

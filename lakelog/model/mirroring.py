@@ -30,7 +30,9 @@ class Mirrored:
         places = {**self.ends, **{index: first for index, (first, _) in self.spans.items()}}
         return f"mirror of {self.source} from {','.join(f'{index}:{first}' for index, first in sorted(places.items()))}"
 
-    def pieces(self, tails: Mapping[int, Tail], shares: Mapping[int, Share], *, segment_bytes: int, segment_ms: int) -> dict[int, Piece]:
+    def pieces(
+        self, tails: Mapping[int, Tail], shares: Mapping[int, Share], *, segment_bytes: int, segment_ms: int
+    ) -> dict[int, Piece]:
         """Where the records go: each partition that was read ends at its span's end, with or without records.
 
         Raises:
@@ -39,15 +41,22 @@ class Mirrored:
         """
         strange = sorted(set(shares) - set(self.spans))
         if strange:
-            raise InvalidRequest(f"There are records of partition {strange[0]}, of which nothing was to be read. Nothing was written.")
+            raise InvalidRequest(
+                f"There are records of partition {strange[0]}, of which nothing was to be read. Nothing was written."
+            )
         found = {}
         for index, (first, end) in sorted(self.spans.items()):
             tail = tails[index]
             if tail.end != first:
                 raise ExpectedOffsetMismatch(
                     f"partition {index} of the log ends at {tail.end}, what was read of its source begins at {first}: another process was first."
-                    " Nothing was written; run again.", partition=index, record=0, expected=first, actual=tail.end, duplicate_of=None,
-                )  # fmt: skip
+                    " Nothing was written; run again.",
+                    partition=index,
+                    record=0,
+                    expected=first,
+                    actual=tail.end,
+                    duplicate_of=None,
+                )
             if end > first:
                 share = shares.get(index, Share(index, 0, 0, 0, 0))
                 piece = place(tail, share, segment_bytes=segment_bytes, segment_ms=segment_ms)
@@ -59,13 +68,19 @@ class Mirrored:
 
 
 def placed(
-    tails: Mapping[int, Tail], shares: Mapping[int, Share], mirrored: Mirrored | None, *, segment_bytes: int, segment_ms: int
+    tails: Mapping[int, Tail],
+    shares: Mapping[int, Share],
+    mirrored: Mirrored | None,
+    *,
+    segment_bytes: int,
+    segment_ms: int,
 ) -> dict[int, Piece]:
     """Where a batch's share of each partition goes: behind the log's end, or to the offsets of its source."""
     if mirrored is not None:
         return mirrored.pieces(tails, shares, segment_bytes=segment_bytes, segment_ms=segment_ms)
     return {
-        index: place(tails[index], share, segment_bytes=segment_bytes, segment_ms=segment_ms) for index, share in sorted(shares.items())
+        index: place(tails[index], share, segment_bytes=segment_bytes, segment_ms=segment_ms)
+        for index, share in sorted(shares.items())
     }
 
 
@@ -82,10 +97,15 @@ def require_writer(log: object, tails: Mapping[int, Tail], mirrored: Mirrored | 
         if known is None:
             raise Refused(
                 f"{log}: the log is no mirror of {mirrored.source if mirrored else ''}: its records have offsets of their own. Nothing was written."
-                " Mirror the source into a topic that is new and empty.", name="LOG_MIRRORED", expected=None, actual=None,
-            )  # fmt: skip
+                " Mirror the source into a topic that is new and empty.",
+                name="LOG_MIRRORED",
+                expected=None,
+                actual=None,
+            )
         raise Refused(
             f"{log}: the log mirrors {known}, whose offsets its records keep: other records would take offsets that the source gives too. Nothing was"
-            " written. Append at the source, or to another topic.", name="LOG_MIRRORED", expected=known,
+            " written. Append at the source, or to another topic.",
+            name="LOG_MIRRORED",
+            expected=known,
             actual=None if mirrored is None else mirrored.source,
-        )  # fmt: skip
+        )

@@ -46,11 +46,15 @@ def check_topic_name(name: str) -> None:
         InvalidRequest: saying what a name looks like.
     """
     if not isinstance(name, str) or not TOPIC_NAME.match(name) or len(name) > 200:
-        raise InvalidRequest(f"{name!r} is no topic name: lower-case letters, digits and _, beginning with a letter.", name="INVALID_TOPIC")
+        raise InvalidRequest(
+            f"{name!r} is no topic name: lower-case letters, digits and _, beginning with a letter.",
+            name="INVALID_TOPIC",
+        )
     ending = next((ending for ending in RESERVED_ENDINGS if name.endswith(ending)), None)
     if ending or name.startswith("lakelog_"):
         raise InvalidRequest(
-            f"{name!r} is no topic name: {ending or 'lakelog_'} is reserved for lakelog's own tables.", name="INVALID_TOPIC"
+            f"{name!r} is no topic name: {ending or 'lakelog_'} is reserved for lakelog's own tables.",
+            name="INVALID_TOPIC",
         )
 
 

@@ -46,7 +46,9 @@ class OrderingRule:
                 unversioned=config.text("tombstone.unversioned"),
             )
         if strategy == "column":
-            columns = tuple(name.strip() for name in config.text("compaction.strategy.column").split(",") if name.strip())
+            columns = tuple(
+                name.strip() for name in config.text("compaction.strategy.column").split(",") if name.strip()
+            )
             return cls("column", columns=columns, unversioned=config.text("tombstone.unversioned"))
         return cls("timestamp" if strategy == "timestamp" else "offset")
 
@@ -156,7 +158,9 @@ def _has_no_order(kind: DataType) -> bool:
 
     if isinstance(kind, StructType):
         return any(_has_no_order(field.dataType) for field in kind.fields)
-    return _has_no_order(kind.elementType) if isinstance(kind, ArrayType) else kind.simpleString().startswith(UNORDERABLE)
+    return (
+        _has_no_order(kind.elementType) if isinstance(kind, ArrayType) else kind.simpleString().startswith(UNORDERABLE)
+    )
 
 
 def _last_header(name: str) -> Column:
@@ -191,7 +195,9 @@ def _varlong(octets: Column) -> Column:
         return F.conv(F.hex(F.substring(octets, index + 1, 1)), 16, 10).cast("bigint")
 
     indexes = F.sequence(F.lit(0), size - 1)
-    well_formed = F.forall(indexes, lambda index: (octet(index) >= 128) == (index < size - 1)) & ((size < 10) | (octet(F.lit(9)) <= 1))
+    well_formed = F.forall(indexes, lambda index: (octet(index) >= 128) == (index < size - 1)) & (
+        (size < 10) | (octet(F.lit(9)) <= 1)
+    )
     raw = F.aggregate(
         indexes,
         F.lit(0).cast("bigint"),

@@ -97,7 +97,9 @@ def on_history(states: Mapping[int, PartitionState], log_ends: Mapping[int, int]
     )
 
 
-def usable(states: Mapping[int, PartitionState], log_ends: Mapping[int, int], snapshots: Sequence[SnapshotPlace]) -> list[SnapshotPlace]:
+def usable(
+    states: Mapping[int, PartitionState], log_ends: Mapping[int, int], snapshots: Sequence[SnapshotPlace]
+) -> list[SnapshotPlace]:
     """The snapshots from whose end offsets on the log tells everything, oldest first.
 
     They are `covering`, and end above every delete that left the log and that its other records do not tell.
@@ -106,7 +108,9 @@ def usable(states: Mapping[int, PartitionState], log_ends: Mapping[int, int], sn
     return [one for one in found if all(one.ends[index] >= state.deletes_from for index, state in states.items())]
 
 
-def covering(states: Mapping[int, PartitionState], log_ends: Mapping[int, int], snapshots: Sequence[SnapshotPlace]) -> list[SnapshotPlace]:
+def covering(
+    states: Mapping[int, PartitionState], log_ends: Mapping[int, int], snapshots: Sequence[SnapshotPlace]
+) -> list[SnapshotPlace]:
     """The snapshots that hold every record that the log does not, oldest first: they are on this history, and end where it tells all, or above."""
     found = [one for one in snapshots if on_history(states, log_ends, one)]
     found = [one for one in found if all(one.ends[index] >= state.tells_from for index, state in states.items())]
@@ -138,10 +142,16 @@ def stands(state: PartitionState, log_end: int, offset: int, epoch: int, *, vers
     back = cut_off(state, log_end, offset, epoch)
     if back is None:
         return Answer(VALID)
-    return Answer(SNAPSHOT) if missed(state, back[0], versioned=versioned) or forgotten(state, back[0], epoch) else Answer(DIVERGING, *back)
+    return (
+        Answer(SNAPSHOT)
+        if missed(state, back[0], versioned=versioned) or forgotten(state, back[0], epoch)
+        else Answer(DIVERGING, *back)
+    )
 
 
-def fetch(state: PartitionState, log_end: int, offset: int, epoch: int, snapshots: Callable[[], Sequence[SnapshotPlace]]) -> Answer:
+def fetch(
+    state: PartitionState, log_end: int, offset: int, epoch: int, snapshots: Callable[[], Sequence[SnapshotPlace]]
+) -> Answer:
     """Where a replica at (next offset, epoch of its last record) stands, as KIP-630 has it (SEMANTICS 95).
 
     By its letter a replica at the very beginning of a whole log is VALID, whatever the topic's rule (compare `missed`).

@@ -33,7 +33,9 @@ def begun(text: str) -> tuple[str, str]:
     try:
         text.encode()
     except UnicodeEncodeError as error:
-        raise refusal(f"A text that is not UTF-8 ({text[: error.start]!r}, then {text[error.start : error.end]!a}) is") from error
+        raise refusal(
+            f"A text that is not UTF-8 ({text[: error.start]!r}, then {text[error.start : error.end]!a}) is"
+        ) from error
     text = without_comments_before(text)
     word = first_word(text)
     if word == "EXPLAIN":
@@ -59,4 +61,6 @@ def explained(text: str) -> tuple[str, str]:
 
 def refusal(what: str, hint: str = "") -> InvalidRequest:
     """The error for what is no query."""
-    return InvalidRequest(f"{what} no query.{hint} One statement can be asked: {KINDS}. Nothing was run.", name="NOT_A_QUERY")
+    return InvalidRequest(
+        f"{what} no query.{hint} One statement can be asked: {KINDS}. Nothing was run.", name="NOT_A_QUERY"
+    )

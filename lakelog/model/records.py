@@ -26,8 +26,17 @@ FLAT_FIELDS = ("_timestamp", "_headers", "_tombstone", "_partition", "_expected_
 ROW_FIELDS = ("_partition", "_offset", "_timestamp", "_version")
 TIMESTAMP_MS_LEAST, TIMESTAMP_MS_MOST = -62135596800000, 253402300799999
 FIXED_OCTETS = {
-    "boolean": 1, "tinyint": 1, "smallint": 2, "int": 4, "bigint": 8, "float": 4, "double": 8, "date": 4, "timestamp": 8, "timestamp_ntz": 8,
-}  # fmt: skip
+    "boolean": 1,
+    "tinyint": 1,
+    "smallint": 2,
+    "int": 4,
+    "bigint": 8,
+    "float": 4,
+    "double": 8,
+    "date": 4,
+    "timestamp": 8,
+    "timestamp_ntz": 8,
+}
 # The TIMESTAMP that is an instant, whatever a session means by that word (`spark.sql.timestampType`).
 LTZ = "timestamp_ltz"
 
@@ -132,8 +141,21 @@ def _parsed(ddl: str) -> StructType | None:
 
 
 # Types that Delta tables hold, that have an equality, and that mean the same in every input format.
-ATOMIC = ("boolean", "tinyint", "smallint", "int", "bigint", "float", "double", "decimal", "string", "binary", "date", "timestamp",
-          "timestamp_ntz")  # fmt: skip
+ATOMIC = (
+    "boolean",
+    "tinyint",
+    "smallint",
+    "int",
+    "bigint",
+    "float",
+    "double",
+    "decimal",
+    "string",
+    "binary",
+    "date",
+    "timestamp",
+    "timestamp_ntz",
+)
 BEYOND_KEYS = ("struct", "array", "map", "variant")
 NOT_IN_NAMES = " ,;{}()\n\t="
 
@@ -146,7 +168,9 @@ def _refuse_unusable(inside: DataType, whole: DataType, what: str) -> None:
     word = "string collate" if "collate" in spelled.split("<")[0] else spelled.split("<")[0].split("(")[0]
     shown = spelled if inside is whole else f"{spelled} in {whole.simpleString()}"
     if word in ("varchar", "char"):
-        raise InvalidConfig(f"{what}: {shown[:200]} is not supported: its length would not be enforced everywhere. Use STRING.")
+        raise InvalidConfig(
+            f"{what}: {shown[:200]} is not supported: its length would not be enforced everywhere. Use STRING."
+        )
     if word not in ATOMIC and (what == "key" and word != "struct" or word not in BEYOND_KEYS):
         raise InvalidConfig(f"{what}: {shown[:200]} cannot be used: {word} has no usable equality or file format.")
     if isinstance(inside, StructType):
@@ -211,7 +235,9 @@ def flat_columns(key: DataType, value: DataType) -> list[tuple[str, str, str]]:
     seen: set[str] = {name.lower() for name in (*ROW_FIELDS, *FLAT_FIELDS)}
     for name, _, _ in columns:
         if name.lower() in seen:
-            raise InvalidConfig(f"Two columns of the topic's view would be called {name}: rename a field of the key or of the value.")
+            raise InvalidConfig(
+                f"Two columns of the topic's view would be called {name}: rename a field of the key or of the value."
+            )
         seen.add(name.lower())
     return columns
 
@@ -245,7 +271,9 @@ def _by_type(path: str, kind: StructType) -> list[tuple[DataType, list[str]]]:
     """The fields of a STRUCT by their type: (type, the columns of that type as SQL names them)."""
     found: dict[str, tuple[DataType, list[str]]] = {}
     for field in kind.fields:
-        found.setdefault(field.dataType.simpleString(), (field.dataType, []))[1].append(f"{path}.{quoted(field.name)}".lstrip("."))
+        found.setdefault(field.dataType.simpleString(), (field.dataType, []))[1].append(
+            f"{path}.{quoted(field.name)}".lstrip(".")
+        )
     return list(found.values())
 
 
@@ -277,7 +305,11 @@ def header_octets(headers: Column) -> Column:
     from pyspark.sql import functions as F
 
     def one(total: Column, header: Column) -> Column:
-        return total + F.coalesce(F.octet_length(header["key"]), F.lit(0)) + F.coalesce(F.octet_length(header["value"]), F.lit(0))
+        return (
+            total
+            + F.coalesce(F.octet_length(header["key"]), F.lit(0))
+            + F.coalesce(F.octet_length(header["value"]), F.lit(0))
+        )
 
     return F.when(headers.isNull() | (F.size(headers) == 0), F.lit(0).cast("bigint")).otherwise(
         F.aggregate(headers, F.lit(0).cast("bigint"), one)
@@ -296,7 +328,9 @@ def timestamp_problem(problem: Column, ms: Column) -> Column:
     from pyspark.sql import functions as F
 
     far = ~ms.between(TIMESTAMP_MS_LEAST, TIMESTAMP_MS_MOST)
-    text = F.coalesce(problem, F.when(far, F.concat(F.lit("timestamp is not in the years 1 to 9999: "), ms.cast("string"))))
+    text = F.coalesce(
+        problem, F.when(far, F.concat(F.lit("timestamp is not in the years 1 to 9999: "), ms.cast("string")))
+    )
     return F.concat(F.lit("INVALID_TIMESTAMP\t"), text)
 
 

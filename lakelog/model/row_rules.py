@@ -24,8 +24,14 @@ BROKEN = "broken"
 # Columns of a row on the way past those that a rule reads, whose names may be any.
 HELD = "__lakelog_held_"
 # What a rule reads beside the fields of key and value, and where it comes from.
-EXTRA = {"_timestamp": "timestamp", "_headers": "headers", "_tombstone": "tombstone", "_partition": "partition", "_offset": "offset",
-         "_version": "version"}  # fmt: skip
+EXTRA = {
+    "_timestamp": "timestamp",
+    "_headers": "headers",
+    "_tombstone": "tombstone",
+    "_partition": "partition",
+    "_offset": "offset",
+    "_version": "version",
+}
 WHOLE = {"_key": "key", "_value": "value"}
 
 
@@ -60,7 +66,11 @@ class RowRules:
         """The names of the rules that a judged row breaks, as an array; with ``splitting`` those that keep it out."""
         from pyspark.sql import functions as F
 
-        shown = [(index, rule) for index, rule in enumerate(self.rules) if rule.splits or not (splitting or rule.counts_alone)]
+        shown = [
+            (index, rule)
+            for index, rule in enumerate(self.rules)
+            if rule.splits or not (splitting or rule.counts_alone)
+        ]
         if not shown:
             return F.array().cast("array<string>")
         return F.array_compact(F.array(*[F.when(bit(index), F.lit(rule.name)) for index, rule in shown]))
@@ -102,12 +112,18 @@ def flat(types: Types, held: Sequence[str], now: int, any_row: str, *, prefix: s
         for name, side, field in flat_columns(types.key, types.value)
     }
     taken = {name.lower() for name in found}
-    more = {name: F.col(f"{prefix}{source}") for name, source in {**EXTRA, **WHOLE}.items() if source in held and name not in taken}
+    more = {
+        name: F.col(f"{prefix}{source}")
+        for name, source in {**EXTRA, **WHOLE}.items()
+        if source in held and name not in taken
+    }
     time = {"_now": instant(now, f"{prefix}{any_row}")} if "_now" not in taken else {}
     return [column.alias(name) for name, column in {**found, **more, **time}.items()]
 
 
-def judged(rows: DataFrame, types: Types, rules: RowRules, now: int, *, any_row: str = "partition", unless: str | None = None) -> DataFrame:
+def judged(
+    rows: DataFrame, types: Types, rules: RowRules, now: int, *, any_row: str = "partition", unless: str | None = None
+) -> DataFrame:
     """The rows with `BROKEN`: the bits of the rules that each breaks.
 
     Args:
@@ -121,7 +137,8 @@ def judged(rows: DataFrame, types: Types, rules: RowRules, now: int, *, any_row:
     from pyspark.sql import functions as F
 
     wide = rows.select(
-        *[F.col(quoted(name)).alias(f"{HELD}{name}") for name in rows.columns], *flat(types, rows.columns, now, any_row, prefix=HELD)
+        *[F.col(quoted(name)).alias(f"{HELD}{name}") for name in rows.columns],
+        *flat(types, rows.columns, now, any_row, prefix=HELD),
     )
     none = F.lit(0).cast("bigint")
     bits = [

@@ -55,8 +55,9 @@ def check_name(name: str) -> str:
     if not isinstance(name, str) or not NAME.fullmatch(name) or name.lower() in WORDS:
         raise InvalidRequest(
             f"{name!r} is no name of a snapshot: letters, digits, '.', '_' and '-', beginning with a letter, and none of"
-            f" {', '.join(WORDS)}. Nothing was created.", name="INVALID_SNAPSHOT_NAME",
-        )  # fmt: skip
+            f" {', '.join(WORDS)}. Nothing was created.",
+            name="INVALID_SNAPSHOT_NAME",
+        )
     return name
 
 
@@ -73,7 +74,9 @@ def keep_ms(keep: Keep, *, what: str = "keep") -> int | None:
             return FOREVER
         found = re.fullmatch(r"\s*(\d+)\s*(minute|hour|day|week)s?\s*", keep.lower())
         if not found:
-            raise InvalidRequest(f"{what}={keep!r}: write a number of minutes, hours, days or weeks, such as '90 days', or 'forever'.")
+            raise InvalidRequest(
+                f"{what}={keep!r}: write a number of minutes, hours, days or weeks, such as '90 days', or 'forever'."
+            )
         keep = int(found[1]) * UNITS[found[2]]
     if keep is not None and keep < 0:
         raise InvalidRequest(f"{what}={keep}: a snapshot cannot be kept for less than no time.")

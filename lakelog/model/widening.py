@@ -13,8 +13,15 @@ if TYPE_CHECKING:
     from pyspark.sql import Column
     from pyspark.sql.types import DataType
 
-WIDENINGS = {("tinyint", "smallint"), ("tinyint", "int"), ("smallint", "int"), ("float", "double"), ("tinyint", "bigint"), ("smallint", "bigint"),
-             ("int", "bigint")}  # fmt: skip
+WIDENINGS = {
+    ("tinyint", "smallint"),
+    ("tinyint", "int"),
+    ("smallint", "int"),
+    ("float", "double"),
+    ("tinyint", "bigint"),
+    ("smallint", "bigint"),
+    ("int", "bigint"),
+}
 
 
 @dataclass(frozen=True)
@@ -43,7 +50,11 @@ def plan(old: DataType, new: DataType, path: tuple[str, ...] = ("value",)) -> li
                     f"{where}: the field {name} is missing. Fields can be added and types widened; all else is a new topic."
                 )
             changes += plan(old[name].dataType, new[name].dataType, (*path, name))
-        return changes + [Change((*path, field.name), ddl(field.dataType), True) for field in new.fields if field.name not in old.names]
+        return changes + [
+            Change((*path, field.name), ddl(field.dataType), True)
+            for field in new.fields
+            if field.name not in old.names
+        ]
     before, after = ddl(old), ddl(new)
     if before == after:
         return []

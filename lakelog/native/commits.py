@@ -93,14 +93,20 @@ def require_whole(ref: TableRef, version: int, at: int | None) -> None:
         return
     if at is not None:
         raise NotFound(
-            f"{ref}: that version cannot be read any more or does not exist: commit {missing} is gone.", name="SNAPSHOT_NOT_FOUND"
+            f"{ref}: that version cannot be read any more or does not exist: commit {missing} is gone.",
+            name="SNAPSHOT_NOT_FOUND",
         )
-    raise Damaged(f"{ref}: commit {missing} of its Delta log is missing. Look at it, or restore the table, before going on.")
+    raise Damaged(
+        f"{ref}: commit {missing} of its Delta log is missing. Look at it, or restore the table, before going on."
+    )
 
 
 def newest_version(folder: str) -> int | None:
     """The newest version of which there is a commit or a checkpoint; None where there is none."""
-    return max((int(name[:20]) for name in os.listdir(folder) if re.match(r"\d{20}\.(json\Z|checkpoint\.)", name)), default=None)
+    return max(
+        (int(name[:20]) for name in os.listdir(folder) if re.match(r"\d{20}\.(json\Z|checkpoint\.)", name)),
+        default=None,
+    )
 
 
 def oldest(folder: str) -> int:

@@ -12,8 +12,15 @@ from lakelog.native.table import Table
 
 # What is there of an append in a partition, and what its batch row claims; as `log.inspection` names it.
 NOTHING: Mapping[str, Any] = {
-    "records": 0, "offsets": 0, "first": None, "last": None, "unmarked": 0, "end": None, "claimed": None, "holes": None,
-}  # fmt: skip
+    "records": 0,
+    "offsets": 0,
+    "first": None,
+    "last": None,
+    "unmarked": 0,
+    "end": None,
+    "claimed": None,
+    "holes": None,
+}
 Batches = dict[Any, dict[Any, dict[str, Any]]]
 
 
@@ -44,7 +51,10 @@ def problems(table: Table, partitions: int) -> list[str]:
         one = batches.setdefault(row["partition"], {}).setdefault(row["batch"], dict(NOTHING))
         if content.get("type") == "batch":
             claims = {"end": row["offset"], "claimed": content.get("records"), "holes": content.get("holes")}
-            one |= {name: max((each for each in (one[name], new) if each is not None), default=None) for name, new in claims.items()}
+            one |= {
+                name: max((each for each in (one[name], new) if each is not None), default=None)
+                for name, new in claims.items()
+            }
     return told(_by_partition(batches, states), partitions)
 
 

@@ -88,7 +88,9 @@ def shown(table: Table, key: Kind, value: Kind, *, deleted: bool) -> Rows:
     sides = {"key": key, "value": value}
     places = {name: f'"{column}"' for name, column in SHOWN.items()}
     # A field that was added since is NULL in every row: it orders nothing.
-    places |= {name: _place(side, field) for name, side, field in flat if not field or field in have[side].dataType.names}
+    places |= {
+        name: _place(side, field) for name, side, field in flat if not field or field in have[side].dataType.names
+    }
 
     def kind_of(side: str, field: str) -> Kind:
         return sides[side][field].dataType if field else sides[side]
@@ -104,9 +106,14 @@ def shown(table: Table, key: Kind, value: Kind, *, deleted: bool) -> Rows:
         for batch in table.batches(query):
             columns = {side: shaped(batch.column(side), have[side].dataType, kind) for side, kind in sides.items()}
             # Flattened, a field is NULL where the whole is.
-            arrays = [columns[side].flatten()[sides[side].names.index(field)] if field else columns[side] for _, side, field in flat]
+            arrays = [
+                columns[side].flatten()[sides[side].names.index(field)] if field else columns[side]
+                for _, side, field in flat
+            ]
             names = [name for name, _, _ in flat]
-            yield pyarrow.RecordBatch.from_arrays([*arrays, *(batch.column(name) for name in SHOWN.values())], names=[*names, *SHOWN])
+            yield pyarrow.RecordBatch.from_arrays(
+                [*arrays, *(batch.column(name) for name in SHOWN.values())], names=[*names, *SHOWN]
+            )
 
     kinds = [(name, kind_of(side, field)) for name, side, field in flat]
     return Rows(struct([*kinds, *((name, have[column].dataType) for name, column in SHOWN.items())]), read)

@@ -69,7 +69,9 @@ def _tails(table: Table, partitions: Sequence[int], hints: Mapping[int, int]) ->
         behind = f'FROM t WHERE "partition" IN ({listed(group)}) AND "segment" >= 0 AND "offset" >= {least - 1}'
         tops = table.records(f'SELECT "partition", max("offset") AS top {behind} GROUP BY "partition"')
         last: dict[int, dict[str, Any]] = {}
-        for row in table.records(f'SELECT "partition", "offset", "segment", "batch", "control" {behind} AND "control" IS NOT NULL'):
+        for row in table.records(
+            f'SELECT "partition", "offset", "segment", "batch", "control" {behind} AND "control" IS NOT NULL'
+        ):
             kept = last.get(row["partition"])
             if kept is None or _place(row) > _place(kept):
                 last[row["partition"]] = row
@@ -104,7 +106,9 @@ def records(table: Table, value: Kind, *, partition: int | None = None, offset: 
         left = most
         for part in slices(table.places(), most, partition, offset) if tuple(ordered) == PLACE else [""]:
             for batch in table.batches(query + part + _ending(ordered, left)):
-                yield batch.set_column(RECORD_COLUMNS.index("value"), "value", shaped(batch.column("value"), have["value"].dataType, value))
+                yield batch.set_column(
+                    RECORD_COLUMNS.index("value"), "value", shaped(batch.column("value"), have["value"].dataType, value)
+                )
                 left = left if left is None else left - batch.num_rows
             if left is not None and left <= 0:
                 return
@@ -113,7 +117,10 @@ def records(table: Table, value: Kind, *, partition: int | None = None, offset: 
 
 
 def slices(
-    files: Iterable[tuple[int, int, int, int]], most: int | None, partition: int | None = None, offset: int | None = None
+    files: Iterable[tuple[int, int, int, int]],
+    most: int | None,
+    partition: int | None = None,
+    offset: int | None = None,
 ) -> Iterator[str]:
     """Conditions that cut a log into slices one after the other, each put in order by itself: none of many more rows than `SLICE`, or octets.
 
@@ -166,7 +173,9 @@ def held_segments(table: Table, end: LogEnd) -> tuple[Segments, int]:
         f' AND ("segment" >= 0 OR "segment" = {CLEANER_SEGMENT}) GROUP BY 1, 2, 3, 4, 5'
     )
     said = [row for row in rows if row["control"] is not None for _ in range(row["n"])]
-    segments = of_control_rows(((row["partition"], row["segment"], row["offset"], row["epoch"], row["control"]) for row in said), end)
+    segments = of_control_rows(
+        ((row["partition"], row["segment"], row["offset"], row["epoch"], row["control"]) for row in said), end
+    )
     return segments, sum(row["n"] for row in rows if row["control"] is None and row["segment"] >= 0)
 
 

@@ -69,7 +69,9 @@ def opened(ref: TableRef, at: int | None) -> DeltaTable:
             return _settled(ref, at)
         except TableNotFoundError as error:
             if at is None and _commits(ref):
-                raise Damaged(f"{ref}: its Delta log cannot be read. A file of the table is missing or broken; look at it.") from error
+                raise Damaged(
+                    f"{ref}: its Delta log cannot be read. A file of the table is missing or broken; look at it."
+                ) from error
             if at is None:
                 raise NotFound(f"{ref}: there is no Delta table or file of that name.") from error
             raise _no_version(ref, at, error) from error
@@ -77,7 +79,9 @@ def opened(ref: TableRef, at: int | None) -> DeltaTable:
             if at is not None and _is_there(ref):
                 raise _no_version(ref, at, error) from error
             if NO_CHECKPOINT.search(str(error)):
-                raise _unsupported(ref, "_last_checkpoint in its Delta log names a checkpoint that is not there.") from error
+                raise _unsupported(
+                    ref, "_last_checkpoint in its Delta log names a checkpoint that is not there."
+                ) from error
             raise
 
 
@@ -126,7 +130,9 @@ def _require_known(ref: TableRef, version: int) -> None:
         newest = commits.newest_version(folder) if os.path.isdir(folder) else None
     if newest is not None and version > newest:
         # Spark does not look for a number that no version can have.
-        raise no_version(ref, version, None if folder is None or version >= 1 << 63 else (commits.oldest(folder), newest))
+        raise no_version(
+            ref, version, None if folder is None or version >= 1 << 63 else (commits.oldest(folder), newest)
+        )
 
 
 def _is_there(ref: TableRef) -> bool:
@@ -157,7 +163,9 @@ def _no_version(ref: TableRef, version: int, error: Exception) -> NotFound:
     """The refusal of a version that could not be opened, while the table can."""
     if isinstance(error, OverflowError):
         return no_version(ref, version)
-    return NotFound(f"{ref}: that version cannot be read any more or does not exist: {_first(error)}", name="SNAPSHOT_NOT_FOUND")
+    return NotFound(
+        f"{ref}: that version cannot be read any more or does not exist: {_first(error)}", name="SNAPSHOT_NOT_FOUND"
+    )
 
 
 def _translated(error: Exception, ref: TableRef, at: int | None) -> LakelogError | None:
@@ -176,9 +184,13 @@ def _translated(error: Exception, ref: TableRef, at: int | None) -> LakelogError
         return NotReady(
             f"{ref} cannot be read ({what}Permission denied). Make it readable for the user who runs this, or name another root."
         )
-    if NO_TEXT.search(str(error)) or (isinstance(error, DeltaError) and BEYOND.search(first) and not MISSING.search(first)):
+    if NO_TEXT.search(str(error)) or (
+        isinstance(error, DeltaError) and BEYOND.search(first) and not MISSING.search(first)
+    ):
         return _unsupported(ref, first)
-    if isinstance(error, (DeltaError, OSError, ValueError)) or type(error).__module__.startswith(("deltalake", "pyarrow", "_internal")):
+    if isinstance(error, (DeltaError, OSError, ValueError)) or type(error).__module__.startswith(
+        ("deltalake", "pyarrow", "_internal")
+    ):
         if at is not None and MISSING.search(str(error)) and _is_older(ref, at, str(error)):
             return files_removed(ref, at)
         return damaged(ref, _lost_file(ref, str(error)) or first)
@@ -197,7 +209,10 @@ def _within(ref: TableRef, file: str) -> str:
 
 
 def _unsupported(ref: TableRef, why: str) -> NotReady:
-    return NotReady(f"{ref} cannot be read without Spark: {why} Give the Lake a session: Lake(spark, root).", name=UNSUPPORTED_FEATURE)
+    return NotReady(
+        f"{ref} cannot be read without Spark: {why} Give the Lake a session: Lake(spark, root).",
+        name=UNSUPPORTED_FEATURE,
+    )
 
 
 def _first(error: Exception) -> str:

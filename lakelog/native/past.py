@@ -11,7 +11,15 @@ from lakelog.native.table import Table
 
 # For how long a table keeps the files that were removed from it, and what Delta takes where it does not say.
 RETENTION, DEFAULT = "delta.deletedFileRetentionDuration", "interval 1 week"
-SECONDS = {"week": 604_800.0, "day": 86_400.0, "hour": 3600.0, "minute": 60.0, "second": 1.0, "millisecond": 1e-3, "microsecond": 1e-6}
+SECONDS = {
+    "week": 604_800.0,
+    "day": 86_400.0,
+    "hour": 3600.0,
+    "minute": 60.0,
+    "second": 1.0,
+    "millisecond": 1e-3,
+    "microsecond": 1e-6,
+}
 STEP = re.compile(rf"(\d+)\s+({'|'.join(SECONDS)})s?\s*")
 
 
@@ -39,8 +47,9 @@ def table_at(ref: TableRef, point: int | datetime.datetime, *, now: int) -> Tabl
         return found
     raise NotFound(
         f"{ref}: that version cannot be read any more or does not exist: version {found.version} is older than {RETENTION} ({said}), and not the"
-        " newest one. Name a snapshot, or a later version or time.", name="SNAPSHOT_NOT_FOUND",
-    )  # fmt: skip
+        " newest one. Name a snapshot, or a later version or time.",
+        name="SNAPSHOT_NOT_FOUND",
+    )
 
 
 def seconds(interval: str) -> float | None:

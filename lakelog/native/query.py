@@ -115,7 +115,9 @@ def _ask(topics: Sequence[str], opened: Callable[[str], NativeTopic], query: str
 
 def _of_duckdb(known: duckdb.DuckDBPyConnection) -> frozenset[str]:
     """The names of DuckDB's own views, with which it answers SHOW and DESCRIBE."""
-    return frozenset(name for (name,) in known.execute("SELECT view_name FROM duckdb_views() WHERE internal").fetchall())
+    return frozenset(
+        name for (name,) in known.execute("SELECT view_name FROM duckdb_views() WHERE internal").fetchall()
+    )
 
 
 def register(
@@ -231,7 +233,11 @@ def _with_texts(kind: Any) -> str:
     if kind.id == "map":
         return f"MAP({_with_texts(inner['key'])}, {_with_texts(inner['value'])})"
     # A UNION has its tag among them, without a name; a TUPLE's have none.
-    fields = [(f"{_quoted(name)} " if name else "") + _with_texts(one) for name, one in kind.children if name or kind.id != "union"]
+    fields = [
+        (f"{_quoted(name)} " if name else "") + _with_texts(one)
+        for name, one in kind.children
+        if name or kind.id != "union"
+    ]
     return f"{kind.id}({', '.join(fields)})"
 
 

@@ -19,17 +19,50 @@ if TYPE_CHECKING:
     import pyarrow
 
 ATOMIC = {
-    "bool": "boolean", "int8": "byte", "int16": "short", "int32": "integer", "int64": "long", "float": "float", "double": "double",
-    "string": "string", "large_string": "string", "string_view": "string", "binary": "binary", "large_binary": "binary",
-    "binary_view": "binary", "date32[day]": "date", "null": "void",
-}  # fmt: skip
+    "bool": "boolean",
+    "int8": "byte",
+    "int16": "short",
+    "int32": "integer",
+    "int64": "long",
+    "float": "float",
+    "double": "double",
+    "string": "string",
+    "large_string": "string",
+    "string_view": "string",
+    "binary": "binary",
+    "large_binary": "binary",
+    "binary_view": "binary",
+    "date32[day]": "date",
+    "null": "void",
+}
 
 
 # No answer has more rows; larger numbers Arrow and DataFusion do not take.
 MOST = 2**62
 # What whoever knows Spark looks for.
-OF_FRAMES = ("select", "filter", "where", "show", "groupBy", "join", "withColumn", "drop", "distinct", "agg", "write", "sort", "first", "head",
-             "take", "printSchema", "createOrReplaceTempView", "toDF", "union", "alias", "dropDuplicates")  # fmt: skip
+OF_FRAMES = (
+    "select",
+    "filter",
+    "where",
+    "show",
+    "groupBy",
+    "join",
+    "withColumn",
+    "drop",
+    "distinct",
+    "agg",
+    "write",
+    "sort",
+    "first",
+    "head",
+    "take",
+    "printSchema",
+    "createOrReplaceTempView",
+    "toDF",
+    "union",
+    "alias",
+    "dropDuplicates",
+)
 # Gives the rows: in the order of these columns, or in none; at most so many.
 Reader = Callable[[Sequence[str], int | None], "Iterator[pyarrow.RecordBatch]"]
 
@@ -82,7 +115,9 @@ class Rows:
         for name in columns:
             if able.count(name) != 1:
                 hint = "" if name in self.columns else did_you_mean(name, able)
-                raise InvalidRequest(f"The rows cannot be ordered by {name}.{hint} Order by one or more of: {', '.join(able)}.")
+                raise InvalidRequest(
+                    f"The rows cannot be ordered by {name}.{hint} Order by one or more of: {', '.join(able)}."
+                )
         if self.most is None:
             return replace(self, ordered=columns)
         return Rows(self.schema, self._sorted, columns)
@@ -108,7 +143,9 @@ class Rows:
 
         batches = list(self._batches())
         if not batches:
-            return pyarrow.table({field.name: pyarrow.array([], arrow_of(field.dataType)) for field in self.schema.fields})
+            return pyarrow.table(
+                {field.name: pyarrow.array([], arrow_of(field.dataType)) for field in self.schema.fields}
+            )
         return _plain(pyarrow.Table.from_batches(batches))
 
     def toPandas(self) -> pandas.DataFrame:
@@ -170,7 +207,9 @@ def in_order(rows: pyarrow.Table, ordered: Sequence[str]) -> pyarrow.Table:
     if not keys:
         return rows
     names = [str(place) for place in range(len(keys))]
-    return rows.take(compute.sort_indices(pyarrow.table(keys, names), sort_keys=[(name, "ascending") for name in names]))
+    return rows.take(
+        compute.sort_indices(pyarrow.table(keys, names), sort_keys=[(name, "ascending") for name in names])
+    )
 
 
 def kind_of(arrow: pyarrow.DataType) -> Kind:
@@ -178,10 +217,17 @@ def kind_of(arrow: pyarrow.DataType) -> Kind:
     from pyarrow import types
 
     if types.is_struct(arrow):
-        return struct([(arrow.field(index).name, kind_of(arrow.field(index).type)) for index in range(arrow.num_fields)])
+        return struct(
+            [(arrow.field(index).name, kind_of(arrow.field(index).type)) for index in range(arrow.num_fields)]
+        )
     if types.is_map(arrow):
         return Kind("map", keyType=kind_of(arrow.key_type), valueType=kind_of(arrow.item_type))
-    if types.is_list(arrow) or types.is_large_list(arrow) or types.is_list_view(arrow) or types.is_fixed_size_list(arrow):
+    if (
+        types.is_list(arrow)
+        or types.is_large_list(arrow)
+        or types.is_list_view(arrow)
+        or types.is_fixed_size_list(arrow)
+    ):
         return Kind("array", elementType=kind_of(arrow.value_type))
     if types.is_decimal(arrow):
         return Kind("decimal", f"{arrow.precision},{arrow.scale}")
@@ -202,7 +248,9 @@ def plain_type(arrow: pyarrow.DataType) -> pyarrow.DataType:
     from pyarrow import types
 
     if types.is_struct(arrow):
-        return pyarrow.struct([(arrow.field(index).name, plain_type(arrow.field(index).type)) for index in range(arrow.num_fields)])
+        return pyarrow.struct(
+            [(arrow.field(index).name, plain_type(arrow.field(index).type)) for index in range(arrow.num_fields)]
+        )
     if types.is_map(arrow):
         return pyarrow.map_(plain_type(arrow.key_type), plain_type(arrow.item_type))
     if types.is_list(arrow) or types.is_large_list(arrow) or types.is_fixed_size_list(arrow):
@@ -239,7 +287,9 @@ def _with_times(arrow: pyarrow.DataType, time: pyarrow.DataType) -> pyarrow.Data
     from pyarrow import types
 
     if types.is_struct(arrow):
-        return pyarrow.struct([(arrow.field(index).name, _with_times(arrow.field(index).type, time)) for index in range(arrow.num_fields)])
+        return pyarrow.struct(
+            [(arrow.field(index).name, _with_times(arrow.field(index).type, time)) for index in range(arrow.num_fields)]
+        )
     if types.is_map(arrow):
         return pyarrow.map_(_with_times(arrow.key_type, time), _with_times(arrow.item_type, time))
     if types.is_list(arrow) or types.is_large_list(arrow) or types.is_fixed_size_list(arrow):

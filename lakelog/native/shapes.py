@@ -11,9 +11,18 @@ if TYPE_CHECKING:
 
 # The types of Arrow by their name in Delta's JSON; times are UTC, with microseconds.
 ARROWS = {
-    "boolean": "bool_", "byte": "int8", "short": "int16", "integer": "int32", "long": "int64", "float": "float32", "double": "float64",
-    "string": "string", "binary": "binary", "date": "date32", "void": "null",
-}  # fmt: skip
+    "boolean": "bool_",
+    "byte": "int8",
+    "short": "int16",
+    "integer": "int32",
+    "long": "int64",
+    "float": "float32",
+    "double": "float64",
+    "string": "string",
+    "binary": "binary",
+    "date": "date32",
+    "void": "null",
+}
 
 
 def arrow_of(kind: Kind) -> pyarrow.DataType:

@@ -17,10 +17,13 @@ def entries(root: str, uuid: str | None = None) -> list[Entry]:
     if table is None:
         return []
     times = [
-        f"arrow_cast({column}, 'Int64') / 1000 AS {name}" for column, name in (("created_at", "created"), ("kept_until", "kept_until"))
+        f"arrow_cast({column}, 'Int64') / 1000 AS {name}"
+        for column, name in (("created_at", "created"), ("kept_until", "kept_until"))
     ]
     where = "" if uuid is None else f" WHERE uuid = '{uuid}'"
-    return registry.in_order(Entry.of(row) for row in table.records(f"SELECT {', '.join([*registry.READ, *times])} FROM t{where}"))
+    return registry.in_order(
+        Entry.of(row) for row in table.records(f"SELECT {', '.join([*registry.READ, *times])} FROM t{where}")
+    )
 
 
 def registered(ref: TableRef) -> Table | None:

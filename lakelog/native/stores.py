@@ -11,7 +11,17 @@ from lakelog.errors import InvalidRequest
 from lakelog.model.names import TableRef, local_path, scheme_of
 
 # Object stores that delta-rs opens by itself, and how it calls those that Hadoop calls otherwise.
-SCHEMES = {"": "", "file": "file", "s3": "s3", "s3a": "s3", "s3n": "s3", "abfs": "abfs", "abfss": "abfss", "gs": "gs", "az": "az"}
+SCHEMES = {
+    "": "",
+    "file": "file",
+    "s3": "s3",
+    "s3a": "s3",
+    "s3n": "s3",
+    "abfs": "abfs",
+    "abfss": "abfss",
+    "gs": "gs",
+    "az": "az",
+}
 # What delta-rs reads otherwise in the path of a folder, as parts of an address.
 UNREADABLE = ("#", "?", "%", "\\")
 PACKAGES = ("deltalake", "pyarrow")
@@ -33,7 +43,9 @@ def why_not(root: str) -> str:
         return wrong
     missing = [name for name in PACKAGES if importlib.util.find_spec(name) is None]
     return (
-        f"{' and '.join(missing)} {'is' if len(missing) == 1 else 'are'} not installed (pip install 'lakelog[native]')" if missing else ""
+        f"{' and '.join(missing)} {'is' if len(missing) == 1 else 'are'} not installed (pip install 'lakelog[native]')"
+        if missing
+        else ""
     )
 
 
@@ -93,4 +105,6 @@ def require_native(root: str) -> None:
     """
     reason = why_not(root)
     if reason:
-        raise InvalidRequest(f"{root} cannot be read without Spark: {reason}. Give the Lake a session: Lake(local_session(), {root!r}).")
+        raise InvalidRequest(
+            f"{root} cannot be read without Spark: {reason}. Give the Lake a session: Lake(local_session(), {root!r})."
+        )

@@ -119,7 +119,8 @@ class Table:
         if not known:
             oldest = datetime.datetime.fromtimestamp(times[0][1] / 1000, tz=datetime.timezone.utc).isoformat()
             raise NotFound(
-                f"{self.ref}: there is nothing to read at {at.isoformat()}: its versions go back to {oldest}.", name="SNAPSHOT_NOT_FOUND"
+                f"{self.ref}: there is nothing to read at {at.isoformat()}: its versions go back to {oldest}.",
+                name="SNAPSHOT_NOT_FOUND",
             )
         return known[-1]
 
@@ -153,16 +154,24 @@ class Table:
         path = local_path(self.ref.path or "")
         if path is None:
             with door(self.ref, self.at):
-                return [(one.version, one.ms) for one in reversed(commits.newest(self.ref, self.version, self.version + 1))]
+                return [
+                    (one.version, one.ms) for one in reversed(commits.newest(self.ref, self.version, self.version + 1))
+                ]
         times: list[tuple[int, int]] = []
         folder, kept = os.path.join(path, "_delta_log"), self._times_kept()
-        for name in sorted(name for name in os.listdir(folder) if re.fullmatch(r"\d{20}\.json", name) and int(name[:20]) < kept):
+        for name in sorted(
+            name for name in os.listdir(folder) if re.fullmatch(r"\d{20}\.json", name) and int(name[:20]) < kept
+        ):
             when = os.stat(os.path.join(folder, name)).st_mtime_ns // 1_000_000
             times.append((int(name[:20]), max(when, times[-1][1] + 1) if times else when))
         if kept > self.version:
             return times
         with door(self.ref, self.at):
-            own = [(one.version, one.ms) for one in commits.newest(self.ref, self.version, self.version + 1 - kept) if one.is_there]
+            own = [
+                (one.version, one.ms)
+                for one in commits.newest(self.ref, self.version, self.version + 1 - kept)
+                if one.is_there
+            ]
         return times + own[::-1]
 
     def _times_kept(self) -> int:

@@ -47,8 +47,9 @@ def needs_spark(verb: str, root: str) -> NotReady:
     """The refusal of a verb that Spark carries out, by a Lake without a session."""
     return NotReady(
         f"{verb} needs Spark, and this Lake was opened without a session. Give it one: Lake(local_session(), {root!r}), or on a cluster its own"
-        " session.", name="NEEDS_SPARK",
-    )  # fmt: skip
+        " session.",
+        name="NEEDS_SPARK",
+    )
 
 
 def _sides(text: str) -> tuple[Kind, Kind]:
@@ -110,11 +111,22 @@ class NativeTopic:
     def describe(self) -> TopicDescription:
         """As `Topic.describe`."""
         self.refresh()
-        settings = [{"name": one.name, "value": one.value, "origin": one.origin, "says": one.says} for one in self.config.effective()]
+        settings = [
+            {"name": one.name, "value": one.value, "origin": one.origin, "says": one.says}
+            for one in self.config.effective()
+        ]
         return TopicDescription(
-            self.name, self.uuid, self.key.simpleString(), self.value.simpleString(), self.partitions, str(self.rule),
-            str(self.bronze), str(self.silver), settings, self.config.warnings(),
-        )  # fmt: skip
+            self.name,
+            self.uuid,
+            self.key.simpleString(),
+            self.value.simpleString(),
+            self.partitions,
+            str(self.rule),
+            str(self.bronze),
+            str(self.silver),
+            settings,
+            self.config.warnings(),
+        )
 
     def ends(self) -> dict[int, int]:
         """As `Topic.ends`."""
@@ -233,7 +245,9 @@ class NativeTopic:
         if not cleaning:
             return found
         _, due = latest.held(Table(self.silver), now)
-        return replace(found, cleaning=cleaning_status(log.held_segments(bronze, end)[0], self.config, due=due, now=now))
+        return replace(
+            found, cleaning=cleaning_status(log.held_segments(bronze, end)[0], self.config, due=due, now=now)
+        )
 
     def require_sound(self) -> None:
         """Raise `Damaged` where the latest table is not as lakelog left it."""
@@ -285,5 +299,14 @@ class NativeTopic:
         types = Types(self.key, self.value)  # type: ignore[arg-type]
         absent: Any = None
         return TopicLog(
-            self.name, self.root, self.uuid, absent, self.bronze, self.silver, types, self.partitions, self.config, self.rule
-        )  # fmt: skip
+            self.name,
+            self.root,
+            self.uuid,
+            absent,
+            self.bronze,
+            self.silver,
+            types,
+            self.partitions,
+            self.config,
+            self.rule,
+        )

@@ -48,7 +48,9 @@ def require_rule(log: TopicLog, rule: OrderingRule) -> None:
     state.require_whole(log, log.name, log_end(log))
 
 
-def change_settings(log: TopicLog, stored: Mapping[str, str], settings: Mapping[str, Any], lake: Mapping[str, str], *, now: int) -> None:
+def change_settings(
+    log: TopicLog, stored: Mapping[str, str], settings: Mapping[str, Any], lake: Mapping[str, str], *, now: int
+) -> None:
     """Change a topic's settings (None removes one).
 
     Args:
@@ -100,7 +102,9 @@ def widen(log: TopicLog, value: DataType, *, now: int) -> None:
         states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
         if state.change_state(log, end, states, "intent", now=now):
             return carry_out(log, log_end(log), intent, now=now)
-    raise Conflict(f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later.")
+    raise Conflict(
+        f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later."
+    )
 
 
 def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:

@@ -34,7 +34,9 @@ ATTEMPTS = 20
 IMPORTED = f"{PREFIX}topic.imported"
 
 
-def make_log(spark: SparkSession, root: str, name: str, types: Types, *, partitions: int, settings: Mapping[str, str], now: int) -> bool:
+def make_log(
+    spark: SparkSession, root: str, name: str, types: Types, *, partitions: int, settings: Mapping[str, str], now: int
+) -> bool:
     """Make a topic's log, empty, with what the topic is in its properties: types, partitions, settings, a new identity.
 
     Returns:
@@ -140,7 +142,9 @@ def bring_back(log: TopicLog, *, now: int) -> bool:
         except Conflict as error:
             if error.name == LOCKED:
                 raise
-    raise Conflict(f"{log.silver}: other writers kept the latest table of {log.name} from being brought back. Try again.")
+    raise Conflict(
+        f"{log.silver}: other writers kept the latest table of {log.name} from being brought back. Try again."
+    )
 
 
 def _own_version(log: TopicLog) -> tuple[int, int | None]:
@@ -174,7 +178,11 @@ def is_foreign(spark: SparkSession, table: TableRef, stored: Mapping[str, str] |
 
 def refuse_foreign(spark: SparkSession, root: str, name: str) -> None:
     """Refuse to create a topic over what is not lakelog's: the tables and views of a schema are everybody's."""
-    taken = [str(table) for table in topic_tables(root, name) if is_foreign(spark, table, table_properties.read(spark, table))]
+    taken = [
+        str(table)
+        for table in topic_tables(root, name)
+        if is_foreign(spark, table, table_properties.read(spark, table))
+    ]
     if "/" not in root:
         taken += [view for view in views.names(name) if spark.catalog.tableExists(f"{root}.{view}")]
     if taken:
@@ -217,5 +225,6 @@ def _left(spark: SparkSession, root: str, name: str) -> list[TableRef]:
 def _taken(what: str, name: str) -> InvalidRequest:
     return InvalidRequest(
         f"{what} is there already and is not lakelog's: the topic {name} needs that name. Choose another name for the topic. Nothing was"
-        " created.", name="TOPIC_ALREADY_EXISTS",
-    )  # fmt: skip
+        " created.",
+        name="TOPIC_ALREADY_EXISTS",
+    )

@@ -40,7 +40,9 @@ def announce(log: TopicLog, *, now: int) -> None:
     for _ in range(ATTEMPTS):
         try:
             end = true_end(log)
-            if end.format < table_properties.FORMAT_VERSION or (end.intent is not None and end.intent.operation == DELETE):
+            if end.format < table_properties.FORMAT_VERSION or (
+                end.intent is not None and end.intent.operation == DELETE
+            ):
                 return
             intent = Intent(DELETE, uuid.uuid4().hex)
             states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
@@ -50,7 +52,9 @@ def announce(log: TopicLog, *, now: int) -> None:
             raise
         except LakelogError:
             return
-    raise Conflict(f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was deleted; try again later.")
+    raise Conflict(
+        f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was deleted; try again later."
+    )
 
 
 def own(spark: SparkSession, root: str, name: str) -> list[TableRef]:
@@ -132,8 +136,11 @@ def drop(spark: SparkSession, root: str, name: str, deleted: str | None) -> None
                 return
             remove(spark, str(table))
             if table in (log, latest) and table_properties.read(spark, table) is not None and not is_another():
-                raise InvalidRequest(f"{table} is still there after its deletion: Spark did not remove it and raised no error. Remove it with the"
-                                     " tools of its storage, then delete the topic again.", name="NOT_REMOVABLE")  # fmt: skip
+                raise InvalidRequest(
+                    f"{table} is still there after its deletion: Spark did not remove it and raised no error. Remove it with the"
+                    " tools of its storage, then delete the topic again.",
+                    name="NOT_REMOVABLE",
+                )
     folder = on_this_disk(spark, f"{root}/{name}")
     if folder is not None:
         with contextlib.suppress(OSError):

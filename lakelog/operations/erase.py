@@ -53,7 +53,9 @@ class Target:
         spelled = _spellings(key.value)
         rows = keys.frame(log.spark, spelled, key.kind)
         with interpreted(log.spark):
-            found = rows.selectExpr(f"{digest_sql(log.uuid, key.kind)} AS digest", "to_json(struct(key)) AS text").collect()
+            found = rows.selectExpr(
+                f"{digest_sql(log.uuid, key.kind)} AS digest", "to_json(struct(key)) AS text"
+            ).collect()
         texts = {key_text(row["text"]) for row in found}
         texts |= {write(plain(one, key.kind)) for one in spelled for write in (json.dumps, str)}
         return cls(found[0]["digest"], tuple(sorted(text_digest(log.uuid, text) for text in texts)))
@@ -70,7 +72,9 @@ def _spellings(value: Any) -> list[Any]:
 
     if isinstance(value, Row):
         fields = value.asDict()
-        return [Row(**dict(zip(fields, one, strict=True))) for one in itertools.product(*map(_spellings, fields.values()))]
+        return [
+            Row(**dict(zip(fields, one, strict=True))) for one in itertools.product(*map(_spellings, fields.values()))
+        ]
     return [0.0, -0.0] if isinstance(value, float) and value == 0 else [value]
 
 
@@ -121,7 +125,9 @@ def find(log: TopicLog, target: Target) -> Found:
         with tables.door(log.quarantine):
             unread = F.col("key").isNull() & F.col("raw").isNotNull()
             aside = frames.sums(
-                tables.read(log.spark, log.quarantine), held=F.when(hit, 1).otherwise(0), unread=F.when(unread, 1).otherwise(0)
+                tables.read(log.spark, log.quarantine),
+                held=F.when(hit, 1).otherwise(0),
+                unread=F.when(unread, 1).otherwise(0),
             )
     told = quotes.find(log, target.quoted)
     holding = _holding(log, target)
@@ -129,7 +135,17 @@ def find(log: TopicLog, target: Target) -> Found:
         point.require_whole(log, one)
     shots = tuple(sorted(one.name or one.id.text for one in holding))
     own = tuple(sorted({one.copy for one in holding if one.copy is not None}))
-    return Found(records, held["held"], held["live"], aside["held"], len(told.verdicts), len(told.runs), shots, own, aside["unread"])
+    return Found(
+        records,
+        held["held"],
+        held["live"],
+        aside["held"],
+        len(told.verdicts),
+        len(told.runs),
+        shots,
+        own,
+        aside["unread"],
+    )
 
 
 def _in_log(log: TopicLog, target: Target) -> dict[int, tuple[int, int]]:
@@ -138,7 +154,9 @@ def _in_log(log: TopicLog, target: Target) -> dict[int, tuple[int, int]]:
     rows = tables.read(log.spark, log.table).filter((F.col("segment") >= 0) & F.col("control").isNull())
     found = rows.filter(f"{digest_sql(log.uuid, log.types.key)} = '{target.digest}'").groupBy("partition")
     with tables.door(log.table):
-        counted = found.agg(F.count(F.lit(1)).alias("records"), F.max("offset").alias("last")).orderBy("partition").collect()
+        counted = (
+            found.agg(F.count(F.lit(1)).alias("records"), F.max("offset").alias("last")).orderBy("partition").collect()
+        )
     return {row["partition"]: (row["records"], row["last"]) for row in counted}
 
 
@@ -146,12 +164,16 @@ def _holding(log: TopicLog, target: Target) -> list[Entry]:
     """The snapshots that hold the key and are kept by name, are copies, or are the newest, which always stays."""
     every = registry.entries(log.spark, log.root, log.uuid)
     newest = take.newest(every, log_end(log))
-    entries = [one for one in every if one.name is not None or one.copy is not None or one is newest or one is every[-1]]
+    entries = [
+        one for one in every if one.name is not None or one.copy is not None or one is newest or one is every[-1]
+    ]
     known: dict[tuple[int, str | None], bool] = {}
     for one in entries:
         place = (one.version, one.copy)
         if place not in known:
-            known[place] = point.holds(log, one, f"bucket >= 0 AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'")
+            known[place] = point.holds(
+                log, one, f"bucket >= 0 AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'"
+            )
     return [one for one in entries if known[(one.version, one.copy)]]
 
 
@@ -168,7 +190,11 @@ def begin(log: TopicLog, target: Target, copies: Sequence[str], end: LogEnd, *, 
     held = progress(log, from_rows=True)
     merge.require_rule(log, held)
     merge.require_reached(log, held, end)
-    intent = Intent(ERASE, uuid.uuid4().hex, {"digest": target.digest, "quoted": list(target.quoted), "copies": list(copies), "at": now})
+    intent = Intent(
+        ERASE,
+        uuid.uuid4().hex,
+        {"digest": target.digest, "quoted": list(target.quoted), "copies": list(copies), "at": now},
+    )
     states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
     return intent if state.change_state(log, end, states, "intent", now=now) else None
 
@@ -242,7 +268,9 @@ def _log(log: TopicLog, target: Target, intent: Intent, *, now: int) -> None:
             return
         states = {
             index: end.tails[index].state.next(
-                uuid.uuid4().hex, cleaned=max(end.tails[index].state.cleaned, last + 1), deletes_from=end.tails[index].end
+                uuid.uuid4().hex,
+                cleaned=max(end.tails[index].state.cleaned, last + 1),
+                deletes_from=end.tails[index].end,
             )
             for index, (_, last) in found.items()
             if end.tails[index].state.cleaned <= last or end.tails[index].state.deletes_from < end.tails[index].end
@@ -250,13 +278,16 @@ def _log(log: TopicLog, target: Target, intent: Intent, *, now: int) -> None:
         if states and not state.change_state(log, end, states, ERASE, now=now):
             continue
         # What was appended since is new, whoever finishes the erasure: it lies behind what was found, or is of a later epoch.
-        places = " OR ".join(f"(partition = {index} AND offset <= {last})" for index, (_, last) in sorted(found.items()))
+        places = " OR ".join(
+            f"(partition = {index} AND offset <= {last})" for index, (_, last) in sorted(found.items())
+        )
         where = f"partition IN ({', '.join(map(str, sorted(found)))}) AND ({places}) AND segment >= 0 AND epoch <= {end.epoch} AND control IS NULL"
         try:
             cut.remove(
-                log, f"{where} AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'",
+                log,
+                f"{where} AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'",
                 user_metadata=note(ERASE, id=intent.id, checked=end.version, ends=end.ends()),
-            )  # fmt: skip
+            )
             return
         except Conflict as error:
             if error.name != Conflict.name:
@@ -274,12 +305,21 @@ def _others(log: TopicLog, target: Target, intent: Intent) -> None:
         end = log_end(log, pin=True)
         if end.intent is None or end.intent.id != intent.id:
             return
-        seen = None if held is None else held.filter(f"key IS NOT NULL AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'")
+        seen = (
+            None
+            if held is None
+            else held.filter(f"key IS NOT NULL AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'")
+        )
         with tables.door(log.quarantine):
             if seen is None or seen.isEmpty():
                 break
         # Until there is none: an append that was begun before may have gone on with one meanwhile.
-        quarantine.change(log, seen, "WHEN MATCHED AND t.outcome IS NULL AND t.attempt <=> s.attempt THEN DELETE", attempt=F.col("attempt"))
+        quarantine.change(
+            log,
+            seen,
+            "WHEN MATCHED AND t.outcome IS NULL AND t.attempt <=> s.attempt THEN DELETE",
+            attempt=F.col("attempt"),
+        )
     else:
         raise Conflict(f"{log.name}: other writers kept the quarantine from being written. {AGAIN}")
     quotes.remove(log, target.quoted)
@@ -303,7 +343,11 @@ def stored_tables(log: TopicLog) -> dict[str, TableRef]:
 def vacuum(log: TopicLog, end: LogEnd) -> None:
     """Remove the old files whose retention is over, from every table of the topic and from the lake's verdicts and runs."""
     for table in stored_tables(log).values():
-        past.vacuum(log.spark, table, user_metadata=note("maintain", checked=end.version, ends=end.ends()) if table == log.table else None)
+        past.vacuum(
+            log.spark,
+            table,
+            user_metadata=note("maintain", checked=end.version, ends=end.ends()) if table == log.table else None,
+        )
     for table in (verdicts.table_of(log.root), quotes.runs_of(log.root)):
         if table_properties.read(log.spark, table) is not None:
             past.vacuum(log.spark, table)

@@ -53,7 +53,9 @@ def finish(log: TopicLog, end: LogEnd, *, now: int) -> None:
         erase.carry_out(log, end, intent, now=now)
     elif intent.operation == DELETE:
         delete.drop(log.spark, log.root, log.name, log.uuid)
-        raise TopicNotFound(f"The topic {log.name} of {log.root} was being deleted, which had been cut off. It is deleted now.")
+        raise TopicNotFound(
+            f"The topic {log.name} of {log.root} was being deleted, which had been cut off. It is deleted now."
+        )
     else:
         raise InvalidConfig(
             f"{log.name}: a newer lakelog began the operation {intent.operation}, which this one does not know. Upgrade lakelog."

@@ -72,7 +72,9 @@ def _unheld(log: TopicLog, end: LogEnd) -> Places:
         held = progress(log, from_rows=True)
         if held.by_hand:
             return {}
-        first, below = (looked_up([cleaned[index][part] for index in range(log.partitions)], F.col("partition")) for part in (0, 1))
+        first, below = (
+            looked_up([cleaned[index][part] for index in range(log.partitions)], F.col("partition")) for part in (0, 1)
+        )
         rows = silver.rows(log).filter(~F.col("tombstone") & (F.col("offset") >= first) & (F.col("offset") < below))
         rows = erased.without(rows, log.uuid, erased.entries(log.spark, log.root, log.uuid)).select(place)
         lost = rows.join(bronze.records(log).select(place), place, "left_anti").groupBy("partition")
@@ -124,19 +126,31 @@ class Missing:
     def told(self, log: TopicLog, end: LogEnd, snapshots: Snapshots, *, now: int) -> list[str]:
         """What the latest table lacks, where that is held, and which tokens say otherwise, in sentences. Cost: that of `withdrawn.claimed`."""
         lost = self.spans.all
-        told = [f"records are missing from partition {index}; the latest table was left as it is" for index in sorted(lost) if self.kept]
+        told = [
+            f"records are missing from partition {index}; the latest table was left as it is"
+            for index in sorted(lost)
+            if self.kept
+        ]
         holes = {index: hole for index in sorted(lost) if (hole := self.hole(index)) is not None}
         for index, hole in holes.items():
             held = [str(one.point) for one in snapshots.live if one.ends.get(index, 0) > hole]
             where = f"; they are in the snapshots {', '.join(held)}" if held else ""
-            told.append(f"records are missing from offset {hole} of partition {index} on: the latest table is without them{where}")
+            told.append(
+                f"records are missing from offset {hole} of partition {index} on: the latest table is without them{where}"
+            )
         for index, tail in sorted(end.tails.items()):
             held = [str(one.point) for one in snapshots.live if _reached(tail.state, tail.end, one, index)]
             if held:
-                told.append(f"what came behind the end of partition {index}, offset {tail.end}, is in the snapshots {', '.join(held)}")
+                told.append(
+                    f"what came behind the end of partition {index}, offset {tail.end}, is in the snapshots {', '.join(held)}"
+                )
         # Of mirrors nobody else may append what is missing.
         own = {index: tail.end for index, tail in end.tails.items() if tail.state.mirror is None}
-        firsts = {index: max(hole, self.spans.counted[index][0]) for index, hole in holes.items() if index in self.spans.counted}
+        firsts = {
+            index: max(hole, self.spans.counted[index][0])
+            for index, hole in holes.items()
+            if index in self.spans.counted
+        }
         claimed = withdrawn.claimed(log, {index: (firsts.get(index, at), MOST) for index, at in own.items()}, now=now)
         if claimed:
             told.append(

@@ -70,7 +70,8 @@ def find(log: TopicLog, quoted: Sequence[str]) -> Quotes:
     found = [(row["run"], row["rule"], _keys_without(log, row, quoted)) for row in of_verdicts]
     made = [(row["run_id"], without(row["report"], _is_quoted(log, quoted))) for row in of_runs]
     return Quotes(
-        [(run, rule, keys) for run, rule, keys in found if keys is not None], [(run, text) for run, text in made if text is not None]
+        [(run, rule, keys) for run, rule, keys in found if keys is not None],
+        [(run, text) for run, text in made if text is not None],
     )
 
 
@@ -88,7 +89,10 @@ def remove(log: TopicLog, quoted: Sequence[str]) -> None:
             "uuid", F.lit(log.uuid)
         )
         _changed(
-            rows, verdicts.table_of(log.root), "t.uuid = s.uuid AND t.run = s.run AND t.rule = s.rule", "t.keys = s.keys, t.observed = NULL"
+            rows,
+            verdicts.table_of(log.root),
+            "t.uuid = s.uuid AND t.run = s.run AND t.rule = s.rule",
+            "t.keys = s.keys, t.observed = NULL",
         )
     if found.runs:
         rows = frames.small_frame(log.spark, "run STRING, report STRING", list(found.runs))
@@ -96,7 +100,11 @@ def remove(log: TopicLog, quoted: Sequence[str]) -> None:
 
 
 def _changed(rows: DataFrame, table: TableRef, on: str, changes: str) -> None:
-    insist(lambda: tables.merge(rows.coalesce(1), table, on=on, clauses=f"WHEN MATCHED THEN UPDATE SET {changes}", scatter=False))
+    insist(
+        lambda: tables.merge(
+            rows.coalesce(1), table, on=on, clauses=f"WHEN MATCHED THEN UPDATE SET {changes}", scatter=False
+        )
+    )
 
 
 def insist(write: Callable[[], object]) -> None:
@@ -131,19 +139,34 @@ def files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]:
     found = {}
     for name, table, schema, time in (
         ("verdicts", verdicts.table_of(log.root), verdicts.COLUMNS, "at"),
-        ("runs", runs_of(log.root), "ended_at TIMESTAMP, run_id STRING, verb STRING, topic STRING, report STRING", "ended_at"),
+        (
+            "runs",
+            runs_of(log.root),
+            "ended_at TIMESTAMP, run_id STRING, verb STRING, topic STRING, report STRING",
+            "ended_at",
+        ),
     ):
         if table.path is None or table_properties.read(log.spark, table) is None:
             continue
-        every = log.spark.read.options(recursiveFileLookup="true", pathGlobFilter="*.parquet").schema(schema).parquet(table.path)
+        every = (
+            log.spark.read.options(recursiveFileLookup="true", pathGlobFilter="*.parquet")
+            .schema(schema)
+            .parquet(table.path)
+        )
         every = every.filter(F.col(time) <= F.lit(as_datetime(at)))
         chosen = _telling(every.filter(F.col("uuid") == log.uuid)) if name == "verdicts" else _reports(every, log)
         with tables.door(table):
             rows = chosen.select("*", F.col("_metadata.file_path").alias("file")).collect()
         hit = {
-            row["file"] for row in rows
-            if (_keys_without(log, row, quoted) if name == "verdicts" else without(row["report"], _is_quoted(log, quoted))) is not None
-        }  # fmt: skip
+            row["file"]
+            for row in rows
+            if (
+                _keys_without(log, row, quoted)
+                if name == "verdicts"
+                else without(row["report"], _is_quoted(log, quoted))
+            )
+            is not None
+        }
         if hit:
             found[name] = len(hit)
     return found

@@ -61,15 +61,20 @@ def new_epoch(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired | No
         epoch, states = _next_epoch(log, end, lacks, uuid.uuid4().hex)
         rows, told = lacks.batch_rows(log, end), lacks.told(log, end, snapshots, now=now)
         if state.change_state(log, end, states, "repair", now=now, more=rows):
-            done = [*_begun(epoch, states, rows), f"the operation {end.intent.operation}, which was begun, was finished"]
+            done = [
+                *_begun(epoch, states, rows),
+                f"the operation {end.intent.operation}, which was begun, was finished",
+            ]
             done += told
             return Repaired(log.name, [found, *problems], done, epoch, end.ends(), records, None)
-    raise Conflict(f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later.")
+    raise Conflict(
+        f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later."
+    )
 
 
 def repair(
     log: TopicLog, snapshots: Snapshots, *, now: int, unfinished: str | None = None, begun: Repaired | None = None
-) -> Repaired:  # fmt: skip
+) -> Repaired:
     """Look at everything, and mend what is wrong; nothing is changed where nothing is.
 
     Args:
@@ -97,7 +102,9 @@ def repair(
         end = true_end(log)
         if end.intent is not None and not (unfinished is not None and end.intent.operation == RESTORE):
             # It would be given up, and whoever carries it out take the repair for its end.
-            raise Conflict(f"{log.name}: the operation {end.intent.operation} was begun meanwhile. Nothing was changed; repair again.")
+            raise Conflict(
+                f"{log.name}: the operation {end.intent.operation} was begun meanwhile. Nothing was changed; repair again."
+            )
         spans = missing.spans(log, end, problems) if changed else Spans()
         base, forgotten = _base(log, end, snapshots, spans)
         lacks = Missing(spans, base)
@@ -105,7 +112,10 @@ def repair(
         if changed:
             epoch, states = _next_epoch(log, end, lacks, intent.id, intent=intent)
         else:
-            epoch, states = end.epoch, {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
+            epoch, states = (
+                end.epoch,
+                {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()},
+            )
         rows, told = lacks.batch_rows(log, end), lacks.told(log, end, snapshots, now=now) if changed else []
         if state.change_state(log, end, states, "repair", now=now, more=rows):
             version = carry_out(log, intent, now=now) if base is None else replay.carry_out(log, intent, now=now)[1]
@@ -113,19 +123,25 @@ def repair(
             done += ["the restore that was begun was given up: the log stays as it is"] * (unfinished is not None)
             done += [*_told(base, end.ends(), forgotten), *told]
             return _after(begun, Repaired(log.name, found, done, epoch, end.ends(), records, version))
-    raise Conflict(f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later.")
+    raise Conflict(
+        f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later."
+    )
 
 
 def _after(begun: Repaired | None, done: Repaired) -> Repaired:
     """Two parts of one repair as one."""
     if begun is None:
         return done
-    return replace(done, problems=[*begun.problems, *done.problems], done=[*begun.done, *done.done], records=begun.records)
+    return replace(
+        done, problems=[*begun.problems, *done.problems], done=[*begun.done, *done.done], records=begun.records
+    )
 
 
 def _refuse_foreign(log: TopicLog, problems: Sequence[str]) -> None:
     """Refuse a log that holds records of another writer: they have no place in it."""
-    foreign = [text for text in problems if "another writer" in text or "given twice" in text or "no such partition" in text]
+    foreign = [
+        text for text in problems if "another writer" in text or "given twice" in text or "no such partition" in text
+    ]
     if foreign:
         raise Damaged(
             f"{log.name}: {'; '.join(foreign[:3])}. Take those records out first: RESTORE bronze to the version before the other writer's"
@@ -135,7 +151,7 @@ def _refuse_foreign(log: TopicLog, problems: Sequence[str]) -> None:
 
 def _next_epoch(
     log: TopicLog, end: LogEnd, lacks: Missing, identity: str, **more: Intent
-) -> tuple[int, dict[int, PartitionState]]:  # fmt: skip
+) -> tuple[int, dict[int, PartitionState]]:
     """The epoch that begins at the log's end, above every one that anybody may know, and the state of each partition in it.
 
     New records must not be taken for others. An operation that is open stays so, unless ``intent`` is another one. Where records are missing in the
@@ -143,7 +159,10 @@ def _next_epoch(
     below its end have to load it, or a later one.
     """
     epoch = 1 + max([epochs.greatest(log, end), *(one.position.epoch for one in positions.registered(log))])
-    firsts = {index: tail.end if (hole := lacks.hole(index)) is None else min(hole, tail.end) for index, tail in end.tails.items()}
+    firsts = {
+        index: tail.end if (hole := lacks.hole(index)) is None else min(hole, tail.end)
+        for index, tail in end.tails.items()
+    }
     return epoch, {
         index: tail.state.next_epoch(
             identity,
@@ -179,12 +198,20 @@ def carry_out(log: TopicLog, intent: Intent, *, now: int) -> int | None:
         if end.intent is None or end.intent.id != intent.id:
             return tables.newest_version(log.spark, log.silver)
         version, _ = rebuild.rebuild(
-            log, end.starts(), merge.places(end), known, bronze_version=end.version, now=now, remember=end.deletes_from()
+            log,
+            end.starts(),
+            merge.places(end),
+            known,
+            bronze_version=end.version,
+            now=now,
+            remember=end.deletes_from(),
         )
         if version is not None:
             state.close(log, intent, now=now)
             return version
-    raise Conflict(f"{log.name}: merges kept the latest table from being computed anew; try again: any writing command goes on.")
+    raise Conflict(
+        f"{log.name}: merges kept the latest table from being computed anew; try again: any writing command goes on."
+    )
 
 
 def _base(log: TopicLog, end: LogEnd, snapshots: Snapshots, spans: Spans) -> tuple[Target | None, bool]:
@@ -254,7 +281,13 @@ def _silver_alone(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired:
                 return Repaired(log.name, problems, told, end.epoch, merged.to_offsets, merged.records, version)
             continue
         version, step = rebuild.rebuild(
-            log, end.starts(), merge.places(end), known, bronze_version=end.version, now=now, remember=end.deletes_from()
+            log,
+            end.starts(),
+            merge.places(end),
+            known,
+            bronze_version=end.version,
+            now=now,
+            remember=end.deletes_from(),
         )
         if version is not None:
             return Repaired(log.name, problems, told, end.epoch, step.ends, step.total("records"), version)
@@ -274,7 +307,11 @@ def _of_silver(log: TopicLog, end: LogEnd, snapshots: Snapshots) -> tuple[list[s
         if held.rule != log.rule:
             state.require_whole(log, log.name, end, remedy=merge.not_whole(log, held))
         evolution.require_own(log, held.version)
-        chosen = snapshots.base(log, View(end, held, erased.entries(log.spark, log.root, log.uuid))) if end.lacks else Chosen()
+        chosen = (
+            snapshots.base(log, View(end, held, erased.entries(log.spark, log.root, log.uuid)))
+            if end.lacks
+            else Chosen()
+        )
         if chosen.base is None and end.lacks:
             problems = recompute.twice(log, held)
             return problems, not problems

@@ -25,7 +25,9 @@ from lakelog.snapshots.plan import Target
 ATTEMPTS = 20
 
 
-def target(log: TopicLog, end: LogEnd, snapshots: Sequence[SnapshotPlace], missing: Mapping[int, tuple[int, int]]) -> Target | None:
+def target(
+    log: TopicLog, end: LogEnd, snapshots: Sequence[SnapshotPlace], missing: Mapping[int, tuple[int, int]]
+) -> Target | None:
     """The oldest snapshot from whose end the log tells everything, that can be read, and whose last records the log holds; None without one.
 
     The oldest of those that hold all that is ``missing`` from the log (partition to the offsets between which that lies); where none does, the
@@ -65,8 +67,10 @@ def require_possible(log: TopicLog, end: LogEnd, found: Target | None) -> None:
                 f"{log.name}: {tail.state.gone}, and there is no snapshot to begin with: one that can be read, from whose end on the log tells"
                 " everything. The latest table cannot be computed. Nothing was changed. Restore the topic to a snapshot or an earlier"
                 " version of silver, with the log truncated; where none can be read, import an export of the topic under another name.",
-                expected=tail.state.origin, actual=tail.state.tells_from, partition=index,
-            )  # fmt: skip
+                expected=tail.state.origin,
+                actual=tail.state.tells_from,
+                partition=index,
+            )
 
 
 def intent_of(found: Target) -> Intent:
@@ -82,12 +86,12 @@ def carry_out(log: TopicLog, intent: Intent, *, now: int) -> tuple[Merged, int |
         if merged is not None:
             version = merged.version if merged.version is not None else progress(log).version
             return merged, version
-    raise Conflict(f"{log.name}: the latest table was brought back, but other merges were first {ATTEMPTS} times in a row. Merge again.")
+    raise Conflict(
+        f"{log.name}: the latest table was brought back, but other merges were first {ATTEMPTS} times in a row. Merge again."
+    )
 
 
 def done(found: Target, ends: Mapping[int, int]) -> str:
     """What was done, in a sentence."""
     behind = sum(end - found.id.ends[index] for index, end in ends.items())
-    return (
-        f"the latest table was brought back to the snapshot {found.text}, and the {behind} offsets of the log behind it were merged again"
-    )
+    return f"the latest table was brought back to the snapshot {found.text}, and the {behind} offsets of the log behind it were merged again"

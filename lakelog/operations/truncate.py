@@ -42,7 +42,12 @@ def new_starts(states: Mapping[int, PartitionState], snapshot: SnapshotPlace) ->
 
 
 def blockers(
-    states: Mapping[int, PartitionState], log_ends: Mapping[int, int], starts: Mapping[int, int], held: Held, *, versioned: bool
+    states: Mapping[int, PartitionState],
+    log_ends: Mapping[int, int],
+    starts: Mapping[int, int],
+    held: Held,
+    *,
+    versioned: bool,
 ) -> list[str]:
     """Who still needs what would go, a sentence each: it can be read from there now, and could not any more.
 
@@ -79,11 +84,17 @@ def require_covered(log: TopicLog, end: LogEnd, held: Held) -> None:
     """
     states = {index: tail.state for index, tail in end.tails.items()}
     gone = next((one for one in states.values() if one.lacks), None)
-    if gone is not None and not log.config.policy("delete") and not positions.covering(states, end.ends(), held.snapshots):
+    if (
+        gone is not None
+        and not log.config.policy("delete")
+        and not positions.covering(states, end.ends(), held.snapshots)
+    ):
         raise Damaged(
             f"{log.name}: {gone.gone}, and no snapshot holds them. Nothing was deleted. Take a snapshot of the latest table first, if it is sound"
-            " (verify).", expected=gone.origin, actual=gone.tells_from,
-        )  # fmt: skip
+            " (verify).",
+            expected=gone.origin,
+            actual=gone.tells_from,
+        )
 
 
 def truncate(log: TopicLog, snapshot: SnapshotPlace, holders: Holders, *, dry_run: bool, now: int) -> Truncated:
@@ -124,7 +135,9 @@ def truncate(log: TopicLog, snapshot: SnapshotPlace, holders: Holders, *, dry_ru
         if state.change_state(log, end, states, "intent", now=now):
             carry_out(log, log_end(log, pin=True), intent, now=now)
             return replace(planned, dry_run=False)
-    raise Conflict(f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later.")
+    raise Conflict(
+        f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later."
+    )
 
 
 def _require_sound(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, held: Held) -> None:
@@ -133,8 +146,11 @@ def _require_sound(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, held: He
     if not positions.on_history({index: tail.state for index, tail in end.tails.items()}, end.ends(), snapshot):
         raise OffsetOutOfRange(
             f"{log.name}: {snapshot} holds records that the log does not: a restore cut them away. Nothing was changed. Truncate to a snapshot of"
-            " the present log.", starts=end.starts(), ends=end.ends(), snapshot=dict(snapshot.ends),
-        )  # fmt: skip
+            " the present log.",
+            starts=end.starts(),
+            ends=end.ends(),
+            snapshot=dict(snapshot.ends),
+        )
 
 
 def require_possible(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, held: Held) -> None:
@@ -143,7 +159,12 @@ def require_possible(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, held: 
     _require_sound(log, end, snapshot, held)
     starts = new_starts(states, snapshot)
     blocking = blockers(states, end.ends(), starts, held, versioned=log.rule.versioned)
-    _refuse(log, Truncated(log.name, str(snapshot.point), end.starts(), starts, 0, 0, 0, blocking, True, _refusal(snapshot, blocking)))
+    _refuse(
+        log,
+        Truncated(
+            log.name, str(snapshot.point), end.starts(), starts, 0, 0, 0, blocking, True, _refusal(snapshot, blocking)
+        ),
+    )
 
 
 def _refusal(snapshot: SnapshotPlace, blocking: Sequence[str]) -> str | None:
@@ -159,9 +180,12 @@ def _refusal(snapshot: SnapshotPlace, blocking: Sequence[str]) -> str | None:
 def _refuse(log: TopicLog, planned: Truncated) -> None:
     if planned.refusal is not None:
         raise Refused(
-            f"{log.name}: {planned.refusal}", name="LOG_HELD", expected=planned.from_offsets, actual=planned.to_offsets,
+            f"{log.name}: {planned.refusal}",
+            name="LOG_HELD",
+            expected=planned.from_offsets,
+            actual=planned.to_offsets,
             blockers=planned.blockers,
-        )  # fmt: skip
+        )
 
 
 def _planned(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, held: Held) -> Truncated:
@@ -170,9 +194,17 @@ def _planned(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, held: Held) ->
     starts = new_starts(states, snapshot)
     found, blocking = _below(log, end, starts), blockers(states, end.ends(), starts, held, versioned=log.rule.versioned)
     return Truncated(
-        log.name, str(snapshot.point), end.starts(), starts, sum(one.records for one in found), sum(one.octets for one in found),
-        sum(one.whole for one in found), blocking, True, _refusal(snapshot, blocking),
-    )  # fmt: skip
+        log.name,
+        str(snapshot.point),
+        end.starts(),
+        starts,
+        sum(one.records for one in found),
+        sum(one.octets for one in found),
+        sum(one.whole for one in found),
+        blocking,
+        True,
+        _refusal(snapshot, blocking),
+    )
 
 
 @dataclass(frozen=True)
@@ -193,26 +225,42 @@ def _below(log: TopicLog, end: LogEnd, starts: Mapping[int, int]) -> list[_Part]
     moved = [index for index, tail in end.tails.items() if tail.end and starts[index] > tail.state.origin]
     if not moved:
         return []
-    limits = frames.small_frame(log.spark, "l_partition INT, l_start BIGINT", [(index, starts[index]) for index in moved])
-    rows = past.pinned(log.spark, log.table, end.version).filter(F.col("partition").isin(moved) & (F.col("segment") >= 0))
-    rows = rows.filter(F.col("segment") < max(starts.values())).join(F.broadcast(limits), F.col("partition") == F.col("l_partition"))
+    limits = frames.small_frame(
+        log.spark, "l_partition INT, l_start BIGINT", [(index, starts[index]) for index in moved]
+    )
+    rows = past.pinned(log.spark, log.table, end.version).filter(
+        F.col("partition").isin(moved) & (F.col("segment") >= 0)
+    )
+    rows = rows.filter(F.col("segment") < max(starts.values())).join(
+        F.broadcast(limits), F.col("partition") == F.col("l_partition")
+    )
     below = F.col("offset") < F.col("l_start")
     files = rows.groupBy("partition", "segment", "_metadata.file_path", "_metadata.file_size").agg(
-        F.count(F.lit(1)).alias("rows"), F.count_if(below).alias("rows_below"),
-        F.count_if(below & F.col("control").isNull()).alias("records"), F.max("offset").alias("last"),
-    )  # fmt: skip
+        F.count(F.lit(1)).alias("rows"),
+        F.count_if(below).alias("rows_below"),
+        F.count_if(below & F.col("control").isNull()).alias("records"),
+        F.max("offset").alias("last"),
+    )
     share = F.col("file_size") * F.col("rows_below") / F.col("rows")
     parts = files.groupBy("partition", "segment").agg(
-        F.sum("records").alias("records"), F.sum("rows_below").alias("below"), F.sum(share).cast("bigint").alias("octets"), F.max("last").alias("last")
-    )  # fmt: skip
+        F.sum("records").alias("records"),
+        F.sum("rows_below").alias("below"),
+        F.sum(share).cast("bigint").alias("octets"),
+        F.max("last").alias("last"),
+    )
     with tables.door(log.table):
         found = parts.filter("below > 0").orderBy("partition", "segment").collect()
     # The last append of a partition leaves its batch row in the log, so that the log end can be read.
     return [
-        _Part(row["partition"], row["segment"], row["records"], row["octets"],
-              row["last"] < starts[row["partition"]] and row["last"] < end.tails[row["partition"]].end - 1)
+        _Part(
+            row["partition"],
+            row["segment"],
+            row["records"],
+            row["octets"],
+            row["last"] < starts[row["partition"]] and row["last"] < end.tails[row["partition"]].end - 1,
+        )
         for row in found
-    ]  # fmt: skip
+    ]
 
 
 def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> int:
@@ -247,7 +295,9 @@ def remove_below(log: TopicLog, end: LogEnd, identity: str) -> int:
                 end = log_end(log, pin=True)
                 continue
             rest = {
-                one.partition for one in parts if not one.whole and (one.records or starts[one.partition] < end.tails[one.partition].end)
+                one.partition
+                for one in parts
+                if not one.whole and (one.records or starts[one.partition] < end.tails[one.partition].end)
             }
             if rest:
                 cut.remove(log, _rest(end, sorted(rest)), user_metadata=text)

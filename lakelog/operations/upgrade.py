@@ -65,7 +65,9 @@ def _give_states(log: TopicLog, *, now: int) -> bool:
         identity = uuid.uuid4().hex
         if state.change_state(log, end, {index: one.next(identity) for index, one in old.items()}, "upgrade", now=now):
             return True
-    raise Conflict(f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later.")
+    raise Conflict(
+        f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later."
+    )
 
 
 def _give_batches(log: TopicLog, *, now: int) -> None:
@@ -76,7 +78,9 @@ def _give_batches(log: TopicLog, *, now: int) -> None:
         merged = {index: place - 1 for index, place in before.next.items() if place > 0}
         batches = bronze.batches_at(log, merged, end.version) if merged else {}
         marks = {
-            index: dataclasses.replace(mark, control=json.dumps({**before.controls[index], "batch": batches.get(index)}, sort_keys=True))
+            index: dataclasses.replace(
+                mark, control=json.dumps({**before.controls[index], "batch": batches.get(index)}, sort_keys=True)
+            )
             for index, mark in before.marks.items()
         }
         if upsert.write_progress(log, before, Progress(marks, by_hand=before.by_hand), now=now):

@@ -21,10 +21,20 @@ if TYPE_CHECKING:
 COLOURS = ("#0072B2", "#E69F00", "#009E73", "#CC79A7", "#56B4E9", "#D55E00")
 INK, FAINT, FAILED, GREY = "#33404f", "#dde2e9", "#D55E00", "#9aa5b3"
 STYLE = {
-    "svg.fonttype": "none", "font.family": "sans-serif", "font.sans-serif": ["DejaVu Sans"], "font.size": 8, "axes.edgecolor": "#9aa5b3",
-    "axes.labelcolor": INK, "text.color": INK, "xtick.color": INK, "ytick.color": INK, "axes.linewidth": 0.8, "text.parse_math": False,
-    "axes.unicode_minus": False, "timezone": "UTC",
-}  # fmt: skip
+    "svg.fonttype": "none",
+    "font.family": "sans-serif",
+    "font.sans-serif": ["DejaVu Sans"],
+    "font.size": 8,
+    "axes.edgecolor": "#9aa5b3",
+    "axes.labelcolor": INK,
+    "text.color": INK,
+    "xtick.color": INK,
+    "ytick.color": INK,
+    "axes.linewidth": 0.8,
+    "text.parse_math": False,
+    "axes.unicode_minus": False,
+    "timezone": "UTC",
+}
 WIDTH, WIDER, HEIGHT, ROW = 5.6, 11.4, 2.1, 0.25
 # What a run takes beside its steps.
 AROUND = "around"
@@ -40,14 +50,22 @@ def require() -> None:
     try:
         import matplotlib.figure  # noqa: F401
     except ImportError as error:
-        raise NotReady("The status page is drawn with matplotlib, which is not installed: pip install 'lakelog[page]'.") from error
+        raise NotReady(
+            "The status page is drawn with matplotlib, which is not installed: pip install 'lakelog[page]'."
+        ) from error
 
 
 def octets(number: float) -> str:
     """A size for people: ``1.2 MB``."""
     for unit in UNITS:
         if abs(number) < 1000 or unit == UNITS[-1]:
-            return f"{number:.0f} {unit}" if unit == "B" else f"{number:.3g} {unit}" if abs(number) < 100 else f"{number:.0f} {unit}"
+            return (
+                f"{number:.0f} {unit}"
+                if unit == "B"
+                else f"{number:.3g} {unit}"
+                if abs(number) < 100
+                else f"{number:.0f} {unit}"
+            )
         number /= 1000
     raise AssertionError
 
@@ -106,10 +124,21 @@ def bars(runs: Sequence[tuple[datetime.datetime, Mapping[str, float], bool]], *,
         wrong = [index for index, (_, _, fine) in enumerate(runs) if not fine]
         if wrong:
             over = [below[index] + 0.06 * top for index in wrong]
-            axes.plot(wrong, over, linestyle="none", marker="x", markersize=5, markeredgewidth=1.6, color=FAILED, label="not done")
+            axes.plot(
+                wrong,
+                over,
+                linestyle="none",
+                marker="x",
+                markersize=5,
+                markeredgewidth=1.6,
+                color=FAILED,
+                label="not done",
+            )
         axes.set_ylim(0, 1.18 * top)
         axes.set_xlim(-0.7, max(len(runs), 8) - 0.3)
-        shown = sorted({round(index * (len(runs) - 1) / 4) for index in range(5)}) if len(runs) > 5 else range(len(runs))
+        shown = (
+            sorted({round(index * (len(runs) - 1) / 4) for index in range(5)}) if len(runs) > 5 else range(len(runs))
+        )
         one_day = len({at.date() for at, _, _ in runs}) == 1
         axes.set_xticks(list(shown), [f"{runs[index][0]:{'%H:%M' if one_day else '%m-%d %H:%M'}}" for index in shown])
         _scale(axes, lambda seconds: f"{seconds:g} s")
@@ -118,7 +147,9 @@ def bars(runs: Sequence[tuple[datetime.datetime, Mapping[str, float], bool]], *,
     return out.getvalue()
 
 
-def lives(rows: Sequence[tuple[str, datetime.datetime, datetime.datetime | None, bool]], now: datetime.datetime, *, says: str) -> str:
+def lives(
+    rows: Sequence[tuple[str, datetime.datetime, datetime.datetime | None, bool]], now: datetime.datetime, *, says: str
+) -> str:
     """Spans on a time line, one below the other, up to their end or (None) for ever; solid where ``kept``, hatched where retention may end it.
 
     Args:
@@ -135,7 +166,9 @@ def lives(rows: Sequence[tuple[str, datetime.datetime, datetime.datetime | None,
         for place, (_, begin, end, kept) in enumerate(rows):
             goes_on = end is None or end > edge
             stop = edge if end is None or end > edge else end
-            style: dict[str, Any] = {"color": COLOURS[0]} if kept else {"facecolor": "#cfe3f1", "edgecolor": COLOURS[0], "hatch": "////"}
+            style: dict[str, Any] = (
+                {"color": COLOURS[0]} if kept else {"facecolor": "#cfe3f1", "edgecolor": COLOURS[0], "hatch": "////"}
+            )
             axes.barh(place, _days(stop) - _days(begin), left=_days(begin), height=0.55, linewidth=0.6, **style)
             if goes_on:
                 axes.plot([_days(edge)], [place], marker=">", markersize=5, color=COLOURS[0], clip_on=False)

@@ -92,7 +92,9 @@ def overview(lake: Lake, reader: TableReader, found: Mapping[str, TopicStatus | 
     is read.
     """
     now = lake.clock()
-    return Overview(lake.root, growth.moment(now), [_topic(lake, reader, name, status, now) for name, status in found.items()])
+    return Overview(
+        lake.root, growth.moment(now), [_topic(lake, reader, name, status, now) for name, status in found.items()]
+    )
 
 
 def _topic(lake: Lake, reader: TableReader, name: str, status: TopicStatus | LakelogError, now: int) -> TopicView:
@@ -152,10 +154,17 @@ def _snapshots(root: str, reader: TableReader, mine: str, retention: int) -> lis
         until = int(row["until"]) if kept else FOREVER if retention < 0 else created + retention
         found.append(
             SnapshotLife(
-                row["name"] or row["id"], row["id"], row["version"], growth.moment(created), None if until >= FOREVER else growth.moment(until),
-                kept, row["form"], bool(row["automatic"]), row["note"] or "",
+                row["name"] or row["id"],
+                row["id"],
+                row["version"],
+                growth.moment(created),
+                None if until >= FOREVER else growth.moment(until),
+                kept,
+                row["form"],
+                bool(row["automatic"]),
+                row["note"] or "",
             )
-        )  # fmt: skip
+        )
     return found
 
 

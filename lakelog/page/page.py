@@ -92,7 +92,13 @@ def _line(one: TopicView, at: datetime.datetime) -> list[str]:
     verdict = "-" if said.last_verdict is None else _mark(str(said.last_verdict["outcome"]))
     waiting = "-" if said.unmerged_age_ms is None else _ago(datetime.timedelta(milliseconds=said.unmerged_age_ms))
     due = "" if cleaning is None or not cleaning.tombstones_due else f" ({cleaning.tombstones_due:,} due)"
-    figures = [f"{said.records:,}", f"{said.keys:,}", f"{said.live:,}", f"{said.tombstones:,}{due}", f"{said.unmerged_records:,}"]
+    figures = [
+        f"{said.records:,}",
+        f"{said.keys:,}",
+        f"{said.live:,}",
+        f"{said.tombstones:,}{due}",
+        f"{said.unmerged_records:,}",
+    ]
     log = ["", ""] if cleaning is None else [octets(cleaning.log_bytes), f"{cleaning.dirty_ratio:.0%}"]
     return [name, ran, *figures, waiting, *log, verdict]
 
@@ -113,7 +119,9 @@ def _facts(one: TopicView) -> list[str]:
     said = one.status
     if said is None:
         return []
-    facts = [f"rule <code>{_text(said.rule)}</code> · bronze v{said.bronze_version} · silver v{said.silver_version} · epoch {said.epoch}"]
+    facts = [
+        f"rule <code>{_text(said.rule)}</code> · bronze v{said.bronze_version} · silver v{said.silver_version} · epoch {said.epoch}"
+    ]
     if said.intent is not None:
         facts.append(
             f"<span class='why'>The operation {_text(said.intent)} was begun and is not finished; the next command that writes does.</span>"
@@ -121,10 +129,16 @@ def _facts(one: TopicView) -> list[str]:
     cleaning = said.cleaning
     if cleaning is not None:
         told = [f"log {octets(cleaning.log_bytes)}", *([cleaning.to_clean] if cleaning.to_clean else [])]
-        told += [f"overdue for {_ago(datetime.timedelta(milliseconds=cleaning.overdue_ms))}"] * bool(cleaning.overdue_ms)
+        told += [f"overdue for {_ago(datetime.timedelta(milliseconds=cleaning.overdue_ms))}"] * bool(
+            cleaning.overdue_ms
+        )
         told += [f"{cleaning.tombstones_due:,} tombstones due"] * bool(cleaning.tombstones_due)
         if cleaning.cleaned_age_ms is not None:
-            size = "" if cleaning.bytes_before is None else f": {octets(cleaning.bytes_before)} → {octets(cleaning.bytes_after or 0)}"
+            size = (
+                ""
+                if cleaning.bytes_before is None
+                else f": {octets(cleaning.bytes_before)} → {octets(cleaning.bytes_after or 0)}"
+            )
             told.append(f"last clean {_ago(datetime.timedelta(milliseconds=cleaning.cleaned_age_ms))} ago{size}")
         facts.append("Cleaner: " + ", ".join(told))
     return facts
@@ -140,7 +154,13 @@ def _drawings(one: TopicView) -> list[str]:
         ("Log end", "the sum of the log end offsets after each run", {"log end": growth.log_end(runs)}, whole, None),
         ("Tables", "the size of the files that make up each table, after each commit", tables, octets, None),
         ("Log", "the size of keys, values and headers, after each run", {"log": growth.log_octets(runs)}, octets, None),
-        ("Dirty ratio", "of the dirtiest partition, as each run found it", {"dirty": growth.dirty_ratio(runs)}, share, 1.0),
+        (
+            "Dirty ratio",
+            "of the dirtiest partition, as each run found it",
+            {"dirty": growth.dirty_ratio(runs)},
+            share,
+            1.0,
+        ),
     ]
     found = [
         _figure(title, says, charts.lines(series, says=f"{name}, {title}: {says}", told=told, most=most))
@@ -167,12 +187,16 @@ def _snapshots(one: TopicView, at: datetime.datetime) -> str:
     drawn = charts.lives([(each.name, each.created, each.until, each.kept) for each in newest], at, says=text)
     rows = [
         [
-            f"<b>{_text(each.name)}</b>", f"<code>{_text(each.id)}</code>", f"v{each.version}" if each.form == "version" else "own table",
-            _time(each.created), "for ever" if each.until is None else _time(each.until),
-            "named, kept until then" if each.kept else "by retention", _text(each.note) or "-",
+            f"<b>{_text(each.name)}</b>",
+            f"<code>{_text(each.id)}</code>",
+            f"v{each.version}" if each.form == "version" else "own table",
+            _time(each.created),
+            "for ever" if each.until is None else _time(each.until),
+            "named, kept until then" if each.kept else "by retention",
+            _text(each.note) or "-",
         ]
         for each in reversed(newest)
-    ]  # fmt: skip
+    ]
     shown = "solid: kept by name; hatched: as long as retention leaves it; an arrow: longer than drawn"
     head = ("name", "id", "silver", "taken", "lives until", "why", "note")
     timeline = f"<div class='wide'>{_figure('', shown, drawn)}</div>"
@@ -192,8 +216,16 @@ def _runs(one: TopicView) -> str:
             else f"<br><span class='why'>{_text(str(error.get('error')))}: {_text(str(error.get('message')))}</span>"
         )
         figures = [f"{int(counts.get(kind, 0)):,}" for kind in ("files", "appended", "merged", "removed")]
-        rows.append([_time(growth.started(run)), f"{float(run['seconds']):.1f} s", _mark(str(run["outcome"])), _text(str(run["exit_code"])),
-                     *figures, f"{steps or '-'}{why}"])  # fmt: skip
+        rows.append(
+            [
+                _time(growth.started(run)),
+                f"{float(run['seconds']):.1f} s",
+                _mark(str(run["outcome"])),
+                _text(str(run["exit_code"])),
+                *figures,
+                f"{steps or '-'}{why}",
+            ]
+        )
     head = ("started", "took", "outcome", "exit", "files", "appended", "merged", "removed", "steps")
     return f"<h3>Runs</h3>{_table(head, rows, numbers=(1, 3, 4, 5, 6, 7), times=(0,))}{_left(len(one.runs), len(rows), 'runs')}"
 
@@ -208,10 +240,17 @@ def _partitions(one: TopicView) -> str:
     if one.status is None:
         return ""
     rows = [
-        [str(each.partition), f"{each.log_start_offset:,}", f"{each.merged_offset:,}", f"{each.log_end_offset:,}",
-         f"{each.log_end_offset - each.merged_offset:,}", f"{each.active_segment:,}", octets(each.segment_bytes)]
+        [
+            str(each.partition),
+            f"{each.log_start_offset:,}",
+            f"{each.merged_offset:,}",
+            f"{each.log_end_offset:,}",
+            f"{each.log_end_offset - each.merged_offset:,}",
+            f"{each.active_segment:,}",
+            octets(each.segment_bytes),
+        ]
         for each in one.status.partitions
-    ]  # fmt: skip
+    ]
     head = ("partition", "log start", "merged up to", "log end", "unmerged", "active segment", "its size")
     return f"<h3>Partitions</h3>{_table(head, rows, numbers=range(7))}"
 
@@ -236,11 +275,18 @@ def _verdicts(one: TopicView) -> str:
     if not one.verdicts:
         return ""
     rows = [
-        [_time(growth.moment(int(each["ms"]))), _text(str(each["door"])), _mark(str(each["outcome"])),
-         "-" if each["version"] is None else f"v{each['version']}", f"{each['passed']:,}", f"{each['critical']:,}", f"{each['warnings']:,}",
-         f"<code>{_text(str(each['run'])[:12])}</code>"]
+        [
+            _time(growth.moment(int(each["ms"]))),
+            _text(str(each["door"])),
+            _mark(str(each["outcome"])),
+            "-" if each["version"] is None else f"v{each['version']}",
+            f"{each['passed']:,}",
+            f"{each['critical']:,}",
+            f"{each['warnings']:,}",
+            f"<code>{_text(str(each['run'])[:12])}</code>",
+        ]
         for each in one.verdicts[:ROWS]
-    ]  # fmt: skip
+    ]
     head = ("time", "door", "outcome", "silver", "rules passed", "critical not passed", "warnings", "run")
     return f"<h3>Quality verdicts</h3>{_table(head, rows, numbers=(4, 5, 6), times=(0,))}"
 
@@ -248,10 +294,15 @@ def _verdicts(one: TopicView) -> str:
 # ---- pieces ----
 
 
-def _table(head: Sequence[str], rows: Sequence[Sequence[str]], *, numbers: Iterable[int] = (), times: Iterable[int] = ()) -> str:
+def _table(
+    head: Sequence[str], rows: Sequence[Sequence[str]], *, numbers: Iterable[int] = (), times: Iterable[int] = ()
+) -> str:
     kinds = {**dict.fromkeys(numbers, " class='n'"), **dict.fromkeys(times, " class='t'")}
     top = "".join(f"<th scope='col'{kinds.get(place, '')}>{name}</th>" for place, name in enumerate(head))
-    body = "".join("<tr>" + "".join(f"<td{kinds.get(place, '')}>{cell}</td>" for place, cell in enumerate(row)) + "</tr>" for row in rows)
+    body = "".join(
+        "<tr>" + "".join(f"<td{kinds.get(place, '')}>{cell}</td>" for place, cell in enumerate(row)) + "</tr>"
+        for row in rows
+    )
     return f"<div class='wide'><table><thead><tr>{top}</tr></thead><tbody>{body}</tbody></table></div>"
 
 

@@ -76,7 +76,8 @@ class NativeReader(TableReader):
         except NotFound:
             return []
         return [
-            Commit(one["version"], int(1000 * one["timestamp"].timestamp()), one["operation"], one["operationMetrics"]) for one in found
+            Commit(one["version"], int(1000 * one["timestamp"].timestamp()), one["operation"], one["operationMetrics"])
+            for one in found
         ]
 
     def octets(self, table: TableRef) -> int:
@@ -112,8 +113,12 @@ class SparkReader(TableReader):
             return []
         with tables.door(table), interpreted(self.spark):
             history = self.spark.sql(f"DESCRIBE HISTORY {table.sql()} LIMIT {int(limit)}")
-            found = history.select("version", F.unix_millis("timestamp").alias("ms"), "operation", "operationMetrics").collect()
-        return [Commit(row["version"], row["ms"], row["operation"], dict(row["operationMetrics"] or {})) for row in found]
+            found = history.select(
+                "version", F.unix_millis("timestamp").alias("ms"), "operation", "operationMetrics"
+            ).collect()
+        return [
+            Commit(row["version"], row["ms"], row["operation"], dict(row["operationMetrics"] or {})) for row in found
+        ]
 
     def octets(self, table: TableRef) -> int:
         """As `TableReader.octets`."""

@@ -50,8 +50,15 @@ def audit(log: TopicLog, *, now: int) -> Verdict:
     found |= {one.rule: one for one in answers}
     findings = [found[check.name] for check in suite.checks]
     verdict = Verdict(
-        uuid.uuid4().hex, log.name, "table", judgement.outcome(findings), findings, suite.digest, as_datetime(now), state.version,
+        uuid.uuid4().hex,
+        log.name,
+        "table",
+        judgement.outcome(findings),
+        findings,
+        suite.digest,
+        as_datetime(now),
+        state.version,
         max((one.checked for one in findings if one.checked is not None), default=None),
-    )  # fmt: skip
+    )
     verdicts.record(log, verdict, now=now)
     return verdict

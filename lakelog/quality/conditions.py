@@ -33,7 +33,9 @@ CHANGING = re.compile(
     re.IGNORECASE,
 )
 # Without parentheses they are columns where there are such.
-BARE = re.compile(r"(?<!\.)\b(?:current_date|current_time|current_timestamp|localtimestamp)\b(?!\s*[.(])", re.IGNORECASE)
+BARE = re.compile(
+    r"(?<!\.)\b(?:current_date|current_time|current_timestamp|localtimestamp)\b(?!\s*[.(])", re.IGNORECASE
+)
 # The columns that rows have at every door, and those of winners and of the latest table.
 HELD = {"partition": "integer", "timestamp": "timestamp", "headers": HEADERS, "tombstone": "boolean"}
 
@@ -73,7 +75,8 @@ def unsound(rules: Sequence[RowRule], rows: DataFrame) -> dict[str, str]:
         try:
             # Beside a column, or an aggregate would be one over all rows.
             schema = rows.select(
-                F.col("_tombstone").alias("c"), *[F.expr(rule.condition).alias(f"c{index}") for index, rule in enumerate(some)]
+                F.col("_tombstone").alias("c"),
+                *[F.expr(rule.condition).alias(f"c{index}") for index, rule in enumerate(some)],
             ).schema
         except Exception as error:
             return first_line(error)
@@ -92,8 +95,15 @@ def missing_columns(checks: Sequence[Check], rows: DataFrame) -> dict[str, str]:
     for check in checks:
         if check.type == "expect_column_to_exist":
             continue
-        named = [check.kwargs[name] for name in ("column", "column_A", "column_B") if isinstance(check.kwargs.get(name), str)]
-        named += [one for name in ("columns",) for one in check.kwargs.get(name, []) if isinstance(check.kwargs.get(name), list)]
+        named = [
+            check.kwargs[name] for name in ("column", "column_A", "column_B") if isinstance(check.kwargs.get(name), str)
+        ]
+        named += [
+            one
+            for name in ("columns",)
+            for one in check.kwargs.get(name, [])
+            if isinstance(check.kwargs.get(name), list)
+        ]
         absent = [name for name in named if name.lower() not in known]
         if absent:
             found[check.name] = f"there is no column {quoted(absent[0])}; there are {', '.join(rows.columns)}"

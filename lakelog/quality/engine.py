@@ -74,13 +74,17 @@ def run(checks: Sequence[Check], rows: DataFrame, *, parameters: Mapping[str, An
 
         context = _context()
         batch = (
-            context.data_sources.add_spark("lakelog", persist=False).add_dataframe_asset("rows").add_batch_definition_whole_dataframe("all")
+            context.data_sources.add_spark("lakelog", persist=False)
+            .add_dataframe_asset("rows")
+            .add_batch_definition_whole_dataframe("all")
         )
         suite = context.suites.add(gx.ExpectationSuite(name="suite", expectations=_expectations(checks)))
         definition = context.validation_definitions.add(gx.ValidationDefinition(name="run", data=batch, suite=suite))
         try:
             answer = definition.run(
-                batch_parameters={"dataframe": rows}, expectation_parameters=dict(parameters), result_format={"result_format": "BASIC"}
+                batch_parameters={"dataframe": rows},
+                expectation_parameters=dict(parameters),
+                result_format={"result_format": "BASIC"},
             )
         except Exception as error:
             return [judgement.broken(check, f"{type(error).__name__}: {_first(str(error))}") for check in checks]
@@ -95,7 +99,9 @@ def _finding(check: Check, found: Any) -> Finding:
     if found is None:
         return judgement.broken(check, "Great Expectations gave no answer")
     told = dict(found.result or {})
-    raised = [one for one in _raised(found.exception_info) if one.get("raised_exception") or one.get("exception_message")]
+    raised = [
+        one for one in _raised(found.exception_info) if one.get("raised_exception") or one.get("exception_message")
+    ]
     if not told and (raised or found.success is None):
         said = [str(one.get("exception_message")) for one in raised if one.get("exception_message")]
         return judgement.broken(check, _first(said[0]) if said else "it raised an error")
@@ -110,9 +116,16 @@ def _finding(check: Check, found: Any) -> Finding:
     text += f": {', '.join(examples[:3])}" if examples and not found.success else ""
     keys = [] if found.success else [key_text(one) for one in (told.get("details") or {}).get("keys", [])]
     return Finding(
-        check.name, check.type, check.severity, PASSED if found.success else FAILED, check.description, text[:500],
-        None if checked is None else int(checked), None if failing is None else int(failing), keys,
-    )  # fmt: skip
+        check.name,
+        check.type,
+        check.severity,
+        PASSED if found.success else FAILED,
+        check.description,
+        text[:500],
+        None if checked is None else int(checked),
+        None if failing is None else int(failing),
+        keys,
+    )
 
 
 def _raised(info: Any) -> list[Mapping[str, Any]]:
@@ -124,7 +137,9 @@ def _raised(info: Any) -> list[Mapping[str, Any]]:
 
 def _first(text: str) -> str:
     lines = [
-        line.strip() for line in text.splitlines() if line.strip() and not line.lstrip().startswith(("at ", "...", "File ", "Traceback"))
+        line.strip()
+        for line in text.splitlines()
+        if line.strip() and not line.lstrip().startswith(("at ", "...", "File ", "Traceback"))
     ]
     return lines[0][:300] if lines else ""
 
@@ -143,11 +158,18 @@ def _expectations(checks: Sequence[Check]) -> list[Any]:
     made = []
     for index, check in enumerate(checks):
         if check.type in AVOIDED:
-            raise InvalidConfig(f"{check.where}: {check.type} gives wrong answers with Spark: write {AVOIDED[check.type]}.")
+            raise InvalidConfig(
+                f"{check.where}: {check.type} gives wrong answers with Spark: write {AVOIDED[check.type]}."
+            )
         if check.type not in known:
             near = did_you_mean(check.type, [*OWN, *ROW_WISE, *known])
             raise InvalidConfig(f"{check.where}: there is no expectation {check.type!r}.{near}")
-        document = {"type": check.type, "kwargs": dict(check.kwargs), "severity": check.severity, "meta": {"lakelog": index}}
+        document = {
+            "type": check.type,
+            "kwargs": dict(check.kwargs),
+            "severity": check.severity,
+            "meta": {"lakelog": index},
+        }
         try:
             suite = gx.ExpectationSuite(name="one", expectations=[document])
         except Exception as error:
@@ -172,10 +194,14 @@ def _context() -> Any:
         "validation_results_store": {"class_name": "ValidationResultsStore", "store_backend": memory},
     }
     config = DataContextConfig(
-        stores=stores, expectations_store_name="expectations_store", checkpoint_store_name="checkpoint_store",
-        validation_results_store_name="validation_results_store", data_docs_sites={}, analytics_enabled=False,
+        stores=stores,
+        expectations_store_name="expectations_store",
+        checkpoint_store_name="checkpoint_store",
+        validation_results_store_name="validation_results_store",
+        data_docs_sites={},
+        analytics_enabled=False,
         progress_bars={"globally": False, "metric_calculations": False},
-    )  # fmt: skip
+    )
     return gx.get_context(mode="ephemeral", project_config=config)
 
 

@@ -31,7 +31,9 @@ class RowsViolating(TableMetricProvider):
     value_keys = ("expression",)
 
     @metric_partial(
-        engine=SparkDFExecutionEngine, partial_fn_type=MetricPartialFunctionTypes.AGGREGATE_FN, domain_type=MetricDomainTypes.TABLE
+        engine=SparkDFExecutionEngine,
+        partial_fn_type=MetricPartialFunctionTypes.AGGREGATE_FN,
+        domain_type=MetricDomainTypes.TABLE,
     )
     def _spark(cls, execution_engine, metric_domain_kwargs, metric_value_kwargs, metrics, runtime_configuration):  # type: ignore[no-untyped-def]
         violating = ~F.coalesce(F.expr(metric_value_kwargs["expression"]), F.lit(False))
@@ -55,12 +57,20 @@ class GroupsRepeated(TableMetricProvider):
         frame = execution_engine.get_domain_records(domain_kwargs=metric_domain_kwargs)
         columns = [F.col(quoted(name)) for name in metric_value_kwargs["columns"]]
         low, high = F.min(_key(frame)).alias("lakelog_low"), F.max(_key(frame)).alias("lakelog_high")
-        groups = frame.groupBy(*columns).agg(F.count(F.lit(1)).alias("lakelog_rows"), low, high).filter("lakelog_rows > 1")
+        groups = (
+            frame.groupBy(*columns).agg(F.count(F.lit(1)).alias("lakelog_rows"), low, high).filter("lakelog_rows > 1")
+        )
         shown = F.struct(F.to_json(F.struct(*columns, "lakelog_rows")).alias("columns"), "lakelog_low", "lakelog_high")
-        found = groups.agg(F.count(F.lit(1)).alias("groups"), F.min(shown).alias("one"), F.max(shown).alias("other")).collect()[0]
+        found = groups.agg(
+            F.count(F.lit(1)).alias("groups"), F.min(shown).alias("one"), F.max(shown).alias("other")
+        ).collect()[0]
         first = [one for one in (found["one"], found["other"]) if one is not None]
         keys = {key for one in first for key in (one["lakelog_low"], one["lakelog_high"]) if key is not None}
-        return {"groups": int(found["groups"]), "first": sorted({one["columns"] for one in first}), "keys": sorted(keys)}
+        return {
+            "groups": int(found["groups"]),
+            "first": sorted({one["columns"] for one in first}),
+            "keys": sorted(keys),
+        }
 
 
 class QueryRows(TableMetricProvider):
@@ -96,7 +106,9 @@ class ExpectRowsToSatisfy(BatchExpectation):
     success_keys: ClassVar[tuple[str, ...]] = ("expression", "mostly")
     domain_keys: ClassVar[tuple[str, ...]] = ("batch_id",)
 
-    def _validate(self, metrics: dict[str, Any], runtime_configuration: Any = None, execution_engine: Any = None) -> dict[str, Any]:
+    def _validate(
+        self, metrics: dict[str, Any], runtime_configuration: Any = None, execution_engine: Any = None
+    ) -> dict[str, Any]:
         rows, wrong = int(metrics[ROW_COUNT]), int(metrics["lakelog.rows_violating"] or 0)
         holds = wrong == 0 or (self.mostly < 1 and (rows - wrong) / rows >= self.mostly)
         return {"success": holds, "result": {"element_count": rows, "unexpected_count": wrong, "observed_value": wrong}}
@@ -112,9 +124,15 @@ class ExpectGroupsToBeUnique(BatchExpectation):
     success_keys: ClassVar[tuple[str, ...]] = ("columns",)
     domain_keys: ClassVar[tuple[str, ...]] = ("batch_id",)
 
-    def _validate(self, metrics: dict[str, Any], runtime_configuration: Any = None, execution_engine: Any = None) -> dict[str, Any]:
+    def _validate(
+        self, metrics: dict[str, Any], runtime_configuration: Any = None, execution_engine: Any = None
+    ) -> dict[str, Any]:
         found = metrics["lakelog.groups_repeated"]
-        result = {"element_count": int(metrics[ROW_COUNT]), "unexpected_count": found["groups"], "partial_unexpected_list": found["first"]}
+        result = {
+            "element_count": int(metrics[ROW_COUNT]),
+            "unexpected_count": found["groups"],
+            "partial_unexpected_list": found["first"],
+        }
         result |= {"details": {"keys": found["keys"]}, "observed_value": f"{found['groups']} groups have several rows"}
         return {"success": not found["groups"], "result": result}
 
@@ -129,10 +147,19 @@ class ExpectQueryToReturnNoRows(BatchExpectation):
     success_keys: ClassVar[tuple[str, ...]] = ("query",)
     domain_keys: ClassVar[tuple[str, ...]] = ("batch_id",)
 
-    def _validate(self, metrics: dict[str, Any], runtime_configuration: Any = None, execution_engine: Any = None) -> dict[str, Any]:
+    def _validate(
+        self, metrics: dict[str, Any], runtime_configuration: Any = None, execution_engine: Any = None
+    ) -> dict[str, Any]:
         found = metrics["lakelog.query_rows"]
-        result = {"unexpected_count": found["rows"], "partial_unexpected_list": found["first"], "details": {"keys": found["keys"]}}
-        return {"success": not found["rows"], "result": {**result, "observed_value": f"the query gives {found['rows']} rows"}}
+        result = {
+            "unexpected_count": found["rows"],
+            "partial_unexpected_list": found["first"],
+            "details": {"keys": found["keys"]},
+        }
+        return {
+            "success": not found["rows"],
+            "result": {**result, "observed_value": f"the query gives {found['rows']} rows"},
+        }
 
 
 class ExpectFigureToBeBetween(BatchExpectation):
@@ -147,5 +174,7 @@ class ExpectFigureToBeBetween(BatchExpectation):
     success_keys: ClassVar[tuple[str, ...]] = ("figure", "min_value", "max_value")
     domain_keys: ClassVar[tuple[str, ...]] = ("batch_id",)
 
-    def _validate(self, metrics: dict[str, Any], runtime_configuration: Any = None, execution_engine: Any = None) -> dict[str, Any]:
+    def _validate(
+        self, metrics: dict[str, Any], runtime_configuration: Any = None, execution_engine: Any = None
+    ) -> dict[str, Any]:
         raise NotImplementedError(f"the figure {self.figure} is lakelog's: run this suite with lakelog check")

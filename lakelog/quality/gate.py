@@ -32,7 +32,9 @@ from lakelog.results import Appended
 
 REFUSED = "nothing of the batch was written"
 # What to do: of records that would be put aside under another setting, of those that may not be; of a batch as a whole; of a requeue.
-ASIDE = "Correct the records, or the suite; with quality.on.failure=quarantine records that break row rules are put aside."
+ASIDE = (
+    "Correct the records, or the suite; with quality.on.failure=quarantine records that break row rules are put aside."
+)
 TOGETHER = "Correct the records, or the suite; a batch on expected offsets is let in or refused as a whole."
 WHOLE = "It is about the batch as a whole, of which no record can be put aside: deliver it anew, or correct the suite."
 REQUEUED = "The records are in the quarantine as before: mend them (a fix, or corrected records), or correct the suite."
@@ -56,7 +58,9 @@ class AppendGate:
     @property
     def rules(self) -> RowRules:
         """The rules of single records, and whether those that break them are put aside."""
-        return self.suite.rules(quarantine=self.log.config.text("quality.on.failure") == "quarantine" and not self.whole)
+        return self.suite.rules(
+            quarantine=self.log.config.text("quality.on.failure") == "quarantine" and not self.whole
+        )
 
     def staged(self, stage: Stage, *, assume: bool = True) -> Batch:
         """Stage the request with the rules.
@@ -73,7 +77,11 @@ class AppendGate:
         Cost: none beside the staging; where it raises, a staging without rules, one for each rule, and where none raises alone one more with all.
         """
         rules = self.rules
-        assume = assume and not rules.quarantine and all(check.splits or check.severity != "critical" for check in self.suite.checks)
+        assume = (
+            assume
+            and not rules.quarantine
+            and all(check.splits or check.severity != "critical" for check in self.suite.checks)
+        )
         assume = assume and len(self.suite.row_checks) == len(self.suite.checks)
         # What an earlier try put aside goes before the write.
         assume = assume and not (self.named and quarantine.exists(self.log))
@@ -151,9 +159,17 @@ class AppendGate:
         batch_id, self._again = before if before is not None and token is None else uuid.uuid4().hex, before is not None
         try:
             quarantine.put_aside(
-                self.log, found, batch=batch_id, attempt=self._attempt, token=token, digest=digest, ends=end.ends(), epoch=end.epoch,
-                earlier=before, now=self.now,
-            )  # fmt: skip
+                self.log,
+                found,
+                batch=batch_id,
+                attempt=self._attempt,
+                token=token,
+                digest=digest,
+                ends=end.ends(),
+                epoch=end.epoch,
+                earlier=before,
+                now=self.now,
+            )
         except LakelogError:
             # It may have been raised after the commit.
             self.withdraw(batch_id)
@@ -201,32 +217,54 @@ class AppendGate:
         checked = found.records - found.invalid
         findings = [
             judgement.of_rows(
-                check, checked=checked - found.broken.get(check.beside, 0), failing=found.broken.get(check.name, 0), aside=splits
+                check,
+                checked=checked - found.broken.get(check.beside, 0),
+                failing=found.broken.get(check.name, 0),
+                aside=splits,
             )
             for check in self.suite.row_checks
         ]
         if found.invalid:
             says = "every record can be read, has a key and fits the topic"
             observed = f"{found.invalid} of {found.records} are none"
-            findings.append(Finding("lakelog_record", "invariant", "critical", QUARANTINED, says, observed, found.records, found.invalid))
+            findings.append(
+                Finding(
+                    "lakelog_record", "invariant", "critical", QUARANTINED, says, observed, found.records, found.invalid
+                )
+            )
         return findings + [
-            judgement.of_figure(check, self._parameters(found, splits=splits)) for check in self.suite.checks if check.type == FIGURE
+            judgement.of_figure(check, self._parameters(found, splits=splits))
+            for check in self.suite.checks
+            if check.type == FIGURE
         ]
 
     def _parameters(self, found: Screening, *, splits: bool) -> dict[str, Any]:
         """The figures of a batch; where it is let in or refused as a whole nothing is put aside."""
         aside = found.aside if splits else 0
         share = aside / found.records if found.records else 0.0
-        return {"records": found.records - aside, "quarantined": aside, "quarantined_share": share, "now": as_datetime(self.now)}
+        return {
+            "records": found.records - aside,
+            "quarantined": aside,
+            "quarantined_share": share,
+            "now": as_datetime(self.now),
+        }
 
     def _verdict(self, findings: list[Finding], found: Screening | None, *, splits: bool = False) -> Verdict:
         aside = found.aside if found is not None and splits else 0
         outcome = judgement.outcome(findings, quarantined=aside)
         records = None if found is None else found.records
         return Verdict(
-            uuid.uuid4().hex, self.log.name, "append", outcome, findings, self.suite.digest, as_datetime(self.now), None, records,
+            uuid.uuid4().hex,
+            self.log.name,
+            "append",
+            outcome,
+            findings,
+            self.suite.digest,
+            as_datetime(self.now),
+            None,
+            records,
             aside if outcome == QUARANTINED else 0,
-        )  # fmt: skip
+        )
 
     def _refused(self, verdict: Verdict, found: Screening | None = None) -> LakelogError:
         """The refusal, after the verdict was recorded."""
@@ -237,9 +275,13 @@ class AppendGate:
         if problems:
             where = f" First: {place(problems[0])}: {problems[0]['reason']}."
         return judgement.refusal(
-            verdict, what=REFUSED, remedy=where.strip() + (" " if where else "") + self._remedy(verdict), problems=problems, count=count,
+            verdict,
+            what=REFUSED,
+            remedy=where.strip() + (" " if where else "") + self._remedy(verdict),
+            problems=problems,
+            count=count,
             records=[one["record"] for one in problems],
-        )  # fmt: skip
+        )
 
     def _remedy(self, verdict: Verdict) -> str:
         """What is to be done about a batch that was refused."""
@@ -248,7 +290,10 @@ class AppendGate:
         if self.requeue:
             return REQUEUED
         stopped = {one.rule for one in verdict.of(FAILED)}
-        if not any(check.splits and check.name in stopped for check in self.suite.checks) and "lakelog_record" not in stopped:
+        if (
+            not any(check.splits and check.name in stopped for check in self.suite.checks)
+            and "lakelog_record" not in stopped
+        ):
             return WHOLE
         return TOGETHER if self.whole else ASIDE
 

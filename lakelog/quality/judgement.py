@@ -82,8 +82,13 @@ def refusal(verdict: Verdict, *, what: str, remedy: str, **details: Any) -> Gate
     return GateFailed(
         f"{verdict.topic}: {what}: {'; '.join(told)}{more} {verb}.{named} {remedy}",
         name="GATE_BROKEN" if verdict.outcome == BROKEN else None,
-        run=verdict.run, door=verdict.door, outcome=verdict.outcome, rules=[one.rule for one in stopped], keys=keys, **details,
-    )  # fmt: skip
+        run=verdict.run,
+        door=verdict.door,
+        outcome=verdict.outcome,
+        rules=[one.rule for one in stopped],
+        keys=keys,
+        **details,
+    )
 
 
 def of_audit(verdict: Verdict) -> GateFailed | None:

@@ -56,8 +56,10 @@ class Acceptance:
         if (verdict.door, verdict.outcome) != ("merge", FAILED):
             raise Refused(
                 f"{log.name}: run {verdict.run} at the door {verdict.door} is {verdict.outcome}: a failed merge can be accepted, nothing else.",
-                name="NOT_ACCEPTABLE", expected="merge failed", actual=f"{verdict.door} {verdict.outcome}",
-            )  # fmt: skip
+                name="NOT_ACCEPTABLE",
+                expected="merge failed",
+                actual=f"{verdict.door} {verdict.outcome}",
+            )
         return cls(verdict, reason.strip())
 
     @property
@@ -69,7 +71,9 @@ class Acceptance:
     def covers(self, findings: Sequence[Finding], suite: Suite) -> bool:
         """Whether every failure was one of the accepted run, by the rules as they were then."""
         known = {one.rule for one in self.verdict.of(FAILED)}
-        return self.verdict.suite == suite.digest and all(one.rule in known for one in findings if one.outcome == FAILED)
+        return self.verdict.suite == suite.digest and all(
+            one.rule in known for one in findings if one.outcome == FAILED
+        )
 
 
 @dataclass
@@ -105,23 +109,37 @@ class MergeGate:
         accepted = self.acceptance if outcome == ACCEPTED else None
         span = Span.of(winners.step.start, winners.places)
         self.verdict = Verdict(
-            uuid.uuid4().hex, self.log.name, "merge", outcome, findings, self.suite.digest, as_datetime(self.now), winners.version,
-            winners.step.total("records"), 0, dict(winners.step.start), dict(winners.step.ends), accepted.reason if accepted else None,
-            accepted.verdict.run if accepted else None, dict(span.epochs), dict(span.batches),
-        )  # fmt: skip
+            uuid.uuid4().hex,
+            self.log.name,
+            "merge",
+            outcome,
+            findings,
+            self.suite.digest,
+            as_datetime(self.now),
+            winners.version,
+            winners.step.total("records"),
+            0,
+            dict(winners.step.start),
+            dict(winners.step.ends),
+            accepted.reason if accepted else None,
+            accepted.verdict.run if accepted else None,
+            dict(span.epochs),
+            dict(span.batches),
+        )
         if not self.verdict.ok:
             verdicts.record(self.log, self.verdict, now=self.now)
             remedy = judgement.SUITE.format("merge")
             if outcome == FAILED:
                 remedy = f"Append corrected records and merge again, or accept it: merge(accept='{self.verdict.run}', reason=…)."
                 if self.acceptance is not None:
-                    remedy = (
-                        f"Run {self.acceptance.verdict.run} did not refuse just this: other rules fail, or the suite was edited. {remedy}"
-                    )
+                    remedy = f"Run {self.acceptance.verdict.run} did not refuse just this: other rules fail, or the suite was edited. {remedy}"
             raise judgement.refusal(
-                self.verdict, what="the latest table is as it was", remedy=remedy,
-                from_offsets=self.verdict.from_offsets, to_offsets=self.verdict.to_offsets,
-            )  # fmt: skip
+                self.verdict,
+                what="the latest table is as it was",
+                remedy=remedy,
+                from_offsets=self.verdict.from_offsets,
+                to_offsets=self.verdict.to_offsets,
+            )
 
     def written(self, merged: Merged) -> Merged:
         """Record what was said of a merge that was written; where that fails, the merge stands. Cost: one small commit."""
@@ -146,7 +164,9 @@ class MergeGate:
         figures = self._figures(winners, counts)
         findings = []
         for index, check in enumerate(self.suite.row_checks):
-            found = judgement.of_rows(check, checked=rows - broken.get(check.beside, 0), failing=broken[check.name], aside=False)
+            found = judgement.of_rows(
+                check, checked=rows - broken.get(check.beside, 0), failing=broken[check.name], aside=False
+            )
             if found.outcome == FAILED:
                 breaking = judged(winners.rows, self.log.types, rules, self.now).filter(bit(index))
                 found = replace(found, keys=_first(breaking))
@@ -155,7 +175,9 @@ class MergeGate:
             if check.type == FIGURE:
                 found = judgement.of_figure(check, figures)
                 about = any(word in str(check.kwargs["figure"]) for word in ("delete", "drop", "live_after"))
-                findings.append(replace(found, keys=_first(self._gone(winners))) if found.outcome == FAILED and about else found)
+                findings.append(
+                    replace(found, keys=_first(self._gone(winners))) if found.outcome == FAILED and about else found
+                )
         if self.suite.set_checks:
             flat = conditions.flat_rows(self.log, winners.rows, self.now)
             findings += engine.run(self.suite.set_checks, flat, parameters={**figures, "now": as_datetime(self.now)})
@@ -166,7 +188,11 @@ class MergeGate:
         from pyspark.sql import functions as F
 
         rows = judged(winners.rows, self.log.types, rules, self.now)
-        named = {"winners": F.count(F.lit(1)), "going": F.count_if(self._goes(winners)), "live": F.count_if(~F.col("tombstone"))}
+        named = {
+            "winners": F.count(F.lit(1)),
+            "going": F.count_if(self._goes(winners)),
+            "live": F.count_if(~F.col("tombstone")),
+        }
         with tables.door(self.log.silver):
             row = rows.agg(*[column.alias(name) for name, column in named.items()], *rules.counts()).collect()[0]
         return {name: int(count or 0) for name, count in row.asDict().items()}
@@ -202,7 +228,9 @@ class MergeGate:
             shown = silver.rows(self.log)
         except LakelogError:
             return winners.rows.limit(0)
-        return shown.filter("NOT tombstone").join(winners.rows.filter("NOT tombstone"), ["partition", "key"], "left_anti")
+        return shown.filter("NOT tombstone").join(
+            winners.rows.filter("NOT tombstone"), ["partition", "key"], "left_anti"
+        )
 
 
 def _first(rows: DataFrame) -> list[str]:

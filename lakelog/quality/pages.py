@@ -37,7 +37,9 @@ def page(topic: str, verdicts: Sequence[Verdict]) -> str:
         f"<td class='n'>{_count(one, 'warning', 'info')}</td></tr>"
         for one in verdicts
     )
-    head = _head("run", "time (UTC)", "door", "outcome", "version", "rows", "quarantined", "critical not passed", "warnings")
+    head = _head(
+        "run", "time (UTC)", "door", "outcome", "version", "rows", "quarantined", "critical not passed", "warnings"
+    )
     body = "".join(_run(one) for one in verdicts) or "<p>There are no verdicts yet.</p>"
     title = f"Verdicts of {_text(topic)}"
     return (
@@ -53,11 +55,19 @@ def _run(one: Verdict) -> str:
     """A run rule by rule, what did not pass first."""
     order = {"broken": 0, "failed": 1, "quarantined": 2, "accepted": 3, "passed": 4}
     severity = {"critical": 0, "warning": 1, "info": 2}
-    findings = sorted(one.findings, key=lambda found: (order.get(found.outcome, 9), severity.get(found.severity, 9), found.rule))
+    findings = sorted(
+        one.findings, key=lambda found: (order.get(found.outcome, 9), severity.get(found.severity, 9), found.rule)
+    )
     rows = "".join(_rule(found) for found in findings)
-    facts = [f"door {_text(one.door)}", f"{one.at:%Y-%m-%d %H:%M:%S} UTC", f"suite <code>{_text(one.suite[:12])}</code>"]
+    facts = [
+        f"door {_text(one.door)}",
+        f"{one.at:%Y-%m-%d %H:%M:%S} UTC",
+        f"suite <code>{_text(one.suite[:12])}</code>",
+    ]
     facts += [f"version {one.version}"] * (one.version is not None)
-    facts += [f"accepted run <code>{_text((one.accepts or '')[:12])}</code>: {_text(one.reason or '')}"] * (one.accepts is not None)
+    facts += [f"accepted run <code>{_text((one.accepts or '')[:12])}</code>: {_text(one.reason or '')}"] * (
+        one.accepts is not None
+    )
     head = _head("outcome", "severity", "rule", "what holds", "observed", "checked", "failing")
     return (
         f"<h2 id='{_text(one.run)}'>{_mark(one.outcome)} <code>{_text(one.run)}</code></h2><p>{' · '.join(facts)}</p>"

@@ -49,17 +49,23 @@ def write(log: TopicLog, folder: str, *, now: int) -> Initialized:
     """
     named, folder = folder, local_path(folder) or ""
     if not folder:
-        raise InvalidRequest(f"{named} is no folder of this machine: write the suites to one, look through them, and copy them there.")
+        raise InvalidRequest(
+            f"{named} is no folder of this machine: write the suites to one, look through them, and copy them there."
+        )
     common = {door: _common(log.name, folder, door) for door in DOORS}
     found = profile(log, now=now)
-    made = proposed(log.name, columns_of(log), found, {door: suite(log.name, door, [one]) for door, one in common.items()})
+    made = proposed(
+        log.name, columns_of(log), found, {door: suite(log.name, door, [one]) for door, one in common.items()}
+    )
     documents = dict(made.documents)
     texts = {f"{DEFAULT}/{door}.json": common[door][1] for door in DOORS}
     if log.name == DEFAULT:
         # Such a topic's suites are the default ones.
         for door, document in documents.items():
             document["expectations"] = [*json.loads(common[door][1])["expectations"], *document["expectations"]]
-    texts |= {f"{log.name}/{door}.json": json.dumps(documents[door], indent=2, ensure_ascii=False) + "\n" for door in DOORS}
+    texts |= {
+        f"{log.name}/{door}.json": json.dumps(documents[door], indent=2, ensure_ascii=False) + "\n" for door in DOORS
+    }
     written, kept = [], []
     for name, text in texts.items():
         path = Path(folder, name)
@@ -139,7 +145,9 @@ class Proposal:
     left_out: list[str]
 
 
-def proposed(topic: str, columns: dict[str, tuple[str, str]], found: dict[str, Any], common: Mapping[str, Suite]) -> Proposal:
+def proposed(
+    topic: str, columns: dict[str, tuple[str, str]], found: dict[str, Any], common: Mapping[str, Suite]
+) -> Proposal:
     """The suites of all doors, as documents, from what a table shows.
 
     Args:
@@ -154,7 +162,9 @@ def proposed(topic: str, columns: dict[str, tuple[str, str]], found: dict[str, A
     ranked = sorted(rules, key=lambda rule: (USEFUL.index(rule.what), rule.column not in of_keys))
     documents, left_out = {}, dict[str, None]()
     figures = {
-        "append": [_figure("few_quarantined", "quarantined_share", 0.05, "at most one record in twenty is put aside", taken)],
+        "append": [
+            _figure("few_quarantined", "quarantined_share", 0.05, "at most one record in twenty is put aside", taken)
+        ],
         "merge": [
             _figure("few_deletes", "deleted_share", 0.5, "a merge deletes at most half of the live rows", taken),
             _figure("no_drop", "drop_share", 0.5, "the table does not lose more than half of its rows at once", taken),
@@ -169,7 +179,9 @@ def proposed(topic: str, columns: dict[str, tuple[str, str]], found: dict[str, A
             made = [_rows(rule, taken) for rule in rules if rule in fit]
             left_out |= {_free(rule.name, taken): None for rule in rules if rule not in fit}
             if not rules:
-                made.append(_rows(Proposed("_key", "present", "_key IS NOT NULL", "there is a key", "key_present"), taken))
+                made.append(
+                    _rows(Proposed("_key", "present", "_key IS NOT NULL", "there is a key", "key_present"), taken)
+                )
         documents[door] = {"name": f"{topic}.{door}", "expectations": [*made, *of_door]}
     return Proposal(documents, list(left_out))
 

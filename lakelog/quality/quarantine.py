@@ -36,15 +36,30 @@ ABOUT = ("reason", "rules", "source", "token", "time", "raw", "batch", "record")
 # ended, what makes the batch known again, the try of the append that goes on with it; the requeue that has it in hand, or what closed it; what became
 # of it (NULL: it is here), when, and why.
 KEPT = {
-    "batch": "string", "record": "bigint", "identity": "string", "position": "bigint", "log_end": "bigint", "digest": "string",
-    "attempt": "string", "claim": "string", "outcome": "string", "closed_at": "timestamp", "note": "string",
-}  # fmt: skip
+    "batch": "string",
+    "record": "bigint",
+    "identity": "string",
+    "position": "bigint",
+    "log_end": "bigint",
+    "digest": "string",
+    "attempt": "string",
+    "claim": "string",
+    "outcome": "string",
+    "closed_at": "timestamp",
+    "note": "string",
+}
 ATTEMPTS = 10
 # What makes a row known: where it stood in the log, or in its batch.
 PLACE = ("source", "partition", "offset", "epoch", "batch", "identity")
 SAME = " AND ".join(f"t.{name} <=> s.{name}" for name in PLACE)
 CONTENT = ("key", "value", "headers", "raw")
-STAYING = ("time", "claim", "outcome", "closed_at", "note")  # What a later try does not say anew of a record that is here.
+STAYING = (
+    "time",
+    "claim",
+    "outcome",
+    "closed_at",
+    "note",
+)  # What a later try does not say anew of a record that is here.
 # The commit files of the table show no content of a record.
 SKIPPING = {"delta.dataSkippingStatsColumns": "partition,offset,timestamp,time"}
 
@@ -88,9 +103,18 @@ def put(log: TopicLog, leave: Mapping[int, int], *, before: int, source: str, no
 
 
 def put_aside(
-    log: TopicLog, found: Screening, *, batch: str, attempt: str, token: str | None, digest: str | None, ends: Mapping[int, int], epoch: int,
-    earlier: str | None, now: int,
-) -> None:  # fmt: skip
+    log: TopicLog,
+    found: Screening,
+    *,
+    batch: str,
+    attempt: str,
+    token: str | None,
+    digest: str | None,
+    ends: Mapping[int, int],
+    epoch: int,
+    earlier: str | None,
+    now: int,
+) -> None:
     """Put the records of a request aside that a gate keeps out; those that an ``earlier`` try put aside stay, as this one's.
 
     They get the place and the rules that this one finds: the request may have another order now, the suite other names. What the earlier one put
@@ -117,18 +141,32 @@ def put_aside(
     rows = screening.aside(found, ordered=ordered, partitions=log.partitions)
     reason = F.when(F.col("problem").isNull(), F.lit(GATE_FAILED)).otherwise(F.regexp_replace("problem", "\t", ": "))
     inside = F.col("partition").between(0, log.partitions - 1)
-    end = looked_up([ends.get(index, 0) for index in range(log.partitions)], F.when(inside, F.col("partition")).otherwise(0))
+    end = looked_up(
+        [ends.get(index, 0) for index in range(log.partitions)], F.when(inside, F.col("partition")).otherwise(0)
+    )
     about = {
-        "reason": reason, "rules": F.col("rules"), "source": F.coalesce("src", F.lit("append")), "token": F.lit(token),
-        "time": F.timestamp_millis(F.lit(now)), "raw": F.col("raw"), "batch": F.lit(batch), "record": F.col("record"),
-        "attempt": F.lit(attempt), "identity": F.col("identity"), "position": F.col("position"), "log_end": end, "digest": F.lit(digest),
-    }  # fmt: skip
+        "reason": reason,
+        "rules": F.col("rules"),
+        "source": F.coalesce("src", F.lit("append")),
+        "token": F.lit(token),
+        "time": F.timestamp_millis(F.lit(now)),
+        "raw": F.col("raw"),
+        "batch": F.lit(batch),
+        "record": F.col("record"),
+        "attempt": F.lit(attempt),
+        "identity": F.col("identity"),
+        "position": F.col("position"),
+        "log_end": end,
+        "digest": F.lit(digest),
+    }
     given = {"offset": F.lit(None).cast("bigint"), "epoch": F.lit(epoch)}
     record = [given.get(name, F.col(name)).alias(name) for name in RECORD_COLUMNS]
     here = f"t.batch IN ({literal(batch)}, {literal(earlier or batch)})"
     clauses = "WHEN NOT MATCHED THEN INSERT *"
     if earlier is not None:
-        anew = ", ".join(f"t.{name} = s.{name}" for name in (*RECORD_COLUMNS, *dict.fromkeys((*ABOUT, *KEPT))) if name not in STAYING)
+        anew = ", ".join(
+            f"t.{name} = s.{name}" for name in (*RECORD_COLUMNS, *dict.fromkeys((*ABOUT, *KEPT))) if name not in STAYING
+        )
         here_still = f"WHEN MATCHED AND t.outcome IS NULL AND t.claim IS NULL THEN UPDATE SET {anew}"
         clauses = f"{here_still} WHEN MATCHED THEN UPDATE SET t.batch = s.batch, t.attempt = s.attempt {clauses}"
     if earlier is not None and token is not None:
@@ -144,7 +182,9 @@ def let_in(log: TopicLog, *, batch: str, earlier: str) -> None:
 def _let_go(here: str, batch: str) -> str:
     """The clauses for what an earlier try put aside and this one does not: it goes, but for what a requeue has in hand or has taken."""
     gone = f" WHEN NOT MATCHED BY SOURCE AND {here}"
-    return f"{gone} AND t.outcome IS NULL AND t.claim IS NULL THEN DELETE{gone} THEN UPDATE SET t.batch = {literal(batch)}"
+    return (
+        f"{gone} AND t.outcome IS NULL AND t.claim IS NULL THEN DELETE{gone} THEN UPDATE SET t.batch = {literal(batch)}"
+    )
 
 
 def withdraw(log: TopicLog, batch: str, attempt: str) -> None:
@@ -178,7 +218,11 @@ def tried(log: TopicLog, *, token: str | None, digest: str | None, since: int | 
         same = same & (F.unix_millis("time") > since)
     with tables.door(log.quarantine), interpreted(log.spark):
         taken = F.max(F.col("outcome").isNotNull() | F.col("claim").isNotNull()) & F.lit(token is None)
-        batches = held.filter(same & F.col("batch").isNotNull()).groupBy("batch").agg(F.max("time").alias("time"), taken.alias("taken"))
+        batches = (
+            held.filter(same & F.col("batch").isNotNull())
+            .groupBy("batch")
+            .agg(F.max("time").alias("time"), taken.alias("taken"))
+        )
         found = batches.filter(~F.col("taken")).collect()
     return [row["batch"] for row in sorted(found, key=lambda row: row["time"], reverse=True)]
 
@@ -206,7 +250,9 @@ def as_read(rows: DataFrame) -> DataFrame:
     """Rows of a quarantine as they are shown: of one that could not be read the key, if any, and the raw input alone."""
     from pyspark.sql import functions as F
 
-    return rows.withColumns({name: F.when(F.col("raw").isNull(), F.col(name)) for name in ("value", "headers", "tombstone")})
+    return rows.withColumns(
+        {name: F.when(F.col("raw").isNull(), F.col(name)) for name in ("value", "headers", "tombstone")}
+    )
 
 
 def count(log: TopicLog, batch: str) -> int:
@@ -237,7 +283,12 @@ def claim(log: TopicLog, chosen: DataFrame, token: str) -> int:
     """
     from pyspark.sql import functions as F
 
-    change(log, chosen, "WHEN MATCHED AND t.outcome IS NULL AND t.claim IS NULL THEN UPDATE SET t.claim = s.token", token=F.lit(token))
+    change(
+        log,
+        chosen,
+        "WHEN MATCHED AND t.outcome IS NULL AND t.claim IS NULL THEN UPDATE SET t.claim = s.token",
+        token=F.lit(token),
+    )
     return rows(log).filter(F.col("claim") == token).count()
 
 
@@ -246,7 +297,9 @@ def claims(log: TopicLog, chosen: DataFrame) -> list[str]:
     from pyspark.sql import functions as F
 
     with tables.door(log.quarantine), interpreted(log.spark):
-        return sorted(row["claim"] for row in chosen.filter(F.col("claim").isNotNull()).select("claim").distinct().collect())
+        return sorted(
+            row["claim"] for row in chosen.filter(F.col("claim").isNotNull()).select("claim").distinct().collect()
+        )
 
 
 def release(log: TopicLog, token: str) -> None:
@@ -254,7 +307,12 @@ def release(log: TopicLog, token: str) -> None:
     from pyspark.sql import functions as F
 
     mine = rows(log).filter(F.col("claim") == token)
-    change(log, mine, "WHEN MATCHED AND t.claim = s.token AND t.outcome IS NULL THEN UPDATE SET t.claim = NULL", token=F.lit(token))
+    change(
+        log,
+        mine,
+        "WHEN MATCHED AND t.claim = s.token AND t.outcome IS NULL THEN UPDATE SET t.claim = NULL",
+        token=F.lit(token),
+    )
 
 
 def close(log: TopicLog, chosen: DataFrame, outcome: str, *, note: str | None, token: str, now: int) -> None:
@@ -264,11 +322,15 @@ def close(log: TopicLog, chosen: DataFrame, outcome: str, *, note: str | None, t
     mine = "t.claim IS NULL" if outcome == DROPPED else "t.claim = s.token"
     empty = ", ".join(f"t.{name} = NULL" for name in CONTENT)
     change(
-        log, chosen,
+        log,
+        chosen,
         f"WHEN MATCHED AND t.outcome IS NULL AND {mine} THEN UPDATE SET t.outcome = s.outcome, t.claim = s.token, t.closed_at = s.closed_at,"
         f" t.note = s.note, {empty}",
-        outcome=F.lit(outcome), token=F.lit(token), closed_at=F.timestamp_millis(F.lit(now)), note=F.lit(note).cast("string"),
-    )  # fmt: skip
+        outcome=F.lit(outcome),
+        token=F.lit(token),
+        closed_at=F.timestamp_millis(F.lit(now)),
+        note=F.lit(note).cast("string"),
+    )
 
 
 def change(log: TopicLog, chosen: DataFrame, clause: str, **more: Column) -> None:

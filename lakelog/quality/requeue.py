@@ -138,11 +138,19 @@ def _close(log: TopicLog, token: str, *, now: int) -> None:
     """Close what a requeue that was cut off has in hand."""
     from pyspark.sql import functions as F
 
-    quarantine.close(log, quarantine.rows(log).filter(F.col("claim") == token), quarantine.REQUEUED, note=None, token=token, now=now)
+    quarantine.close(
+        log, quarantine.rows(log).filter(F.col("claim") == token), quarantine.REQUEUED, note=None, token=token, now=now
+    )
 
 
 def requeue(
-    log: TopicLog, chosen: Callable[[], DataFrame], mending: Mending, append: Append, *, overwrite: bool, now: Callable[[], int]
+    log: TopicLog,
+    chosen: Callable[[], DataFrame],
+    mending: Mending,
+    append: Append,
+    *,
+    overwrite: bool,
+    now: Callable[[], int],
 ) -> tuple[int, Mapping[int, tuple[int, int]], list[str]]:
     """Append the chosen records again, mended, and take them out of the quarantine.
 
@@ -175,7 +183,10 @@ def requeue(
     try:
         written = _appended(log, mine, mending, append, token, overwritten, overwrite=overwrite, now=now)
     except Exception as error:
-        if isinstance(error, (Refused, InvalidRequest, InvalidRecords, GateFailed)) or getattr(error, "name", None) == LOG_MOVED:
+        if (
+            isinstance(error, (Refused, InvalidRequest, InvalidRecords, GateFailed))
+            or getattr(error, "name", None) == LOG_MOVED
+        ):
             # Said before anything was written.
             quarantine.release(log, token)
             raise
@@ -187,7 +198,9 @@ def requeue(
                 raise
             raise _unmendable(log, error) from error
     if written.repeated and not written.records:
-        raise Conflict(f"{log.name}: another command settled this requeue as if it had been cut off. Nothing was written; try again.")
+        raise Conflict(
+            f"{log.name}: another command settled this requeue as if it had been cut off. Nothing was written; try again."
+        )
     quarantine.close(log, mine, quarantine.REQUEUED, note=mending.text(), token=token, now=now())
     return written.records + finished, written.offsets, overwritten
 
@@ -231,9 +244,16 @@ def drop(log: TopicLog, chosen: Callable[[], DataFrame], reason: str, append: Ap
 
 
 def _appended(
-    log: TopicLog, mine: DataFrame, mending: Mending, append: Append, token: str, overwritten: list[str], *, overwrite: bool,
+    log: TopicLog,
+    mine: DataFrame,
+    mending: Mending,
+    append: Append,
+    token: str,
+    overwritten: list[str],
+    *,
+    overwrite: bool,
     now: Callable[[], int],
-) -> Appended:  # fmt: skip
+) -> Appended:
     """The append of what a requeue has in hand, on the log as it was when that was looked at: erasures, and newer records of the keys.
 
     ``overwritten`` becomes those keys before the append, which may raise after its commit.
@@ -249,8 +269,11 @@ def _appended(
             raise Refused(
                 f"{log.name}: {len(keys)} of the records' keys have newer records, which they would overwrite: {shown}. Nothing was written."
                 " Choose others (rule, key), drop these, or ask for it: the same with overwrite=True.",
-                name="WOULD_OVERWRITE", expected=None, actual=None, keys=keys,
-            )  # fmt: skip
+                name="WOULD_OVERWRITE",
+                expected=None,
+                actual=None,
+                keys=keys,
+            )
         records = mended.orderBy(*order("old_partition")).select(*RECORD)
         overwritten[:] = keys
         try:

@@ -59,17 +59,23 @@ def _placed(log: TopicLog, mended: DataFrame) -> DataFrame:
     text = "\u0001".join(f"{batch}/{index}\u0002{start}" for (batch, index), start in starts.items())
     start = F.lit(None).cast("bigint")
     if starts:
-        start = F.element_at(F.str_to_map(F.lit(text), F.lit("\u0001"), F.lit("\u0002")), F.concat_ws("/", "batch", "partition")).cast(
-            "bigint"
-        )
+        start = F.element_at(
+            F.str_to_map(F.lit(text), F.lit("\u0001"), F.lit("\u0002")), F.concat_ws("/", "batch", "partition")
+        ).cast("bigint")
     moved = F.col("partition") != F.col("old_partition")
     inside = F.when(moved, F.lit(0)).otherwise(F.coalesce("position", F.lit(0)))
     version = log.rule.version().cast(log.rule.version_type(log.types.value))
     return mended.select(
-        "partition", "key", (start + inside).alias("start"), moved.alias("moved"), F.coalesce("log_end", F.lit(0)).alias("log_end"),
-        F.col("epoch").alias("old_epoch"), F.col("offset").alias("old_offset"), version.alias("own_version"),
+        "partition",
+        "key",
+        (start + inside).alias("start"),
+        moved.alias("moved"),
+        F.coalesce("log_end", F.lit(0)).alias("log_end"),
+        F.col("epoch").alias("old_epoch"),
+        F.col("offset").alias("old_offset"),
+        version.alias("own_version"),
         (F.col("tombstone") & version.isNull()).alias("own_barrier"),
-    )  # fmt: skip
+    )
 
 
 def _held(log: TopicLog, end: LogEnd) -> DataFrame:
@@ -80,7 +86,9 @@ def _held(log: TopicLog, end: LogEnd) -> DataFrame:
 
     def seen(rows: DataFrame, version: Column) -> DataFrame:
         barrier = F.col("tombstone") & version.isNull()
-        return rows.select("partition", "key", "offset", "epoch", version.cast(kind).alias("version"), barrier.alias("barrier"))
+        return rows.select(
+            "partition", "key", "offset", "epoch", version.cast(kind).alias("version"), barrier.alias("barrier")
+        )
 
     state, ends = progress(log), end.ends()
     stored = silver.with_remembered(log, past.pinned(log.spark, log.silver, state.version))

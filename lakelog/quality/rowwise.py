@@ -18,11 +18,21 @@ COLUMN = "expect_column_values_to_"
 PAIR = "expect_column_pair_values_"
 ABOUT_NULL = (f"{COLUMN}not_be_null", f"{COLUMN}be_null")
 # What every one of them may have beside its own arguments, and what only reports are made by.
-COMMON = {"column", "mostly", "row_condition", "condition_parser", "result_format", "catch_exceptions", "windows", "meta"}
+COMMON = {
+    "column",
+    "mostly",
+    "row_condition",
+    "condition_parser",
+    "result_format",
+    "catch_exceptions",
+    "windows",
+    "meta",
+}
 # What the values of arguments are, and whether one is such.
 KINDS: dict[str, tuple[str, Callable[[Any], bool]]] = {
     **dict.fromkeys(
-        ("column", "column_A", "column_B", "ignore_row_if", "regex", "like_pattern"), ("a text", lambda one: isinstance(one, str))
+        ("column", "column_A", "column_B", "ignore_row_if", "regex", "like_pattern"),
+        ("a text", lambda one: isinstance(one, str)),
     ),
     **dict.fromkeys(("strict_min", "strict_max", "or_equal"), ("true or false", lambda one: isinstance(one, bool))),
     "value": ("a number", lambda one: isinstance(one, (int, float)) and not isinstance(one, bool)),
@@ -118,23 +128,41 @@ ROW_WISE: dict[str, tuple[set[str], Callable[[Arguments], str]]] = {
     f"{COLUMN}be_in_set": ({"value_set"}, lambda given: _unless_null(given, _in_set(given))),
     f"{COLUMN}not_be_in_set": ({"value_set"}, lambda given: _unless_null(given, f"NOT {_in_set(given)}")),
     f"{COLUMN}be_between": (
-        {"min_value", "max_value", "strict_min", "strict_max"}, lambda given: _unless_null(given, _range(_column(given), given)),
+        {"min_value", "max_value", "strict_min", "strict_max"},
+        lambda given: _unless_null(given, _range(_column(given), given)),
     ),
     f"{COLUMN}match_regex": ({"regex"}, lambda given: _unless_null(given, _regex(_column(given), given["regex"]))),
-    f"{COLUMN}not_match_regex": ({"regex"}, lambda given: _unless_null(given, f"NOT {_regex(_column(given), given['regex'])}")),
+    f"{COLUMN}not_match_regex": (
+        {"regex"},
+        lambda given: _unless_null(given, f"NOT {_regex(_column(given), given['regex'])}"),
+    ),
     f"{COLUMN}match_regex_list": ({"regex_list", "match_on"}, lambda given: _unless_null(given, _regexes(given))),
-    f"{COLUMN}not_match_regex_list": ({"regex_list"}, lambda given: _unless_null(given, f"NOT ({_regexes({**given, 'match_on': 'any'})})")),
-    f"{COLUMN}match_like_pattern": ({"like_pattern"}, lambda given: _unless_null(given, f"{_column(given)} LIKE {literal(given['like_pattern'])}")),
-    f"{COLUMN}be_json_parseable": (set(), lambda given: _unless_null(given, f"try_parse_json({_column(given)}) IS NOT NULL")),
-    "expect_column_value_lengths_to_equal": ({"value"}, lambda given: _unless_null(given, f"length({_column(given)}) = {_value(given['value'])}")),
+    f"{COLUMN}not_match_regex_list": (
+        {"regex_list"},
+        lambda given: _unless_null(given, f"NOT ({_regexes({**given, 'match_on': 'any'})})"),
+    ),
+    f"{COLUMN}match_like_pattern": (
+        {"like_pattern"},
+        lambda given: _unless_null(given, f"{_column(given)} LIKE {literal(given['like_pattern'])}"),
+    ),
+    f"{COLUMN}be_json_parseable": (
+        set(),
+        lambda given: _unless_null(given, f"try_parse_json({_column(given)}) IS NOT NULL"),
+    ),
+    "expect_column_value_lengths_to_equal": (
+        {"value"},
+        lambda given: _unless_null(given, f"length({_column(given)}) = {_value(given['value'])}"),
+    ),
     "expect_column_value_lengths_to_be_between": (
-        {"min_value", "max_value", "strict_min", "strict_max"}, lambda given: _unless_null(given, _range(f"length({_column(given)})", given)),
+        {"min_value", "max_value", "strict_min", "strict_max"},
+        lambda given: _unless_null(given, _range(f"length({_column(given)})", given)),
     ),
     f"{PAIR}to_be_equal": ({"column_A", "column_B", "ignore_row_if"}, lambda given: _pair(given, "<=>")),
     f"{PAIR}a_to_be_greater_than_b": (
-        {"column_A", "column_B", "ignore_row_if", "or_equal"}, lambda given: _pair(given, ">=" if given.get("or_equal") else ">"),
+        {"column_A", "column_B", "ignore_row_if", "or_equal"},
+        lambda given: _pair(given, ">=" if given.get("or_equal") else ">"),
     ),
-}  # fmt: skip
+}
 
 
 def condition(kind: str, arguments: Arguments) -> str:

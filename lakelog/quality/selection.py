@@ -69,14 +69,19 @@ class Selection:
 
         tests: list[Column] = []
         if self.rule is not None:
-            tests.append(F.array_contains(F.coalesce("rules", F.array().cast("array<string>")), self.rule) | (F.col("reason") == self.rule))
+            tests.append(
+                F.array_contains(F.coalesce("rules", F.array().cast("array<string>")), self.rule)
+                | (F.col("reason") == self.rule)
+            )
         if self.key is not None:
             tests.append(named(rows.sparkSession, self.key, key).test())
         for name, wanted in (("partition", self.partition), ("source", self.source), ("token", self.token)):
             if wanted is not None:
                 tests.append(F.col(name) == F.lit(wanted))
         for name, least, most in (("offset", self.first, self.end), ("time", moment(self.since), moment(self.until))):
-            tests += [F.col(name) >= F.lit(least)] * (least is not None) + [F.col(name) < F.lit(most)] * (most is not None)
+            tests += [F.col(name) >= F.lit(least)] * (least is not None) + [F.col(name) < F.lit(most)] * (
+                most is not None
+            )
         for test in tests:
             rows = rows.filter(test)
         return rows
@@ -105,17 +110,27 @@ class Fix:
         unknown = [name for name in self.expressions if name not in places and name not in MORE]
         if unknown:
             known = [*places, *MORE]
-            raise InvalidRequest(f"fix: there is no column {unknown[0]!r}.{did_you_mean(unknown[0], known)} Columns: {', '.join(known)}.")
+            raise InvalidRequest(
+                f"fix: there is no column {unknown[0]!r}.{did_you_mean(unknown[0], known)} Columns: {', '.join(known)}."
+            )
         taken = {name.lower() for name in places}
-        about = [F.col(name).alias(f"_{name}") for name in ("raw", "rules", "reason", "source") if f"_{name}" not in taken]
+        about = [
+            F.col(name).alias(f"_{name}") for name in ("raw", "rules", "reason", "source") if f"_{name}" not in taken
+        ]
         held = [F.col(quoted(name)).alias(f"__lakelog_kept_{name}") for name in rows.columns]
         read = flat(log.types, ["timestamp", "headers", "tombstone", "partition"], now, "__fix_row")
         wide = rows.withColumn("__fix_row", F.lit(0)).select(*held, *about, *read)
         kinds = {name: _kind(log, name, places) for name in self.expressions}
         try:
-            wide = wide.select("*", *[F.expr(text).alias(f"__lakelog_said_{name}") for name, text in self.expressions.items()])
             wide = wide.select(
-                "*", *[F.col(quoted(f"__lakelog_said_{name}")).cast(kind).alias(f"__lakelog_set_{name}") for name, kind in kinds.items()]
+                "*", *[F.expr(text).alias(f"__lakelog_said_{name}") for name, text in self.expressions.items()]
+            )
+            wide = wide.select(
+                "*",
+                *[
+                    F.col(quoted(f"__lakelog_said_{name}")).cast(kind).alias(f"__lakelog_set_{name}")
+                    for name, kind in kinds.items()
+                ],
             )
             _require_whole(wide, kinds)
         except InvalidRequest:
@@ -127,15 +142,17 @@ class Fix:
             if name in self.expressions:
                 columns[source] = F.col(f"__lakelog_set_{name}")
         for side, kind in (("key", log.types.key), ("value", log.types.value)):
-            touched = {inner: name for name, (where, inner) in places.items() if where == side and name in self.expressions}
+            touched = {
+                inner: name for name, (where, inner) in places.items() if where == side and name in self.expressions
+            }
             if touched:
                 columns[side] = _packed(columns[side], kind, touched, stays=side == "value")
                 if side == "key" and "_partition" not in self.expressions:
                     # A record that its key had brought to its partition goes to that of its new key.
                     old, partition = F.col(quoted("__lakelog_kept_key")), columns["partition"]
-                    columns["partition"] = F.when(partition == partition_of(log, old), partition_of(log, columns["key"])).otherwise(
-                        partition
-                    )
+                    columns["partition"] = F.when(
+                        partition == partition_of(log, old), partition_of(log, columns["key"])
+                    ).otherwise(partition)
         return wide.select(*[column.alias(name) for name, column in columns.items()])
 
     def text(self) -> str | None:
@@ -177,7 +194,17 @@ def _require_whole(wide: DataFrame, kinds: Mapping[str, DataType | str]) -> None
 def _lost(said: Column, have: DataType, want: DataType | str) -> Column | None:
     """Whether a value is changed by the type that it gets; None where it never is. What becomes FLOAT or DOUBLE is the nearest such number."""
     from pyspark.sql import functions as F
-    from pyspark.sql.types import ByteType, DateType, DecimalType, IntegerType, LongType, NumericType, ShortType, StringType, TimestampType
+    from pyspark.sql.types import (
+        ByteType,
+        DateType,
+        DecimalType,
+        IntegerType,
+        LongType,
+        NumericType,
+        ShortType,
+        StringType,
+        TimestampType,
+    )
 
     if isinstance(want, str):
         want = IntegerType() if want == KINDS["_partition"] else StringType()
@@ -202,7 +229,8 @@ def _packed(old: Column, kind: DataType, touched: Mapping[str, str], *, stays: b
     if not isinstance(kind, StructType):
         return F.col(f"__lakelog_set_{touched['']}")
     fields = {
-        one.name: F.col(quoted(f"__lakelog_set_{touched[one.name]}")) if one.name in touched else old[one.name] for one in kind.fields
+        one.name: F.col(quoted(f"__lakelog_set_{touched[one.name]}")) if one.name in touched else old[one.name]
+        for one in kind.fields
     }
     any_set = old.isNotNull() if stays else F.lit(False)
     for column in fields.values():

@@ -26,8 +26,11 @@ DOORS = ("append", "merge", "table")
 SEVERITIES = ("critical", "warning", "info")
 DEFAULT = "default"
 ROWS, UNIQUE, QUERY, FIGURE = (
-    "expect_rows_to_satisfy", "expect_groups_to_be_unique", "expect_query_to_return_no_rows", "expect_figure_to_be_between",
-)  # fmt: skip
+    "expect_rows_to_satisfy",
+    "expect_groups_to_be_unique",
+    "expect_query_to_return_no_rows",
+    "expect_figure_to_be_between",
+)
 # lakelog's own types: arguments that must be there, and those that may.
 OWN: dict[str, tuple[set[str], set[str]]] = {
     ROWS: ({"name", "expression"}, {"mostly"}),
@@ -38,7 +41,17 @@ OWN: dict[str, tuple[set[str], set[str]]] = {
 # What is counted at each door anyway.
 FIGURES = {
     "append": ("records", "quarantined", "quarantined_share"),
-    "merge": ("records", "inserted", "updated", "deleted", "late", "live_before", "live_after", "deleted_share", "drop_share"),
+    "merge": (
+        "records",
+        "inserted",
+        "updated",
+        "deleted",
+        "late",
+        "live_before",
+        "live_after",
+        "deleted_share",
+        "drop_share",
+    ),
     "table": ("keys", "live", "tombstones"),
 }
 
@@ -99,7 +112,11 @@ class Suite:
     def rules(self, *, quarantine: bool) -> RowRules:
         """The checks of single rows as the pass over the records takes them, in their order; behind them what counts rows that they are not about."""
         rules = [RowRule(one.name, one.condition or "", one.splits) for one in self.row_checks]
-        beside = [RowRule(one.beside, one.applies, splits=False, counts_alone=True) for one in self.row_checks if one.applies is not None]
+        beside = [
+            RowRule(one.beside, one.applies, splits=False, counts_alone=True)
+            for one in self.row_checks
+            if one.applies is not None
+        ]
         return RowRules((*rules, *beside), quarantine)
 
 
@@ -120,17 +137,23 @@ def suite(topic: str, door: str, files: Sequence[tuple[str, str]]) -> Suite:
             try:
                 checks.append(replace(_check(one, door), where=f"{where}, expectation {number}"))
             except InvalidConfig as error:
-                raise InvalidConfig(f"{where}, expectation {number}: {error}", file=where, expectation=number) from error
+                raise InvalidConfig(
+                    f"{where}, expectation {number}: {error}", file=where, expectation=number
+                ) from error
     # Counts are told apart by these names, those of the rows that a rule is not about too.
     names = [name for one in checks for name in ([one.name] if one.applies is None else [one.name, one.beside])]
     twice = sorted({name for name in names if names.count(name) > 1})
     if twice:
-        raise InvalidConfig(f"The suites of {topic} at the door {door} have two rules called {twice[0]}: give one another name.")
+        raise InvalidConfig(
+            f"The suites of {topic} at the door {door} have two rules called {twice[0]}: give one another name."
+        )
     made = Suite(topic, door, tuple(checks), hashlib.sha256("\n".join(text for _, text in files).encode()).hexdigest())
     count = len(made.rules(quarantine=False).rules)
     if count > MOST:
         twice_counted = " One with mostly may count twice." if count > len(made.row_checks) else ""
-        raise InvalidConfig(f"{topic}: {count} row rules at the door {door}, at most {MOST}: join some with AND.{twice_counted}")
+        raise InvalidConfig(
+            f"{topic}: {count} row rules at the door {door}, at most {MOST}: join some with AND.{twice_counted}"
+        )
     return made
 
 
@@ -162,7 +185,11 @@ def _number(text: str) -> float:
 
 def _expectations(where: str, document: Any) -> list[Any]:
     """The expectations of a suite's document."""
-    if not isinstance(document, dict) or not isinstance(document.get("expectations"), list) or not isinstance(document.get("name"), str):
+    if (
+        not isinstance(document, dict)
+        or not isinstance(document.get("expectations"), list)
+        or not isinstance(document.get("name"), str)
+    ):
         raise InvalidConfig(f'{where}: a suite is {{"name": …, "expectations": […]}}.', file=where)
     _known(where, document, ("name", "expectations", "meta", "notes"))
     return list(document["expectations"])
@@ -227,7 +254,9 @@ def _require_own(kind: str, kwargs: Mapping[str, Any], door: str) -> None:
                 f"{kind}: there is no figure {kwargs['figure']!r} at the door {door}.{hint} Known: {', '.join(FIGURES[door])}."
             )
         bounds = [kwargs.get(name) for name in ("min_value", "max_value")]
-        if bounds == [None, None] or any(isinstance(one, bool) or not isinstance(one, (int, float, type(None))) for one in bounds):
+        if bounds == [None, None] or any(
+            isinstance(one, bool) or not isinstance(one, (int, float, type(None))) for one in bounds
+        ):
             raise InvalidConfig(f"{kind}: min_value and max_value are numbers, at least one of them.")
         rowwise.require_order(bounds[0], bounds[1])
 
@@ -235,5 +264,7 @@ def _require_own(kind: str, kwargs: Mapping[str, Any], door: str) -> None:
 def _made_name(kind: str, kwargs: Mapping[str, Any]) -> str:
     """The name of an expectation that has none: its type without ``expect_``, and what it is about."""
     about = [str(kwargs[name]) for name in ("column", "column_A", "column_B") if name in kwargs]
-    about += [",".join(map(str, kwargs[name])) for name in ("columns", "column_list") if isinstance(kwargs.get(name), list)]
+    about += [
+        ",".join(map(str, kwargs[name])) for name in ("columns", "column_list") if isinstance(kwargs.get(name), list)
+    ]
     return f"{kind.removeprefix('expect_')}({', '.join(about)})" if about else kind.removeprefix("expect_")

@@ -113,7 +113,9 @@ class QualityVerbs:
         self.refresh()
         target = path or self.log.config.text("quality.suites").strip()
         if not target:
-            raise InvalidRequest(f"{self.name}: where are the suites to be written? Name the folder, or set quality.suites.")
+            raise InvalidRequest(
+                f"{self.name}: where are the suites to be written? Name the folder, or set quality.suites."
+            )
         return profile.write(self.log, target, now=self.clock())
 
     def _with_verdicts(self, found: TopicStatus) -> TopicStatus:
@@ -246,7 +248,9 @@ class QualityVerbs:
         gate = None if source == [] else self._append_gate(whole=True, now=self.clock())
         if gate is not None:
             gate.requeue = True
-            gate.suite = replace(gate.suite, checks=tuple(check for check in gate.suite.row_checks if check.mostly >= 1))
+            gate.suite = replace(
+                gate.suite, checks=tuple(check for check in gate.suite.row_checks if check.mostly >= 1)
+            )
         return self._append(source, FileOptions(), replace(options, gate=gate))
 
     def drop(

@@ -43,18 +43,51 @@ def record(log: TopicLog, verdict: Verdict, *, now: int) -> None:
     """Add a verdict. Cost: one small commit; the first one of a lake makes the table."""
     time, table = as_datetime(now), table_of(log.root)
     details = {
-        "records": verdict.records, "quarantined": verdict.quarantined, "from": _keyed(verdict.from_offsets), "to": _keyed(verdict.to_offsets),
-        "reason": verdict.reason, "accepts": verdict.accepts, "epochs": _keyed(verdict.to_epochs), "batches": _keyed(verdict.to_batches),
-    }  # fmt: skip
+        "records": verdict.records,
+        "quarantined": verdict.quarantined,
+        "from": _keyed(verdict.from_offsets),
+        "to": _keyed(verdict.to_offsets),
+        "reason": verdict.reason,
+        "accepts": verdict.accepts,
+        "epochs": _keyed(verdict.to_epochs),
+        "batches": _keyed(verdict.to_batches),
+    }
     common = (verdict.run, log.uuid, verdict.topic, verdict.door, verdict.version)
     rows: list[tuple[Any, ...]] = [
-        (*common, None, None, None, verdict.outcome, None, None, verdict.records, None, None, verdict.suite, time, json.dumps(details))
+        (
+            *common,
+            None,
+            None,
+            None,
+            verdict.outcome,
+            None,
+            None,
+            verdict.records,
+            None,
+            None,
+            verdict.suite,
+            time,
+            json.dumps(details),
+        )
     ]
     rows += [
-        (*common, one.rule, one.type, one.severity, one.outcome, one.observed, one.description, one.checked, one.failing, json.dumps(one.keys),
-         verdict.suite, time, None)
+        (
+            *common,
+            one.rule,
+            one.type,
+            one.severity,
+            one.outcome,
+            one.observed,
+            one.description,
+            one.checked,
+            one.failing,
+            json.dumps(one.keys),
+            verdict.suite,
+            time,
+            None,
+        )
         for one in verdict.findings
-    ]  # fmt: skip
+    ]
     frame = frames.small_frame(log.spark, COLUMNS, rows).coalesce(1)
     with interpreted(log.spark):
         if table_properties.read(log.spark, table) is None:
@@ -122,8 +155,9 @@ def run(log: TopicLog, identity: str) -> Verdict:
         newest = [one.run for one in known[:5]]
         raise NotFound(
             f"{log.name}: there is no run {identity!r}, or there are several. Newest runs: {', '.join(newest) or 'none'}.",
-            name="RUN_NOT_FOUND", existing=newest,
-        )  # fmt: skip
+            name="RUN_NOT_FOUND",
+            existing=newest,
+        )
     return found[0]
 
 
@@ -139,7 +173,9 @@ def last(log: TopicLog) -> tuple[Verdict | None, int | None]:
         return None, None
     of_runs = found.filter("rule IS NULL").withColumn("ms", F.unix_millis("at"))
     good = (F.col("door") == "table") & (F.col("outcome") == PASSED)
-    figures = of_runs.agg(F.max_by(F.struct("*"), "ms").alias("newest"), F.max(F.when(good, F.col("version"))).alias("good"))
+    figures = of_runs.agg(
+        F.max_by(F.struct("*"), "ms").alias("newest"), F.max(F.when(good, F.col("version"))).alias("good")
+    )
     with tables.door(table_of(log.root)), interpreted(log.spark):
         row = figures.collect()[0]
     newest = _verdicts([row["newest"]])[0] if row["newest"] is not None else None
@@ -162,14 +198,15 @@ def _verdicts(listed: Sequence[Row]) -> list[Verdict]:
                     row["checked"],
                     row["failing"],
                     json.loads(row["keys"] or "[]"),
-                )  # fmt: skip
+                )
             )
     made = []
     for row in listed:
         if row["rule"] is None:
             said = json.loads(row["details"] or "{}")
             starts, ends, epochs, batches = (
-                {int(index): one for index, one in (said.get(edge) or {}).items()} for edge in ("from", "to", "epochs", "batches")
+                {int(index): one for index, one in (said.get(edge) or {}).items()}
+                for edge in ("from", "to", "epochs", "batches")
             )
             made.append(
                 Verdict(
@@ -189,6 +226,6 @@ def _verdicts(listed: Sequence[Row]) -> list[Verdict]:
                     said.get("accepts"),
                     epochs,
                     batches,
-                )  # fmt: skip
+                )
             )
     return made

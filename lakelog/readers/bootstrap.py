@@ -45,7 +45,9 @@ class Bootstrap:
     snapshot: str | None = None
 
 
-def bootstrap(log: TopicLog, end: LogEnd, held: Progress, place: SnapshotPlace, rows: Callable[[SnapshotPlace], DataFrame]) -> Bootstrap:
+def bootstrap(
+    log: TopicLog, end: LogEnd, held: Progress, place: SnapshotPlace, rows: Callable[[SnapshotPlace], DataFrame]
+) -> Bootstrap:
     """A snapshot, or the latest table as it is, with its position.
 
     Args:
@@ -88,9 +90,10 @@ def _require_usable(log: TopicLog, end: LogEnd, held: Progress, place: SnapshotP
     if not usable(states, end.ends(), [place_of(held)]):
         remedy = "Merge, then begin with the latest table: a key was erased from records that are not merged yet."
     raise OffsetOutOfRange(
-        f"{log.name}: {place} does not do for a reader: the log no longer tells all that came after it. {remedy}", starts=end.starts(),
+        f"{log.name}: {place} does not do for a reader: the log no longer tells all that came after it. {remedy}",
+        starts=end.starts(),
         ends=dict(place.ends),
-    )  # fmt: skip
+    )
 
 
 def at_version(log: TopicLog, version: int) -> SnapshotPlace:
@@ -126,13 +129,18 @@ def require_rule(log: TopicLog, rule: OrderingRule, what: str) -> None:
     if rule != log.rule:
         raise Refused(
             f"{log.name}: {what} was made under the rule {rule}, the topic now says {log.rule}: the log from there on does not give the latest table."
-            " Name a snapshot that was made under the present rule, or none.", name="RULE_CHANGED", expected=str(log.rule), actual=str(rule),
-        )  # fmt: skip
+            " Name a snapshot that was made under the present rule, or none.",
+            name="RULE_CHANGED",
+            expected=str(log.rule),
+            actual=str(rule),
+        )
 
 
 def place_of(held: Progress, version: int | None = None) -> SnapshotPlace:
     """The state of silver that has a progress, as a snapshot."""
-    return SnapshotPlace(max(mark.epoch for mark in held.marks.values()), held.next, version=held.version if version is None else version)
+    return SnapshotPlace(
+        max(mark.epoch for mark in held.marks.values()), held.next, version=held.version if version is None else version
+    )
 
 
 def current(log: TopicLog) -> Progress:

@@ -28,25 +28,42 @@ def lag(log: TopicLog, end: LogEnd, groups: Sequence[Registration], *, now: int)
 
 
 def told(
-    topic: str, end: LogEnd, groups: Sequence[Registration], behind: Mapping[str, tuple[int, int | None]], *, versioned: bool, now: int
-) -> Lag:  # fmt: skip
+    topic: str,
+    end: LogEnd,
+    groups: Sequence[Registration],
+    behind: Mapping[str, tuple[int, int | None]],
+    *,
+    versioned: bool,
+    now: int,
+) -> Lag:
     """`lag`, of what is known: of a group that is behind, how many records it has not read, and when the first of them was appended."""
     found = [_lag_of(end, group, *behind.get(group.group, (0, None)), now, versioned) for group in groups]
     return Lag(topic, end.ends(), end.epoch, sorted(found, key=lambda one: (-sum(one.offsets.values()), one.group)))
 
 
 def _lag_of(end: LogEnd, group: Registration, records: int, first: int | None, now: int, versioned: bool) -> GroupLag:
-    distance = {index: max(tail.end - group.position.offsets.get(index, 0), 0) for index, tail in sorted(end.tails.items())}
+    distance = {
+        index: max(tail.end - group.position.offsets.get(index, 0), 0) for index, tail in sorted(end.tails.items())
+    }
     age = None if first is None else now - first
     return GroupLag(
-        group.group, group.position, distance, records, age, group.committed_ms, group.expires_ms, not group.holds(now),
+        group.group,
+        group.position,
+        distance,
+        records,
+        age,
+        group.committed_ms,
+        group.expires_ms,
+        not group.holds(now),
         _answer(end, group.position, versioned),
-    )  # fmt: skip
+    )
 
 
 def _answer(end: LogEnd, position: Position, versioned: bool) -> str:
     answers = {
-        positions.stands(tail.state, tail.end, position.offsets.get(index, 0), position.epoch, versioned=versioned).answer
+        positions.stands(
+            tail.state, tail.end, position.offsets.get(index, 0), position.epoch, versioned=versioned
+        ).answer
         for index, tail in end.tails.items()
     }
     return next(answer for answer in (SNAPSHOT, DIVERGING, VALID) if answer in answers)
@@ -75,9 +92,20 @@ def _behind(log: TopicLog, end: LogEnd, groups: Sequence[Registration]) -> dict[
         )
     spans = frames.small_frame(log.spark, "w_group STRING, w_partition INT, w_low BIGINT, w_high BIGINT", waiting)
     rows = past.pinned(log.spark, log.table, end.version).filter((F.col("segment") >= 0) & F.col("control").isNull())
-    rows = rows.filter(F.col("partition").isin(sorted({one[1] for one in waiting})) & (F.col("offset") >= min(one[2] for one in waiting)))
-    inside = (F.col("partition") == F.col("w_partition")) & (F.col("offset") >= F.col("w_low")) & (F.col("offset") < F.col("w_high"))
-    joined = rows.select("partition", "offset", F.unix_millis("appended_at").alias("ms")).join(F.broadcast(spans), inside)
+    rows = rows.filter(
+        F.col("partition").isin(sorted({one[1] for one in waiting}))
+        & (F.col("offset") >= min(one[2] for one in waiting))
+    )
+    inside = (
+        (F.col("partition") == F.col("w_partition"))
+        & (F.col("offset") >= F.col("w_low"))
+        & (F.col("offset") < F.col("w_high"))
+    )
+    joined = rows.select("partition", "offset", F.unix_millis("appended_at").alias("ms")).join(
+        F.broadcast(spans), inside
+    )
     with tables.door(log.table):
-        counted = joined.groupBy("w_group").agg(F.count(F.lit(1)).alias("records"), F.min("ms").alias("first")).collect()
+        counted = (
+            joined.groupBy("w_group").agg(F.count(F.lit(1)).alias("records"), F.min("ms").alias("first")).collect()
+        )
     return {row["w_group"]: row for row in counted}

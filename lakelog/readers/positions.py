@@ -40,7 +40,9 @@ class Registration:
     @classmethod
     def of(cls, row: Mapping[str, Any], config: TopicConfig) -> Registration:
         """A registration from a row's group_id, offsets, epoch, uuid and ``ms``."""
-        position = Position.from_dict({"offsets": json.loads(row["offsets"]), "epoch": row["epoch"], "uuid": row["uuid"]})
+        position = Position.from_dict(
+            {"offsets": json.loads(row["offsets"]), "epoch": row["epoch"], "uuid": row["uuid"]}
+        )
         return cls(row["group_id"], position, row["ms"], row["ms"] + config.number("offsets.retention.ms"))
 
     def holds(self, now: int) -> bool:
@@ -77,7 +79,9 @@ def _rows(log: TopicLog, frame: DataFrame) -> DataFrame:
     from pyspark.sql import functions as F
 
     mine = frame.filter((F.col("topic") == log.name) & (F.col("uuid") == log.uuid))
-    return mine.select("group_id", "offsets", "epoch", "uuid", F.unix_millis("committed_at").alias("ms")).orderBy("group_id")
+    return mine.select("group_id", "offsets", "epoch", "uuid", F.unix_millis("committed_at").alias("ms")).orderBy(
+        "group_id"
+    )
 
 
 def commit(log: TopicLog, group: str, position: Position, *, now: int) -> Registration:
@@ -110,4 +114,6 @@ def forget(log: TopicLog, group: str) -> bool:
     """Take a group's registration away. Returns whether there was one. Cost: as `commit`."""
     if _stored(log).read(log.spark) is None:
         return False
-    return _stored(log).merge(log.spark, [_row(log, group, "", 0, 0)], on=_is_group(log), clauses="WHEN MATCHED THEN DELETE")
+    return _stored(log).merge(
+        log.spark, [_row(log, group, "", 0, 0)], on=_is_group(log), clauses="WHEN MATCHED THEN DELETE"
+    )

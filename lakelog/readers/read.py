@@ -62,7 +62,11 @@ def _none(log: TopicLog) -> DataFrame:
     from pyspark.sql import functions as F
 
     kinds = {field.name: field.dataType for field in schema(log.types)}
-    return log.spark.range(1).filter(F.lit(False)).select(*[F.lit(None).cast(kinds[name]).alias(name) for name in RECORD_COLUMNS])
+    return (
+        log.spark.range(1)
+        .filter(F.lit(False))
+        .select(*[F.lit(None).cast(kinds[name]).alias(name) for name in RECORD_COLUMNS])
+    )
 
 
 def follow(read: Callable[[Position], Fetched], position: Position, wait: float | None) -> Iterator[Fetched]:
@@ -93,5 +97,8 @@ def offset_for(log: TopicLog, end: LogEnd, ms: int) -> dict[int, int]:
 
     rows = bronze.records(log, at=end.version).filter(F.col("timestamp") >= F.timestamp_millis(F.lit(ms)))
     with tables.door(log.table):
-        found = {row["partition"]: row["first"] for row in rows.groupBy("partition").agg(F.min("offset").alias("first")).collect()}
+        found = {
+            row["partition"]: row["first"]
+            for row in rows.groupBy("partition").agg(F.min("offset").alias("first")).collect()
+        }
     return {index: found.get(index, tail.end) for index, tail in sorted(end.tails.items())}

@@ -73,9 +73,10 @@ def require_valid(log: TopicLog, end: LogEnd, position: Position, snapshots: Sna
         InvalidRequest: as `validate`.
     """
     beyond = [
-        (index, offset) for index, offset in position.offsets.items()
+        (index, offset)
+        for index, offset in position.offsets.items()
         if index in end.tails and position.epoch == end.tails[index].epoch and offset > end.tails[index].end
-    ]  # fmt: skip
+    ]
     _require_fitting(log, end, position)
     if beyond:
         raise _out_of_range(log, end, *beyond[0], None)
@@ -86,11 +87,21 @@ def require_valid(log: TopicLog, end: LogEnd, position: Position, snapshots: Sna
         raise FencedEpoch(
             f"{log.name}: the log was restored since epoch {position.epoch}: what was read of partition {index} from offset {back[index]} on is no"
             f" longer in it. Undo what came of it and go on from {found.position.to_json()}, or bootstrap anew.",
-            expected=found.position.to_dict(), actual=position.to_dict(), partition=index, offset=back[index], epoch=end.epoch,
-        )  # fmt: skip
+            expected=found.position.to_dict(),
+            actual=position.to_dict(),
+            partition=index,
+            offset=back[index],
+            epoch=end.epoch,
+        )
     if found.answer == SNAPSHOT:
-        index = next(index for index, tail in sorted(end.tails.items()) if _stands(log, position, index, end).answer == SNAPSHOT)
-        place = None if found.ends is None else SnapshotPlace(found.epoch or 0, found.ends, version=found.version, id=found.snapshot)
+        index = next(
+            index for index, tail in sorted(end.tails.items()) if _stands(log, position, index, end).answer == SNAPSHOT
+        )
+        place = (
+            None
+            if found.ends is None
+            else SnapshotPlace(found.epoch or 0, found.ends, version=found.version, id=found.snapshot)
+        )
         raise _out_of_range(log, end, index, position.offsets[index], place)
 
 
@@ -108,7 +119,10 @@ def require_within(log: TopicLog, end: LogEnd, partition: int | None, offset: in
         OffsetOutOfRange: below the log start it names the snapshot to load.
     """
     wanted = sorted(end.tails) if partition is None else [partition]
-    first, last = min(wanted, key=lambda index: end.tails[index].state.start), max(wanted, key=lambda index: end.tails[index].end)
+    first, last = (
+        min(wanted, key=lambda index: end.tails[index].state.start),
+        max(wanted, key=lambda index: end.tails[index].end),
+    )
     if offset > end.tails[last].end:
         raise _out_of_range(log, end, last, offset, None)
     if offset < end.tails[first].state.start:
@@ -130,7 +144,12 @@ def _said(log: TopicLog, found: Answer) -> Validated:
     if one is None:
         return Validated(log.name, found.answer, found.offset, found.epoch)
     return Validated(
-        log.name, found.answer, epoch=one.epoch, snapshot=one.name or one.id, ends=dict(sorted(one.ends.items())), version=one.version
+        log.name,
+        found.answer,
+        epoch=one.epoch,
+        snapshot=one.name or one.id,
+        ends=dict(sorted(one.ends.items())),
+        version=one.version,
     )
 
 
@@ -151,7 +170,9 @@ def _require_fitting(log: TopicLog, end: LogEnd, position: Position) -> None:
 
 def _require_partition(log: TopicLog, partition: int) -> None:
     if not 0 <= partition < log.partitions:
-        raise InvalidRequest(f"{log.name}: there is no partition {partition}; partitions are 0 to {log.partitions - 1}.")
+        raise InvalidRequest(
+            f"{log.name}: there is no partition {partition}; partitions are 0 to {log.partitions - 1}."
+        )
 
 
 def _require_epoch(log: TopicLog, end: LogEnd, epoch: int) -> None:
@@ -159,7 +180,9 @@ def _require_epoch(log: TopicLog, end: LogEnd, epoch: int) -> None:
         raise InvalidRequest(f"{log.name}: epoch {epoch}: the topic is in epoch {end.epoch}.")
 
 
-def _out_of_range(log: TopicLog, end: LogEnd, partition: int, offset: int, snapshot: SnapshotPlace | None) -> OffsetOutOfRange:
+def _out_of_range(
+    log: TopicLog, end: LogEnd, partition: int, offset: int, snapshot: SnapshotPlace | None
+) -> OffsetOutOfRange:
     """The refusal of a read, with what is to be done."""
     tail = end.tails[partition]
     start, log_end, deletes_from = tail.state.start, tail.end, tail.state.deletes_from
@@ -177,8 +200,18 @@ def _out_of_range(log: TopicLog, end: LogEnd, partition: int, offset: int, snaps
         )
     more: dict[str, Any] = {}
     if snapshot is not None:
-        more = {"snapshot": snapshot.point, "version": snapshot.version, "ends": dict(snapshot.ends), "epoch": snapshot.epoch}
+        more = {
+            "snapshot": snapshot.point,
+            "version": snapshot.version,
+            "ends": dict(snapshot.ends),
+            "epoch": snapshot.epoch,
+        }
     return OffsetOutOfRange(
-        f"{log.name}: offset {offset} is out of range: {why}.{todo}", partition=partition, offset=offset, start=start, end=log_end,
-        deletes_from=deletes_from, **more,
-    )  # fmt: skip
+        f"{log.name}: offset {offset} is out of range: {why}.{todo}",
+        partition=partition,
+        offset=offset,
+        start=start,
+        end=log_end,
+        deletes_from=deletes_from,
+        **more,
+    )

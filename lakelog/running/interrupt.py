@@ -30,7 +30,9 @@ class Interrupted(LakelogError):
 
     def __init__(self, number: int) -> None:
         by = NAMES.get(signal.Signals(number), "a signal")
-        super().__init__(f"Stopped by {by}. What was under way is written as a whole, or not at all: `lakelog status` tells.")
+        super().__init__(
+            f"Stopped by {by}. What was under way is written as a whole, or not at all: `lakelog status` tells."
+        )
         self.exit_code = 128 + number
 
 

@@ -61,9 +61,13 @@ class Lease:
     def told(self) -> dict[str, Any]:
         """What an error says of it."""
         return {
-            "lease": self.number, "run": self.run, "host": self.holder.host, "pid": self.holder.pid,
-            "since": as_datetime(self.since).isoformat(), "until": as_datetime(self.until).isoformat(),
-        }  # fmt: skip
+            "lease": self.number,
+            "run": self.run,
+            "host": self.holder.host,
+            "pid": self.holder.pid,
+            "since": as_datetime(self.since).isoformat(),
+            "until": as_datetime(self.until).isoformat(),
+        }
 
     def row(self) -> tuple[Any, ...]:
         """The lease in the columns of the table."""
@@ -72,7 +76,13 @@ class Lease:
 
 
 def acquire(
-    lake: Lake, topic: str, run: str, *, lease_ms: int = LEASE_MS, wait_ms: int = 0, tell: Callable[[str], None] = lambda text: None
+    lake: Lake,
+    topic: str,
+    run: str,
+    *,
+    lease_ms: int = LEASE_MS,
+    wait_ms: int = 0,
+    tell: Callable[[str], None] = lambda text: None,
 ) -> Lease:
     """Take a topic's lease.
 
@@ -96,7 +106,9 @@ def acquire(
             if time.monotonic() >= until:
                 raise under_way(last, lake.clock(), waited=wait_ms > 0)
             if not waiting:
-                tell(f"{topic}: waiting for {last.holder}, which runs it since {as_datetime(last.since):%Y-%m-%d %H:%M:%S} UTC")
+                tell(
+                    f"{topic}: waiting for {last.holder}, which runs it since {as_datetime(last.since):%Y-%m-%d %H:%M:%S} UTC"
+                )
             waiting = True
             time.sleep(min(PAUSE, max(until - time.monotonic(), 0.1)))
         now = lake.clock()
@@ -107,7 +119,9 @@ def acquire(
             )
         if _written(lake, mine):
             return mine
-    raise Conflict(f"{topic}: other writers of {table_of(lake.root)} were first {ATTEMPTS} times. Nothing was done; try again later.")
+    raise Conflict(
+        f"{topic}: other writers of {table_of(lake.root)} were first {ATTEMPTS} times. Nothing was done; try again later."
+    )
 
 
 def _written(lake: Lake, mine: Lease) -> bool:
@@ -115,10 +129,12 @@ def _written(lake: Lake, mine: Lease) -> bool:
     number = "get_json_object({}.report, '$.number')"
     try:
         done = tables.merge(
-            frames.small_frame(lake.spark, RUNS, [mine.row()]).coalesce(1), table_of(lake.root),
+            frames.small_frame(lake.spark, RUNS, [mine.row()]).coalesce(1),
+            table_of(lake.root),
             on=f"t.verb = '{VERB}' AND t.topic = s.topic AND {number.format('t')} = {number.format('s')}",
-            clauses="WHEN NOT MATCHED THEN INSERT *", scatter=False,
-        )  # fmt: skip
+            clauses="WHEN NOT MATCHED THEN INSERT *",
+            scatter=False,
+        )
     except Conflict as error:
         if error.name == LOCKED:
             raise
@@ -142,8 +158,10 @@ def prolonged(lake: Lake, mine: Lease, *, lease_ms: int = LEASE_MS) -> Lease:
     if last is not None and last.number > mine.number:
         raise Conflict(
             f"{mine.topic}: this run went on for longer than its lease, and {last.holder} has taken the next one. This one stops: every step that"
-            " is done stands, the other run does the rest.", name=LOST, **last.told(),
-        )  # fmt: skip
+            " is done stands, the other run does the rest.",
+            name=LOST,
+            **last.told(),
+        )
     longer = replace(mine, until=now + lease_ms)
     try:
         tables.append(frames.small_frame(lake.spark, RUNS, [longer.row()]).coalesce(1), table_of(lake.root))
@@ -151,7 +169,9 @@ def prolonged(lake: Lake, mine: Lease, *, lease_ms: int = LEASE_MS) -> Lease:
         if error.name == LOCKED:
             raise
         # A lease is a courtesy: it is prolonged at the next look.
-        logging.getLogger("lakelog").warning("%s: another commit was before the lease %d was prolonged", mine.topic, mine.number)
+        logging.getLogger("lakelog").warning(
+            "%s: another commit was before the lease %d was prolonged", mine.topic, mine.number
+        )
         return mine
     return longer
 
@@ -172,7 +192,15 @@ def newest(spark: SparkSession, table: TableRef, topic: str) -> Lease | None:
     if not found:
         return None
     row = found[0]
-    return Lease(topic, row["number"], row["run_id"], Holder.of(json.loads(row["report"])), row["since"], row["until"], bool(row["ended"]))
+    return Lease(
+        topic,
+        row["number"],
+        row["run_id"],
+        Holder.of(json.loads(row["report"])),
+        row["since"],
+        row["until"],
+        bool(row["ended"]),
+    )
 
 
 def table_of(root: str) -> TableRef:
@@ -190,5 +218,6 @@ def under_way(last: Lease, now: int, *, waited: bool) -> Conflict:
     again = "Run again later." if waited else "Run again later, or let this one wait (wait_ms=600_000)."
     return Conflict(
         f"{last.topic}: another run is under way: {last.holder} holds lease {last.number} since {since}, {term}. Nothing was done. {again}{remedy}",
-        name=NAME, **last.told(),
-    )  # fmt: skip
+        name=NAME,
+        **last.told(),
+    )

@@ -26,17 +26,26 @@ def place(topic: Topic) -> dict[str, Any]:
     except Exception:
         return {}
     return {
-        "bronze": end.version, "silver": latest.version, "epoch": end.epoch,
+        "bronze": end.version,
+        "silver": latest.version,
+        "epoch": end.epoch,
         "ends": {str(index): offset for index, offset in end.ends().items()},
         "merged": {str(index): offset for index, offset in sorted(latest.next.items())},
-    }  # fmt: skip
+    }
 
 
 def configuration(topic: Topic, sources: Sequence[Source]) -> str:
     """SHA-256 of what decides what a run does: the topic's types and effective settings, and its sources."""
     described = topic.describe()
     settings = {one["name"]: one["value"] for one in described.config}
-    said = [described.uuid, described.key, described.value, described.partitions, settings, [dataclasses.asdict(one) for one in sources]]
+    said = [
+        described.uuid,
+        described.key,
+        described.value,
+        described.partitions,
+        settings,
+        [dataclasses.asdict(one) for one in sources],
+    ]
     return hashlib.sha256(json.dumps(said, sort_keys=True, default=str).encode()).hexdigest()
 
 

@@ -34,8 +34,14 @@ def require_writable(option: str, file: str | os.PathLike[str] | None) -> None:
     if file is None:
         return
     folder = Path(file).absolute().parent
-    if not folder.is_dir() or not os.access(folder, os.W_OK | os.X_OK) or (Path(file).exists() and not Path(file).is_file()):
-        raise InvalidRequest(f"{option}{file}: it cannot be written there. Nothing was done. Name a file in a folder that can be written.")
+    if (
+        not folder.is_dir()
+        or not os.access(folder, os.W_OK | os.X_OK)
+        or (Path(file).exists() and not Path(file).is_file())
+    ):
+        raise InvalidRequest(
+            f"{option}{file}: it cannot be written there. Nothing was done. Name a file in a folder that can be written."
+        )
 
 
 def write(file: str | os.PathLike[str], text: str) -> None:
@@ -83,7 +89,11 @@ def metrics(made: Run, before: str = "") -> str:
 
 def _overdue_ms(made: Run) -> list[int]:
     """For how long the partitions that were not cleaned are overdue, at most; nothing of a run that did not come to its clean."""
-    reports = [one.report for one in made.steps if one.step == "clean" and isinstance(one.report, dict) and "partitions" in one.report]
+    reports = [
+        one.report
+        for one in made.steps
+        if one.step == "clean" and isinstance(one.report, dict) and "partitions" in one.report
+    ]
     return [max(map(still_overdue_ms, report["partitions"]), default=0) for report in reports]
 
 
@@ -94,7 +104,9 @@ def _success(text: str, labels: str) -> float | None:
 
 def _root(text: str, topic: str) -> str:
     """The root of a topic's figures; empty where there are none."""
-    found = re.search(rf'^lakelog_run_\w+\{{root="((?:[^"\\\n]|\\.)*)",topic="{re.escape(_escaped(topic))}"', text, re.MULTILINE)
+    found = re.search(
+        rf'^lakelog_run_\w+\{{root="((?:[^"\\\n]|\\.)*)",topic="{re.escape(_escaped(topic))}"', text, re.MULTILINE
+    )
     return re.sub(r"\\(.)", lambda sign: "\n" if sign[1] == "n" else sign[1], found[1]) if found else ""
 
 

@@ -108,7 +108,9 @@ def run(
     try:
         try:
             with _retries(course):
-                _steps(lake, name, sources, course, watcher, signals, identity, lookup, wait_ms=wait_ms, lease_ms=lease_ms)
+                _steps(
+                    lake, name, sources, course, watcher, signals, identity, lookup, wait_ms=wait_ms, lease_ms=lease_ms
+                )
         finally:
             # What is left is to tell of it.
             signals.defer()
@@ -117,11 +119,27 @@ def run(
     after = {} if signals.session_ended() or course.topic is None else place(course.topic)
     outcome = DONE if error is None else INTERRUPTED if error.name == "INTERRUPTED" else FAILED
     made = Run(
-        identity, name, lake.root, outcome, 0 if error is None else error.exit_code, as_datetime(started), as_datetime(lake.clock()),
-        round(time.monotonic() - begun, 3), course.configuration, versions(None if signals.session_ended() else lake), course.before, after,
-        course.steps, course.counts, course.octets, course.retries, None if error is None else error.to_dict(), True,
-        None if course.lease is None else course.lease.number, lookup.file,
-    )  # fmt: skip
+        identity,
+        name,
+        lake.root,
+        outcome,
+        0 if error is None else error.exit_code,
+        as_datetime(started),
+        as_datetime(lake.clock()),
+        round(time.monotonic() - begun, 3),
+        course.configuration,
+        versions(None if signals.session_ended() else lake),
+        course.before,
+        after,
+        course.steps,
+        course.counts,
+        course.octets,
+        course.retries,
+        None if error is None else error.to_dict(),
+        True,
+        None if course.lease is None else course.lease.number,
+        lookup.file,
+    )
     recorded = runs.record(lake.root, made, None if signals.session_ended() else lake.spark)
     if isinstance(recorded, str) and signals.late is not None:
         # Ctrl-C ends Spark's process too.
@@ -156,9 +174,25 @@ def not_begun(
     # As a lake's root is written: figures of another one are other figures.
     root, now = root.rstrip("/") or root, as_datetime(clock())
     made = Run(
-        uuid.uuid4().hex, name, root, INTERRUPTED if error.name == "INTERRUPTED" else FAILED, error.exit_code, now, now, 0.0, None, versions(None),
-        {}, {}, [], {}, {}, [], error.to_dict(), True,
-    )  # fmt: skip
+        uuid.uuid4().hex,
+        name,
+        root,
+        INTERRUPTED if error.name == "INTERRUPTED" else FAILED,
+        error.exit_code,
+        now,
+        now,
+        0.0,
+        None,
+        versions(None),
+        {},
+        {},
+        [],
+        {},
+        {},
+        [],
+        error.to_dict(),
+        True,
+    )
     made = replace(made, recorded=runs.record(root, made, None))
     _write_files(made, report, metrics)
     return made

@@ -74,7 +74,9 @@ def _by_spark(spark: SparkSession, table: TableRef, made: Run) -> None:
 def _by_delta_rs(table: TableRef, made: Run) -> None:
     """Spark may have written it before it ended."""
     with held(None, table):
-        known = native.Table(table).records(f"SELECT count(*) AS n FROM t WHERE verb = '{VERB}' AND run_id = '{made.run}'")  # noqa: S608
+        known = native.Table(table).records(
+            f"SELECT count(*) AS n FROM t WHERE verb = '{VERB}' AND run_id = '{made.run}'"  # noqa: S608
+        )
         if not known[0]["n"]:
             native.append(table, arrow(_row(made)))
 
@@ -112,4 +114,4 @@ def arrow(row: tuple[Any, ...]) -> pyarrow.Table:
     columns = [column.strip().split(" ") for column in RUNS.split(",")]
     return pyarrow.table(
         [[value] for value in row], schema=pyarrow.schema([(name, kinds[kind]) for name, kind in columns])
-    )  # fmt: skip
+    )

@@ -59,9 +59,10 @@ def append(work: Work, tell: Tell) -> Outcome:
         caught.details = {name: value for name, value in caught.details.items() if name not in ("taken", "sources")}
     files = sum(one["files"] for one in taken)
     counts = {
-        "files": files, "appended": sum(one["records"] for one in taken),
+        "files": files,
+        "appended": sum(one["records"] for one in taken),
         "quarantined": sum(batch["quarantined"] for one in taken for batch in one["batches"]),
-    }  # fmt: skip
+    }
     outcome = FAILED if error is not None else DONE if files else NOTHING
     return Outcome(
         outcome,
@@ -79,7 +80,17 @@ def merge(work: Work, tell: Tell) -> Outcome:
     work.merged = merged
     if merged.version is None:
         return Outcome(NOTHING, merged.to_dict(), "nothing to merge")
-    kinds = ("inserted", "updated", "deleted", "late", "late_after_delete", "duplicates", "invalid_versions", "ignored_deletes", "unkeyed")
+    kinds = (
+        "inserted",
+        "updated",
+        "deleted",
+        "late",
+        "late_after_delete",
+        "duplicates",
+        "invalid_versions",
+        "ignored_deletes",
+        "unkeyed",
+    )
     # Reports of runs are kept, and quote no keys that an erasure would have to find there.
     told = {name: value for name, value in merged.to_dict().items() if name != "late_after_delete_examples"}
     return Outcome(DONE, told, counts={"merged": merged.records, **{kind: getattr(merged, kind) for kind in kinds}})
@@ -100,7 +111,9 @@ def snapshot(work: Work, tell: Tell) -> Outcome:
         return Outcome(DONE, {"id": taken.id}, counts={"snapshots": int(taken.created)})
     if merged.snapshot_error is not None:
         said = merged.snapshot_error
-        error = LakelogError(f"{merged.topic}: the snapshot that was due could not be taken: {said['message']}", name=said["error"])
+        error = LakelogError(
+            f"{merged.topic}: the snapshot that was due could not be taken: {said['message']}", name=said["error"]
+        )
         error.exit_code, error.retryable = said["exit_code"], said["exit_code"] == Conflict.exit_code
         return Outcome(FAILED, said, said["message"], error)
     if merged.snapshot is None:
@@ -113,7 +126,9 @@ def clean(work: Work, tell: Tell) -> Outcome:
     plan = work.topic.plan_cleaning(roll_idle=True)
     if not is_due(plan):
         reasons = ", ".join(f"{one.partition}: {one.reason}" for one in plan.partitions)
-        return Outcome(NOTHING, plan.to_dict(), f"nothing is due (partition {reasons})", octets={"log": plan.octets_before})
+        return Outcome(
+            NOTHING, plan.to_dict(), f"nothing is due (partition {reasons})", octets={"log": plan.octets_before}
+        )
     done = work.topic.clean(roll_idle=True)
     counts = {"removed": done.records, "expired": done.expired, "forgotten": done.forgotten}
     octets = {"log_before": done.octets_before, "log": done.octets_after}
@@ -137,4 +152,10 @@ def check(work: Work, tell: Tell) -> Outcome:
 
 
 # What runs, in this order.
-STEPS: dict[str, Callable[[Work, Tell], Outcome]] = {"append": append, "merge": merge, "snapshot": snapshot, "clean": clean, "check": check}
+STEPS: dict[str, Callable[[Work, Tell], Outcome]] = {
+    "append": append,
+    "merge": merge,
+    "snapshot": snapshot,
+    "clean": clean,
+    "check": check,
+}

@@ -81,7 +81,9 @@ def loses_nothing(log: TopicLog, version: int, *, now: int) -> bool:
     if brought >= silver.retention(log.config, needed_ms(ages, held, now=now)):
         return True
     oldest = max(ages.values())
-    return brought >= DAY_MS + max([min(oldest, silver.retention(log.config)), *(ages.get(one.version, oldest) for one in held)])
+    return brought >= DAY_MS + max(
+        [min(oldest, silver.retention(log.config)), *(ages.get(one.version, oldest) for one in held)]
+    )
 
 
 def require_longer(log: TopicLog, after: TopicConfig, *, now: int) -> None:
@@ -101,5 +103,6 @@ def require_longer(log: TopicLog, after: TopicConfig, *, now: int) -> None:
             raise InvalidConfig(
                 f"snapshot.retention.ms={after.number('snapshot.retention.ms')}: the snapshot {one.name} is kept until"
                 f" {as_datetime(one.kept_until).isoformat()}, longer than that. Nothing was changed. Delete that snapshot, or run maintain, which"
-                " gives one that is old a table of its own.", setting="snapshot.retention.ms",
-            )  # fmt: skip
+                " gives one that is old a table of its own.",
+                setting="snapshot.retention.ms",
+            )

@@ -61,7 +61,9 @@ def _note(end: LogEnd) -> str:
 def _optimized_log(log: TopicLog, end: LogEnd) -> tuple[int, int]:
     """Bronze's closed segments: nobody appends to them."""
     closed = [
-        f"(partition = {index} AND segment >= 0 AND segment < {tail.active})" for index, tail in sorted(end.tails.items()) if tail.active
+        f"(partition = {index} AND segment >= 0 AND segment < {tail.active})"
+        for index, tail in sorted(end.tails.items())
+        if tail.active
     ]
     return past.optimize(log.spark, log.table, " OR ".join(closed), user_metadata=_note(end)) if closed else (0, 0)
 
@@ -77,7 +79,10 @@ def _compacted_lake(log: TopicLog) -> dict[str, tuple[int, int]]:
     compacted = {}
     for name in OF_LAKE:
         table = TableRef.of(log.root, "_lakelog", name)
-        if table_properties.read(log.spark, table) is None or len(past.files(tables.read(log.spark, table))) < MANY_FILES:
+        if (
+            table_properties.read(log.spark, table) is None
+            or len(past.files(tables.read(log.spark, table))) < MANY_FILES
+        ):
             continue
         try:
             compacted[f"_lakelog/{name}"] = past.optimize(log.spark, table)
@@ -150,7 +155,9 @@ def own_table(log: TopicLog, one: Entry, name: str) -> bool:
             if _is_there(log, table):
                 return True
         _copy(log, one, table)
-    raise Conflict(f"{log.name}: others removed the copy of the snapshot {one.name or one.id.text} again and again. Try again.")
+    raise Conflict(
+        f"{log.name}: others removed the copy of the snapshot {one.name or one.id.text} again and again. Try again."
+    )
 
 
 def _is_there(log: TopicLog, table: TableRef) -> bool:

@@ -70,13 +70,19 @@ def target_of(log: TopicLog, to: Point) -> Target:
     except NotFound as error:
         raise NotFound(f"{log.name}: {to} cannot be restored: {error}", name="SNAPSHOT_NOT_FOUND") from error
     if state.uuid != log.uuid:
-        raise Damaged(f"{log.name}: version {place.version} of {log.silver} is the latest table of another log.", expected=log.uuid)
+        raise Damaged(
+            f"{log.name}: version {place.version} of {log.silver} is the latest table of another log.",
+            expected=log.uuid,
+        )
     if state.rule != log.rule:
         raise Refused(
             f"{log.name}: that state was made under the rule {state.rule}, the topic now says {log.rule}: later merges would not fit it. Nothing"
             f" was changed. Configure the topic to the rule {state.rule} first, restore, and then change the rule again with a rebuild; or choose"
-            " a snapshot that was made under the present rule.", name="RULE_CHANGED", expected=str(log.rule), actual=str(state.rule),
-        )  # fmt: skip
+            " a snapshot that was made under the present rule.",
+            name="RULE_CHANGED",
+            expected=str(log.rule),
+            actual=str(state.rule),
+        )
     return Target(place, place.version, state)
 
 
@@ -101,7 +107,9 @@ def cuts(log: TopicLog, target: Target, end: LogEnd, *, damaged: bool) -> dict[i
         stop, tail = mark.offset + 1, end.tails[index]
         shared = common_end(tail.state.epochs, mark.epoch, stop, forgotten=tail.state.forgotten)
         anew = shared < stop or stop < tail.state.start or stop > tail.end
-        found[index] = Cut(min(shared, stop), 0, stop, stop) if anew else Cut(stop, stop, min(tail.state.start, stop), stop)
+        found[index] = (
+            Cut(min(shared, stop), 0, stop, stop) if anew else Cut(stop, stop, min(tail.state.start, stop), stop)
+        )
         if not anew and stop > tail.state.start and (damaged or tail.state.cleaned > tail.state.start):
             doubtful.append(index)
     for index in lacking(log, target, end, doubtful):
@@ -123,7 +131,11 @@ def lacking(log: TopicLog, target: Target, end: LogEnd, partitions: Sequence[int
     held = bronze.records(log).select("partition", "offset")
     with tables.door(log.table):
         rows = (
-            wanted.select("partition", "offset").join(held, ["partition", "offset"], "left_anti").select("partition").distinct().collect()
+            wanted.select("partition", "offset")
+            .join(held, ["partition", "offset"], "left_anti")
+            .select("partition")
+            .distinct()
+            .collect()
         )
     return sorted(row["partition"] for row in rows)
 
@@ -141,25 +153,36 @@ def require_replay(log: TopicLog, target: Target, end: LogEnd) -> None:
         if tail.state.start > stop:
             raise OffsetOutOfRange(
                 f"{log.name}: log=keep replays partition {index} from offset {stop} on, but its log begins at {tail.state.start}. Nothing was"
-                " changed. Restore with log=truncate, or choose a later snapshot.", offset=stop, start=tail.state.start, end=tail.end,
-            )  # fmt: skip
+                " changed. Restore with log=truncate, or choose a later snapshot.",
+                offset=stop,
+                start=tail.state.start,
+                end=tail.end,
+            )
         if tail.state.records_from > stop:
             raise LogIncomplete(
                 f"{log.name}: {tail.state.gone}: the log cannot be replayed from offset {stop} on. Nothing was changed. Restore with log=truncate, or"
-                " choose a later snapshot.", expected=stop, actual=tail.state.records_from, partition=index,
-            )  # fmt: skip
+                " choose a later snapshot.",
+                expected=stop,
+                actual=tail.state.records_from,
+                partition=index,
+            )
         if tail.state.deletes_from > stop:
             raise LogIncomplete(
                 f"{log.name}: deletes of partition {index} between offset {stop} and {tail.state.deletes_from} have left the log: what they deleted"
                 " would come back. Nothing was changed. Restore with log=truncate, or choose a later snapshot.",
-                expected=stop, actual=tail.state.deletes_from, partition=index,
-            )  # fmt: skip
+                expected=stop,
+                actual=tail.state.deletes_from,
+                partition=index,
+            )
         shared = min(common_end(tail.state.epochs, mark.epoch, stop, forgotten=tail.state.forgotten), tail.end)
         if shared < stop:
             raise LogIncomplete(
                 f"{log.name}: the log of partition {index} has other records than the snapshot from offset {shared} on, or none: a restore or a"
-                " repair began another history there. Nothing was changed. Restore with log=truncate.", expected=stop, actual=shared, partition=index,
-            )  # fmt: skip
+                " repair began another history there. Nothing was changed. Restore with log=truncate.",
+                expected=stop,
+                actual=shared,
+                partition=index,
+            )
 
 
 def is_there_already(log: TopicLog, target: Target, end: LogEnd) -> bool:
@@ -173,7 +196,13 @@ def is_there_already(log: TopicLog, target: Target, end: LogEnd) -> bool:
 
 
 def report(
-    log: TopicLog, target: Target, found: Mapping[int, Cut], end: LogEnd, reached: Mapping[str, Mapping[int, int]], *, mode: str
+    log: TopicLog,
+    target: Target,
+    found: Mapping[int, Cut],
+    end: LogEnd,
+    reached: Mapping[str, Mapping[int, int]],
+    *,
+    mode: str,
 ) -> Restored:
     """What a restore does to a topic, as it is answered; what would be counted over all rows is left out (`counted`).
 
@@ -194,8 +223,14 @@ def report(
     anew = [index for index, cut in sorted(found.items()) if cut.anew]
     ends = dict(sorted(here.ends.items())) if mode == TRUNCATE else end.ends()
     epoch = end.epoch + 1 if mode == TRUNCATE else end.epoch
-    fenced = sorted(group for group, offsets in reached.items() if any(offsets.get(index, 0) > cut.leave for index, cut in found.items()))
-    return Restored(log.name, target.text, here.text, target.version, mode, epoch, ends, spans(found, end), anew, later, fenced)
+    fenced = sorted(
+        group
+        for group, offsets in reached.items()
+        if any(offsets.get(index, 0) > cut.leave for index, cut in found.items())
+    )
+    return Restored(
+        log.name, target.text, here.text, target.version, mode, epoch, ends, spans(found, end), anew, later, fenced
+    )
 
 
 def with_replay(log: TopicLog, target: Target, end: LogEnd, done: Restored) -> Restored:
@@ -227,7 +262,7 @@ def counted(log: TopicLog, target: Target, found: Mapping[int, Cut], done: Resto
         records = rows.count() if done.leaving else 0
     return dataclasses.replace(
         done, dry_run=True, records=records, added=keys["removed"], changed=keys["changed"], removed=keys["added"]
-    )  # fmt: skip
+    )
 
 
 def copy_name(place: Place) -> str | None:
@@ -242,4 +277,8 @@ def copy_table(log: TopicLog, name: str | None) -> TableRef | None:
 
 def spans(found: Mapping[int, Cut], end: LogEnd) -> dict[int, tuple[int, int]]:
     """Partition to [first offset, log end) of what leaves the log; partitions that lose nothing are left out."""
-    return {index: (cut.leave, end.tails[index].end) for index, cut in sorted(found.items()) if cut.leave < end.tails[index].end}
+    return {
+        index: (cut.leave, end.tails[index].end)
+        for index, cut in sorted(found.items())
+        if cut.leave < end.tails[index].end
+    }

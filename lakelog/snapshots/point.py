@@ -251,8 +251,9 @@ def naming(log: TopicLog, entry: Entry) -> Iterator[None]:
         name = entry.name or entry.id.text
         raise Damaged(
             f"{log.name}: the snapshot {name} cannot be read as a whole. Bring its files back, or delete it (delete_snapshot), then try again."
-            f" The error: {error}", snapshot=name,
-        ) from error  # fmt: skip
+            f" The error: {error}",
+            snapshot=name,
+        ) from error
 
 
 def require_same(topic: str, entry: Entry, held: Sequence[Mapping[str, Any]]) -> None:
@@ -261,9 +262,11 @@ def require_same(topic: str, entry: Entry, held: Sequence[Mapping[str, Any]]) ->
     if ends != dict(entry.id.ends) or max((row["epoch"] for row in held), default=None) != entry.id.epoch:
         raise NotFound(
             f"{topic}: the snapshot {entry.name or entry.id.text} is lost: silver's version {entry.version} holds another state. The latest table"
-            " was made anew since, and counts its versions from 0 again. Delete the snapshot, and take a new one.", name="SNAPSHOT_NOT_FOUND",
-            expected=entry.id.text, version=entry.version,
-        )  # fmt: skip
+            " was made anew since, and counts its versions from 0 again. Delete the snapshot, and take a new one.",
+            name="SNAPSHOT_NOT_FOUND",
+            expected=entry.id.text,
+            version=entry.version,
+        )
 
 
 def rows(log: TopicLog, point: Point) -> DataFrame:

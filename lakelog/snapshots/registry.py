@@ -79,10 +79,21 @@ class Entry:
 
         own = self.table(root)
         return Snapshot(
-            self.topic, self.id.text, self.id.epoch, dict(sorted(self.id.ends.items())), self.version, self.name, as_datetime(self.created),
-            None if self.kept_until is None else as_datetime(self.kept_until), self.note, str(OrderingRule.from_json(self.rule)),
-            "version" if own is None else "table", None if own is None else str(own), self.automatic, created,
-        )  # fmt: skip
+            self.topic,
+            self.id.text,
+            self.id.epoch,
+            dict(sorted(self.id.ends.items())),
+            self.version,
+            self.name,
+            as_datetime(self.created),
+            None if self.kept_until is None else as_datetime(self.kept_until),
+            self.note,
+            str(OrderingRule.from_json(self.rule)),
+            "version" if own is None else "table",
+            None if own is None else str(own),
+            self.automatic,
+            created,
+        )
 
     @classmethod
     def of(cls, row: Mapping[str, Any]) -> Entry:
@@ -96,9 +107,22 @@ class Entry:
         ends = json.dumps({str(index): end for index, end in sorted(self.id.ends.items())})
         times = [None if ms is None else as_datetime(ms) for ms in (self.created, self.kept_until)]
         return (
-            self.uuid, self.key, self.topic, self.name, self.id.text, self.id.epoch, ends, self.version, self.generation, self.rule, *times,
-            self.note, "version" if self.copy is None else "table", self.copy, self.automatic,
-        )  # fmt: skip
+            self.uuid,
+            self.key,
+            self.topic,
+            self.name,
+            self.id.text,
+            self.id.epoch,
+            ends,
+            self.version,
+            self.generation,
+            self.rule,
+            *times,
+            self.note,
+            "version" if self.copy is None else "table",
+            self.copy,
+            self.automatic,
+        )
 
 
 def table_of(root: str) -> TableRef:
@@ -118,7 +142,9 @@ def entries(spark: SparkSession, root: str, uuid: str | None = None) -> list[Ent
         return []
     if uuid is not None:
         rows = rows.filter(F.col("uuid") == uuid)
-    shown = rows.select(*READ, F.unix_millis("created_at").alias("created"), F.unix_millis("kept_until").alias("kept_until"))
+    shown = rows.select(
+        *READ, F.unix_millis("created_at").alias("created"), F.unix_millis("kept_until").alias("kept_until")
+    )
     with tables.door(table_of(root)), interpreted(spark):
         found = shown.collect()
     return in_order(Entry.of(row.asDict()) for row in found)
@@ -157,8 +183,9 @@ def named(topic: str, held: Sequence[Entry], text: str, *, any_point: bool = Fal
     others = f" A version of the latest table is possible too, or a time like {TIME}." if any_point else ""
     raise NotFound(
         f"{topic}: there is no snapshot {text}.{did_you_mean(text, names)} Snapshots: {', '.join(names) or 'none'}.{others}",
-        name="SNAPSHOT_NOT_FOUND", existing=names,
-    )  # fmt: skip
+        name="SNAPSHOT_NOT_FOUND",
+        existing=names,
+    )
 
 
 def add(spark: SparkSession, root: str, entry: Entry) -> bool:
@@ -187,7 +214,9 @@ def change(spark: SparkSession, root: str, *changed: Entry, when: str, columns: 
     """
     if not changed:
         return False
-    values = ", ".join([f"t.{name} = s.{name}" for name in columns] + ["t.kept_until = greatest(t.kept_until, s.kept_until)"])
+    values = ", ".join(
+        [f"t.{name} = s.{name}" for name in columns] + ["t.kept_until = greatest(t.kept_until, s.kept_until)"]
+    )
     return _merged(spark, root, changed, f"WHEN MATCHED AND {SAME} AND {when} THEN UPDATE SET {values}")
 
 
@@ -198,7 +227,10 @@ def keep_longer(spark: SparkSession, root: str, entry: Entry) -> bool:
 
 def put_in_place(spark: SparkSession, root: str, *changed: Entry) -> bool:
     """Put a state of a silver that was computed anew, or brought back since, in the place of an older one's. Returns False where none was older."""
-    other, older = "(t.generation <> s.generation OR t.rule <> s.rule)", "(t.generation < s.generation OR t.version < s.version)"
+    other, older = (
+        "(t.generation <> s.generation OR t.rule <> s.rule)",
+        "(t.generation < s.generation OR t.version < s.version)",
+    )
     return change(spark, root, *changed, when=f"{other} AND {older}", columns=STATE)
 
 
@@ -212,7 +244,12 @@ def copied(spark: SparkSession, root: str, before: Entry, name: str) -> bool:
 def remove(spark: SparkSession, root: str, gone: Sequence[Entry], *, as_known: bool = False) -> None:
     """Take entries out; those that are not there are passed over, ``as_known`` also those whose keep was extended. Cost and errors as `add`."""
     if gone:
-        _merged(spark, root, gone, f"WHEN MATCHED AND {SAME}{' AND t.kept_until <=> s.kept_until' if as_known else ''} THEN DELETE")
+        _merged(
+            spark,
+            root,
+            gone,
+            f"WHEN MATCHED AND {SAME}{' AND t.kept_until <=> s.kept_until' if as_known else ''} THEN DELETE",
+        )
 
 
 def forget(spark: SparkSession, root: str, uuid: str) -> None:
@@ -227,7 +264,9 @@ def kept_longer(entry: Entry, kept_until: int | None) -> Entry:
 
 
 def _merged(spark: SparkSession, root: str, changed: Sequence[Entry], clauses: str) -> bool:
-    return _stored(root).merge(spark, [one.row() for one in changed], on="t.uuid = s.uuid AND t.key = s.key", clauses=clauses)
+    return _stored(root).merge(
+        spark, [one.row() for one in changed], on="t.uuid = s.uuid AND t.key = s.key", clauses=clauses
+    )
 
 
 def _stored(root: str) -> SmallTable:

@@ -62,8 +62,14 @@ class Order:
         batches = {str(index): batch for index, batch in sorted(self.batches.items())}
         last = {str(index): epoch for index, epoch in sorted(self.last.items())}
         return {
-            "version": self.version, "copy": self.copy, "cuts": cuts, "batches": batches, "epoch": self.epoch, "last": last, "taken": self.taken,
-        }  # fmt: skip
+            "version": self.version,
+            "copy": self.copy,
+            "cuts": cuts,
+            "batches": batches,
+            "epoch": self.epoch,
+            "last": last,
+            "taken": self.taken,
+        }
 
 
 def order_of(target: Target, cuts: Mapping[int, Cut], epoch: int | None) -> Order:
@@ -73,8 +79,16 @@ def order_of(target: Target, cuts: Mapping[int, Cut], epoch: int | None) -> Orde
 
 
 def begin(
-    log: TopicLog, target: Target, cuts: Mapping[int, Cut], end: LogEnd, *, mode: str, damaged: bool = False, now: int, more: Lost = ()
-) -> Intent | None:  # fmt: skip
+    log: TopicLog,
+    target: Target,
+    cuts: Mapping[int, Cut],
+    end: LogEnd,
+    *,
+    mode: str,
+    damaged: bool = False,
+    now: int,
+    more: Lost = (),
+) -> Intent | None:
     """Write the intent into every partition of the log. Returns None when the log changed meanwhile, then nothing was written.
 
     Args:
@@ -132,19 +146,32 @@ def _cut(log: TopicLog, order: Order, intent: Intent, known: LogEnd, *, now: int
         for index, one in sorted(order.cuts.items()):
             before = end.tails[index].state
             # A mirror whose source began above the snapshot's end begins at that end: it holds nothing below.
-            kept = {name: min(getattr(before, name), one.end) for name in ("cleaned", "deletes_from", "records_from", "origin")}
+            kept = {
+                name: min(getattr(before, name), one.end)
+                for name in ("cleaned", "deletes_from", "records_from", "origin")
+            }
             if one.anew and index in order.last:
                 states[index] = before.begun_anew(
-                    identity, one.end, number=order.epoch, last=order.last[index], taken=order.taken, intent=intent, **kept
+                    identity,
+                    one.end,
+                    number=order.epoch,
+                    last=order.last[index],
+                    taken=order.taken,
+                    intent=intent,
+                    **kept,
                 )
             else:
-                states[index] = before.next_epoch(identity, one.end, number=order.epoch, intent=intent, start=one.start, **kept)
+                states[index] = before.next_epoch(
+                    identity, one.end, number=order.epoch, intent=intent, start=one.start, **kept
+                )
             if one.end > one.start:
                 batch = order.batches.get(index, intent.id)
                 ends.append(batch_rows.row(index, one.end, one.end - 1, before.epoch_at(one.end - 1), 0, batch))
         if cut(log, end, states, order.cuts, ends, order.last, now=now):
             return
-    raise Conflict(f"{log.name}: other writers kept the log from being cut. Try again: any writing command goes on with the restore.")
+    raise Conflict(
+        f"{log.name}: other writers kept the log from being cut. Try again: any writing command goes on with the restore."
+    )
 
 
 def _bring_back(log: TopicLog, order: Order, intent: Intent, known: LogEnd, *, now: int) -> LogEnd:
@@ -164,7 +191,10 @@ def _bring_back(log: TopicLog, order: Order, intent: Intent, known: LogEnd, *, n
             if not stands(log, version, _overwrite(log, order, anew=anew), now=now):
                 continue
             erased.sweep(log.spark, log.silver, log.uuid, erased.entries(log.spark, log.root, log.uuid))
-            properties = {**silver.table_settings(log), **silver.delta_properties(log.config, keeping.kept_ms(log, now=now))}
+            properties = {
+                **silver.table_settings(log),
+                **silver.delta_properties(log.config, keeping.kept_ms(log, now=now)),
+            }
             held = table_properties.read(log.spark, log.silver) or {}
             if any(held.get(name) != text for name, text in properties.items()):
                 table_properties.change(log.spark, log.silver, properties)
@@ -178,9 +208,12 @@ def _bring_back(log: TopicLog, order: Order, intent: Intent, known: LogEnd, *, n
         except (NotFound, Damaged) as error:
             raise Damaged(
                 f"{log.name}: a restore was begun, and silver's version {order.version} cannot be brought back, its files were removed: {error} Run"
-                " verify with repair: it gives that restore up, and computes the latest table anew.", version=order.version,
-            ) from error  # fmt: skip
-    raise Conflict(f"{log.name}: other writers kept silver from being restored. Try again: any writing command goes on with it.")
+                " verify with repair: it gives that restore up, and computes the latest table anew.",
+                version=order.version,
+            ) from error
+    raise Conflict(
+        f"{log.name}: other writers kept silver from being restored. Try again: any writing command goes on with it."
+    )
 
 
 def _version(log: TopicLog) -> int:
@@ -226,7 +259,11 @@ def _restored(log: TopicLog) -> str | None:
 def _wanted(log: TopicLog, order: Order) -> Progress:
     """What the control rows of the state say."""
     copy = copy_table(log, order.copy)
-    return stored(log.spark, copy) if copy is not None else control_of(log, past.pinned(log.spark, log.silver, order.version))
+    return (
+        stored(log.spark, copy)
+        if copy is not None
+        else control_of(log, past.pinned(log.spark, log.silver, order.version))
+    )
 
 
 def _overwrite(log: TopicLog, order: Order, *, anew: bool) -> int | None:

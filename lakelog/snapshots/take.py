@@ -29,9 +29,18 @@ MANY_GENERATIONS = 1_000_000
 
 
 def take(
-    log: TopicLog, state: Progress, version: int, end: LogEnd, *, name: str | None, keep: int | None, note: str | None, now: int,
-    automatic: bool = False, earlier: bool = False,
-) -> Snapshot:  # fmt: skip
+    log: TopicLog,
+    state: Progress,
+    version: int,
+    end: LogEnd,
+    *,
+    name: str | None,
+    keep: int | None,
+    note: str | None,
+    now: int,
+    automatic: bool = False,
+    earlier: bool = False,
+) -> Snapshot:
     """Enter a state of silver in the registry.
 
     Args:
@@ -83,7 +92,9 @@ def take(
             older = [one for one in same if _is_older(one, entry, earlier=earlier)]
             registry.put_in_place(log.spark, log.root, *[_replaced(one, entry) for one in older])
             return entry.result(log.root, created=not same or bool(older))
-    raise Conflict(f"{log.name}: the registry changed {ATTEMPTS} times while the snapshot was taken. Nothing was created; try again.")
+    raise Conflict(
+        f"{log.name}: the registry changed {ATTEMPTS} times while the snapshot was taken. Nothing was created; try again."
+    )
 
 
 def require_free(log: TopicLog, name: str, end: Callable[[], LogEnd]) -> None:
@@ -112,21 +123,40 @@ def _exists(held: Entry, asked: SnapshotId) -> Refused:
     return Refused(
         f"{held.topic}: the name {held.name} is taken by the snapshot {held.id.text} of {as_datetime(held.created).isoformat()}."
         " Nothing was created. Choose another name, or delete that one first.",
-        name="SNAPSHOT_EXISTS", expected=asked.text, actual=held.id.text,
-    )  # fmt: skip
+        name="SNAPSHOT_EXISTS",
+        expected=asked.text,
+        actual=held.id.text,
+    )
 
 
 def _entry(
-    log: TopicLog, state: Progress, version: int, *, name: str | None, keep: int | None, note: str | None, now: int, automatic: bool
+    log: TopicLog,
+    state: Progress,
+    version: int,
+    *,
+    name: str | None,
+    keep: int | None,
+    note: str | None,
+    now: int,
+    automatic: bool,
 ) -> Entry:
     kept_until = None
     if name is not None:
         retention = log.config.number("snapshot.retention.ms")
         kept_until = until(now, (FOREVER if retention < 0 else retention) if keep is None else keep)
     return Entry(
-        log.name, log.uuid, name, state.snapshot_id, version, state.generation, state.rule.to_json(), now, kept_until, note,
+        log.name,
+        log.uuid,
+        name,
+        state.snapshot_id,
+        version,
+        state.generation,
+        state.rule.to_json(),
+        now,
+        kept_until,
+        note,
         automatic=automatic,
-    )  # fmt: skip
+    )
 
 
 def _below(log: TopicLog, entry: Entry, end: LogEnd, partition: int) -> Snapshot:
@@ -135,8 +165,10 @@ def _below(log: TopicLog, entry: Entry, end: LogEnd, partition: int) -> Snapshot
         raise Refused(
             f"{log.name}: the log of partition {partition} begins at offset {end.starts()[partition]}, above the state that ends at"
             f" {entry.id.ends[partition]}: it can no longer be named. Nothing was created. Name the present state.",
-            name="SNAPSHOT_BELOW_LOG_START", expected=entry.id.ends[partition], actual=end.starts()[partition],
-        )  # fmt: skip
+            name="SNAPSHOT_BELOW_LOG_START",
+            expected=entry.id.ends[partition],
+            actual=end.starts()[partition],
+        )
     return entry.result(log.root)
 
 
@@ -185,7 +217,9 @@ def automatically(log: TopicLog, merged: Merged, end: LogEnd, *, now: int) -> Me
         return merged if taken is None else replace(merged, snapshot=taken.id)
     except LakelogError as error:
         logging.getLogger("lakelog").warning("%s: no snapshot was taken after the merge: %s", log.name, error)
-        return replace(merged, snapshot_error={"error": error.name, "message": str(error), "exit_code": error.exit_code})
+        return replace(
+            merged, snapshot_error={"error": error.name, "message": str(error), "exit_code": error.exit_code}
+        )
 
 
 def overdue(log: TopicLog, *, now: int) -> Snapshot | None:
@@ -203,17 +237,26 @@ def overdue(log: TopicLog, *, now: int) -> Snapshot | None:
         return None
     version = tables.newest_version(log.spark, log.silver)
     merged_at = last_merged(log.spark, log.silver, version)
-    return None if merged_at is None else _where_due(log, version, log_end(log), merged_at=merged_at, now=now, moved=False)
+    return (
+        None if merged_at is None else _where_due(log, version, log_end(log), merged_at=merged_at, now=now, moved=False)
+    )
 
 
 def takes_any(log: TopicLog) -> bool:
     """Whether the topic is configured to take snapshots by itself."""
-    return bool(log.config.number("max.snapshot.interval.ms") or log.config.number("max.record.bytes.between.snapshots"))
+    return bool(
+        log.config.number("max.snapshot.interval.ms") or log.config.number("max.record.bytes.between.snapshots")
+    )
 
 
-def _where_due(log: TopicLog, version: int, end: LogEnd, *, merged_at: int, now: int, moved: bool = True) -> Snapshot | None:
+def _where_due(
+    log: TopicLog, version: int, end: LogEnd, *, merged_at: int, now: int, moved: bool = True
+) -> Snapshot | None:
     """The snapshot of silver at a version, where one was due when it was merged; without ``moved`` none at the end offsets of the last one."""
-    interval, octets = log.config.number("max.snapshot.interval.ms"), log.config.number("max.record.bytes.between.snapshots")
+    interval, octets = (
+        log.config.number("max.snapshot.interval.ms"),
+        log.config.number("max.record.bytes.between.snapshots"),
+    )
     state = stored(log.spark, log.silver, version)
     last = newest(registry.entries(log.spark, log.root, log.uuid), end)
     before = last.id.ends if last is not None else {index: tail.state.origin for index, tail in end.tails.items()}
@@ -230,9 +273,13 @@ def newest(held: Sequence[Entry], end: LogEnd) -> Entry | None:
     """The newest snapshot on the log's present history: the greatest id among those whose records the log once gave as they are."""
     states = {index: tail.state for index, tail in end.tails.items()}
     here = [
-        one for one in held
-        if all(is_on(states[index].epochs, one.id.epoch, stop, forgotten=states[index].forgotten) for index, stop in one.id.ends.items())
-    ]  # fmt: skip
+        one
+        for one in held
+        if all(
+            is_on(states[index].epochs, one.id.epoch, stop, forgotten=states[index].forgotten)
+            for index, stop in one.id.ends.items()
+        )
+    ]
     return max(here, key=lambda one: (one.id.order, one.created), default=None)
 
 

@@ -45,7 +45,9 @@ class SnapshotVerbs:
         def _ready(self, *, pin: bool = False) -> LogEnd: ...
         def _reached(self) -> dict[str, dict[int, int]]: ...
 
-    def snapshot(self, name: str | None = None, *, keep: Keep = None, note: str | None = None, at: Point = None) -> Snapshot:
+    def snapshot(
+        self, name: str | None = None, *, keep: Keep = None, note: str | None = None, at: Point = None
+    ) -> Snapshot:
         """Merge, then make the merged state a snapshot: it can be queried (``latest(at=…)``), compared (`diff`) and restored.
 
         Writers go on meanwhile; the snapshot ends on whole commits. Its id are the end offsets of all partitions and the epoch. Where one of
@@ -90,14 +92,20 @@ class SnapshotVerbs:
                 if state.uuid != self.log.uuid:
                     raise Damaged(
                         f"{self.name}: version {version} of {self.log.silver} is the latest table of another log. Nothing was created. Name a"
-                        " later version, or none: then the present state is taken.", expected=self.log.uuid, actual=state.uuid,
-                    )  # fmt: skip
+                        " later version, or none: then the present state is taken.",
+                        expected=self.log.uuid,
+                        actual=state.uuid,
+                    )
             if version is not None and state.uuid == self.log.uuid:
                 break
         else:
-            raise Conflict(f"{self.name}: other merges kept the snapshot from being taken. Nothing was created; try again.")
+            raise Conflict(
+                f"{self.name}: other merges kept the snapshot from being taken. Nothing was created; try again."
+            )
         earlier = at is not None
-        taken = take.take(self.log, state, version, end, name=name, keep=kept, note=note, now=self.clock(), earlier=earlier)
+        taken = take.take(
+            self.log, state, version, end, name=name, keep=kept, note=note, now=self.clock(), earlier=earlier
+        )
         maintain.leave_out_erased(self.log, name)
         LOGGER.info("%s: snapshot %s %s", self.name, taken.name or taken.id, "taken" if taken.created else "was there")
         return taken
@@ -163,9 +171,12 @@ class SnapshotVerbs:
             return []
         config, newest = self.log.config, take.newest(held, log_end(self.log))
         keys = expired(
-            [one.kept for one in held], newest.key if newest else None, now=self.clock(),
-            retention_ms=config.number("snapshot.retention.ms"), count=config.number("snapshot.retention.count"),
-        )  # fmt: skip
+            [one.kept for one in held],
+            newest.key if newest else None,
+            now=self.clock(),
+            retention_ms=config.number("snapshot.retention.ms"),
+            count=config.number("snapshot.retention.count"),
+        )
         gone = [one for one in held if one.key in keys]
         if gone and not dry_run:
             registry.remove(self.log.spark, self.log.root, gone, as_known=True)
@@ -182,7 +193,9 @@ class SnapshotVerbs:
             return None
         held = registry.entries(self.log.spark, self.log.root, self.log.uuid)
         others = [point.place_of(one) for one in held if one.key != entry.key]
-        if positions.covering(states, end.ends(), others) or not positions.covering(states, end.ends(), [point.place_of(entry)]):
+        if positions.covering(states, end.ends(), others) or not positions.covering(
+            states, end.ends(), [point.place_of(entry)]
+        ):
             return None
         return (
             f"{gone}, and no other snapshot holds them: verify cannot recompute the latest table, nor repair compute it anew, until the next one is"
@@ -223,7 +236,9 @@ class SnapshotVerbs:
         self.refresh()
         return point.diff(self.log, before, after)
 
-    def restore(self, to: Point, *, log: str = plan.TRUNCATE, dry_run: bool = False, unless_there: bool = False) -> Restored:
+    def restore(
+        self, to: Point, *, log: str = plan.TRUNCATE, dry_run: bool = False, unless_there: bool = False
+    ) -> Restored:
         """Bring the latest table back to a snapshot, a version of silver or a time; all or nothing.
 
         ``truncate``: the records beyond it leave the log and are kept in quarantine (reason RESTORED), the log ends where the snapshot does, and
@@ -272,7 +287,9 @@ class SnapshotVerbs:
                 restore.carry_out(self.log, log_end(self.log), intent, now=self.clock())
                 LOGGER.info("%s: restored to %s, log %s", self.name, report.to, log)
                 return replace(report, epoch=intent.arguments["epoch"] or report.epoch)
-        raise Conflict(f"{self.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later.")
+        raise Conflict(
+            f"{self.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later."
+        )
 
     def _restorable(self, log: str, *, dry_run: bool) -> tuple[LogEnd, bool]:
         """The log's end, and whether it was restored, or records of it deleted, by hand, which a truncating restore ends: it begins a new epoch."""

@@ -12,7 +12,9 @@ from lakelog.sources.kafka_source import KafkaSource
 from lakelog.topic import Topic
 
 
-def append_from(topic: Topic, sources: Sequence[Source], *, tell: Callable[[int, int], None] = lambda done, total: None) -> list[Taken]:
+def append_from(
+    topic: Topic, sources: Sequence[Source], *, tell: Callable[[int, int], None] = lambda done, total: None
+) -> list[Taken]:
     """Append what the log does not hold yet of some sources.
 
     Args:

@@ -19,10 +19,24 @@ from lakelog.sources.kafka_source import KafkaSource, is_uri, of_settings, of_ur
 # Names of files that somebody is still writing; ._COPYING_, compared in small letters, is how Hadoop names its copies under way.
 UNFINISHED_STARTS, UNFINISHED_ENDS = ("_", "."), (".tmp", ".part", "._copying_")
 KINDS = {
-    "directory": str, "table": str, "name": str, "pattern": str, "recursive": bool, "format": str, "delimiter": str, "encoding": str,
-    "null": str, "starting_version": int, "kafka": str, "bootstrap_servers": str, "mirror": bool, "decode": dict, "options": dict,
-    "starting_offsets": dict, "max_offsets": int,
-}  # fmt: skip
+    "directory": str,
+    "table": str,
+    "name": str,
+    "pattern": str,
+    "recursive": bool,
+    "format": str,
+    "delimiter": str,
+    "encoding": str,
+    "null": str,
+    "starting_version": int,
+    "kafka": str,
+    "bootstrap_servers": str,
+    "mirror": bool,
+    "decode": dict,
+    "options": dict,
+    "starting_offsets": dict,
+    "max_offsets": int,
+}
 # What a source is, and the settings of such a source alone.
 OF: dict[str, tuple[str, ...]] = {
     "directory": ("pattern", "recursive", "format", "delimiter", "encoding", "null"),
@@ -68,7 +82,9 @@ class DirectorySource:
 
     def is_unfinished(self, name: str) -> bool:
         """Whether a file's name says that it is still being written."""
-        return any(part.startswith(UNFINISHED_STARTS) for part in name.split("/")) or name.lower().endswith(UNFINISHED_ENDS)
+        return any(part.startswith(UNFINISHED_STARTS) for part in name.split("/")) or name.lower().endswith(
+            UNFINISHED_ENDS
+        )
 
 
 @dataclass(frozen=True)
@@ -129,9 +145,13 @@ def parsed(said: Any, *, where: str, folder: Any) -> tuple[Source, ...]:
         InvalidConfig: naming what is not understood.
     """
     if not isinstance(said, list):
-        raise InvalidConfig(f'{where} must be a list of sources: ["./in"], or [{{directory = "./in", pattern = "*.csv"}}].', setting=where)
+        raise InvalidConfig(
+            f'{where} must be a list of sources: ["./in"], or [{{directory = "./in", pattern = "*.csv"}}].',
+            setting=where,
+        )
     found = tuple(
-        _one({"directory": item} if isinstance(item, str) else item, f"{where}[{place}]", folder) for place, item in enumerate(said)
+        _one({"directory": item} if isinstance(item, str) else item, f"{where}[{place}]", folder)
+        for place, item in enumerate(said)
     )
     require_distinct(found, where)
     return found

@@ -67,7 +67,11 @@ def look(topic: Topic, source: DirectorySource) -> Listing:
 
 def require_same(topic: str, source: DirectorySource, file: File, entry: Entry) -> None:
     """Refuse a file that is not the one that was taken under its name. Cost: none where its size and time are as they were; else it is read."""
-    if file.size == entry.size and file.modified == entry.modified and file.modified // 1_000_000 < entry.taken_ms - SURELY_LATER_MS:
+    if (
+        file.size == entry.size
+        and file.modified == entry.modified
+        and file.modified // 1_000_000 < entry.taken_ms - SURELY_LATER_MS
+    ):
         return
     content = content_of(file).digest
     if content == entry.content:
@@ -76,11 +80,17 @@ def require_same(topic: str, source: DirectorySource, file: File, entry: Entry) 
         f"{topic}: {file.path} is no longer the file that was taken under this name: {entry.size} octets then, {file.size} now, with another"
         " content. Nothing was written. If its records are to be appended too, give the file another name; else put the old content back, or"
         " move the file out of the directory.",
-        name="SOURCE_FILE_CHANGED", expected=entry.content, actual=content, source=str(source), file=file.name,
-    )  # fmt: skip
+        name="SOURCE_FILE_CHANGED",
+        expected=entry.content,
+        actual=content,
+        source=str(source),
+        file=file.name,
+    )
 
 
-def take(topic: Topic, source: DirectorySource, *, tell: Callable[[int, int], None] = lambda done, total: None) -> Taken:
+def take(
+    topic: Topic, source: DirectorySource, *, tell: Callable[[int, int], None] = lambda done, total: None
+) -> Taken:
     """Append the files of a directory that the topic's log does not hold yet.
 
     Args:
@@ -119,7 +129,9 @@ def take(topic: Topic, source: DirectorySource, *, tell: Callable[[int, int], No
         raise
 
 
-def _append(topic: Topic, source: DirectorySource, batch: Mapping[str, tuple[File, Content]], epoch: int) -> Appended | None:
+def _append(
+    topic: Topic, source: DirectorySource, batch: Mapping[str, tuple[File, Content]], epoch: int
+) -> Appended | None:
     """The append of a batch; None where what is left must be looked at again (`appended`)."""
 
     def unchanged() -> None:
@@ -128,14 +140,22 @@ def _append(topic: Topic, source: DirectorySource, batch: Mapping[str, tuple[Fil
                 raise Refused(
                     f"{topic.name}: {file.path} was changed while it was read: somebody is still writing it. Nothing of it was written. Write files"
                     " under a name that begins with _ or ends in .tmp, and rename them when they are complete; then run again.",
-                    name="SOURCE_CHANGED", source=str(source), file=file.name,
-                )  # fmt: skip
+                    name="SOURCE_CHANGED",
+                    source=str(source),
+                    file=file.name,
+                )
 
     entries = [Entry(name, file.size, content.digest, file.modified) for name, (file, content) in batch.items()]
     return appended(
-        topic, [file.path for file, _ in batch.values()], SourceToken.of(source.identity, entries, unchanged), epoch, format=source.format,
-        delimiter=source.delimiter, encoding=source.encoding, null=source.null,
-    )  # fmt: skip
+        topic,
+        [file.path for file, _ in batch.values()],
+        SourceToken.of(source.identity, entries, unchanged),
+        epoch,
+        format=source.format,
+        delimiter=source.delimiter,
+        encoding=source.encoding,
+        null=source.null,
+    )
 
 
 def appended(topic: Topic, records: Any, token: SourceToken | None, epoch: int, **how: Any) -> Appended | None:
@@ -153,7 +173,9 @@ def appended(topic: Topic, records: Any, token: SourceToken | None, epoch: int, 
 
 def _batches(topic: Topic, source: DirectorySource, files: list[File]) -> Iterator[dict[str, tuple[File, Content]]]:
     """The files in their order, in runs that are one append each; each file is read when its batch is made."""
-    alone = bool(topic.config.text("quality.suites").strip()) and topic.config.text("quality.on.failure") == "quarantine"
+    alone = (
+        bool(topic.config.text("quality.suites").strip()) and topic.config.text("quality.on.failure") == "quarantine"
+    )
     batch: dict[str, tuple[File, Content]] = {}
     kind: object = None
     octets = 0
@@ -182,14 +204,23 @@ def _kind(source: DirectorySource, file: File, content: Content) -> object:
 
 def _batch(answer: Appended, batch: Mapping[str, tuple[File, Content]]) -> TakenBatch:
     octets = sum(file.size for file, _ in batch.values())
-    return TakenBatch(list(batch), octets, answer.version, answer.records, answer.offsets, answer.quarantined, answer.run)
+    return TakenBatch(
+        list(batch), octets, answer.version, answer.records, answer.offsets, answer.quarantined, answer.run
+    )
 
 
 def _taken(topic: str, source: DirectorySource, done: list[TakenBatch], listing: Listing) -> Taken:
     return Taken(
-        topic, str(source), sum(len(one.names) for one in done), sum(one.octets for one in done), sum(one.records for one in done),
-        joined([one.offsets for one in done]), done, listing.known, listing.passed_over,
-    )  # fmt: skip
+        topic,
+        str(source),
+        sum(len(one.names) for one in done),
+        sum(one.octets for one in done),
+        sum(one.records for one in done),
+        joined([one.offsets for one in done]),
+        done,
+        listing.known,
+        listing.passed_over,
+    )
 
 
 def joined(spans: list[dict[int, tuple[int, int]]]) -> dict[int, tuple[int, int]]:

@@ -121,14 +121,18 @@ def _mirrored(topic: Topic, source: KafkaSource, connection: Connection, ends: M
         offsets.require_starts(topic.name, source, starts, ends)
         if _begin(topic, source, end, starts):
             return {index: tail.end for index, tail in sorted(log_end(topic.log).tails.items())}
-    raise Conflict(f"{topic.name}: other writers were first {ATTEMPTS} times in a row. Nothing was written; try again later.")
+    raise Conflict(
+        f"{topic.name}: other writers were first {ATTEMPTS} times in a row. Nothing was written; try again later."
+    )
 
 
 def _begin(topic: Topic, source: KafkaSource, end: LogEnd, firsts: Mapping[int, int]) -> bool:
     """Say in the log's state that it mirrors a source, from these offsets on; False where the log is no longer as known: it must be empty still."""
     require_writable(topic.log, end)
     identity = uuid.uuid4().hex
-    states = {index: tail.state.mirroring(identity, source.identity, firsts[index]) for index, tail in end.tails.items()}
+    states = {
+        index: tail.state.mirroring(identity, source.identity, firsts[index]) for index, tail in end.tails.items()
+    }
     return change_state(topic.log, end, states, "mirror", now=topic.clock(), of_state=False) is not None
 
 
@@ -158,12 +162,22 @@ def take(topic: Topic, source: KafkaSource, *, tell: Callable[[int, int], None] 
                 # Another process took some of it meanwhile, or the log was restored: what is left now?
                 late += 1
                 if late == ATTEMPTS:
-                    raise Conflict(f"{topic.name}: other processes took {source} first {ATTEMPTS} times in a row; try again later.")
+                    raise Conflict(
+                        f"{topic.name}: other processes took {source} first {ATTEMPTS} times in a row; try again later."
+                    )
                 position = look(topic, source)
                 at, known = position.at, position.known
                 continue
             done.append(
-                TakenBatch(step.names(source.topic), 0, answer.version, answer.records, answer.offsets, answer.quarantined, answer.run)
+                TakenBatch(
+                    step.names(source.topic),
+                    0,
+                    answer.version,
+                    answer.records,
+                    answer.offsets,
+                    answer.quarantined,
+                    answer.run,
+                )
             )
             at = known = step.ends
             count += sum(end - first for first, end in step.spans.values())
@@ -174,7 +188,9 @@ def take(topic: Topic, source: KafkaSource, *, tell: Callable[[int, int], None] 
         raise
 
 
-def _append(topic: Topic, source: KafkaSource, position: Position, known: Mapping[int, int], step: Step) -> Appended | None:
+def _append(
+    topic: Topic, source: KafkaSource, position: Position, known: Mapping[int, int], step: Step
+) -> Appended | None:
     """A step's append; None where another process was first, or the log was restored."""
     mirrored = Mirrored(source.identity, step.spans, known) if source.mirror else None
     token = None if source.mirror else SourceToken.of(source.identity, [offsets.entry(known, step)])
@@ -196,13 +212,17 @@ def _lost(topic: Topic, source: KafkaSource, position: Position, step: Step) -> 
     ends = kafka.ends(topic.spark, position.connection)
     offsets.require_not_replaced(topic.name, source, {index: first for index, (first, _) in step.read.items()}, ends)
     gone = {}
-    for index, first in kafka.firsts(topic.spark, position.connection, [index for index in step.read if index in ends], ends).items():
+    for index, first in kafka.firsts(
+        topic.spark, position.connection, [index for index in step.read if index in ends], ends
+    ).items():
         start = step.read[index][0]
         if first > start and _is_lost(topic, position.connection, index, start, min(first, ends[index])):
             gone[index] = (start, first)
     if gone:
         return offsets.lost(topic.name, source, gone)
-    return Conflict(f"{topic.name}: {source} removed messages while they were read. Nothing of them was written; try again.")
+    return Conflict(
+        f"{topic.name}: {source} removed messages while they were read. Nothing of them was written; try again."
+    )
 
 
 def _is_lost(topic: Topic, connection: Connection, index: int, start: int, end: int) -> bool:
@@ -216,4 +236,6 @@ def _is_lost(topic: Topic, connection: Connection, index: int, start: int, end: 
 
 def _taken(topic: str, source: KafkaSource, done: list[TakenBatch], at: Mapping[int, int]) -> Taken:
     records, spans = sum(one.records for one in done), joined([one.offsets for one in done])
-    return Taken(topic, str(source), len(done), 0, records, spans, list(done), kind="range", ends=dict(sorted(at.items())))
+    return Taken(
+        topic, str(source), len(done), 0, records, spans, list(done), kind="range", ends=dict(sorted(at.items()))
+    )

@@ -57,7 +57,9 @@ def of_uri(text: str) -> KafkaSource:
     """
     found = URI.fullmatch(text)
     if found is None:
-        raise InvalidConfig(f"{text}: write a topic of Kafka as kafka://HOST:PORT/TOPIC; servers are separated by commas.")
+        raise InvalidConfig(
+            f"{text}: write a topic of Kafka as kafka://HOST:PORT/TOPIC; servers are separated by commas."
+        )
     return KafkaSource(found[2], found[1])
 
 
@@ -74,11 +76,13 @@ def of_settings(said: Mapping[str, Any], where: str, folder: Any) -> KafkaSource
     """
     if "bootstrap_servers" not in said:
         raise InvalidConfig(
-            f'{where} needs bootstrap_servers: {{kafka = "{said["kafka"]}", bootstrap_servers = "broker:9092"}}.', setting=where
+            f'{where} needs bootstrap_servers: {{kafka = "{said["kafka"]}", bootstrap_servers = "broker:9092"}}.',
+            setting=where,
         )
     if not re.fullmatch(r"[A-Za-z0-9._-]+", said["kafka"]):
         raise InvalidConfig(
-            f"{where}.kafka: {said['kafka']} is no topic of Kafka's: letters, digits, dots, _ and -.", setting=f"{where}.kafka"
+            f"{where}.kafka: {said['kafka']} is no topic of Kafka's: letters, digits, dots, _ and -.",
+            setting=f"{where}.kafka",
         )
     if said.get("max_offsets", 1) < 1:
         raise InvalidConfig(f"{where}.max_offsets must be at least 1.", setting=f"{where}.max_offsets")

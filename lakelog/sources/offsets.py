@@ -36,8 +36,10 @@ def require_same_partitions(topic: str, source: KafkaSource, partitions: int, en
         raise InvalidRequest(
             f"{topic}: {source} has {len(ends)} partitions, the topic has {partitions}: a mirror has those of its source. Nothing was written."
             f" Mirror it into a topic with partitions={len(ends)}; without mirror = true records go where the hash of their key says.",
-            name="MIRROR_PARTITIONS", partitions=partitions, source_partitions=len(ends),
-        )  # fmt: skip
+            name="MIRROR_PARTITIONS",
+            partitions=partitions,
+            source_partitions=len(ends),
+        )
 
 
 def beyond(at: Offsets, ends: Offsets) -> dict[int, int]:
@@ -58,12 +60,18 @@ def require_not_replaced(topic: str, source: KafkaSource, at: Offsets, ends: Off
             + f", up to {offset} was taken"
             for index, offset in shorter.items()
         )
-        remedy = "Mirror it into another topic" if source.mirror else "Give the source another name, then all that it holds is taken"
+        remedy = (
+            "Mirror it into another topic"
+            if source.mirror
+            else "Give the source another name, then all that it holds is taken"
+        )
         raise Refused(
             f"{topic}: {source} holds fewer offsets than were taken of it: {where}. It was made anew, or its brokers lost records; with"
             f" read_committed a transaction may be open. Nothing was written. {remedy}.",
-            name="SOURCE_REPLACED", expected=shorter, actual={index: ends.get(index, 0) for index in shorter},
-        )  # fmt: skip
+            name="SOURCE_REPLACED",
+            expected=shorter,
+            actual={index: ends.get(index, 0) for index in shorter},
+        )
 
 
 def require_starts(topic: str, source: KafkaSource, starts: Offsets, ends: Offsets) -> None:
@@ -88,9 +96,11 @@ def lost(topic: str, source: KafkaSource, gone: Mapping[int, tuple[int, int]]) -
     return Refused(
         f"{topic}: {where} of {source} are gone: the source removed them before they were taken. None of them was written, and none is passed over"
         f" without a word. Bring them back at the source; or, if they may be missing here, say so: starting_offsets = {{{starting}}}.",
-        name="SOURCE_TRUNCATED", expected={index: first for index, (first, _) in sorted(gone.items())},
-        actual={index: end for index, (_, end) in sorted(gone.items())}, source=str(source),
-    )  # fmt: skip
+        name="SOURCE_TRUNCATED",
+        expected={index: first for index, (first, _) in sorted(gone.items())},
+        actual={index: end for index, (_, end) in sorted(gone.items())},
+        source=str(source),
+    )
 
 
 def next_step(source: KafkaSource, at: Offsets, ends: Offsets) -> Step | None:
@@ -101,7 +111,11 @@ def next_step(source: KafkaSource, at: Offsets, ends: Offsets) -> Step | None:
         at: partition to the offset up to which its messages are in the log.
         ends: partition to the source's end.
     """
-    moving = {index: (max(first, source.starting_offsets.get(index, 0)), ends[index]) for index, first in at.items() if ends[index] > first}
+    moving = {
+        index: (max(first, source.starting_offsets.get(index, 0)), ends[index])
+        for index, first in at.items()
+        if ends[index] > first
+    }
     if not moving:
         return None
     most = max(source.max_offsets // len(moving), 1)
@@ -123,7 +137,9 @@ def entry(known: Offsets, step: Step) -> Entry:
     """
     name = ",".join(f"{index}:{offset}" for index, offset in sorted(known.items())) or "start"
     begun = {str(index): first for index, (first, _) in sorted(step.spans.items()) if index not in known}
-    return Entry(name, 0, "", more={"to": {str(index): offset for index, offset in sorted(step.ends.items())}, "from": begun})
+    return Entry(
+        name, 0, "", more={"to": {str(index): offset for index, offset in sorted(step.ends.items())}, "from": begun}
+    )
 
 
 def begun(withdrawn: Iterable[Mapping[str, Any]]) -> dict[int, int]:

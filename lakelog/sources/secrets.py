@@ -57,14 +57,19 @@ def resolved(options: Mapping[str, str], where: str, environment: Mapping[str, s
         kind, place = reference.groups()
         if kind == "env":
             if not environment.get(place):
-                raise InvalidConfig(f"{where}: {name} is in the environment variable {place}, which is not set.", setting=f"{where}.{name}")
+                raise InvalidConfig(
+                    f"{where}: {name} is in the environment variable {place}, which is not set.",
+                    setting=f"{where}.{name}",
+                )
             found[name] = environment[place]
         else:
             try:
                 found[name] = Path(place).read_text(encoding="utf-8").rstrip("\r\n")
             except (OSError, UnicodeDecodeError) as error:
                 why = getattr(error, "strerror", None) or "it is no text"
-                raise InvalidConfig(f"{where}: {name} is in {place}, which cannot be read: {why}.", setting=f"{where}.{name}") from None
+                raise InvalidConfig(
+                    f"{where}: {name} is in {place}, which cannot be read: {why}.", setting=f"{where}.{name}"
+                ) from None
         secrets |= set(_parts(found[name]))
     return Resolved(found, tuple(sorted(secrets)))
 

@@ -74,8 +74,10 @@ def require_not_rewound(topic: Topic, query: str, number: int) -> None:
             f"{topic.name}: a restore took what the {query} appended as batch {named} out of the log; the query goes on at batch {number}, and does"
             " not send that again. Nothing was written. Requeue the records (requeue(rule='RESTORED')), or drop them, and start the query again; or"
             " give it a new checkpoint, with which it takes all that its source holds.",
-            name="STREAM_REWOUND", expected=gone, actual=number,
-        )  # fmt: skip
+            name="STREAM_REWOUND",
+            expected=gone,
+            actual=number,
+        )
 
 
 def _in_quarantine(topic: Topic, missing: Mapping[int, Sequence[Mapping[str, Any]]]) -> list[int]:
@@ -92,15 +94,23 @@ def _in_quarantine(topic: Topic, missing: Mapping[int, Sequence[Mapping[str, Any
     log = topic.log
     if not places or not quarantine.exists(log):
         return []
-    spans = frames.small_frame(log.spark, "number BIGINT, index INT, first BIGINT, end BIGINT, begun BIGINT, ended BIGINT", places)
+    spans = frames.small_frame(
+        log.spark, "number BIGINT, index INT, first BIGINT, end BIGINT, begun BIGINT, ended BIGINT", places
+    )
     held = quarantine.rows(log).filter(F.col("reason") == quarantine.RESTORED).select("partition", "offset", "epoch")
-    same = (F.col("partition") == F.col("index")) & (F.col("offset") >= F.col("first")) & (F.col("offset") < F.col("end"))
+    same = (
+        (F.col("partition") == F.col("index")) & (F.col("offset") >= F.col("first")) & (F.col("offset") < F.col("end"))
+    )
     same &= (F.col("epoch") >= F.col("begun")) & (F.col("epoch") < F.col("ended"))
     with tables.door(log.quarantine), interpreted(log.spark):
-        return sorted(row["number"] for row in held.join(F.broadcast(spans), same).select("number").distinct().collect())
+        return sorted(
+            row["number"] for row in held.join(F.broadcast(spans), same).select("number").distinct().collect()
+        )
 
 
-def rewound(aside: Sequence[Mapping[str, Any]], known: Collection[str], number: int) -> dict[int, list[Mapping[str, Any]]]:
+def rewound(
+    aside: Sequence[Mapping[str, Any]], known: Collection[str], number: int
+) -> dict[int, list[Mapping[str, Any]]]:
     """Which batches before one a restore took out of the log, by number, each with its entries that were put aside.
 
     Args:

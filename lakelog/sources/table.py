@@ -60,8 +60,12 @@ def look(topic: Topic, source: TableSource) -> Position:
     if last is not None and last.content != identity:
         raise Refused(
             f"{topic.name}: {source} is not the table whose rows were taken: it was made anew. Nothing was written. Give the source another name,"
-            " then all of it is taken.", name="SOURCE_REPLACED", expected=last.content, actual=identity, source=str(source),
-        )  # fmt: skip
+            " then all of it is taken.",
+            name="SOURCE_REPLACED",
+            expected=last.content,
+            actual=identity,
+            source=str(source),
+        )
     newest = tables.newest_version(topic.spark, source.ref)
     taken = None if last is None else int((last.more or {})["to"])
     if taken is None and source.starting_version is not None:
@@ -71,8 +75,12 @@ def look(topic: Topic, source: TableSource) -> Position:
     if taken > newest:
         raise Refused(
             f"{topic.name}: {source} is at version {newest}, but rows up to version {taken} were to be taken before. Nothing was written. Correct"
-            " starting_version, or give the source another name.", name="SOURCE_REPLACED", expected=taken, actual=newest, source=str(source),
-        )  # fmt: skip
+            " starting_version, or give the source another name.",
+            name="SOURCE_REPLACED",
+            expected=taken,
+            actual=newest,
+            source=str(source),
+        )
     # Some more than there were: others may commit meanwhile, and none may be missed.
     rows = {int(row["version"]): row for row in tables.history(topic.spark, source.ref, newest - taken + SLACK)}
     newest = max(rows)
@@ -80,8 +88,10 @@ def look(topic: Topic, source: TableSource) -> Position:
     if any(version not in rows for version in wanted):
         raise Refused(
             f"{topic.name}: the history of {source} does not reach back to version {taken + 1}. Nothing was written. Give the source another"
-            " name, then all rows it holds are taken; or name it anew with a starting_version.", name="SOURCE_EXPIRED", source=str(source),
-        )  # fmt: skip
+            " name, then all rows it holds are taken; or name it anew with a starting_version.",
+            name="SOURCE_EXPIRED",
+            source=str(source),
+        )
     return Position(identity, taken, [version for version in wanted if _adds(topic.name, source, rows[version])], epoch)
 
 
@@ -93,14 +103,17 @@ def _adds(topic: str, source: TableSource, row: Row) -> bool:
     if operation.startswith("CREATE TABLE") and "SELECT" not in operation:
         return False
     if operation.startswith("CREATE TABLE AS") or (
-        operation in APPENDS and str(how.get("mode", how.get("outputMode", "Append"))).lower() in ("append", "errorifexists")
+        operation in APPENDS
+        and str(how.get("mode", how.get("outputMode", "Append"))).lower() in ("append", "errorifexists")
     ):
         return True
     raise Refused(
         f"{topic}: {source} was changed otherwise than by appends: {describe_commit(row)}. Nothing of it was written. Give the source"
         f" another name, then all rows it holds are taken; or name it anew with starting_version = {int(row['version']) + 1}, which leaves that out.",
-        name="SOURCE_REWRITTEN", source=str(source), version=int(row["version"]),
-    )  # fmt: skip
+        name="SOURCE_REWRITTEN",
+        source=str(source),
+        version=int(row["version"]),
+    )
 
 
 def take(topic: Topic, source: TableSource, *, tell: Callable[[int, int], None] = lambda done, total: None) -> Taken:
@@ -130,14 +143,25 @@ def take(topic: Topic, source: TableSource, *, tell: Callable[[int, int], None] 
                     position = look(topic, source)
                     break
                 done.append(
-                    TakenBatch([f"version {version}"], 0, answer.version, answer.records, answer.offsets, answer.quarantined, answer.run)
+                    TakenBatch(
+                        [f"version {version}"],
+                        0,
+                        answer.version,
+                        answer.records,
+                        answer.offsets,
+                        answer.quarantined,
+                        answer.run,
+                    )
                 )
                 at = version
                 tell(count, len(position.versions))
             else:
                 return _taken(topic.name, source, done, at)
     except LakelogError as error:
-        error.details = {**error.details, "taken": _taken(topic.name, source, done, at if done else position.taken).to_dict()}
+        error.details = {
+            **error.details,
+            "taken": _taken(topic.name, source, done, at if done else position.taken).to_dict(),
+        }
         raise
 
 
@@ -153,10 +177,14 @@ def _rows(topic: Topic, source: TableSource, version: int, *, whole: bool) -> Da
     except NotFound as error:
         raise Refused(
             f"{topic.name}: version {version - 1} of {source} can be read no more, so what version {version} added cannot be told. Nothing of it was"
-            " written. Give the source another name, then all rows it holds are taken.", name="SOURCE_EXPIRED", source=str(source),
-        ) from error  # fmt: skip
+            " written. Give the source another name, then all rows it holds are taken.",
+            name="SOURCE_EXPIRED",
+            source=str(source),
+        ) from error
     added = _files(rows) - before
-    return rows.filter(F.element_at(F.split("_metadata.file_path", "/"), -1).isin(sorted(added)) if added else F.lit(False))
+    return rows.filter(
+        F.element_at(F.split("_metadata.file_path", "/"), -1).isin(sorted(added)) if added else F.lit(False)
+    )
 
 
 def _files(rows: DataFrame) -> set[str]:
@@ -166,4 +194,14 @@ def _files(rows: DataFrame) -> set[str]:
 
 def _taken(topic: str, source: TableSource, done: Sequence[TakenBatch], position: Any) -> Taken:
     spans = joined([one.offsets for one in done])
-    return Taken(topic, str(source), len(done), 0, sum(one.records for one in done), spans, list(done), position=position, kind="version")
+    return Taken(
+        topic,
+        str(source),
+        len(done),
+        0,
+        sum(one.records for one in done),
+        spans,
+        list(done),
+        position=position,
+        kind="version",
+    )

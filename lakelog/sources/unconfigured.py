@@ -25,7 +25,11 @@ def require_configured(topic: Topic, lookup: Lookup) -> None:
     if lookup.missing is None:
         return
     mirrored = {tail.state.mirror for tail in log_end(topic.log).tails.values() if tail.state.mirror is not None}
-    refuse(topic.name, sorted({*(one for one in ledger.sources(topic.log) if one.startswith(KINDS)), *mirrored}), lookup.missing)
+    refuse(
+        topic.name,
+        sorted({*(one for one in ledger.sources(topic.log) if one.startswith(KINDS)), *mirrored}),
+        lookup.missing,
+    )
 
 
 def refuse(topic: str, taken: Sequence[str], missing: str) -> None:
@@ -35,5 +39,6 @@ def refuse(topic: str, taken: Sequence[str], missing: str) -> None:
         raise InvalidConfig(
             f"{topic} has no sources, but its log was filled by some: {', '.join(taken[:3])}{more}. {missing} Nothing was done. If"
             f" there are no sources any more, say so: [topics.{topic}] sources = [].",
-            setting=f"topics.{topic}.sources", taken=list(taken),
-        )  # fmt: skip
+            setting=f"topics.{topic}.sources",
+            taken=list(taken),
+        )

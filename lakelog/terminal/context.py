@@ -25,12 +25,20 @@ if TYPE_CHECKING:
     from lakelog.sources.configured import Source
     from lakelog.terminal.settings import Settings
 
-Root = Annotated[str | None, typer.Option("--root", help="The lake: a path with a /, or a catalog schema. [env LAKELOG_ROOT]")]
-Config = Annotated[str | None, typer.Option("--config", metavar="FILE", help="A lakelog.toml; else the nearest up. [env LAKELOG_CONFIG]")]
+Root = Annotated[
+    str | None, typer.Option("--root", help="The lake: a path with a /, or a catalog schema. [env LAKELOG_ROOT]")
+]
+Config = Annotated[
+    str | None,
+    typer.Option("--config", metavar="FILE", help="A lakelog.toml; else the nearest up. [env LAKELOG_CONFIG]"),
+]
 Json = Annotated[bool, typer.Option("--json", help="Answer with one JSON object on stdout.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask before destroying something.")]
 Debug = Annotated[bool, typer.Option("--debug", help="Show the traceback of an error.")]
-Engine = Annotated[str, typer.Option(metavar="auto|native|spark", help="Who reads: native is without Java; auto takes it where it can.")]
+Engine = Annotated[
+    str,
+    typer.Option(metavar="auto|native|spark", help="Who reads: native is without Java; auto takes it where it can."),
+]
 Name = Annotated[str, typer.Argument(metavar="TOPIC", help="The topic.")]
 Limit = Annotated[int | None, typer.Option("--limit", "-n", min=0, help="At most so many rows.")]
 Form = Annotated[str, typer.Option("--format", metavar="table|json|csv", help="json is an object a line.")]
@@ -71,7 +79,14 @@ class Call:
 
         return load(root=self.root, config=self.config)
 
-    def lake(self, topics: Sequence[str] = (), *, creating: bool = False, writing: bool = False, sources: Sequence[Source] = ()) -> Lake:
+    def lake(
+        self,
+        topics: Sequence[str] = (),
+        *,
+        creating: bool = False,
+        writing: bool = False,
+        sources: Sequence[Source] = (),
+    ) -> Lake:
         """The lake, on a Spark session; what can be told to be wrong without Spark is told before it starts (`root.require`)."""
         from lakelog.terminal import root
 
@@ -127,7 +142,9 @@ class Call:
         if self.yes:
             return
         if not sys.stdin.isatty():
-            raise InvalidRequest(f"{what}: there is no terminal to ask at. Nothing was done. Give --yes if you mean it.")
+            raise InvalidRequest(
+                f"{what}: there is no terminal to ask at. Nothing was done. Give --yes if you mean it."
+            )
         if not typer.confirm(f"{what}?", err=True):
             raise InvalidRequest(f"{what}: you said no. Nothing was done.")
 
@@ -170,7 +187,10 @@ def verb(
         common = {option: kind for option, kind in COMMON.items() if not (option == "config" and "setting" in taken)}
         keyword = inspect.Parameter.KEYWORD_ONLY
         parameters = [one.replace(kind=keyword) for one in own]
-        parameters += [inspect.Parameter(option, keyword, default=DEFAULTS[option], annotation=kind) for option, kind in common.items()]
+        parameters += [
+            inspect.Parameter(option, keyword, default=DEFAULTS[option], annotation=kind)
+            for option, kind in common.items()
+        ]
         parameters.append(inspect.Parameter("context", keyword, annotation=typer.Context))
 
         def command(*, context: typer.Context, **given: Any) -> None:

@@ -35,12 +35,18 @@ def require_files(files: Sequence[str], form: str | None) -> None:
     """
     if "-" in files:
         if len(files) > 1:
-            raise InvalidRequest("- (standard input) cannot be combined with files: append the files with a command of their own.")
+            raise InvalidRequest(
+                "- (standard input) cannot be combined with files: append the files with a command of their own."
+            )
         file_format([], form or "ndjson")
         return
     missing = [path for path in files if not _is_uri(path) and not os.path.exists(path) and not glob.glob(path)]
     if missing:
-        there = "there is no such file" if len(missing) == 1 else f"there are no such files: {', '.join(missing[1:])} neither"
+        there = (
+            "there is no such file"
+            if len(missing) == 1
+            else f"there are no such files: {', '.join(missing[1:])} neither"
+        )
         raise NotFound(f"{missing[0]}: {there}. Nothing was written.", files=missing)
     file_format(files, form)
 
@@ -118,7 +124,9 @@ def settings_of(texts: Sequence[str] | None, option: str = "--config") -> dict[s
     for text in texts or []:
         name, equals, value = text.partition("=")
         if not equals:
-            hint = " (A lakelog.toml is named before the command: lakelog --config FILE …)" if option == "--config" else ""
+            hint = (
+                " (A lakelog.toml is named before the command: lakelog --config FILE …)" if option == "--config" else ""
+            )
             raise InvalidConfig(f"{option} {text}: write NAME=VALUE.{hint}")
         pairs[name.strip()] = value
     return pairs
@@ -137,9 +145,15 @@ def key_of(text: str | None, topic: Any) -> Any:
     inner = fields[0].dataType if len(fields) == 1 and not text.lstrip().startswith("{") else kind
     name = inner.simpleString()
     try:
-        value = text if name == "string" or (name == "binary" and not text.startswith('{"hex"')) else json.loads(text, parse_float=Decimal)
+        value = (
+            text
+            if name == "string" or (name == "binary" and not text.startswith('{"hex"'))
+            else json.loads(text, parse_float=Decimal)
+        )
     except ValueError as error:
-        raise InvalidRequest(f"key {text}: a key of {topic.name} is {kind.simpleString()}: write it as JSON.") from error
+        raise InvalidRequest(
+            f"key {text}: a key of {topic.name} is {kind.simpleString()}: write it as JSON."
+        ) from error
     return value if inner is kind else {fields[0].name: value}
 
 

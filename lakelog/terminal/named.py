@@ -21,7 +21,10 @@ def messages_of(mirror: bool, decode: str | None) -> dict[str, Any]:
     Raises:
         InvalidConfig: the decoding is not understood.
     """
-    return {**({"mirror": True} if mirror else {}), **({"decode": stated_decoding(decode, Path.cwd())} if decode else {})}
+    return {
+        **({"mirror": True} if mirror else {}),
+        **({"decode": stated_decoding(decode, Path.cwd())} if decode else {}),
+    }
 
 
 def stated_decoding(text: str, folder: Path) -> dict[str, str]:
@@ -68,7 +71,11 @@ def sources_of(
     files: Mapping[str, Any] = written
     named = [source for one in directories for source in of_name(one, configured, Path.cwd())] or list(configured)
     found: list[Source] = [
-        replace(one, **files) if isinstance(one, DirectorySource) else replace(one, **messages) if isinstance(one, KafkaSource) else one
+        replace(one, **files)
+        if isinstance(one, DirectorySource)
+        else replace(one, **messages)
+        if isinstance(one, KafkaSource)
+        else one
         for one in named
     ]
     if messages and not any(isinstance(one, KafkaSource) for one in found):

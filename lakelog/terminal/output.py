@@ -118,13 +118,17 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, width: int =
 
     listed = [list(row) for row in rows]
     seen = sys.stdout.isatty()
-    page = io.TextIOWrapper(io.BytesIO(), encoding=sys.stdout.encoding or "utf-8", errors=sys.stdout.errors, newline="\n")
+    page = io.TextIOWrapper(
+        io.BytesIO(), encoding=sys.stdout.encoding or "utf-8", errors=sys.stdout.errors, newline="\n"
+    )
     console = Console(file=page, force_terminal=seen, width=None if seen else width, highlight=False)
     shown = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False)
     left = console.width - LEAST * len(columns) if width < WIDEST else 0
     for index, name in enumerate(columns):
         # Where a width is given, the last columns are those that give way; none is cut off.
-        needed = max(cell_len(cell(one)) for one in (name, *(row[index] for row in listed))) + 2 - LEAST if left > 0 else 0
+        needed = (
+            max(cell_len(cell(one)) for one in (name, *(row[index] for row in listed))) + 2 - LEAST if left > 0 else 0
+        )
         rigid = index < len(columns) - 1 and 0 < left >= needed
         left -= needed if rigid else 0
         numbers = bool(listed) and all(isinstance(row[index], (int, float, Decimal, type(None))) for row in listed)
@@ -171,7 +175,9 @@ def appended(result: Appended) -> None:
 def loaded(result: Loaded) -> None:
     """One line about a bulk load."""
     found = f", {result.found} of them from an earlier start" if result.found else ""
-    line(f"{result.topic}: loaded {count(result.records, 'record')} in {count(result.chunks, 'chunk')}{found}{spans(result.offsets)}")
+    line(
+        f"{result.topic}: loaded {count(result.records, 'record')} in {count(result.chunks, 'chunk')}{found}{spans(result.offsets)}"
+    )
     for rule, failing in result.warnings.items():
         say(f"Warning: {rule} is broken by {count(failing, 'record')}")
 
@@ -192,7 +198,9 @@ def verified(result: Verified) -> None:
     for one in result.differences:
         told = "none" if one["found"] is None else one["found"]
         wanted = "none" if one["expected"] is None else one["expected"]
-        line(f"    partition {one['partition']}, key {cell(one['key'])}: {one['difference']}: offset {wanted} expected, {told} found")
+        line(
+            f"    partition {one['partition']}, key {cell(one['key'])}: {one['difference']}: offset {wanted} expected, {told} found"
+        )
     if result.unproved is not None:
         say(f"{result.topic}: {result.unproved}: lakelog snapshot create {result.topic}")
     elif result.share < 1:
@@ -234,7 +242,10 @@ def merged(result: Merged) -> None:
     rest = ("late", "late_after_delete", "duplicates", "invalid_versions", "ignored_deletes", "unkeyed", "remaining")
     told = [f"{getattr(result, name)} {name.replace('_', ' ')}" for name in rest if getattr(result, name)]
     told += [f"snapshot {result.snapshot}"] * bool(result.snapshot)
-    line(f"{result.topic}: merged {count(result.records, 'record')} into version {result.version}: " + ", ".join([always, *told]))
+    line(
+        f"{result.topic}: merged {count(result.records, 'record')} into version {result.version}: "
+        + ", ".join([always, *told])
+    )
     for one in result.late_after_delete_examples:
         place = f"partition {one['partition']}, offset {one['offset']}, key {cell(one['key'])}"
         line(f"  late after delete: {place}: lost to the delete at offset {one['lost_to']}")
@@ -252,7 +263,9 @@ def created(result: TopicDescription) -> None:
 
 def deleted(result: TopicDeleted) -> None:
     """One line about a topic that went, or would go, and its tables."""
-    line(f"{'would delete' if result.dry_run else 'deleted'} topic {result.topic}: {', '.join(result.tables) or 'no table was left'}")
+    line(
+        f"{'would delete' if result.dry_run else 'deleted'} topic {result.topic}: {', '.join(result.tables) or 'no table was left'}"
+    )
 
 
 def warned(result: TopicDescription) -> None:

@@ -41,7 +41,9 @@ def problem(settings: Settings, *, spark: bool = True) -> LakelogError | None:
     return None
 
 
-def require(settings: Settings, topics: Sequence[str] = (), *, creating: bool = False, writing: bool = False, spark: bool = True) -> None:
+def require(
+    settings: Settings, topics: Sequence[str] = (), *, creating: bool = False, writing: bool = False, spark: bool = True
+) -> None:
     """Refuse what cannot work, by a look at the files of this machine.
 
     Args:
@@ -116,9 +118,7 @@ def no_lake(folder: Path) -> str:
         return "is not a lake: there is no such folder. create_topic makes it one."
     topics = sorted(name for name in there(folder) if _is_topic(folder / name))
     if topics:
-        return (
-            f"is not a lake any more: it holds the topic {topics[0]}, but not _lakelog/runs, which lists topics. Put that back from a copy."
-        )
+        return f"is not a lake any more: it holds the topic {topics[0]}, but not _lakelog/runs, which lists topics. Put that back from a copy."
     inside = sorted(one.name for one in _entries(folder) if is_lake(one))
     if inside:
         return f"is not a lake; {inside[0]} in it is one: name {folder / inside[0]}"

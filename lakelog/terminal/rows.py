@@ -20,7 +20,10 @@ if TYPE_CHECKING:
 # A table on a screen ends here, with a word about the rest; JSON and CSV have every row.
 TABLE_ROWS = 100
 # How to see others, of a verb and of a query in a shell, which has no options.
-OF_VERB, IN_QUERY = "--limit N for another number, --format json or csv for all", "LIMIT N within the query for another number"
+OF_VERB, IN_QUERY = (
+    "--limit N for another number, --format json or csv for all",
+    "LIMIT N within the query for another number",
+)
 MUST_BE_QUOTED = re.compile(r'[",\r\n]')
 
 
@@ -108,11 +111,16 @@ def records(rows: DataFrame, *, placed: bool = False) -> Iterator[dict[str, Any]
         if row["timestamp"] is not None:
             stamp = instant(row["timestamp"]) - EPOCH
         record = {name: plain(row[name], kinds[name]) for name in ("key", "value")}
-        record |= {"timestamp": None if stamp is None else stamp // datetime.timedelta(milliseconds=1), "partition": row["partition"]}
+        record |= {
+            "timestamp": None if stamp is None else stamp // datetime.timedelta(milliseconds=1),
+            "partition": row["partition"],
+        }
         if placed:
             record |= {"offset": row["offset"], "epoch": row["epoch"]}
         if row["headers"]:
-            record["headers"] = [[one["key"], None if one["value"] is None else octets(bytes(one["value"]))] for one in row["headers"]]
+            record["headers"] = [
+                [one["key"], None if one["value"] is None else octets(bytes(one["value"]))] for one in row["headers"]
+            ]
         if row["tombstone"]:
             record["tombstone"] = True
         yield record

@@ -73,7 +73,9 @@ class Settings:
             InvalidRequest: nothing says where the lake is; then give --root.
         """
         if not self.root:
-            raise InvalidRequest(f'Which lake? Give --root PATH, set LAKELOG_ROOT, or write root = "./lake" into a {FILE} here or above.')
+            raise InvalidRequest(
+                f'Which lake? Give --root PATH, set LAKELOG_ROOT, or write root = "./lake" into a {FILE} here or above.'
+            )
         return self.root
 
     def reading(self, sources: Sequence[Source]) -> Settings:
@@ -83,8 +85,14 @@ class Settings:
     def lookup(self, topic: str) -> Lookup:
         """Where the sources of a topic were looked for."""
         if self.file is None:
-            return Lookup(None, f"no {FILE} was found in {Path.cwd()} or above: run where it is, or name it with --config.")
-        read = None if topic in self.sources else f"{self.file} was read, and has no [topics.{topic}].{did_you_mean(topic, self.sources)}"
+            return Lookup(
+                None, f"no {FILE} was found in {Path.cwd()} or above: run where it is, or name it with --config."
+            )
+        read = (
+            None
+            if topic in self.sources
+            else f"{self.file} was read, and has no [topics.{topic}].{did_you_mean(topic, self.sources)}"
+        )
         return Lookup(str(self.file), read)
 
     def unknown_topics(self, lake: Lake) -> list[str]:
@@ -102,7 +110,9 @@ class Settings:
         """The session of Databricks or spark-submit where one of them started this process; else the running one, or a local one as the
         settings say.
         """
-        return launched_session() or local_session(master=self.master, memory=self.memory, config=self.spark, kafka=self.kafka)
+        return launched_session() or local_session(
+            master=self.master, memory=self.memory, config=self.spark, kafka=self.kafka
+        )
 
     def open_lake(self) -> Lake:
         """The lake, on `open_session`.
@@ -135,7 +145,11 @@ class Settings:
 
 
 def load(
-    *, root: str | None = None, config: str | None = None, folder: Path | None = None, environment: Mapping[str, str] = os.environ
+    *,
+    root: str | None = None,
+    config: str | None = None,
+    folder: Path | None = None,
+    environment: Mapping[str, str] = os.environ,
 ) -> Settings:
     """Put together what the command line, the environment and lakelog.toml say.
 
@@ -158,13 +172,18 @@ def load(
         or (absolute_root(content["root"], file.absolute().parent) if file and "root" in content else None),
         master=session.get("master", Settings.master),
         memory=session.get("memory", Settings.memory),
-        spark={name: str(value).lower() if isinstance(value, bool) else str(value) for name, value in session.get("config", {}).items()},
+        spark={
+            name: str(value).lower() if isinstance(value, bool) else str(value)
+            for name, value in session.get("config", {}).items()
+        },
         file=file,
         sources=_sources(file, content.get("topics", {})) if file else {},
     )
 
 
-def stated_root(root: str | None, folder: str | os.PathLike[str] = "", environment: Mapping[str, str] = os.environ) -> str:
+def stated_root(
+    root: str | None, folder: str | os.PathLike[str] = "", environment: Mapping[str, str] = os.environ
+) -> str:
     """The root as the command line or the environment says it; empty where neither does."""
     return absolute_root(root or environment.get("LAKELOG_ROOT") or "", folder)
 
@@ -197,15 +216,21 @@ def _sources(file: Path, topics: Mapping[str, Any]) -> dict[str, tuple[Source, .
         if not isinstance(said, dict):
             raise InvalidConfig(f"{file}: topics.{name} must be a table.", setting=f"topics.{name}", file=str(file))
         _check(file, f"topics.{name}.", said, TOPIC_KEYS, {"sources": list})
-        found[name] = parsed(said.get("sources", []), where=f"{file}: topics.{name}.sources", folder=file.parent.resolve())
+        found[name] = parsed(
+            said.get("sources", []), where=f"{file}: topics.{name}.sources", folder=file.parent.resolve()
+        )
     return found
 
 
-def _check(file: Path, prefix: str, table: Mapping[str, Any], known: tuple[str, ...], types: Mapping[str, type]) -> None:
+def _check(
+    file: Path, prefix: str, table: Mapping[str, Any], known: tuple[str, ...], types: Mapping[str, type]
+) -> None:
     for name, value in table.items():
         if name not in known:
             hint = did_you_mean(name, known) or f" Known: {', '.join(prefix + key for key in known)}."
-            raise InvalidConfig(f"{file}: there is no setting {prefix}{name}.{hint}", setting=prefix + name, file=str(file))
+            raise InvalidConfig(
+                f"{file}: there is no setting {prefix}{name}.{hint}", setting=prefix + name, file=str(file)
+            )
         if not isinstance(value, types[name]):
             kind = "a table" if types[name] is dict else "a list" if types[name] is list else "text"
             raise InvalidConfig(f"{file}: {prefix}{name} must be {kind}.", setting=prefix + name, file=str(file))

@@ -61,9 +61,24 @@ def status(topics: Sequence[TopicStatus | Unknown]) -> None:
 
     On stderr: what is wrong with it.
     """
-    columns = ["topic", "records", "keys", "live", "tombstones", "log", "unmerged", "waiting", "bronze", "silver", "rule"]
+    columns = [
+        "topic",
+        "records",
+        "keys",
+        "live",
+        "tombstones",
+        "log",
+        "unmerged",
+        "waiting",
+        "bronze",
+        "silver",
+        "rule",
+    ]
     unknown = ["-"] * (len(columns) - 2)
-    output.table(columns, [_status_row(one) if not isinstance(one, Unknown) else [one.topic, *unknown, one.error.name] for one in topics])
+    output.table(
+        columns,
+        [_status_row(one) if not isinstance(one, Unknown) else [one.topic, *unknown, one.error.name] for one in topics],
+    )
     for one in topics:
         if isinstance(one, Unknown):
             output.say_error(one.error.name, one.error)
@@ -72,7 +87,9 @@ def status(topics: Sequence[TopicStatus | Unknown]) -> None:
             said, good = one.last_verdict, one.good_version
             version = "" if said["version"] is None else f" (version {said['version']})"
             known = "no audit has passed yet" if good is None else f"the latest table was last good at version {good}"
-            output.line(f"{one.topic}: the last verdict, at the door {said['door']}{version}, is {said['outcome']}; {known}.")
+            output.line(
+                f"{one.topic}: the last verdict, at the door {said['door']}{version}, is {said['outcome']}; {known}."
+            )
         if one.cleaning is not None and (
             one.cleaning.dirty_ratio
             or one.cleaning.tombstones_due
@@ -81,7 +98,9 @@ def status(topics: Sequence[TopicStatus | Unknown]) -> None:
         ):
             output.line(f"{one.topic}: {cleaning(one.cleaning)}.")
         if one.intent is not None:
-            output.say(f"{one.topic}: the operation {one.intent} was begun and is not finished; the next command that writes finishes it.")
+            output.say(
+                f"{one.topic}: the operation {one.intent} was begun and is not finished; the next command that writes finishes it."
+            )
 
 
 def cleaning(one: CleaningStatus) -> str:
@@ -101,6 +120,15 @@ def _status_row(one: TopicStatus) -> list[Any]:
         ends = [f"{part.partition}: {span}" for part, span in zip(one.partitions, ends, strict=True)]
     shown = ", ".join(ends[:4]) + (", …" if len(ends) > 4 else "")
     return [
-        one.topic, one.records, one.keys, one.live, one.tombstones, shown, one.unmerged_records,
-        output.age(one.unmerged_age_ms), f"v{one.bronze_version}", f"v{one.silver_version}", one.rule,
-    ]  # fmt: skip
+        one.topic,
+        one.records,
+        one.keys,
+        one.live,
+        one.tombstones,
+        shown,
+        one.unmerged_records,
+        output.age(one.unmerged_age_ms),
+        f"v{one.bronze_version}",
+        f"v{one.silver_version}",
+        one.rule,
+    ]

@@ -8,7 +8,15 @@ from typing import TYPE_CHECKING
 from lakelog.terminal.output import cell, count, created, line, say, spans, table
 
 if TYPE_CHECKING:
-    from lakelog.cleaning_results import Cleaned, Erased, Explained, ExplainedRecord, RecordsDeleted, SegmentCleaning, WhatIf
+    from lakelog.cleaning_results import (
+        Cleaned,
+        Erased,
+        Explained,
+        ExplainedRecord,
+        RecordsDeleted,
+        SegmentCleaning,
+        WhatIf,
+    )
     from lakelog.quality_results import Dropped, Initialized, Requeued, Verdict
     from lakelog.reader_results import Imported, Truncated
     from lakelog.results import Maintained, Restored, Snapshot, SnapshotDeleted
@@ -16,13 +24,21 @@ if TYPE_CHECKING:
 
 # What becomes of tombstones, in words.
 TOMBSTONES = {
-    "stamped": ("tombstone", "given a delete horizon"), "expired": ("tombstone", "expired"), "forgotten": ("remembered version", "forgotten"),
-}  # fmt: skip
+    "stamped": ("tombstone", "given a delete horizon"),
+    "expired": ("tombstone", "expired"),
+    "forgotten": ("remembered version", "forgotten"),
+}
 
 
 def snapshot_taken(result: Snapshot) -> None:
     """One line about a snapshot that was taken, or was there."""
-    known = "took snapshot" if result.created else "has snapshot" if result.created_at else "took no snapshot: the log begins above"
+    known = (
+        "took snapshot"
+        if result.created
+        else "has snapshot"
+        if result.created_at
+        else "took no snapshot: the log begins above"
+    )
     name = f"{result.name} ({result.id})" if result.name else result.id
     line(f"{result.topic}: {known} {name}, silver version {result.version}{_kept(result)}")
 
@@ -41,19 +57,38 @@ def until(result: Snapshot) -> str:
 def snapshots(found: Sequence[Snapshot]) -> None:
     """A line a snapshot."""
     columns = ["topic", "name", "id", "version", "form", "created", "kept", "note"]
-    table(columns, [[one.topic, one.name or "-", one.id, f"v{one.version}", one.form, f"{one.created_at:%Y-%m-%d %H:%M}", until(one),
-                     one.note or ""] for one in found])  # fmt: skip
+    table(
+        columns,
+        [
+            [
+                one.topic,
+                one.name or "-",
+                one.id,
+                f"v{one.version}",
+                one.form,
+                f"{one.created_at:%Y-%m-%d %H:%M}",
+                until(one),
+                one.note or "",
+            ]
+            for one in found
+        ],
+    )
 
 
 def snapshot(result: Snapshot) -> None:
     """One snapshot: a fact a line."""
     facts = {
-        "topic": result.topic, "name": result.name or "-", "id": result.id, "epoch": result.epoch,
+        "topic": result.topic,
+        "name": result.name or "-",
+        "id": result.id,
+        "epoch": result.epoch,
         "contains": ", ".join(f"partition {index} up to offset {end}" for index, end in sorted(result.ends.items())),
-        "rule": result.rule, "created": f"{result.created_at:%Y-%m-%d %H:%M} UTC" + (" by a merge" if result.automatic else ""),
-        "kept": until(result), "form": f"silver version {result.version}" if result.table is None else f"a table of its own, {result.table}",
+        "rule": result.rule,
+        "created": f"{result.created_at:%Y-%m-%d %H:%M} UTC" + (" by a merge" if result.automatic else ""),
+        "kept": until(result),
+        "form": f"silver version {result.version}" if result.table is None else f"a table of its own, {result.table}",
         "note": result.note or "-",
-    }  # fmt: skip
+    }
     for name, told in facts.items():
         line(f"{name:<12}{told}")
 
@@ -72,14 +107,18 @@ def restored(result: Restored, *, line: Callable[[str], None] = line) -> None:
     if result.repeated:
         return line(f"{result.topic}: is at {name} already, nothing was done")
     log = f"log {'cut' if result.log == 'truncate' else 'kept'}, epoch {result.epoch}"
-    line(f"{result.topic}: {'would restore' if result.dry_run else 'restored'} to {name}, silver version {result.version}; {log}")
+    line(
+        f"{result.topic}: {'would restore' if result.dry_run else 'restored'} to {name}, silver version {result.version}; {log}"
+    )
     if result.dry_run:
         line(f"  keys: {result.added} will come back, {result.changed} will change, {result.removed} will go")
     if result.leaving:
         leave = f"{count(result.records or 0, 'record')} would leave" if result.dry_run else "left"
         line(f"  {leave} the log for quarantine{spans(result.leaving)}")
     if result.anew:
-        line(f"  the log starts anew there in partition {', '.join(map(str, result.anew))}: it no longer holds every row of the snapshot")
+        line(
+            f"  the log starts anew there in partition {', '.join(map(str, result.anew))}: it no longer holds every row of the snapshot"
+        )
     if result.replay:
         line(f"  the next merge replays {count(result.replay_records, 'record')}{spans(result.replay)}")
     if result.readers:
@@ -101,7 +140,10 @@ def imported(result: Imported) -> None:
 
 def maintained(result: Maintained) -> None:
     """What a maintenance did."""
-    done = [f"{removed} files of {name} written together as {added}" for name, (removed, added) in sorted(result.files.items())]
+    done = [
+        f"{removed} files of {name} written together as {added}"
+        for name, (removed, added) in sorted(result.files.items())
+    ]
     done += [f"expired: {', '.join(result.expired)}"] * bool(result.expired)
     done += [f"given a table of their own: {', '.join(result.promoted)}"] * bool(result.promoted)
     done += [f"{count(len(result.dropped), 'copy')} dropped".replace("copys", "copies")] * bool(result.dropped)
@@ -113,7 +155,9 @@ def taken(result: Taken) -> None:
     known = f" ({count(result.known, 'file')} taken before)" if result.known else ""
     if result.batches:
         what = count(result.files, result.kind)
-        line(f"{result.topic}: appended {count(result.records, 'record')} of {what} from {result.source}{known}{spans(result.offsets)}")
+        line(
+            f"{result.topic}: appended {count(result.records, 'record')} of {what} from {result.source}{known}{spans(result.offsets)}"
+        )
     else:
         line(f"{result.topic}: nothing new in {result.source}{known}")
     if result.quarantined:
@@ -127,17 +171,22 @@ def step(topic: str, done: Step) -> str:
     """One line about a step of a run."""
     report, told = done.report or {}, done.why or done.outcome
     if done.step == "append" and done.outcome == "done":
-        taken = {kind: sum(one["files"] for one in report["sources"] if one["kind"] == kind) for kind in ("file", "version", "range")}
+        taken = {
+            kind: sum(one["files"] for one in report["sources"] if one["kind"] == kind)
+            for kind in ("file", "version", "range")
+        }
         of = " and ".join(count(number, kind) for kind, number in taken.items() if number)
         told = f"{count(sum(one['records'] for one in report['sources']), 'record')} of {of}"
     elif done.outcome == "done":
         told = {
-            "merge": lambda: f"{count(report['records'], 'record')} into version {report['version']}: {report['inserted']} inserted,"
-            f" {report['updated']} updated, {report['deleted']} deleted",
+            "merge": lambda: (
+                f"{count(report['records'], 'record')} into version {report['version']}: {report['inserted']} inserted,"
+                f" {report['updated']} updated, {report['deleted']} deleted"
+            ),
             "snapshot": lambda: f"took {report['id']}",
             "clean": lambda: f"log {report['octets_before']:,} -> {report['octets_after']:,} B",
             "check": lambda: f"{report['outcome']}, version {report['version']}",
-        }[done.step]()  # fmt: skip
+        }[done.step]()
     return f"{topic}: {done.step}: {told} ({done.seconds:.1f} s)"
 
 
@@ -145,7 +194,11 @@ def cleaned(result: Cleaned) -> None:
     """What a clean did, or would do: a line, then one a partition and one a segment from which something goes."""
     done = [f"{count(result.records, 'record')} {'would go' if result.dry_run else 'removed'}"]
     done += [f"{count(result.past_retention, 'record')} past retention"] * bool(result.past_retention)
-    done += [f"{count(getattr(result, name), noun)} {what}" for name, (noun, what) in TOMBSTONES.items() if getattr(result, name)]
+    done += [
+        f"{count(getattr(result, name), noun)} {what}"
+        for name, (noun, what) in TOMBSTONES.items()
+        if getattr(result, name)
+    ]
     size = f"log {result.octets_before:,} -> {result.octets_after:,} B"
     line(f"{result.topic}: {'would clean' if result.dry_run else 'cleaned'}: {', '.join(done)}; {size}")
     for one in result.partitions:
@@ -180,7 +233,9 @@ def _segment(segment: SegmentCleaning) -> str:
 
 def truncated(result: Truncated, *, line: Callable[[str], None] = line) -> None:
     """One line about a log that was truncated, or would be; where that would be refused, the refusal first."""
-    starts = ", ".join(f"{index}: {start} (from {result.from_offsets[index]})" for index, start in result.to_offsets.items())
+    starts = ", ".join(
+        f"{index}: {start} (from {result.from_offsets[index]})" for index, start in result.to_offsets.items()
+    )
     segments = f", {count(result.segments, 'segment')} as whole directories" if result.segments else ""
     what = f"{count(result.records, 'record')} ({count(result.octets, 'octet')}{segments})"
     if result.refusal is not None:
@@ -202,7 +257,9 @@ def erased(result: Erased, *, line: Callable[[str], None] = line) -> None:
     done = [f"{count(rows, 'row')} of {name}" for name, rows in result.removed.items() if rows]
     shots = [f"{count(len(result.snapshots), 'snapshot')} ({', '.join(result.snapshots)})"] * bool(result.snapshots)
     what = "would erase" if result.dry_run else "erased"
-    line(f"{result.topic}: {what} {', '.join([*done, *shots]) or 'nothing: no such key'}; key digest {result.digest[:16]}")
+    line(
+        f"{result.topic}: {what} {', '.join([*done, *shots]) or 'nothing: no such key'}; key digest {result.digest[:16]}"
+    )
     if result.dry_run:
         return
     if result.erased_at is not None:
@@ -214,34 +271,64 @@ def erased(result: Erased, *, line: Callable[[str], None] = line) -> None:
         until = "" if one.until is None else f" until {one.until:%Y-%m-%d %H:%M} UTC"
         line(f"  still held by {one.where}{files}{until}. {one.remedy}")
     if result.unread:
-        line(f"  not searched: {count(result.unread, 'row')} of the quarantine that are no records; look at them with quarantine list")
+        line(
+            f"  not searched: {count(result.unread, 'row')} of the quarantine that are no records; look at them with quarantine list"
+        )
     if result.complete:
         line("  complete: no table, snapshot or old file of the topic holds it")
 
 
 # Why a record is not the latest of its key, and what the cleaner does with it, in words.
 REASONS = {
-    "older-version": "older version than", "no-version": "no version, unlike", "earlier-offset": "before", "before-unversioned-delete":
-    "before the delete, and so behind",
-}  # fmt: skip
+    "older-version": "older version than",
+    "no-version": "no version, unlike",
+    "earlier-offset": "before",
+    "before-unversioned-delete": "before the delete, and so behind",
+}
 ACTIONS = {
-    "latest-stays": "stays: the latest", "tombstone-waits-for-a-clean": "a clean sets its time", "tombstone-goes-at": "goes from",
-    "goes-with-the-next-clean": "goes with the next clean", "goes-when-dirty-enough": "goes when dirty enough", "active":
-    "stays: active segment", "min-compaction-lag": "stays: too young until", "policy": "stays: cleanup.policy", "gone": "has left the log",
-}  # fmt: skip
+    "latest-stays": "stays: the latest",
+    "tombstone-waits-for-a-clean": "a clean sets its time",
+    "tombstone-goes-at": "goes from",
+    "goes-with-the-next-clean": "goes with the next clean",
+    "goes-when-dirty-enough": "goes when dirty enough",
+    "active": "stays: active segment",
+    "min-compaction-lag": "stays: too young until",
+    "policy": "stays: cleanup.policy",
+    "gone": "has left the log",
+}
 
 
 def explained(result: Explained) -> None:
     """A table of the key's records, by partition."""
     under = f"{'if the rule were' if result.hypothetical else 'rule'} {result.rule}"
     if not result.partitions:
-        line(f"{result.topic}, key {cell(result.key)} ({under}): no record of it in the log, and none in the latest table")
+        line(
+            f"{result.topic}, key {cell(result.key)} ({under}): no record of it in the log, and none in the latest table"
+        )
     for one in result.partitions:
-        latest = "no row in the latest table" if one.latest_offset is None else f"the latest table has offset {one.latest_offset}"
-        line(f"{result.topic}, key {cell(result.key)}, partition {one.partition} ({under}): {latest}, merged up to {one.merged_to}")
+        latest = (
+            "no row in the latest table"
+            if one.latest_offset is None
+            else f"the latest table has offset {one.latest_offset}"
+        )
+        line(
+            f"{result.topic}, key {cell(result.key)}, partition {one.partition} ({under}): {latest}, merged up to {one.merged_to}"
+        )
         columns = ["offset", "timestamp", "version", "value", "is", "cleaner"]
-        table(columns, [[record.offset, f"{record.timestamp:%Y-%m-%d %H:%M:%S}", "-" if record.version is None else record.version,
-                         "tombstone" if record.tombstone else record.value, _outcome(record), _action(record)] for record in one.records])  # fmt: skip
+        table(
+            columns,
+            [
+                [
+                    record.offset,
+                    f"{record.timestamp:%Y-%m-%d %H:%M:%S}",
+                    "-" if record.version is None else record.version,
+                    "tombstone" if record.tombstone else record.value,
+                    _outcome(record),
+                    _action(record),
+                ]
+                for record in one.records
+            ],
+        )
         if one.cleaned:
             line(f"  Below offset {one.cleaned} the log was cleaned: records that are not the latest may have left it.")
 
@@ -266,7 +353,9 @@ def what_if(result: WhatIf) -> None:
     )
     if result.examples:
         columns = ["partition", "key", "offset now", "offset then"]
-        table(columns, [[one["partition"], one["key"], one["from_offset"], one["to_offset"]] for one in result.examples])
+        table(
+            columns, [[one["partition"], one["key"], one["from_offset"], one["to_offset"]] for one in result.examples]
+        )
     if result.incomplete:
         places = ", ".join(map(str, result.incomplete))
         say(
@@ -276,14 +365,20 @@ def what_if(result: WhatIf) -> None:
 
 def requeued(result: Requeued) -> None:
     """One line about records that were appended again."""
-    line(f"{result.topic}: {'would requeue' if result.dry_run else 'requeued'} {count(result.records, 'record')}{spans(result.offsets)}")
+    line(
+        f"{result.topic}: {'would requeue' if result.dry_run else 'requeued'} {count(result.records, 'record')}{spans(result.offsets)}"
+    )
     if result.overwritten:
-        say(f"Newer records of these keys {'would be' if result.dry_run else 'were'} overwritten: {', '.join(result.overwritten[:20])}.")
+        say(
+            f"Newer records of these keys {'would be' if result.dry_run else 'were'} overwritten: {', '.join(result.overwritten[:20])}."
+        )
 
 
 def dropped(result: Dropped) -> None:
     """One line about records that left the quarantine for good."""
-    line(f"{result.topic}: {'would drop' if result.dry_run else 'dropped'} {count(result.records, 'record')}: {result.reason}")
+    line(
+        f"{result.topic}: {'would drop' if result.dry_run else 'dropped'} {count(result.records, 'record')}: {result.reason}"
+    )
 
 
 def initialized(result: Initialized) -> None:
@@ -294,7 +389,9 @@ def initialized(result: Initialized) -> None:
     for name in result.kept:
         line(f"  {name} was there and stays")
     if result.left_out:
-        line(f"  no room at a door for {count(len(result.left_out), 'rule')} more, join some with AND: {', '.join(result.left_out[:9])} …")
+        line(
+            f"  no room at a door for {count(len(result.left_out), 'rule')} more, join some with AND: {', '.join(result.left_out[:9])} …"
+        )
 
 
 def verdict(result: Verdict) -> None:
@@ -303,7 +400,9 @@ def verdict(result: Verdict) -> None:
 
     passed = len(result.of(PASSED))
     version = "" if result.version is None else f" of version {result.version}"
-    line(f"{result.topic}: {result.outcome}: {passed} of {count(len(result.findings), 'rule')} passed, audit{version}, run {result.run}")
+    line(
+        f"{result.topic}: {result.outcome}: {passed} of {count(len(result.findings), 'rule')} passed, audit{version}, run {result.run}"
+    )
     for one in result.findings:
         if one.outcome != PASSED:
             keys = f"; keys: {', '.join(cell(key) for key in one.keys)}" if one.keys else ""

@@ -21,7 +21,9 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 
-def export(log: TopicLog, directory: str, place: SnapshotPlace, held: Progress, stored: DataFrame, end: LogEnd, *, now: int) -> Exported:
+def export(
+    log: TopicLog, directory: str, place: SnapshotPlace, held: Progress, stored: DataFrame, end: LogEnd, *, now: int
+) -> Exported:
     """Write a topic to a new or empty directory; one in which an export was cut off is written anew.
 
     Args:
@@ -49,10 +51,14 @@ def export(log: TopicLog, directory: str, place: SnapshotPlace, held: Progress, 
     if not usable({index: tail.state for index, tail in end.tails.items()}, end.ends(), [place]):
         raise OffsetOutOfRange(
             f"{log.name}: {place} cannot be exported: the log no longer tells all that came after it. Nothing was exported. Merge, and export the"
-            " latest table or a newer snapshot.", starts=end.starts(), ends=dict(place.ends),
-        )  # fmt: skip
+            " latest table or a newer snapshot.",
+            starts=end.starts(),
+            ends=dict(place.ends),
+        )
     if manifest.is_there(directory):
-        raise InvalidRequest(f"{directory} is not empty. Name a new or empty directory. Nothing was exported.", name="NOT_EMPTY")
+        raise InvalidRequest(
+            f"{directory} is not empty. Name a new or empty directory. Nothing was exported.", name="NOT_EMPTY"
+        )
     exports.enter(log, directory, now=now)
     gone = erased.entries(log.spark, log.root, log.uuid)
     root = directory.rstrip("/")
@@ -66,27 +72,52 @@ def export(log: TopicLog, directory: str, place: SnapshotPlace, held: Progress, 
     settings = {one.name: _text(one.value) for one in log.config.effective() if one.origin != "default"}
     states = {
         str(index): {
-            "epoch": tail.state.epoch, "epochs": [list(pair) for pair in tail.state.epochs], "origin": tail.state.origin,
-            "deletes_from": tail.state.deletes_from, "cleaned": tail.state.cleaned, "forgotten": tail.state.forgotten, "end": tail.end,
+            "epoch": tail.state.epoch,
+            "epochs": [list(pair) for pair in tail.state.epochs],
+            "origin": tail.state.origin,
+            "deletes_from": tail.state.deletes_from,
+            "cleaned": tail.state.cleaned,
+            "forgotten": tail.state.forgotten,
+            "end": tail.end,
         }
         for index, tail in sorted(end.tails.items())
-    }  # fmt: skip
+    }
     marks = {str(index): [mark.offset, mark.epoch, mark.control] for index, mark in sorted(held.marks.items())}
     files = manifest.files(directory)
     if erased.entries(log.spark, log.root, log.uuid) != gone:
         manifest.remove(directory, files)
-        raise Conflict(f"{log.name}: a key was erased while its topic was exported. Nothing was exported; export again.")
+        raise Conflict(
+            f"{log.name}: a key was erased while its topic was exported. Nothing was exported; export again."
+        )
     manifest.write(
         directory,
         Manifest(
-            log.name, log.uuid, evolution.types_json(log.types.key, log.types.value), log.partitions, settings, log.rule.to_json(), end.epoch,
-            str(place.point), states, marks, *counts, end.version, files,
+            log.name,
+            log.uuid,
+            evolution.types_json(log.types.key, log.types.value),
+            log.partitions,
+            settings,
+            log.rule.to_json(),
+            end.epoch,
+            str(place.point),
+            states,
+            marks,
+            *counts,
+            end.version,
+            files,
         ),
-    )  # fmt: skip
+    )
     return Exported(
-        log.name, directory, str(place.point), dict(sorted(place.ends.items())), end.ends(), end.epoch, *counts, len(files),
+        log.name,
+        directory,
+        str(place.point),
+        dict(sorted(place.ends.items())),
+        end.ends(),
+        end.epoch,
+        *counts,
+        len(files),
         sum(one.octets for one in files),
-    )  # fmt: skip
+    )
 
 
 def _text(value: object) -> str:
@@ -100,5 +131,9 @@ def _tail(log: TopicLog, place: SnapshotPlace, end: LogEnd) -> DataFrame:
     spans = [(index, place.ends[index], tail.end) for index, tail in sorted(end.tails.items())]
     limits = frames.small_frame(log.spark, "l_partition INT, l_start BIGINT, l_end BIGINT", spans)
     rows = past.pinned(log.spark, log.table, end.version).filter(F.col("segment") >= 0)
-    inside = (F.col("partition") == F.col("l_partition")) & (F.col("offset") >= F.col("l_start")) & (F.col("offset") < F.col("l_end"))
+    inside = (
+        (F.col("partition") == F.col("l_partition"))
+        & (F.col("offset") >= F.col("l_start"))
+        & (F.col("offset") < F.col("l_end"))
+    )
     return rows.join(F.broadcast(limits), inside, "left_semi")

@@ -101,7 +101,12 @@ def _each(log: TopicLog, of: Callable[[str, Manifest], int]) -> InExports:
         except Exception as error:
             told = str(error).splitlines()[0]
             unknown.append(
-                Holder(f"the export {directory}, which could not be searched, or not be written without it: {told}", None, None, REMEDY)
+                Holder(
+                    f"the export {directory}, which could not be searched, or not be written without it: {told}",
+                    None,
+                    None,
+                    REMEDY,
+                )
             )
     return InExports(rows, unknown)
 
@@ -142,9 +147,12 @@ def _without(log: TopicLog, directory: str, said: Manifest, digest: str) -> int:
     old = [one for one in said.files if one.path.split("/")[0] in changed]
     new = [one for one in manifest.files(directory) if one not in old]
     made = replace(
-        said, files=new, rows=said.rows - gone[SILVER][1], records=said.records - gone[LOG][1],
+        said,
+        files=new,
+        rows=said.rows - gone[SILVER][1],
+        records=said.records - gone[LOG][1],
         states={index: _with_holes(state) for index, state in said.states.items()} if LOG in changed else said.states,
-    )  # fmt: skip
+    )
     manifest.write(directory, made)
     if not {one.path for one in new} <= {one.path for one in manifest.files(directory)}:
         raise Conflict(f"{directory}: another process wrote this export meanwhile.")

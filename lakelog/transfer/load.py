@@ -31,7 +31,9 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
 
-def load(spark: SparkSession, root: str, name: str, directory: str, said: Manifest, defaults: Mapping[str, str], *, now: int) -> None:
+def load(
+    spark: SparkSession, root: str, name: str, directory: str, said: Manifest, defaults: Mapping[str, str], *, now: int
+) -> None:
     """Make the tables of a topic from an export: silver first, then, in one commit, the log, by which there is a topic of that name.
 
     Cut off before the log is there, the next call begins anew. Of two imports at once one makes the log; where no lock keeps them apart, the
@@ -60,24 +62,35 @@ def load(spark: SparkSession, root: str, name: str, directory: str, said: Manife
     with held(spark, table, creating=True):
         create.refuse_foreign(spark, root, name)
         if table_properties.read(spark, table) is not None:
-            raise InvalidRequest(f"The topic {name} exists already in {root}. Import under another name.", name="TOPIC_ALREADY_EXISTS")
+            raise InvalidRequest(
+                f"The topic {name} exists already in {root}. Import under another name.", name="TOPIC_ALREADY_EXISTS"
+            )
         log = _log(spark, root, name, said, defaults)
         gone = erased.entries(spark, root, said.uuid)
         state = _progress(said, log.uuid)
         version = _latest(log, directory, said, state, gone, now=now)
         states = {
-            int(index): _state(int(index), one, state.next[int(index)], log.uuid, holes=bool(gone)) for index, one in said.states.items()
+            int(index): _state(int(index), one, state.next[int(index)], log.uuid, holes=bool(gone))
+            for index, one in said.states.items()
         }
         records = spark.read.schema(schema(log.types)).parquet(f"{directory.rstrip('/')}/{LOG}")
         records = erased.without(records, said.uuid, gone)
         properties = {**_properties(said, log.uuid), create.IMPORTED: f"{version} {said.identity}"}
         bronze.create(
-            spark, table, log.types, partitions=said.partitions, now=now, properties=properties, states=states,
+            spark,
+            table,
+            log.types,
+            partitions=said.partitions,
+            now=now,
+            properties=properties,
+            states=states,
             rows=_renumbered(log, records, said.version),
-        )  # fmt: skip
+        )
 
 
-def _latest(log: TopicLog, directory: str, said: Manifest, state: Progress, gone: Sequence[Erasure], *, now: int) -> int:
+def _latest(
+    log: TopicLog, directory: str, said: Manifest, state: Progress, gone: Sequence[Erasure], *, now: int
+) -> int:
     """Make silver, in the place of one that an import that was cut off left. Returns its version."""
     whole = silver.schema(log.types.key, log.types.value, log.rule.version_type(log.types.value))
     # Of an export without the column ``control``, from before remembered versions were in it, that reads as NULL.
@@ -85,7 +98,12 @@ def _latest(log: TopicLog, directory: str, said: Manifest, state: Progress, gone
     rows = erased.without(latest, said.uuid, gone).unionAll(silver.control_frame(log, state, now))
     stands = table_properties.read(log.spark, log.silver) is not None
     return tables.create(
-        rows, log.silver, partitioned_by=("bucket",), properties=silver.table_settings(log), replace=stands, user_metadata=state.note()
+        rows,
+        log.silver,
+        partitioned_by=("bucket",),
+        properties=silver.table_settings(log),
+        replace=stands,
+        user_metadata=state.note(),
     )
 
 
@@ -98,16 +116,23 @@ def _log(spark: SparkSession, root: str, name: str, said: Manifest, defaults: Ma
     settings.check()
     rule = OrderingRule.from_config(settings)
     if rule.to_json() != said.rule:
-        raise Damaged(f"{manifest.NAME}: its settings make the rule {rule}, its rows were made under another. Nothing was imported.")
+        raise Damaged(
+            f"{manifest.NAME}: its settings make the rule {rule}, its rows were made under another. Nothing was imported."
+        )
     bronze_table, silver_table = create.topic_tables(root, name)
-    return TopicLog(name, root, str(uuid.uuid4()), spark, bronze_table, silver_table, types, said.partitions, settings, rule)
+    return TopicLog(
+        name, root, str(uuid.uuid4()), spark, bronze_table, silver_table, types, said.partitions, settings, rule
+    )
 
 
 def _properties(said: Manifest, identity: str) -> dict[str, str]:
     return {
-        FORMAT: str(FORMAT_VERSION), IDENTITY: identity, PARTITIONS: str(said.partitions), TYPES: said.types,
+        FORMAT: str(FORMAT_VERSION),
+        IDENTITY: identity,
+        PARTITIONS: str(said.partitions),
+        TYPES: said.types,
         **{PREFIX + name: text for name, text in said.settings.items()},
-    }  # fmt: skip
+    }
 
 
 def _progress(said: Manifest, identity: str) -> Progress:
@@ -126,9 +151,17 @@ def _state(partition: int, said: Mapping[str, object], start: int, identity: str
     deletes_from = max(number("deletes_from"), start)
     cleaned = number("cleaned") if "cleaned" in said and not holes else number("end")
     return PartitionState(
-        partition, 1, identity, number("epoch"), epochs, number("origin"), start, max(start, cleaned),
-        max(deletes_from, number("end")) if holes else deletes_from, forgotten=int(str(said.get("forgotten", 0))),
-    )  # fmt: skip
+        partition,
+        1,
+        identity,
+        number("epoch"),
+        epochs,
+        number("origin"),
+        start,
+        max(start, cleaned),
+        max(deletes_from, number("end")) if holes else deletes_from,
+        forgotten=int(str(said.get("forgotten", 0))),
+    )
 
 
 def _renumbered(log: TopicLog, rows: DataFrame, version: int) -> DataFrame:

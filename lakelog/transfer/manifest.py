@@ -88,7 +88,9 @@ class Manifest:
             if not newer:
                 return cls(**{**said, "files": [File(**one) for one in said["files"]]})
         except (ValueError, KeyError, TypeError) as error:
-            raise Damaged(f"{NAME} is not as lakelog writes it: {error}. Nothing was imported. Export the topic again.") from error
+            raise Damaged(
+                f"{NAME} is not as lakelog writes it: {error}. Nothing was imported. Export the topic again."
+            ) from error
         raise InvalidConfig(
             f"The export was written by a newer lakelog (format {said['format']}, this one knows {FORMAT}). Upgrade lakelog."
         )
@@ -137,7 +139,9 @@ def files(directory: str) -> list[File]:
     store, root = filesystem(directory)
     found = []
     for side in (SILVER, LOG):
-        for one in store.get_file_info(fs.FileSelector(f"{root.rstrip('/')}/{side}", recursive=True, allow_not_found=True)):
+        for one in store.get_file_info(
+            fs.FileSelector(f"{root.rstrip('/')}/{side}", recursive=True, allow_not_found=True)
+        ):
             if one.type == fs.FileType.File and one.base_name.endswith(".parquet"):
                 digest = hashlib.sha256()
                 with store.open_input_stream(one.path) as stream:

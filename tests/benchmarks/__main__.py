@@ -11,7 +11,12 @@ from tests.benchmarks.table import head
 def main() -> None:
     """Parse the arguments and run."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks", description=__doc__)
-    parser.add_argument("what", nargs="?", default="all", choices=["first", "merge", "append", "snapshot", "gate", "clean", "read", "all"])
+    parser.add_argument(
+        "what",
+        nargs="?",
+        default="all",
+        choices=["first", "merge", "append", "snapshot", "gate", "clean", "read", "all"],
+    )
     loads = parser.add_argument_group("first")
     loads.add_argument("--records", default="4", help="million records of the first load (default 4)")
     loads.add_argument("--loads", type=int, default=3, help="first loads of each kind (default 3)")

@@ -77,7 +77,9 @@ def in_turn(ways: dict[str, Callable[[], object]], rounds: int, warm_up: int) ->
             figures = timed(work)
             if number >= warm_up:
                 found[name].append(figures)
-    return {name: tuple(statistics.median(one[place] for one in group) for place in (0, 1)) for name, group in found.items()}
+    return {
+        name: tuple(statistics.median(one[place] for one in group) for place in (0, 1)) for name, group in found.items()
+    }
 
 
 def long_log(table: Path, commits: int, start_ms: int) -> None:
@@ -97,30 +99,55 @@ def long_log(table: Path, commits: int, start_ms: int) -> None:
     names = ("partition", "segment", "offset", "tombstone", "epoch", "batch", "control")
     for offset in range(commits):
         batch, stamp, version = f"{offset:032x}", (start_ms + offset) * 1000, offset + 1
-        rows = [control_row(0, 0, offset, 0, {"type": "batch", "octets": 20 * version, "first": start_ms, "records": 1}, batch)]
+        rows = [
+            control_row(
+                0, 0, offset, 0, {"type": "batch", "octets": 20 * version, "first": start_ms, "records": 1}, batch
+            )
+        ]
         if offset % 10 == 0:
             rows += Token(f"token-{offset}").rows(batch, 0, {0: (offset, version)}, 1, {})
         placed: dict[tuple[int, int], list[dict]] = {}
         for row in rows:
             placed.setdefault(row[:2], []).append({**dict(zip(names, row, strict=True)), "appended_at": stamp})
-        record = {"key": f"k{offset % 1000}", "value": "v", "headers": [], "timestamp": stamp, "tombstone": False, "control": None}
+        record = {
+            "key": f"k{offset % 1000}",
+            "value": "v",
+            "headers": [],
+            "timestamp": stamp,
+            "tombstone": False,
+            "control": None,
+        }
         placed[0, 0].append({**placed[0, 0][0], **record})
-        says = {"timestamp": start_ms + offset, "operation": "WRITE", "operationParameters": {"mode": "Append"}, "engineInfo": "benchmark"}
+        says = {
+            "timestamp": start_ms + offset,
+            "operation": "WRITE",
+            "operationParameters": {"mode": "Append"},
+            "engineInfo": "benchmark",
+        }
         says["userMetadata"] = note("append", batch=batch, checked=offset, ends={0: version})
         actions: list[dict] = [{"commitInfo": says}]
         for (partition, segment), inside in placed.items():
             path = f"partition={partition}/segment={segment}/part-{version:020}.parquet"
             (table / path).parent.mkdir(parents=True, exist_ok=True)
             parquet.write_table(
-                pyarrow.Table.from_pylist([{n: row.get(n) for n in stored.names} for row in inside], schema=stored), table / path
+                pyarrow.Table.from_pylist([{n: row.get(n) for n in stored.names} for row in inside], schema=stored),
+                table / path,
             )
             bounds = {"offset": inside[0]["offset"]}
             stats = {"numRecords": len(inside), "minValues": bounds, "maxValues": bounds, "nullCount": {"offset": 0}}
             values = {"partition": str(partition), "segment": str(segment)}
             size = (table / path).stat().st_size
-            add = {"path": path, "partitionValues": values, "size": size, "modificationTime": start_ms, "dataChange": True}
+            add = {
+                "path": path,
+                "partitionValues": values,
+                "size": size,
+                "modificationTime": start_ms,
+                "dataChange": True,
+            }
             actions.append({"add": {**add, "stats": json.dumps(stats)}})
-        (table / "_delta_log" / f"{version:020}.json").write_text("".join(json.dumps(action) + "\n" for action in actions))
+        (table / "_delta_log" / f"{version:020}.json").write_text(
+            "".join(json.dumps(action) + "\n" for action in actions)
+        )
     DeltaTable(table).create_checkpoint()
 
 
@@ -154,13 +181,19 @@ def small(folder: Path, rounds: int, lengths: Sequence[int]) -> dict[str, tuple[
         name = f"{length} commits" if length else "empty"
         topic = lake.create_topic(f"t_{length}", key="STRING", value="STRING")
         if length:
-            took = timed(lambda length=length: long_log(folder / "lake" / f"t_{length}" / "bronze", length, 1_700_000_000_000))
+            took = timed(
+                lambda length=length: long_log(folder / "lake" / f"t_{length}" / "bronze", length, 1_700_000_000_000)
+            )
             sys.stderr.write(f"a log of {length} commits built in {took[1]:.0f} s\n")
         ends = dict(topic.ends())
-        frame = spark.createDataFrame(pyarrow.table({"key": [f"k{i}" for i in range(HUNDRED)], "value": ["v" * 100] * HUNDRED}))
+        frame = spark.createDataFrame(
+            pyarrow.table({"key": [f"k{i}" for i in range(HUNDRED)], "value": ["v" * 100] * HUNDRED})
+        )
 
         def write(kind: str, topic=topic, ends=ends, frame=frame) -> None:
-            more = {"conditional": {"expected_offset": {0: ends[0]}}, "token": {"token": f"batch at {ends[0]}"}}.get(kind, {})
+            more = {"conditional": {"expected_offset": {0: ends[0]}}, "token": {"token": f"batch at {ends[0]}"}}.get(
+                kind, {}
+            )
             ends[0] = topic.append(frame, **more).offsets[0][1]
 
         for kind in ("unconditional", "conditional", "token"):
@@ -193,6 +226,11 @@ def main(rounds: int, commits: int) -> None:
 
 if __name__ == "__main__":
     # Several lengths: those logs in one process.
-    chosen, where, times, lengths = sys.argv[1], Path(sys.argv[2]), int(sys.argv[3]), [int(length) for length in sys.argv[4:]]
+    chosen, where, times, lengths = (
+        sys.argv[1],
+        Path(sys.argv[2]),
+        int(sys.argv[3]),
+        [int(length) for length in sys.argv[4:]],
+    )
     answers = million(where, times) if chosen == "million" else small(where, times, lengths)
     sys.stdout.write(json.dumps(answers) + "\n")

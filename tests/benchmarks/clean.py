@@ -30,21 +30,34 @@ def run(folder: Path, rounds: int, scale: float) -> dict[str, list[float]]:
     spark = local_session(master="local[2]", memory="4g")
     keys = int(KEYS * scale)
     lake = Lake(spark, str(folder / "lake"))
-    found: dict[str, list[float]] = {"copy": [], "rewrite": [], "plan": [], "whole": [], "wall": [], "left": [], "peak": []}
+    found: dict[str, list[float]] = {
+        "copy": [],
+        "rewrite": [],
+        "plan": [],
+        "whole": [],
+        "wall": [],
+        "left": [],
+        "peak": [],
+    }
     share = keys * COPIES // APPENDS
     for number in range(rounds + 1):
         topic = lake.create_topic(f"t{number}", key="STRING", value="STRING", config={"segment.bytes": 100_000_000})
         for part in range(APPENDS):
             ids = spark.range(part * share, (part + 1) * share)
             topic.append(
-                ids.selectExpr(f"concat('k', lpad(id * 7919 % {keys}, 15, '0')) AS key", "repeat(md5(cast(id AS string)), 3) AS value")
+                ids.selectExpr(
+                    f"concat('k', lpad(id * 7919 % {keys}, 15, '0')) AS key",
+                    "repeat(md5(cast(id AS string)), 3) AS value",
+                )
             )
         topic.roll()
         topic.append([{"key": "active", "value": "x"}])
         while topic.merge().remaining:
             pass
         table = folder / "lake" / f"t{number}" / "bronze"
-        records = [str(path) for path in sorted(table.glob("partition=0/segment=*")) if int(path.name.partition("=")[2]) >= 0][:-1]
+        records = [
+            str(path) for path in sorted(table.glob("partition=0/segment=*")) if int(path.name.partition("=")[2]) >= 0
+        ][:-1]
         figures: dict[str, dict[str, float]] = {name: {} for name in ("copy", "plan", "rewrite")}
         with measured(table, figures["copy"]):
             spark.read.parquet(*records).write.option("compression", "zstd").parquet(str(folder / f"copy{number}"))
@@ -86,10 +99,11 @@ def main(rounds: int, scale: float) -> None:
         show(
             f"A clean of {int(KEYS * COPIES * scale):,} records of which {int(KEYS * scale):,} stay",
             [
-                Line("the same Parquet files copied", copy, copy), Line("the rewriting step", found["rewrite"], found["wall"], copy, None, peak),
+                Line("the same Parquet files copied", copy, copy),
+                Line("the rewriting step", found["rewrite"], found["wall"], copy, None, peak),
                 Line("its plan", found["plan"], found["plan"], copy),
             ],
-        )  # fmt: skip
+        )
     finally:
         shutil.rmtree(root, ignore_errors=True)
 

@@ -64,21 +64,29 @@ def lakelog(spark, data: Path, work: Path, batches: list[str], *, vectors: bool)
         # The last batch again is the same call again, with the same token.
         previous = previous if name == "again" else name
         with measured(work / "lake" / "t" / "bronze", appended):
-            answer = topic.append(spark.read.parquet(str(data / previous)).orderBy("id").selectExpr(*shape), token=previous)
+            answer = topic.append(
+                spark.read.parquet(str(data / previous)).orderBy("id").selectExpr(*shape), token=previous
+            )
         assert answer.repeated == (name == "again") and bool(appended["written_mb"]) != answer.repeated
         figures["append_cpu_s"] = appended["cpu_s"]
         with measured(silver, figures):
             figures["merged"] = topic.merge().to_dict()
         results.append(figures)
         say(f"{name}: {figures['cpu_s']} CPU-s")
-    topic.rows().filter("NOT tombstone").selectExpr("key", "value.payload", "value.version").write.parquet(str(work / "final"))
+    topic.rows().filter("NOT tombstone").selectExpr("key", "value.payload", "value.version").write.parquet(
+        str(work / "final")
+    )
     return results
 
 
 def main() -> None:
     """``contenders.py NAME DATA WORK BATCH…``; prints the figures as one line of JSON."""
     name, data, work, *batches = sys.argv[1:]
-    plain = {"spark.sql.shuffle.partitions": "200", "spark.databricks.delta.snapshotPartitions": "50"} if name == "naive" else {}
+    plain = (
+        {"spark.sql.shuffle.partitions": "200", "spark.databricks.delta.snapshotPartitions": "50"}
+        if name == "naive"
+        else {}
+    )
     spark = local_session(master="local[2]", memory="6g", config=plain)
     spark.range(1000).selectExpr("sum(id)").collect()
     peak = Peak()

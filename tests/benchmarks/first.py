@@ -66,7 +66,11 @@ def run(kind: str, data: Path, work: Path) -> dict[str, dict[str, float]]:
     options = {"compression": "zstd"} if kind == "zstd" else {}
     for time in ("first", "again"):
         table = work / time
-        step(f"plain {time}", table, lambda table=table: frame.write.format("delta").mode("append").options(**options).save(str(table)))
+        step(
+            f"plain {time}",
+            table,
+            lambda table=table: frame.write.format("delta").mode("append").options(**options).save(str(table)),
+        )
     held(spark.read.format("delta").load(str(work / "again")))
     return figures
 
@@ -102,7 +106,12 @@ def _lines(found: dict[tuple[str, str], list[dict[str, float]]], time: str) -> l
         cpu, wall, mb = (statistics.median(one[field] for one in runs) for field in ("cpu_s", "wall_s", "mb"))
         return cpu, wall, mb
 
-    plain, append, merge, zstd = middle("plain", "plain"), middle("lakelog", "append"), middle("lakelog", "merge"), middle("zstd", "plain")
+    plain, append, merge, zstd = (
+        middle("plain", "plain"),
+        middle("lakelog", "append"),
+        middle("lakelog", "merge"),
+        middle("zstd", "plain"),
+    )
     return [
         Line("plain Delta write", plain[0], plain[1], None, plain[2]),
         Line("plain Delta write, Zstandard", zstd[0], zstd[1], plain[0], zstd[2]),

@@ -32,11 +32,15 @@ if TYPE_CHECKING:
 
 RECORDS, WARM_UP = 1_000_000, 3
 RULES = [
-    rows("key_form", "key LIKE 'k%' AND length(key) = 16"), rows("value_present", "_tombstone OR value IS NOT NULL"),
-    rows("value_long", "length(value) BETWEEN 32 AND 1000"), rows("value_hex", "value RLIKE '^[0-9a-f]+$'"),
-    rows("recent", "_timestamp > TIMESTAMP '2000-01-01'"), rows("flag", "_tombstone IS NOT NULL"), rows("partition", "_partition >= 0"),
+    rows("key_form", "key LIKE 'k%' AND length(key) = 16"),
+    rows("value_present", "_tombstone OR value IS NOT NULL"),
+    rows("value_long", "length(value) BETWEEN 32 AND 1000"),
+    rows("value_hex", "value RLIKE '^[0-9a-f]+$'"),
+    rows("recent", "_timestamp > TIMESTAMP '2000-01-01'"),
+    rows("flag", "_tombstone IS NOT NULL"),
+    rows("partition", "_partition >= 0"),
     rows("few_headers", "coalesce(size(_headers), 0) < 10", "warning"),
-]  # fmt: skip
+]
 
 
 def measured(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
@@ -48,7 +52,9 @@ def measured(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
         "concat('k', lpad(id * 7919 % 2000000, 15, '0')) AS key", "repeat(md5(cast(id AS string)), 3) AS value"
     )
     frame.coalesce(2).write.parquet(str(folder / "good"))
-    frame.selectExpr("key", "if(hash(key) % 100 = 0, 'short', value) AS value").coalesce(2).write.parquet(str(folder / "damaged"))
+    frame.selectExpr("key", "if(hash(key) % 100 = 0, 'short', value) AS value").coalesce(2).write.parquet(
+        str(folder / "damaged")
+    )
     suites = write(folder / "suites", "gated", append=RULES)
     write(folder / "suites", "split", append=RULES)
     write(folder / "suites", "plain", append=[one for one in RULES if "RLIKE" not in one["kwargs"]["expression"]])
@@ -67,7 +73,8 @@ def measured(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
         "eight row rules, one record in a hundred put aside": (topic("split", **quarantine), "damaged"),
     }
     ways: dict[str, Callable[[], object]] = {
-        name: lambda one=one, source=source: one.append(str(folder / source), format="parquet") for name, (one, source) in topics.items()
+        name: lambda one=one, source=source: one.append(str(folder / source), format="parquet")
+        for name, (one, source) in topics.items()
     }
     return in_turn(ways, rounds, WARM_UP)
 

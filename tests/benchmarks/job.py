@@ -64,8 +64,15 @@ def measured(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
         answer = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
         if kind in found:
             found[kind].append(tuple(json.loads(answer.stdout.splitlines()[-1])))
-    names = {"plain": "plain Delta append, a job", "frame": "lakelog append, a job", "files": "jobs/append.py of the files"}
-    return {names[kind]: tuple(statistics.median(one[place] for one in runs) for place in (0, 1)) for kind, runs in found.items()}
+    names = {
+        "plain": "plain Delta append, a job",
+        "frame": "lakelog append, a job",
+        "files": "jobs/append.py of the files",
+    }
+    return {
+        names[kind]: tuple(statistics.median(one[place] for one in runs) for place in (0, 1))
+        for kind, runs in found.items()
+    }
 
 
 if __name__ == "__main__":

@@ -41,7 +41,11 @@ def removed_files(table: Path, after: set[str]) -> int:
         if log.name not in after and len(log.name) == 25:
             for line in log.read_text().splitlines():
                 action = json.loads(line)
-                if "remove" in action and "bucket=-1" not in action["remove"]["path"] and action["remove"].get("dataChange", True):
+                if (
+                    "remove" in action
+                    and "bucket=-1" not in action["remove"]["path"]
+                    and action["remove"].get("dataChange", True)
+                ):
                     added_again = any(
                         "add" in other and other["add"]["path"] == action["remove"]["path"]
                         for other in map(json.loads, log.read_text().splitlines())

@@ -35,9 +35,7 @@ import duckdb
 from tests.benchmarks.table import Line, show
 
 CONTENDERS = ("naive", "expert", "lakelog", "lakelog-dv")
-PAYLOAD = (
-    "substr(md5({0}::VARCHAR) || md5(({0} + 1000000007)::VARCHAR) || md5(({0} + 2000000011)::VARCHAR) || md5(({0} + 3)::VARCHAR), 1, 100)"
-)
+PAYLOAD = "substr(md5({0}::VARCHAR) || md5(({0} + 1000000007)::VARCHAR) || md5(({0} + 2000000011)::VARCHAR) || md5(({0} + 3)::VARCHAR), 1, 100)"
 
 
 def make_data(folder: Path, keys: int, sizes: list[int], per_size: int) -> list[str]:
@@ -114,7 +112,9 @@ def _show(results: dict[str, dict], keys: int, rows: int) -> None:
             groups.setdefault(name.rsplit("-", 1)[0] if name.startswith("batch") else name, []).append(figures)
         for name, group in groups.items():
             fields = ("wall_s", "cpu_s", "written_mb", "files_rewritten", "append_cpu_s")
-            middles.setdefault(name, {})[contender] = {field: statistics.median(one.get(field, 0) for one in group) for field in fields}
+            middles.setdefault(name, {})[contender] = {
+                field: statistics.median(one.get(field, 0) for one in group) for field in fields
+            }
     for name, found in middles.items():
         base, lines = None, []
         for contender, one in found.items():
@@ -124,4 +124,6 @@ def _show(results: dict[str, dict], keys: int, rows: int) -> None:
             lines.append(Line(contender, one["cpu_s"], one["wall_s"], base, one["written_mb"], more))
             base = base or one["cpu_s"]
         show(f"Merge of {name} into {keys:,} keys (equal tables of {rows:,} rows in the end)", lines)
-    sys.stdout.write("  peak MB: " + ", ".join(f"{contender} {result['peak_mb']}" for contender, result in results.items()) + "\n")
+    sys.stdout.write(
+        "  peak MB: " + ", ".join(f"{contender} {result['peak_mb']}" for contender, result in results.items()) + "\n"
+    )

@@ -31,7 +31,9 @@ def main(sizes: list[int], rounds: int) -> None:
         for step in found[sizes[0]]:
             lines = []
             for size in sizes:
-                cpu, wall = (statistics.median(one[field] for one in found[size][step]) for field in ("cpu_s", "wall_s"))
+                cpu, wall = (
+                    statistics.median(one[field] for one in found[size][step]) for field in ("cpu_s", "wall_s")
+                )
                 base = statistics.median(one["cpu_s"] for one in found[sizes[0]][step])
                 lines.append(Line(f"{size:,} keys", cpu, wall, None if size == sizes[0] else base))
             show(step, lines)
@@ -62,7 +64,9 @@ def of_size(lake: object, root: Path, size: int, rounds: int) -> dict[str, list[
             topic.append(spark.range(TAIL).selectExpr("id * 7 AS key", f"struct('{label}' AS text) AS value"))
             topic.merge()
             step("list and describe", lambda label=label: (topic.snapshots(), topic.describe_snapshot(label)))
-            step(f"restore, log={way}: dry run", lambda label=label, way=way: topic.restore(label, log=way, dry_run=True))
+            step(
+                f"restore, log={way}: dry run", lambda label=label, way=way: topic.restore(label, log=way, dry_run=True)
+            )
             done = step(f"restore, log={way}", lambda label=label, way=way: topic.restore(label, log=way))
             sys.stderr.write(f"  {size:,} keys: {done}\n")
     return found

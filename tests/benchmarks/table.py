@@ -35,7 +35,9 @@ def machine() -> str:
 
 def head() -> None:
     """The machine and the names of the columns."""
-    sys.stdout.write(f"Medians of one run on {machine()}; CPU of all processes, Java's start and compiler included.\n\n")
+    sys.stdout.write(
+        f"Medians of one run on {machine()}; CPU of all processes, Java's start and compiler included.\n\n"
+    )
     sys.stdout.write(f"{'':{WIDTH}} {'CPU s':>8} {'wall s':>8} {'ratio':>7} {'MB':>8}\n")
 
 
@@ -45,5 +47,7 @@ def show(title: str, lines: Sequence[Line]) -> None:
     for line in lines:
         ratio = f"{line.cpu / line.base:7.2f}" if line.base else f"{'1':>7}"
         mb = "" if line.mb is None else f"{line.mb:8.1f}"
-        sys.stdout.write(f"  {line.what:{WIDTH - 2}} {line.cpu:8.2f} {line.wall:8.2f} {ratio} {mb:>8}  {line.more}".rstrip() + "\n")
+        sys.stdout.write(
+            f"  {line.what:{WIDTH - 2}} {line.cpu:8.2f} {line.wall:8.2f} {ratio} {mb:>8}  {line.more}".rstrip() + "\n"
+        )
     sys.stdout.flush()

@@ -46,7 +46,9 @@ def test_a_log_start_is_not_given_to_a_log_that_was_restored_since(
     lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch, verb: str
 ) -> None:
     """The offset lies beyond the end of the restored log, and what lies below it are records of another epoch that nothing has merged."""
-    topic = lake.create_topic("t", key="STRING", value="STRING", config={"cleanup.policy": "compact,delete", "retention.ms": str(DAY)})
+    topic = lake.create_topic(
+        "t", key="STRING", value="STRING", config={"cleanup.policy": "compact,delete", "retention.ms": str(DAY)}
+    )
     put(topic, "a", "b")
     early = topic.merge().version
     put(topic, *"cdefgh")
@@ -93,7 +95,9 @@ def test_after_retention_has_moved_the_log_start_the_clean_takes_a_restored_log_
 
 
 @pytest.mark.soak
-def test_a_state_that_another_writer_put_after_the_announcement_stops_the_rewrite(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_state_that_another_writer_put_after_the_announcement_stops_the_rewrite(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", config={**AT_ONCE, "segment.bytes": 14})
     put(topic, "a")
     topic.merge()
@@ -120,7 +124,9 @@ def test_a_state_that_another_writer_put_after_the_announcement_stops_the_rewrit
 
 @pytest.mark.soak
 @pytest.mark.parametrize("where", ["carry_out", "_announce"])
-def test_a_clean_that_was_planned_under_another_rule_removes_nothing(lake: Lake, monkeypatch: pytest.MonkeyPatch, where: str) -> None:
+def test_a_clean_that_was_planned_under_another_rule_removes_nothing(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch, where: str
+) -> None:
     """The records that it would keep are the latest under the earlier rule."""
     topic = lake.create_topic("t", key="STRING", value="STRING", config=AT_ONCE)
     topic.append([{"key": "a", "value": "new", "timestamp": 2}, {"key": "a", "value": "old", "timestamp": 1}])

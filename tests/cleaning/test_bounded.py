@@ -22,7 +22,12 @@ FULL = {"segment.bytes": 14, "min.cleanable.dirty.ratio": 0}
 def filled(topic: Topic, *keys: str) -> None:
     """A segment for each record, of 21 octets; then the active one is closed."""
     for number, key in enumerate(keys):
-        topic.append([{"key": key.encode(), "value": b"%020d" % number, "partition": partition} for partition in range(topic.partitions)])
+        topic.append(
+            [
+                {"key": key.encode(), "value": b"%020d" % number, "partition": partition}
+                for partition in range(topic.partitions)
+            ]
+        )
     topic.roll()
 
 
@@ -52,7 +57,11 @@ def test_of_several_commits_of_a_partition_the_second_fails_and_the_next_clean_g
     (failed,) = done.partitions
     assert (planned.records, done.records, failed.error, failed.to_dirty) == (4, 2, "Another writer was first.", 0)
     assert [offset for _, offset, _ in log(topic)] == [2, 3, 4, 5, 6], "what was cleaned before stays so"
-    told = [(one.base, one.superseded, one.superseded_octets, one.dropped_octets) for one in planned.partitions[0].segments if one.dropped]
+    told = [
+        (one.base, one.superseded, one.superseded_octets, one.dropped_octets)
+        for one in planned.partitions[0].segments
+        if one.dropped
+    ]
     assert told == [(0, 1, 21, 21), (1, 1, 21, 21), (2, 1, 21, 21), (3, 1, 21, 21)]
     overdue = "t: compaction of partition 0 is overdue for 7 s (max.compaction.lag.ms), and was not done: Another writer was first."
     assert caplog.messages.count(overdue) == 1
@@ -66,7 +75,9 @@ def test_of_several_commits_of_a_partition_the_second_fails_and_the_next_clean_g
 
 
 @pytest.mark.long
-def test_segments_of_several_partitions_are_written_again_by_one_commit(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_segments_of_several_partitions_are_written_again_by_one_commit(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Up to the bound, whatever partitions they are of: a clean of many small partitions takes no longer than one of as many octets in one."""
     runs: list[list[tuple[int, int]]] = []
     rewrite = dropping.rewrite
@@ -81,8 +92,13 @@ def test_segments_of_several_partitions_are_written_again_by_one_commit(lake: La
     before = topic.status().bronze_version
     assert topic.clean().records == 5
     assert runs == [[(partition, 0) for partition in range(5)]]
-    assert topic.status().bronze_version - before == 3, "what will be missing is said, the segments are written again, the checkpoints move"
-    looked_at = [row["version"] - json.loads(row["userMetadata"])["checked"] for row in tables.history(topic.spark, topic.log.table, 3)]
+    assert topic.status().bronze_version - before == 3, (
+        "what will be missing is said, the segments are written again, the checkpoints move"
+    )
+    looked_at = [
+        row["version"] - json.loads(row["userMetadata"])["checked"]
+        for row in tables.history(topic.spark, topic.log.table, 3)
+    ]
     assert looked_at == [1, 1, 1], "who looks at the log next need not look at what the clean committed"
     filled(topic, "b")
     monkeypatch.setattr(clean, "GROUP_OCTETS", 70)
@@ -103,11 +119,20 @@ def test_bounded_cleans_end_where_an_unbounded_one_does(lake: Lake) -> None:
         planned = bounded.plan_cleaning(max_bytes=90)
         steps.append(bounded.clean(max_bytes=90))
         assert {**planned.to_dict(), "dry_run": False} == steps[-1].to_dict()
-        dirty = [segment for one in steps[-1].partitions for segment in one.segments if one.from_dirty <= segment.base < one.to_dirty]
+        dirty = [
+            segment
+            for one in steps[-1].partitions
+            for segment in one.segments
+            if one.from_dirty <= segment.base < one.to_dirty
+        ]
         assert sum(segment.octets for segment in dirty) <= 90
     assert len(steps) == 4, "252 octets, at most 90 at once; the last one finds nothing"
     assert [one.records for one in steps if one.records] and sum(one.records for one in steps) == done.records == 6
-    assert log(bounded) == log(whole) == [(index, offset, key) for index in (0, 1) for offset, key in ((3, b"c"), (4, b"b"), (5, b"a"))]
+    assert (
+        log(bounded)
+        == log(whole)
+        == [(index, offset, key) for index in (0, 1) for offset, key in ((3, b"c"), (4, b"b"), (5, b"a"))]
+    )
     assert steps[-1].octets_after == done.octets_after == 126
     assert bounded.verify().problems == []
 
@@ -130,7 +155,12 @@ def test_what_status_lag_and_the_figures_of_kafka_tell_before_a_clean_and_after_
     topic.append([{"key": b"d", "value": None, "timestamp": clock.now}])
     topic.roll()
     assert told() == CleaningStatus(43, 1.0, 0, 0)
-    figures = {"max-dirty-percent": 100, "uncleanable-partitions-count": 0, "max-compaction-delay-secs": 0, "time-since-last-run-ms": -1}
+    figures = {
+        "max-dirty-percent": 100,
+        "uncleanable-partitions-count": 0,
+        "max-compaction-delay-secs": 0,
+        "time-since-last-run-ms": -1,
+    }
     done = topic.clean()
     assert (done.metrics, done.partitions[0].reason) == (figures, "dirty-ratio")
     tables = versions(lake.root, "t")

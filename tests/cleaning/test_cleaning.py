@@ -44,13 +44,19 @@ def live(folded: dict[bytes, tuple[int, int, bool]]) -> dict[bytes, int]:
 def records(numbers: list[int], *, deletes: float, seed: int) -> list[dict[str, Any]]:
     dice = random.Random(seed)
     return [
-        {"key": b"k%d" % number, "value": None if dice.random() < deletes else b"v%d" % place, "timestamp": NOON - dice.randrange(1, 1000)}
+        {
+            "key": b"k%d" % number,
+            "value": None if dice.random() < deletes else b"v%d" % place,
+            "timestamp": NOON - dice.randrange(1, 1000),
+        }
         for place, number in enumerate(numbers)
     ]
 
 
 @pytest.mark.parametrize("strategy", ["timestamp", pytest.param("offset", marks=pytest.mark.long)])
-def test_a_cleaned_log_gives_the_same_table_and_shrinks_to_winners_and_the_active_segment(lake: Lake, clock: Clock, strategy: str) -> None:
+def test_a_cleaned_log_gives_the_same_table_and_shrinks_to_winners_and_the_active_segment(
+    lake: Lake, clock: Clock, strategy: str
+) -> None:
     versioned = strategy == "timestamp"
     topic = lake.create_topic("t", partitions=2, config={**AT_ONCE, "compaction.strategy": strategy})
     dice = random.Random(3)
@@ -94,7 +100,11 @@ def test_a_cleaned_log_gives_the_same_table_and_shrinks_to_winners_and_the_activ
     dead = sorted(key for key, (_, _, tombstone) in before.items() if tombstone)[:2]
     late = topic.append([{"key": key, "value": b"late", "timestamp": 0, "partition": before[key][0]} for key in dead])
     merged = topic.merge()
-    told = [{"partition": before[key][0], "key": key.decode(), "lost_to": before[key][1]} for key in dead] if versioned else []
+    told = (
+        [{"partition": before[key][0], "key": key.decode(), "lost_to": before[key][1]} for key in dead]
+        if versioned
+        else []
+    )
     named = [{name: one[name] for name in ("partition", "key", "lost_to")} for one in merged.late_after_delete_examples]
     assert sorted(named, key=lambda one: one["key"]) == told
     held = {part: range(*span) for part, span in late.offsets.items()}
@@ -159,7 +169,9 @@ def test_an_idle_segment_that_is_old_is_closed_and_cleaned(lake: Lake, clock: Cl
     assert topic.clean().records == 0, "the active segment is never cleaned"
     clock.tick(DAY + 1)
 
-    assert topic.clean(force=True).records == 0, "nor, unasked, is one that is old: in Kafka it takes an append to close it"
+    assert topic.clean(force=True).records == 0, (
+        "nor, unasked, is one that is old: in Kafka it takes an append to close it"
+    )
     planned = topic.plan_cleaning(roll_idle=True)
     done = topic.clean(roll_idle=True)
 
@@ -168,7 +180,9 @@ def test_an_idle_segment_that_is_old_is_closed_and_cleaned(lake: Lake, clock: Cl
     assert [row["offset"] for row in topic.read().collect()] == [1]
 
 
-def test_what_is_appended_between_the_merge_and_the_clean_is_not_taken_for_superseded(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_what_is_appended_between_the_merge_and_the_clean_is_not_taken_for_superseded(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     topic = lake.create_topic("t", config={"segment.bytes": 14, "min.cleanable.dirty.ratio": 0})
     for value in (b"1" * 20, b"2" * 20):
         topic.append([{"key": b"a", "value": value}])

@@ -24,11 +24,15 @@ def ending(*states: PartitionState) -> LogEnd:
     return LogEnd(1, {one.partition: replace(Tail.empty(one), end=9) for one in states}, {})
 
 
-def test_the_commit_that_moves_a_log_start_holds_the_intent_and_what_follows_is_a_truncation(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_commit_that_moves_a_log_start_holds_the_intent_and_what_follows_is_a_truncation(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     ends, done = [ending(PartitionState.first(0, "b"), PartitionState.first(1, "b"))], list[Any]()
 
     def change(log: Any, end: LogEnd, states: dict[int, PartitionState], kind: str, *, now: int) -> bool:
-        ends.append(replace(end, tails={index: replace(tail, state=states[index]) for index, tail in end.tails.items()}))
+        ends.append(
+            replace(end, tails={index: replace(tail, state=states[index]) for index, tail in end.tails.items()})
+        )
         return True
 
     monkeypatch.setattr(state, "change_state", change)

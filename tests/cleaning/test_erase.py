@@ -32,7 +32,9 @@ def people(topic: Topic, at: Any = None) -> dict[str, str]:
 
 
 def append(topic: Topic, **mails: str | None) -> None:
-    topic.append([{"key": key, "value": None if mail is None else {"mail": mail}, "partition": 0} for key, mail in mails.items()])
+    topic.append(
+        [{"key": key, "value": None if mail is None else {"mail": mail}, "partition": 0} for key, mail in mails.items()]
+    )
 
 
 @pytest.mark.long
@@ -56,7 +58,9 @@ def test_an_erased_key_is_gone_and_its_old_records_do_not_come_back(lake: Lake, 
 
     done = topic.erase("ann")
     assert (done.removed, done.snapshots, done.complete) == (planned.removed, ["before"], False)
-    assert {one.where.split(" of ")[0] for one in done.held} == {"old files", "commit files"}, "in silver's it is the least key of a file"
+    assert {one.where.split(" of ")[0] for one in done.held} == {"old files", "commit files"}, (
+        "in silver's it is the least key of a file"
+    )
     assert "ann" in commit_files(topic, "silver") and "ann" not in commit_files(topic, "bronze")
     assert all(one.files and one.until is not None for one in done.held)
     assert "ann" not in str(done)
@@ -85,7 +89,9 @@ def test_an_erased_key_is_gone_and_its_old_records_do_not_come_back(lake: Lake, 
     assert copy.verify().problems == []
 
     aside = topic.erase("kim")
-    assert aside.removed == {"log": 0, "silver": 0, "quarantine": 1, "verdicts": 0, "runs": 0, "exports": 0}, "the restore had put it there"
+    assert aside.removed == {"log": 0, "silver": 0, "quarantine": 1, "verdicts": 0, "runs": 0, "exports": 0}, (
+        "the restore had put it there"
+    )
     assert topic.quarantined().filter("key = 'kim'").isEmpty()
     assert "kim" not in commit_files(topic, "quarantine"), "its statistics are of places and times alone"
     nobody = topic.erase("nobody")
@@ -96,16 +102,20 @@ def test_an_erased_key_is_gone_and_its_old_records_do_not_come_back(lake: Lake, 
 
 
 def commit_files(topic: Topic, table: str) -> str:
-    return "".join(file.read_text(encoding="utf-8") for file in Path(topic.root, topic.name, table, "_delta_log").glob("*.json"))
+    return "".join(
+        file.read_text(encoding="utf-8") for file in Path(topic.root, topic.name, table, "_delta_log").glob("*.json")
+    )
 
 
 @pytest.mark.long
 def test_verdicts_and_reports_of_runs_quote_an_erased_key_no_more(lake: Lake, clock: Clock, tmp_path: Path) -> None:
     """In lists of keys, and in what checks observed and errors said: there it cannot be searched, so these texts go as a whole."""
     suites = write(
-        tmp_path / "suites", "people", append=[stock("expect_groups_to_be_unique", columns=["key"])],
+        tmp_path / "suites",
+        "people",
+        append=[stock("expect_groups_to_be_unique", columns=["key"])],
         merge=[stock("expect_column_values_to_not_be_null", column="mail"), rows("mail_there", "mail IS NOT NULL")],
-    )  # fmt: skip
+    )
     topic = lake.create_topic("people", key="STRING", value="mail STRING", config={"quality.suites": suites})
     topic.append([{"key": "bob", "value": {"mail": "b1"}}])
     topic.merge()
@@ -127,19 +137,30 @@ def test_verdicts_and_reports_of_runs_quote_an_erased_key_no_more(lake: Lake, cl
     assert done.removed == planned.removed
     assert "ann@example.org" not in texts()
     assert "ann@example.org" not in "".join(
-        file.read_text(encoding="utf-8") for file in Path(lake.root, "_lakelog", "verdicts", "_delta_log").glob("*.json")
+        file.read_text(encoding="utf-8")
+        for file in Path(lake.root, "_lakelog", "verdicts", "_delta_log").glob("*.json")
     )
     assert {one.where for one in done.held} >= {"old files of the lake's verdicts", "old files of the lake's runs"}
     failed = next(one for one in topic.verdicts() if one.door == "merge" and not one.ok)
     assert any(one.failing == 1 and not one.observed for one in failed.findings), "its figures stay"
     again = topic.erase("ann@example.org")
     assert set(again.removed.values()) == {0}
-    assert {one.where for one in again.held} >= {"old files of the lake's verdicts", "old files of the lake's runs"}, "they are there still"
+    assert {one.where for one in again.held} >= {"old files of the lake's verdicts", "old files of the lake's runs"}, (
+        "they are there still"
+    )
 
 
 def test_of_a_report_only_texts_that_may_quote_a_record_go() -> None:
-    finding = {"type": "expect_groups_to_be_unique", "observed": '1 groups have several rows: {"key":"ann"}', "keys": ["ann", "bob"]}
-    counted = {"type": "expect_rows_to_satisfy", "observed": "1 of 3 break it: 66.6667% satisfy it, 90.0000% must", "keys": []}
+    finding = {
+        "type": "expect_groups_to_be_unique",
+        "observed": '1 groups have several rows: {"key":"ann"}',
+        "keys": ["ann", "bob"],
+    }
+    counted = {
+        "type": "expect_rows_to_satisfy",
+        "observed": "1 of 3 break it: 66.6667% satisfy it, 90.0000% must",
+        "keys": [],
+    }
     error = {"error": "GATE_FAILED", "message": "people: … Keys: ann.", "retry": False, "keys": ["ann"], "run": "r1"}
     told = {"steps": [{"report": {"findings": [finding, counted]}}], "error": error, "counts": {"merged": 3}}
     left = json.loads(quotes.without(json.dumps(told), lambda text: text == "ann") or "")
@@ -161,9 +182,11 @@ def test_a_file_that_a_writer_left_unfinished_is_told_and_does_no_harm(lake: Lak
     clean = topic.erase("nobody")
     assert [(one.where.split(":")[0], one.files) for one in clean.held] == [(f"old files of {topic.silver}", 1)]
     done = topic.erase("ann")
-    assert [(one.where.split(":")[0], one.files) for one in done.held if one.where.startswith("old files of " + str(topic.silver))] == [
-        (f"old files of {topic.silver}", 2)
-    ]
+    assert [
+        (one.where.split(":")[0], one.files)
+        for one in done.held
+        if one.where.startswith("old files of " + str(topic.silver))
+    ] == [(f"old files of {topic.silver}", 2)]
     assert people(topic) == {"bob": "b1"}
 
 
@@ -171,7 +194,9 @@ def test_a_file_that_a_writer_left_unfinished_is_told_and_does_no_harm(lake: Lak
 def test_keys_that_differ_by_a_microsecond_are_two(lake: Lake) -> None:
     topic = lake.create_topic("t", key="at TIMESTAMP, by STRING", value="n INT", config={"deletion.vectors": True})
     moment = datetime.datetime(2026, 5, 6, 10, 0, 0, 1, tzinfo=datetime.timezone.utc)
-    one, other, nobody = ({"at": at, "by": by} for at, by in ((moment, None), (moment.replace(microsecond=2), None), (moment, "x")))
+    one, other, nobody = (
+        {"at": at, "by": by} for at, by in ((moment, None), (moment.replace(microsecond=2), None), (moment, "x"))
+    )
     topic.append([{"key": key, "value": {"n": n}} for n, key in enumerate((one, other, nobody))])
     version = topic.merge().version
     done = topic.erase(one)
@@ -179,7 +204,9 @@ def test_keys_that_differ_by_a_microsecond_are_two(lake: Lake) -> None:
     assert sorted(row["n"] for row in topic.latest().collect()) == [1, 2]
     assert topic.verify().problems == []
     assert topic.snapshot("old", at=version, keep="9 days").created
-    assert sorted(row["n"] for row in topic.latest("old").collect()) == [1, 2], "a name that is given later does not bring it back"
+    assert sorted(row["n"] for row in topic.latest("old").collect()) == [1, 2], (
+        "a name that is given later does not bring it back"
+    )
 
 
 def test_a_key_is_erased_in_all_its_spellings_whatever_its_fields_are_called(lake: Lake) -> None:
@@ -203,7 +230,9 @@ def test_a_key_is_not_erased_between_a_change_of_the_rule_and_the_rebuild(lake: 
     topic.merge()
     topic.configure({"compaction.strategy": "timestamp"})
     before = versions(lake.root, "people")
-    with pytest.raises(Refused, match="under the rule offset, the topic now says timestamp.* merge with rebuild") as refused:
+    with pytest.raises(
+        Refused, match="under the rule offset, the topic now says timestamp.* merge with rebuild"
+    ) as refused:
         topic.erase("bob")
     assert (refused.value.name, versions(lake.root, "people")) == ("RULE_CHANGED", before)
     topic.merge(rebuild=True)
@@ -212,7 +241,9 @@ def test_a_key_is_not_erased_between_a_change_of_the_rule_and_the_rebuild(lake: 
 
 
 @pytest.mark.long
-def test_who_begins_anew_after_an_erasure_of_what_is_not_merged_yet_is_told_to_merge(lake: Lake, tmp_path: Path) -> None:
+def test_who_begins_anew_after_an_erasure_of_what_is_not_merged_yet_is_told_to_merge(
+    lake: Lake, tmp_path: Path
+) -> None:
     topic = lake.create_topic("people", key="STRING", value="mail STRING")
     append(topic, ann="a1", bob="b1")
     topic.merge()
@@ -245,7 +276,10 @@ def test_an_erasure_is_complete_once_the_retention_of_the_old_files_is_over(lake
     append(topic, ann="a2")
     newer = topic.snapshot()
     done = topic.erase("bob")
-    times = {days: datetime.datetime.fromtimestamp((clock.now + days * DAY) / 1000, datetime.timezone.utc) for days in (7, 20)}
+    times = {
+        days: datetime.datetime.fromtimestamp((clock.now + days * DAY) / 1000, datetime.timezone.utc)
+        for days in (7, 20)
+    }
     told = [(one.where, one.files, one.until) for one in done.held]
     assert told == [
         (f"old files of {topic.bronze}: time travel shows it", 1, times[7]),

@@ -17,12 +17,19 @@ from tests.interleaving import late
 
 def keys(export: Path) -> set[str]:
     """The keys in all files of an export, those that its manifest does not name among them."""
-    return {key for file in export.rglob("*.parquet") for key in pyarrow.parquet.read_table(file)["key"].to_pylist() if key is not None}
+    return {
+        key
+        for file in export.rglob("*.parquet")
+        for key in pyarrow.parquet.read_table(file)["key"].to_pylist()
+        if key is not None
+    }
 
 
 def of_people(lake: Lake) -> Topic:
     """ann is in the latest table at the snapshot, and in the log after it."""
-    topic = lake.create_topic("people", key="STRING", value="mail STRING", partitions=2, config={"compaction.strategy": "timestamp"})
+    topic = lake.create_topic(
+        "people", key="STRING", value="mail STRING", partitions=2, config={"compaction.strategy": "timestamp"}
+    )
     append(topic, ann="a1", bob="b1", eve="e1")
     topic.merge()
     topic.snapshot("s")
@@ -67,7 +74,9 @@ def test_an_erased_key_leaves_the_exports_of_its_topic(lake: Lake, tmp_path: Pat
 
 
 @pytest.mark.soak
-def test_an_export_that_an_erasure_overtakes_is_none(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_export_that_an_erasure_overtakes_is_none(
+    lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     topic = of_people(lake)
     late(monkeypatch, manifest, "files", lambda: lake.topic("people").erase("ann"))
     with pytest.raises(Conflict, match="erased while"):
@@ -100,8 +109,16 @@ def test_what_an_erasure_cannot_do_to_an_export_is_named_and_done_later(
         patched.setattr(exports.manifest, "write", lambda *_: (_ for _ in ()).throw(OSError("cut off")))
         done = topic.erase("ann")
     assert manifest.write is write
-    held = {Path(one.where.split(",")[0].removeprefix("the export ")).name: one.where for one in done.held if "the export" in one.where}
-    assert sorted(held) == ["broken", "cut", "half"] and "cut off: not searched" in held["half"] and "cut off" in held["cut"]
+    held = {
+        Path(one.where.split(",")[0].removeprefix("the export ")).name: one.where
+        for one in done.held
+        if "the export" in one.where
+    }
+    assert (
+        sorted(held) == ["broken", "cut", "half"]
+        and "cut off: not searched" in held["half"]
+        and "cut off" in held["cut"]
+    )
     with pytest.raises(Damaged, match="is not the export's"):
         lake.import_topic(tmp_path / "cut", name="copy")
 

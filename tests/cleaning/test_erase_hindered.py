@@ -30,10 +30,14 @@ def test_a_late_erasure_removes_no_record_that_was_appended_since(lake: Lake, mo
 
 
 @pytest.mark.soak
-def test_a_late_erasure_removes_no_record_that_was_put_aside_since(lake: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_late_erasure_removes_no_record_that_was_put_aside_since(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     """Another writer has finished it, and a record of the key is put aside anew: before the quarantine is looked at, and before the DELETE."""
     suites = write(tmp_path / "suites", "t", append=[rows("positive", "_tombstone OR value > 0")])
-    topic = lake.create_topic("t", key="STRING", value="INT", config={"quality.suites": suites, "quality.on.failure": "quarantine"})
+    topic = lake.create_topic(
+        "t", key="STRING", value="INT", config={"quality.suites": suites, "quality.on.failure": "quarantine"}
+    )
     topic.append([{"key": "ann", "value": -1}, {"key": "bob", "value": -1}, {"key": "bob", "value": 1}])
     topic.merge()
 
@@ -49,7 +53,9 @@ def test_a_late_erasure_removes_no_record_that_was_put_aside_since(lake: Lake, m
 
 
 @pytest.mark.long
-def test_a_snapshot_that_cannot_be_copied_stops_an_erasure_before_it_begins(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_snapshot_that_cannot_be_copied_stops_an_erasure_before_it_begins(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Its file with the key is there, another one is not. Begun all the same, the erasure is finished once the snapshot is deleted."""
     topic = lake.create_topic("people", key="STRING", value="mail STRING")
     for key, mail in {"ann": "".join(map(str, range(9000))), "bob": "b1"}.items():

@@ -32,7 +32,9 @@ def copies(topic: Topic) -> dict[str, set[str]]:
     """The copies of snapshots that the catalog lists, with their keys."""
     listed = [row["tableName"] for row in topic.spark.sql(f"SHOW TABLES IN {topic.root}").collect()]
     names = [name for name in listed if name.startswith("people_snapshot_") and name.count("_") == 2]
-    return {name: {row["key"] for row in topic.spark.table(f"{topic.root}.{name}").collect()} - {None} for name in names}
+    return {
+        name: {row["key"] for row in topic.spark.table(f"{topic.root}.{name}").collect()} - {None} for name in names
+    }
 
 
 @pytest.mark.soak
@@ -51,13 +53,20 @@ def test_a_copy_that_nobody_entered_is_in_the_receipt_and_goes_with_maintain(
     assert topic.erase("ann").snapshots == ["s"]
     clock.tick(40 * DAY)
     again = topic.erase("ann")
-    assert (again.complete, [one.where for one in again.held]) == (False, [f"the table {mine.root}.{lost}, a copy of a snapshot"])
+    assert (again.complete, [one.where for one in again.held]) == (
+        False,
+        [f"the table {mine.root}.{lost}, a copy of a snapshot"],
+    )
     assert topic.maintain().dropped == [], "one of the last hour may be about to be entered"
     assert "ann" in copies(topic)[lost]
 
     monkeypatch.setattr(maintain, "FRESH_MS", 0)
     assert topic.maintain().dropped == [lost.removeprefix("people_")]
-    assert (topic.erase("ann").complete, people(topic, at="s"), set(others) <= set(copies(topic))) == (True, {"bob": "b1"}, True)
+    assert (topic.erase("ann").complete, people(topic, at="s"), set(others) <= set(copies(topic))) == (
+        True,
+        {"bob": "b1"},
+        True,
+    )
 
     with monkeypatch.context() as patch:
         patch.setattr(registry, "copied", lambda *given: False)
@@ -72,7 +81,9 @@ def test_a_copy_that_nobody_entered_is_in_the_receipt_and_goes_with_maintain(
 
 
 @pytest.mark.soak
-def test_a_copy_that_an_erasure_replaced_goes_when_it_was_cut_off_before_that(mine: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_copy_that_an_erasure_replaced_goes_when_it_was_cut_off_before_that(
+    mine: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     topic = kept(mine)
     assert topic.maintain().promoted == ["s"]
     (old,) = copies(topic)

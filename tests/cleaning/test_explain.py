@@ -16,9 +16,13 @@ from tests.oracle import Model, Rule
 from tests.strategies import CODES, decoded
 
 RULES = (
-    Rule(), Rule("timestamp"), Rule("header", "seq"), Rule("header", "seq", barriers=True), Rule("column", columns=(0, 1)),
+    Rule(),
+    Rule("timestamp"),
+    Rule("header", "seq"),
+    Rule("header", "seq", barriers=True),
+    Rule("column", columns=(0, 1)),
     Rule("column", columns=(0,), barriers=True),
-)  # fmt: skip
+)
 
 
 @pytest.mark.parametrize("rule", RULES, ids=str)
@@ -57,7 +61,9 @@ def test_every_record_of_a_key_is_told_with_what_becomes_of_it(lake: Lake, clock
     key, other = {"id": 1, "region": "a'é"}, {"id": 1, "region": None}
 
     def append(*records: tuple[Any, int | None, int]) -> None:
-        topic.append([{"key": of, "value": None if n is None else {"n": n}, "timestamp": NOON + at} for of, n, at in records])
+        topic.append(
+            [{"key": of, "value": None if n is None else {"n": n}, "timestamp": NOON + at} for of, n, at in records]
+        )
 
     append((key, 1, 10), (other, 5, 0), (key, 2, 5))
     topic.merge()
@@ -65,8 +71,17 @@ def test_every_record_of_a_key_is_told_with_what_becomes_of_it(lake: Lake, clock
     append((key, 3, 10), (key, 4, 2), (other, None, 7))
     told = topic.explain(key)
     (partition,) = told.partitions
-    assert (told.key, told.rule, told.hypothetical, partition.merged_to, partition.latest_offset) == (key, "timestamp", False, 3, 0)
-    assert [(one.offset, one.reason, one.lost_to, one.late_behind, one.merged, one.segment, one.cleaner) for one in partition.records] == [
+    assert (told.key, told.rule, told.hypothetical, partition.merged_to, partition.latest_offset) == (
+        key,
+        "timestamp",
+        False,
+        3,
+        0,
+    )
+    assert [
+        (one.offset, one.reason, one.lost_to, one.late_behind, one.merged, one.segment, one.cleaner)
+        for one in partition.records
+    ] == [
         (0, "earlier-offset", 3, None, True, 0, "goes-with-the-next-clean"),
         (2, "older-version", 3, 0, True, 0, "goes-with-the-next-clean"),
         (3, None, None, None, False, 3, "latest-stays"),
@@ -76,7 +91,10 @@ def test_every_record_of_a_key_is_told_with_what_becomes_of_it(lake: Lake, clock
     assert partition.records[1].version == "2023-11-14T22:13:20.005000Z"
 
     by_offset = topic.explain(key, config={"compaction.strategy": "offset"})
-    assert by_offset.hypothetical and [one.reason for one in by_offset.partitions[0].records] == [*["earlier-offset"] * 3, None]
+    assert by_offset.hypothetical and [one.reason for one in by_offset.partitions[0].records] == [
+        *["earlier-offset"] * 3,
+        None,
+    ]
     assert topic.explain({"id": 2, "region": "a"}).partitions == []
 
     topic.roll()
@@ -89,8 +107,9 @@ def test_every_record_of_a_key_is_told_with_what_becomes_of_it(lake: Lake, clock
     append((other, 6, 3))
     (gone,) = topic.explain(other).partitions
     assert [(one.offset, one.in_log, one.reason, one.late_behind, one.cleaner) for one in gone.records] == [
-        (5, False, None, None, "gone"), (6, True, "older-version", 5, "active"),
-    ]  # fmt: skip
+        (5, False, None, None, "gone"),
+        (6, True, "older-version", 5, "active"),
+    ]
     assert (gone.latest_offset, gone.cleaned) == (5, 6)
     merged = topic.merge()
     assert merged.late_after_delete == 1, "as it was told"
@@ -109,7 +128,11 @@ def test_what_another_rule_would_change_is_what_it_changes(lake: Lake) -> None:
     dice = random.Random(5)
     topic = lake.create_topic("t", key="BIGINT", value="STRING", partitions=2)
     records = [
-        {"key": dice.randrange(60), "value": None if dice.random() < 0.3 else str(place), "timestamp": NOON - dice.randrange(50)}
+        {
+            "key": dice.randrange(60),
+            "value": None if dice.random() < 0.3 else str(place),
+            "timestamp": NOON - dice.randrange(50),
+        }
         for place in range(300)
     ]
     topic.append(records[:200])
@@ -138,7 +161,9 @@ def test_what_another_rule_would_change_is_what_it_changes(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_times_that_python_does_not_know_stop_no_merge(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_times_that_python_does_not_know_stop_no_merge(
+    lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The year 10000, and the first days of year 1 where the machine's zone is behind UTC."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0}
     topic = lake.create_topic("t", key="TIMESTAMP", value="z TIMESTAMP", config=config)
@@ -162,7 +187,9 @@ def test_times_that_python_does_not_know_stop_no_merge(lake: Lake, clock: Clock,
         clock.tick(86_400_000)
     append((beyond, beyond, 2))
     merged = topic.merge()
-    assert merged.late_after_delete == 1 and [one["key"] for one in merged.late_after_delete_examples] == ["+10000-01-01 00:00:00"]
+    assert merged.late_after_delete == 1 and [one["key"] for one in merged.late_after_delete_examples] == [
+        "+10000-01-01 00:00:00"
+    ]
     outside = "lies outside of the years 1 to 9999"
     with pytest.raises(InvalidRequest, match=outside):
         topic.what_if({"compaction.strategy": "offset"})
@@ -175,4 +202,7 @@ def test_times_that_python_does_not_know_stop_no_merge(lake: Lake, clock: Clock,
     finally:
         monkeypatch.undo()
         time.tzset()
-    assert (told.key, [one.value for one in told.partitions[0].records]) == ("0001-01-02T00:00:00Z", [{"z": "2026-01-01T00:00:00Z"}])
+    assert (told.key, [one.value for one in told.partitions[0].records]) == (
+        "0001-01-02T00:00:00Z",
+        [{"z": "2026-01-01T00:00:00Z"}],
+    )

@@ -79,11 +79,15 @@ def test_a_version_is_not_forgotten_while_the_log_holds_a_record_behind_it(lake:
 
 
 @pytest.mark.long
-def test_of_a_delete_that_has_gone_silver_keeps_the_version_and_nothing_that_it_carried(lake: Lake, clock: Clock) -> None:
+def test_of_a_delete_that_has_gone_silver_keeps_the_version_and_nothing_that_it_carried(
+    lake: Lake, clock: Clock
+) -> None:
     """Under every rule with versions: a flagged delete carries a value and headers for as long as it is a tombstone."""
     rules = {
-        "timestamp": {}, "header": {"compaction.strategy.header": "seq"}, "column": {"compaction.strategy.column": "n"},
-    }  # fmt: skip
+        "timestamp": {},
+        "header": {"compaction.strategy.header": "seq"},
+        "column": {"compaction.strategy.column": "n"},
+    }
     made = {}
     for name, more in rules.items():
         config = {"compaction.strategy": name, **more, "delete.retention.ms": 0, "min.cleanable.dirty.ratio": 0}
@@ -123,14 +127,18 @@ def test_a_remembered_version_is_no_tombstone_in_sql(lake: Lake, clock: Clock) -
     assert mine.sql("SELECT key FROM t_deleted").collect() == []
     assert lake.spark.sql(f"SELECT key FROM {schema}.t_deleted").collect() == []
 
-    lake.spark.sql(f"CREATE OR REPLACE VIEW {schema}.t_deleted AS SELECT key FROM {topic.silver.sql()} WHERE bucket > -1 AND tombstone")
+    lake.spark.sql(
+        f"CREATE OR REPLACE VIEW {schema}.t_deleted AS SELECT key FROM {topic.silver.sql()} WHERE bucket > -1 AND tombstone"
+    )
     mine.upgrade()
     assert lake.spark.sql(f"SELECT key FROM {schema}.t_deleted").collect() == []
     assert mine.upgrade().done == []
 
 
 @pytest.mark.soak
-def test_a_version_that_is_not_to_be_remembered_stays_while_the_log_holds_a_record_behind_it(lake: Lake, clock: Clock) -> None:
+def test_a_version_that_is_not_to_be_remembered_stays_while_the_log_holds_a_record_behind_it(
+    lake: Lake, clock: Clock
+) -> None:
     """With ``tombstone.version.retention.ms=0`` too: a late record in the active segment does not bring the deleted key back."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0, "tombstone.version.retention.ms": 0}
     topic = lake.create_topic("t", key="STRING", value="INT", config=config)

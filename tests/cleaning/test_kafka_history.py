@@ -19,7 +19,9 @@ DAY = 86_400_000
 
 
 @pytest.mark.long
-def test_the_cleaned_history_is_gits_tree_and_the_log_shrinks_to_the_winners(lake: Lake, clock: Clock, tmp_path: Path) -> None:
+def test_the_cleaned_history_is_gits_tree_and_the_log_shrinks_to_the_winners(
+    lake: Lake, clock: Clock, tmp_path: Path
+) -> None:
     history = _history("kafka")
     records, tree = history.records, history.points[-1][1]
     topic = lake.create_topic("history", **TYPES, config={"segment.bytes": 1000, "delete.retention.ms": DAY})
@@ -40,7 +42,9 @@ def test_the_cleaned_history_is_gits_tree_and_the_log_shrinks_to_the_winners(lak
     fold = {}
     for row in topic.read().select("offset", "key", "value.blob").orderBy("offset").collect():
         fold[row["key"]] = row["blob"]
-    assert {key: blob for key, blob in fold.items() if blob is not None} == tree, "an independent fold of the cleaned log"
+    assert {key: blob for key, blob in fold.items() if blob is not None} == tree, (
+        "an independent fold of the cleaned log"
+    )
     assert topic.ends() == {0: len(records)}
 
     before = versions(lake.root, topic.name)

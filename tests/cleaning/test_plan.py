@@ -57,7 +57,9 @@ def test_a_bounded_clean_goes_on_however_large_the_clean_part_is() -> None:
 
 def test_what_one_commit_rewrites_is_bounded_in_octets_and_in_segments() -> None:
     places = [
-        (partition, one) for partition, octets in ((0, 30), (1, 60)) for one in log((2, 2, octets), (4, 2, octets), (6, 2, octets)).closed
+        (partition, one)
+        for partition, octets in ((0, 30), (1, 60))
+        for one in log((2, 2, octets), (4, 2, octets), (6, 2, octets)).closed
     ]
 
     def runs(octets: int, count: int) -> list[list[tuple[int, int]]]:
@@ -84,10 +86,16 @@ def test_of_a_bounded_clean_a_partition_that_has_no_share_is_left_alone() -> Non
 
 def aged(log: PartitionLog, base: int, largest_ms: int) -> PartitionLog:
     """The log with another largest time of one segment."""
-    return replace(log, segments=tuple(replace(one, largest_ms=largest_ms) if one.base == base else one for one in log.segments))
+    return replace(
+        log, segments=tuple(replace(one, largest_ms=largest_ms) if one.base == base else one for one in log.segments)
+    )
 
 
-CLEAN, HALF, NOTHING = log((2, 2, 30), (4, 2, 30)), log((2, 2, 30), (4, 2, 30), checkpoint=2), log((2, 2, 30), (4, 2, 30), checkpoint=4)
+CLEAN, HALF, NOTHING = (
+    log((2, 2, 30), (4, 2, 30)),
+    log((2, 2, 30), (4, 2, 30), checkpoint=2),
+    log((2, 2, 30), (4, 2, 30), checkpoint=4),
+)
 ALWAYS, YOUNG = {"min.cleanable.dirty.ratio": "0"}, {"min.cleanable.dirty.ratio": "0", "min.compaction.lag.ms": "10"}
 
 
@@ -97,25 +105,74 @@ ALWAYS, YOUNG = {"min.cleanable.dirty.ratio": "0"}, {"min.cleanable.dirty.ratio"
         (ALWAYS, CLEAN, False, (True, "dirty-ratio", 0, 4), (None, None, "active")),
         (ALWAYS, HALF, False, (True, "dirty-ratio", 2, 4), (None, None, "active")),
         (ALWAYS, NOTHING, False, (False, "nothing-dirty", 4, 4), ("not-selected", "not-selected", "active")),
-        ({"min.cleanable.dirty.ratio": "0.5"}, HALF, False, (False, "below-ratio", 2, 4), ("not-selected", "not-selected", "active")),
+        (
+            {"min.cleanable.dirty.ratio": "0.5"},
+            HALF,
+            False,
+            (False, "below-ratio", 2, 4),
+            ("not-selected", "not-selected", "active"),
+        ),
         ({"min.cleanable.dirty.ratio": "0.5"}, HALF, True, (True, "forced", 2, 4), (None, None, "active")),
-        ({"min.cleanable.dirty.ratio": "1"}, CLEAN, False, (False, "below-ratio", 0, 4), ("not-selected", "not-selected", "active")),
-        ({**ALWAYS, "cleanup.policy": "delete"}, CLEAN, True, (False, "policy", 0, 4), ("not-selected", "not-selected", "active")),
+        (
+            {"min.cleanable.dirty.ratio": "1"},
+            CLEAN,
+            False,
+            (False, "below-ratio", 0, 4),
+            ("not-selected", "not-selected", "active"),
+        ),
+        (
+            {**ALWAYS, "cleanup.policy": "delete"},
+            CLEAN,
+            True,
+            (False, "policy", 0, 4),
+            ("not-selected", "not-selected", "active"),
+        ),
         (YOUNG, aged(CLEAN, 2, DAY - 9), False, (True, "dirty-ratio", 0, 2), (None, "min-compaction-lag", "active")),
         (YOUNG, aged(CLEAN, 2, DAY - 10), False, (True, "dirty-ratio", 0, 4), (None, None, "active")),
-        (YOUNG, aged(HALF, 2, DAY - 9), False, (False, "nothing-dirty", 2, 2), ("not-selected", "min-compaction-lag", "active")),
-        (YOUNG, aged(CLEAN, 0, DAY + 5), False, (False, "nothing-dirty", 0, 0), ("min-compaction-lag", "min-compaction-lag", "active")),
-        (YOUNG, aged(HALF, 0, DAY + 5), False, (True, "dirty-ratio", 2, 4), (None, None, "active")),
         (
-            {**YOUNG, "max.compaction.lag.ms": "20"}, aged(CLEAN, 0, DAY), False, (False, "nothing-dirty", 0, 0),
+            YOUNG,
+            aged(HALF, 2, DAY - 9),
+            False,
+            (False, "nothing-dirty", 2, 2),
+            ("not-selected", "min-compaction-lag", "active"),
+        ),
+        (
+            YOUNG,
+            aged(CLEAN, 0, DAY + 5),
+            False,
+            (False, "nothing-dirty", 0, 0),
             ("min-compaction-lag", "min-compaction-lag", "active"),
         ),
-        ({"max.compaction.lag.ms": str(DAY - 2)}, HALF, False, (True, "max-compaction-lag", 2, 4), (None, None, "active")),
-        ({"max.compaction.lag.ms": str(DAY - 1)}, HALF, False, (False, "below-ratio", 2, 4), ("not-selected", "not-selected", "active")),
+        (YOUNG, aged(HALF, 0, DAY + 5), False, (True, "dirty-ratio", 2, 4), (None, None, "active")),
+        (
+            {**YOUNG, "max.compaction.lag.ms": "20"},
+            aged(CLEAN, 0, DAY),
+            False,
+            (False, "nothing-dirty", 0, 0),
+            ("min-compaction-lag", "min-compaction-lag", "active"),
+        ),
+        (
+            {"max.compaction.lag.ms": str(DAY - 2)},
+            HALF,
+            False,
+            (True, "max-compaction-lag", 2, 4),
+            (None, None, "active"),
+        ),
+        (
+            {"max.compaction.lag.ms": str(DAY - 1)},
+            HALF,
+            False,
+            (False, "below-ratio", 2, 4),
+            ("not-selected", "not-selected", "active"),
+        ),
     ],
-)  # fmt: skip
+)
 def test_what_is_cleaned_and_why_not(
-    config: dict[str, str], given: PartitionLog, force: bool, decided: tuple[bool, str, int, int], why: tuple[str | None, ...]
+    config: dict[str, str],
+    given: PartitionLog,
+    force: bool,
+    decided: tuple[bool, str, int, int],
+    why: tuple[str | None, ...],
 ) -> None:
     """The lags by exact times: young is later than now less the least lag, overdue earlier than now less the greatest."""
     found = decide(given, TopicConfig(config), now=DAY, force=force)

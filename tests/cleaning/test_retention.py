@@ -38,7 +38,10 @@ def test_old_segments_go_by_retention_unless_somebody_needs_them(lake: Lake, clo
     done = topic.clean()
     for one in (dry, done):
         assert (one.records, one.past_retention, one.octets_before, one.octets_after) == (0, 2, 5, 2)
-        assert [(part.base, part.end, part.past_retention) for part in one.partitions[0].segments] == [(0, 2, 2), (2, 3, 0)]
+        assert [(part.base, part.end, part.past_retention) for part in one.partitions[0].segments] == [
+            (0, 2, 2),
+            (2, 3, 0),
+        ]
     assert topic.status().cleaning.past_retention_bytes == 0
     verified = topic.verify()
     assert (verified.ok, verified.keys, verified.share) == (True, 0, 0.0), "nothing stands for what is gone"
@@ -91,7 +94,9 @@ def test_delete_records_moves_the_log_start_and_refuses_what_it_must(lake: Lake)
 
 @pytest.mark.long
 def test_retention_waits_for_a_reader_and_a_kept_snapshot_and_names_both(lake: Lake, clock: Clock) -> None:
-    topic = lake.create_topic("t", config={"cleanup.policy": "compact,delete", "retention.ms": DAY, "min.cleanable.dirty.ratio": 1})
+    topic = lake.create_topic(
+        "t", config={"cleanup.policy": "compact,delete", "retention.ms": DAY, "min.cleanable.dirty.ratio": 1}
+    )
     topic.append([{"key": b"a", "value": b"1"}])
     topic.merge()
     topic.commit("slow", topic.start())
@@ -118,18 +123,23 @@ def test_retention_waits_for_a_reader_and_a_kept_snapshot_and_names_both(lake: L
     # Who comes too late is told what to load: by each way of reading, with a session and without.
     topic.snapshot("later", keep="9 days")
     native = Lake(lake.root, clock=clock).topic("t")
-    message = (
-        r"offset 0 is out of range: the log of partition 0 holds offsets \[3, 4\)\. Load the snapshot later \(epoch 0, end offsets 0: 4\)"
-    )
+    message = r"offset 0 is out of range: the log of partition 0 holds offsets \[3, 4\)\. Load the snapshot later \(epoch 0, end offsets 0: 4\)"
     early = topic.start()
     early = type(early)({0: 0}, early.epoch, early.uuid)
     for read in (
-        lambda: topic.read(since=early), lambda: topic.read(0, 0), lambda: topic.read(offset=0), lambda: native.read(0, 0),
+        lambda: topic.read(since=early),
+        lambda: topic.read(0, 0),
+        lambda: topic.read(offset=0),
+        lambda: native.read(0, 0),
         lambda: native.read(offset=0),
-    ):  # fmt: skip
+    ):
         with pytest.raises(OffsetOutOfRange, match=message) as refused:
             read()
-        assert (refused.value.details["snapshot"], refused.value.details["start"], refused.value.details["end"]) == ("later", 3, 4)
+        assert (refused.value.details["snapshot"], refused.value.details["start"], refused.value.details["end"]) == (
+            "later",
+            3,
+            4,
+        )
     for beyond in (lambda: topic.read(0, 5), lambda: native.read(0, 5)):
         with pytest.raises(OffsetOutOfRange, match=r"holds offsets \[3, 4\)\.$") as refused:
             beyond()
@@ -150,10 +160,14 @@ def test_a_clean_finishes_a_restore_first_and_retention_takes_nothing_that_it_ne
     done = lake.topic("t").clean(roll_idle=True)
     topic = lake.topic("t")
     assert (topic.status().intent, topic.status().epoch, latest(topic)) == (None, 1, wanted(MERGED))
-    assert done.past_retention == sum(map(len, MERGED.values())), "what the restore left, which the snapshot holds as a whole"
+    assert done.past_retention == sum(map(len, MERGED.values())), (
+        "what the restore left, which the snapshot holds as a whole"
+    )
     assert topic.start().offsets == topic.ends() == {index: len(batch) for index, batch in MERGED.items()}
     aside = {(row["partition"], row["offset"]) for row in topic.quarantined().collect()}
-    assert aside == {(index, len(MERGED[index]) + place) for index, batch in WAITING.items() for place in range(len(batch))}
+    assert aside == {
+        (index, len(MERGED[index]) + place) for index, batch in WAITING.items() for place in range(len(batch))
+    }
     at_snapshot(topic)
     appended(topic, LATER)
     holds(topic, MERGED, LATER)
@@ -191,7 +205,9 @@ def test_what_an_older_lakelog_left_below_the_log_start_is_removed(lake: Lake, v
     topic.append([{"key": b"%d" % number, "value": b"1"} for number in range(4)])
     topic.merge()
     end = log_end(topic.log, pin=True)
-    assert state.change_state(topic.log, end, {0: end.tails[0].state.next("b", start=3, cleaned=3, deletes_from=3)}, "retention", now=0)
+    assert state.change_state(
+        topic.log, end, {0: end.tails[0].state.next("b", start=3, cleaned=3, deletes_from=3)}, "retention", now=0
+    )
     assert topic.verify().problems == ["partition 0: holds offset 0 below the log start 3"]
     if verb == "clean":
         topic.clean()
@@ -209,7 +225,9 @@ def test_a_dry_run_finishes_nothing_that_was_begun(lake: Lake) -> None:
     topic.append([{"key": "ann", "value": b"1"}, {"key": "bob", "value": b"1"}])
     topic.merge()
     end = log_end(topic.log, pin=True)
-    assert state.change_state(topic.log, end, {0: end.tails[0].state.next("b", intent=Intent(TRUNCATE, "i"))}, "intent", now=0)
+    assert state.change_state(
+        topic.log, end, {0: end.tails[0].state.next("b", intent=Intent(TRUNCATE, "i"))}, "intent", now=0
+    )
     before = versions(lake.root, "t")
     assert topic.delete_records(0, 1, dry_run=True).records == 1
     assert topic.erase("ann", dry_run=True).removed["log"] == 1

@@ -48,10 +48,14 @@ class Terminal:
             fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 
         self.process = subprocess.Popen(
-            [sys.executable, "-m", "lakelog.cli.main", *arguments], stdin=inside, stdout=inside, stderr=inside, start_new_session=True,
+            [sys.executable, "-m", "lakelog.cli.main", *arguments],
+            stdin=inside,
+            stdout=inside,
+            stderr=inside,
+            start_new_session=True,
             preexec_fn=take,
             env=environment(cache),
-        )  # fmt: skip
+        )
         os.close(inside)
         self.seen = ""
 
@@ -66,7 +70,9 @@ class Terminal:
         until = time.monotonic() + seconds
         while not re.search(pattern, self.seen):
             assert time.monotonic() < until, f"no {pattern!r} in {self.seen[-3000:]!r}"
-            assert self._read(0.2) or self.process.poll() is None, f"it ended without {pattern!r}: {self.seen[-3000:]!r}"
+            assert self._read(0.2) or self.process.poll() is None, (
+                f"it ended without {pattern!r}: {self.seen[-3000:]!r}"
+            )
         return self.seen
 
     def ended(self, *, seconds: float = 120) -> int:

@@ -34,7 +34,12 @@ def messages() -> Iterator[tuple[str, str]]:
             if isinstance(node, ast.Assign) and _text(node.value).endswith("."):
                 yield f"{place(path)}:{node.lineno}", _text(node.value)
         for node in ast.walk(tree):
-            if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id[:1].isupper() and node.args:
+            if (
+                isinstance(node, ast.Call)
+                and isinstance(node.func, ast.Name)
+                and node.func.id[:1].isupper()
+                and node.args
+            ):
                 text = _text(node.args[0])
                 if text and " " in text:
                     yield f"{place(path)}:{node.lineno}", text
@@ -51,7 +56,11 @@ def _text(node: ast.expr) -> str:
 def test_no_error_speaks_python_at_the_command_line() -> None:
     told = list(messages())
     assert len(told) > 60
-    wrong = [(where, text) for where, text in told if not where.startswith(ONLY_PYTHON[0]) and PYTHON.search(spoken(text, "orders"))]
+    wrong = [
+        (where, text)
+        for where, text in told
+        if not where.startswith(ONLY_PYTHON[0]) and PYTHON.search(spoken(text, "orders"))
+    ]
     assert not wrong, "say it in lakelog/terminal/words.py: WORDS"
 
 
@@ -60,18 +69,28 @@ def test_no_error_of_python_speaks_of_options() -> None:
     wrong = []
     for path, tree in modules():
         docs = {id(node.value) for node in ast.walk(tree) if isinstance(node, ast.Expr)}
-        said = [node for node in ast.walk(tree) if isinstance(node, ast.Constant) and isinstance(node.value, str) and id(node) not in docs]
+        said = [
+            node
+            for node in ast.walk(tree)
+            if isinstance(node, ast.Constant) and isinstance(node.value, str) and id(node) not in docs
+        ]
         if not place(path).startswith(shells):
-            wrong += [(place(path), node.lineno, node.value) for node in said if re.search(r"(?<![\w-])--[a-z]", node.value)]
+            wrong += [
+                (place(path), node.lineno, node.value) for node in said if re.search(r"(?<![\w-])--[a-z]", node.value)
+            ]
     assert not wrong, "say it as Python does, and for the command line in lakelog/terminal/words.py: WORDS"
 
 
 def test_the_dictionary_holds_nothing_that_is_not_said() -> None:
     source = " ".join(
-        re.sub(r'"\n\s+f?"', "", path.read_text(encoding="utf-8")) for path, _ in modules() if place(path) != "terminal.words"
+        re.sub(r'"\n\s+f?"', "", path.read_text(encoding="utf-8"))
+        for path, _ in modules()
+        if place(path) != "terminal.words"
     )
     source += " partitions=0 at='x' expected_offset names partition 0 expected_offset=-2 for partition 0"
-    source += " Name it: delimiter=';' say how they are decoded, for example decode={'value': 'json'} delimiter=x encoding=x"
+    source += (
+        " Name it: delimiter=';' say how they are decoded, for example decode={'value': 'json'} delimiter=x encoding=x"
+    )
     source += " Open it with topic('x'), or choose another name merge(accept='4f2a', reason=…)"
     for python, _ in WORDS:
         assert re.search(python.lstrip("^"), source), python
@@ -123,7 +142,10 @@ def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
     # A creation that was cut off: the log is there, and the lake does not know of it.
     lake._own.list_topic("prices", None)
     cut_off = cli("read prices")
-    assert (cut_off.code, "`lakelog topic create` completes it, `lakelog topic delete` removes it" in cut_off.err) == (5, True)
+    assert (cut_off.code, "`lakelog topic create` completes it, `lakelog topic delete` removes it" in cut_off.err) == (
+        5,
+        True,
+    )
     assert cli("topic create prices --key STRING --value STRING").code == 2
     assert cli("read prices").code == 0
 

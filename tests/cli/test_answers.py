@@ -36,10 +36,13 @@ def test_an_import_is_told_with_its_rows_its_log_and_what_waits(here: Path, cli:
     topic.append([{"key": "a", "value": None}, {"key": "c", "value": "1"}])
     topic.export(here / "out", "s")
     answer = cli("snapshot import ./out --name again")
-    assert (answer.code, answer.out.splitlines()[1:]) == (0, [
-        "  2 live rows, 0 tombstones; the log has offsets [2, 4) of partition 0",
-        "  2 records not merged yet: the next merge folds them",
-    ])  # fmt: skip
+    assert (answer.code, answer.out.splitlines()[1:]) == (
+        0,
+        [
+            "  2 live rows, 0 tombstones; the log has offsets [2, 4) of partition 0",
+            "  2 records not merged yet: the next merge folds them",
+        ],
+    )
 
 
 def test_a_damaged_topic_is_shown_among_the_sound_ones(here: Path, cli: Cli, spark: SparkSession) -> None:
@@ -73,13 +76,15 @@ def test_a_damaged_topic_is_shown_among_the_sound_ones(here: Path, cli: Cli, spa
 def test_what_is_read_says_where_it_stands(here: Path, cli: Cli) -> None:
     cli("topic create orders --key STRING --value 'DECIMAL(20,2)' --partitions 2")
     answer = cli(
-        "append orders -", '{"key": "a", "value": 1.5, "partition": 1}\n{"key": "b", "value": "123456789012345678.25", "partition": 1}\n'
+        "append orders -",
+        '{"key": "a", "value": 1.5, "partition": 1}\n{"key": "b", "value": "123456789012345678.25", "partition": 1}\n',
     )
     assert answer.out == "orders: appended 2 records: offsets [0, 2) of partition 1\n"
     read = json.loads(cli("read orders --json").out)["records"]
     assert [(one["partition"], one["offset"], one["epoch"], one["value"]) for one in read] == [
-        (1, 0, 0, "1.50"), (1, 1, 0, "123456789012345678.25"),
-    ]  # fmt: skip
+        (1, 0, 0, "1.50"),
+        (1, 1, 0, "123456789012345678.25"),
+    ]
     # As append takes them: without what append gives.
     records = cli("read orders --format json").out
     assert "offset" not in records
@@ -156,7 +161,10 @@ def test_lakes_and_topics_show_themselves(lake: Lake) -> None:
     assert "<table>" in lake._repr_html_()
     topic = lake.create_topic("orders", key="id BIGINT", value="status STRING", partitions=2)
 
-    assert repr(topic) == f"<Topic orders: root {lake.root}, key struct<id:bigint>, value struct<status:string>, partitions 2, rule offset>"
+    assert (
+        repr(topic)
+        == f"<Topic orders: root {lake.root}, key struct<id:bigint>, value struct<status:string>, partitions 2, rule offset>"
+    )
     assert "<td>orders</td>" in lake._repr_html_()
     assert "<td>struct&lt;id:bigint&gt;</td>" in topic._repr_html_()
 
@@ -187,7 +195,11 @@ def test_what_is_printed_as_csv_can_be_appended_as_it_was(here: Path, cli: Cli) 
     """Empty text is quoted, NULL is not: otherwise a record's way out and in would delete."""
     cli("topic create t --key 'id STRING' --value 'a STRING, b STRING, n DECIMAL(5,2), f BOOLEAN, l ARRAY<INT>'")
     first = {"a": "", "b": None, "n": "1.50", "f": True, "l": [1, 2]}
-    values = [first, {"a": '"', "b": ",", "n": None, "f": None, "l": None}, {"a": "\n", "b": "\r", "n": None, "f": False, "l": None}]
+    values = [
+        first,
+        {"a": '"', "b": ",", "n": None, "f": None, "l": None},
+        {"a": "\n", "b": "\r", "n": None, "f": False, "l": None},
+    ]
     (here / "t.ndjson").write_text(
         "".join(json.dumps({"key": {"id": f"k{index}"}, "value": one}) + "\n" for index, one in enumerate(values))
     )
@@ -214,4 +226,6 @@ def test_what_is_printed_as_csv_can_be_appended_as_it_was(here: Path, cli: Cli) 
 def test_a_first_line_that_is_none_says_what_it_looks_like(here: Path, cli: Cli, text: str, says: str) -> None:
     (here / "a.csv").write_text(text)
     found = cli("topic create t --like a.csv --key-columns id --yes")
-    assert (found.code, f"Error (INVALID_REQUEST): {here}/a.csv" in found.err, says in found.err) == (2, True, True), found.err
+    assert (found.code, f"Error (INVALID_REQUEST): {here}/a.csv" in found.err, says in found.err) == (2, True, True), (
+        found.err
+    )

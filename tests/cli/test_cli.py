@@ -29,7 +29,9 @@ from tests.house.test_readme import BLOCKS, commands, same
 
 ROOT = Path(__file__).parent.parent.parent
 Cli = Callable[..., Answer]
-LINES = '{"key": "a", "value": "1", "timestamp": 1700000000000}\n{"key": "b", "value": "2", "timestamp": 1700000001000}\n'
+LINES = (
+    '{"key": "a", "value": "1", "timestamp": 1700000000000}\n{"key": "b", "value": "2", "timestamp": 1700000001000}\n'
+)
 HEAVY = ("pyspark", "pandas", "pyarrow", "delta", "great_expectations", "numpy")
 HELP = f"""
 import sys
@@ -66,7 +68,12 @@ def test_help_answers_at_once_and_imports_nothing_heavy() -> None:
     for _ in range(5):
         for code, measured in seconds.items():
             before = resource.getrusage(resource.RUSAGE_CHILDREN)
-            subprocess.run([sys.executable, "-c", code], env={**os.environ, "PYTHONPATH": str(ROOT)}, capture_output=True, check=True)
+            subprocess.run(
+                [sys.executable, "-c", code],
+                env={**os.environ, "PYTHONPATH": str(ROOT)},
+                capture_output=True,
+                check=True,
+            )
             after = resource.getrusage(resource.RUSAGE_CHILDREN)
             measured.append(after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime)
 
@@ -86,7 +93,9 @@ def test_help_answers_at_once_and_imports_nothing_heavy() -> None:
         ("topic list --config nowhere.toml", "cannot be read"),
     ],
 )
-def test_wrong_call_is_one_line_and_exit_code_2(command: str, says: str, cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wrong_call_is_one_line_and_exit_code_2(
+    command: str, says: str, cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
 
     answer = cli(command)
@@ -112,11 +121,14 @@ def test_settings_come_from_the_call_then_the_environment_then_the_nearest_file(
     deep = tmp_path / "a" / "b"
     deep.mkdir(parents=True)
     (tmp_path / "lakelog.toml").write_text(
-        'root = "./lake"\n[session]\nmemory = "2g"\n[session.config]\n"spark.x" = 3\n"spark.y" = true\n', encoding="utf-8"
+        'root = "./lake"\n[session]\nmemory = "2g"\n[session.config]\n"spark.x" = 3\n"spark.y" = true\n',
+        encoding="utf-8",
     )
 
     found = load(folder=deep, environment={})
-    assert found == Settings(f"{tmp_path}/lake", memory="2g", spark={"spark.x": "3", "spark.y": "true"}, file=tmp_path / "lakelog.toml")
+    assert found == Settings(
+        f"{tmp_path}/lake", memory="2g", spark={"spark.x": "3", "spark.y": "true"}, file=tmp_path / "lakelog.toml"
+    )
     assert load(folder=deep, environment={"LAKELOG_ROOT": "../other"}).root == f"{tmp_path}/a/other"
     assert load(root="s3a://bucket/lake", folder=deep, environment={"LAKELOG_ROOT": "/x/y"}).root == "s3a://bucket/lake"
     assert load(root="main.sales", folder=deep, environment={}).root == "main.sales"
@@ -140,13 +152,27 @@ def test_wrong_settings_file_says_what_is_wrong_in_which_file(text: str, says: s
 
 def test_table_cells_are_safe_and_exact() -> None:
     assert [output.cell(value) for value in (None, True, 3, {"a": [1]}, "a\x1b[31m\nb", "[red]é")] == [
-        "NULL", "true", "3", '{"a": [1]}', "a\\x1b[31m\\nb", "[red]é",
-    ]  # fmt: skip
-    assert [output.age(ms) for ms in (None, 0, 61_000, 180_000, 7_200_000, 172_800_000)] == ["-", "0 s", "61 s", "3 min", "2 h", "2 d"]
+        "NULL",
+        "true",
+        "3",
+        '{"a": [1]}',
+        "a\\x1b[31m\\nb",
+        "[red]é",
+    ]
+    assert [output.age(ms) for ms in (None, 0, 61_000, 180_000, 7_200_000, 172_800_000)] == [
+        "-",
+        "0 s",
+        "61 s",
+        "3 min",
+        "2 h",
+        "2 d",
+    ]
 
 
 def test_job_without_a_lake_reports_and_ends_with_the_code(tmp_path: Path) -> None:
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("LAKELOG_")} | {"PYTHONPATH": str(ROOT)}
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("LAKELOG_")} | {
+        "PYTHONPATH": str(ROOT)
+    }
     command = [sys.executable, str(ROOT / "jobs" / "merge.py"), "--topic", "orders"]
     answer = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
 
@@ -236,7 +262,9 @@ def test_records_go_in_and_out_in_every_form(here: Path, cli: Cli) -> None:
     assert (state["records"], state["live"], state["unmerged_records"], state["silver_version"]) == (4, 2, 2, 1)
 
 
-def test_jobs_report_one_line_and_the_code_of_the_error(here: Path, cli: Cli, capsys: pytest.CaptureFixture[str]) -> None:
+def test_jobs_report_one_line_and_the_code_of_the_error(
+    here: Path, cli: Cli, capsys: pytest.CaptureFixture[str]
+) -> None:
     (here / "in.ndjson").write_text(LINES)
     (here / "bad.ndjson").write_text(LINES + "{}\n")
     cli("topic create orders --key STRING --value STRING")

@@ -44,7 +44,9 @@ def java_home(folder: Path, answer: str) -> str:
         ("no version at all", "fail", "not a working Java"),
     ],
 )
-def test_java_must_be_17_or_21(answer: str, state: str, found: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_java_must_be_17_or_21(
+    answer: str, state: str, found: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("JAVA_HOME", java_home(tmp_path / "jdk", answer))
 
     check = doctor.java()
@@ -116,13 +118,17 @@ def test_root_is_a_lake_or_could_become_one_or_is_neither(tmp_path: Path) -> Non
 
 def test_doctor_needs_nothing_but_the_core_wheel(tmp_path: Path) -> None:
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parent.parent.parent)}
-    answer = subprocess.run([sys.executable, "-c", CORE_ONLY], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    answer = subprocess.run(
+        [sys.executable, "-c", CORE_ONLY], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
+    )
 
     assert answer.stderr == ""
     assert "java" in answer.stdout
 
 
-def test_broken_settings_are_a_finding(cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_broken_settings_are_a_finding(
+    cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (tmp_path / "lakelog.toml").write_text('roto = "./lake"\n')
     monkeypatch.chdir(tmp_path)
 
@@ -133,12 +139,16 @@ def test_broken_settings_are_a_finding(cli: Callable[..., Answer], tmp_path: Pat
     assert "Did you mean root?" in found["checks"][-1]["found"]
 
 
-@pytest.mark.parametrize("inherited", [(), ("SPARK_CONNECT_MODE_ENABLED", "SPARK_LOCAL_REMOTE"), ("SPARK_API_MODE", "SPARK_REMOTE")])
+@pytest.mark.parametrize(
+    "inherited", [(), ("SPARK_CONNECT_MODE_ENABLED", "SPARK_LOCAL_REMOTE"), ("SPARK_API_MODE", "SPARK_REMOTE")]
+)
 def test_why_java_did_not_start_is_told(inherited: Sequence[str]) -> None:
     """Java is started whatever a parent with a session of Spark Connect leaves in the environment."""
     script = "from lakelog import local_session; local_session(memory='lots')"
     environment = {**os.environ, **dict.fromkeys(inherited, "connect")}
-    answer = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, env=environment, check=False)
+    answer = subprocess.run(
+        [sys.executable, "-c", script], capture_output=True, text=True, env=environment, check=False
+    )
 
     assert "NotReady: Spark did not start: " in answer.stderr
     assert "Invalid maximum heap size: -Xmxlots." in answer.stderr
@@ -149,13 +159,17 @@ def test_a_mode_of_connect_in_the_environment_starts_java_all_the_same() -> None
     """``bin/pyspark`` hands it to its children; an installed pyspark-connect package has the same effect."""
     script = "from lakelog import local_session; spark = local_session(); print(spark.range(3).count(), spark.sparkContext.master)"
     environment = {**os.environ, "SPARK_CONNECT_MODE": "1"}
-    answer = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, env=environment, check=False)
+    answer = subprocess.run(
+        [sys.executable, "-c", script], capture_output=True, text=True, env=environment, check=False
+    )
 
     assert answer.stdout == "3 local[*]\n", answer.stderr
 
 
 @pytest.mark.usefixtures("spark")
-def test_spark_writes_and_reads_a_delta_table(cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_spark_writes_and_reads_a_delta_table(
+    cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
 
     answer = cli("doctor --spark --root ./lake")

@@ -20,13 +20,24 @@ ORDERS = (
 GROUPS = ("topic", "lake", "snapshot", "quarantine")
 # What changes the lake, in the order in which one would do it; the rest is asked in between.
 FIRST = ["topic create", "append", "merge", "snapshot create", "restore"]
-LAST = ["quarantine list", "quarantine requeue", "quarantine drop", "clean", "maintain", "snapshot delete", "topic delete"]
+LAST = [
+    "quarantine list",
+    "quarantine requeue",
+    "quarantine drop",
+    "clean",
+    "maintain",
+    "snapshot delete",
+    "topic delete",
+]
 
 
 def commands(cli: Cli) -> list[str]:
     """Every command there is, by the help itself."""
     names = re.findall(r"^  ([\w-]+)  ", cli("--help").out.partition("Commands:")[2], re.MULTILINE)
-    inside = {group: re.findall(r"^  ([\w-]+)  ", cli(f"{group} --help").out.partition("Commands:")[2], re.MULTILINE) for group in GROUPS}
+    inside = {
+        group: re.findall(r"^  ([\w-]+)  ", cli(f"{group} --help").out.partition("Commands:")[2], re.MULTILINE)
+        for group in GROUPS
+    }
     return [one for name in names for one in ([f"{name} {sub}" for sub in inside[name]] if name in inside else [name])]
 
 
@@ -41,7 +52,9 @@ def test_without_a_command_the_help_is_shown(group: str, cli: Cli) -> None:
 
 
 @pytest.mark.long
-def test_examples_of_every_help_work(cli: Cli, spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_examples_of_every_help_work(
+    cli: Cli, spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n')
     (tmp_path / "orders.ndjson").write_text(ORDERS)
     monkeypatch.chdir(tmp_path)

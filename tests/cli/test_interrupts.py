@@ -26,9 +26,14 @@ def start(folder: Path, *arguments: str, stdin: str = "") -> subprocess.Popen[st
     with open(stdin or os.devnull) as given:
         return subprocess.Popen(
             [sys.executable, "-m", "lakelog.cli.main", *arguments],
-            stdin=given, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-            env=environment(TMPDIR=str(folder / "tmp")), cwd=folder, start_new_session=True,
-        )  # fmt: skip
+            stdin=given,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+            env=environment(TMPDIR=str(folder / "tmp")),
+            cwd=folder,
+            start_new_session=True,
+        )
 
 
 def ended_by(process: subprocess.Popen[str], number: int, happened: Callable[[], bool]) -> tuple[int, str, str]:
@@ -66,7 +71,9 @@ def records(tmp_path: Path) -> str:
         pytest.param(signal.SIGTERM, 143, "merge", marks=pytest.mark.long),
     ],
 )
-def test_a_signal_ends_a_command_in_good_order(lake: Lake, tmp_path: Path, records: str, number: int, code: int, verb: str) -> None:
+def test_a_signal_ends_a_command_in_good_order(
+    lake: Lake, tmp_path: Path, records: str, number: int, code: int, verb: str
+) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": "first", "value": "x"}])
     if verb == "merge":
@@ -102,7 +109,9 @@ def test_ctrl_c_while_the_command_is_imported(module: str) -> None:
         "sys.argv = ['lakelog', 'topic', 'list', '--json']\n"
         "sys.exit(command())"
     )
-    ended = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, env=environment(), timeout=60, check=False)
+    ended = subprocess.run(
+        [sys.executable, "-c", script], capture_output=True, text=True, env=environment(), timeout=60, check=False
+    )
     assert (ended.returncode, ended.stderr.count("\n")) == (130, 1), ended
     assert ended.stderr.startswith("Error (INTERRUPTED): Stopped by Ctrl-C."), ended
     assert json.loads(ended.stdout)["error"] == "INTERRUPTED"

@@ -23,10 +23,14 @@ def empty(lake: Path) -> None:
     """A lake without topics, made without Spark."""
     write_deltalake(lake / "_lakelog" / "runs", pyarrow.table({"run_id": ["none"]}))
     commit = lake / "_lakelog" / "runs" / "_delta_log" / f"{0:020}.json"
-    commit.write_text(commit.read_text().replace('"configuration":{}', f'"configuration":{{"{FORMAT}":"{FORMAT_VERSION}"}}'))
+    commit.write_text(
+        commit.read_text().replace('"configuration":{}', f'"configuration":{{"{FORMAT}":"{FORMAT_VERSION}"}}')
+    )
 
 
-def answered(lake: Path, *arguments: str, given: bytes = b"", closed: bool = False, **environment: str) -> tuple[int, str, str]:
+def answered(
+    lake: Path, *arguments: str, given: bytes = b"", closed: bool = False, **environment: str
+) -> tuple[int, str, str]:
     """Code, stdout and stderr of the command line as a process, ``given`` its standard input; ``closed``: nobody reads stdout."""
     empty(lake)
     ours, theirs = os.pipe()
@@ -34,8 +38,11 @@ def answered(lake: Path, *arguments: str, given: bytes = b"", closed: bool = Fal
         os.close(ours)
     process = subprocess.Popen(
         [sys.executable, "-m", "lakelog.cli.main", "--root", str(lake), *arguments],
-        stdin=subprocess.PIPE, stdout=theirs, stderr=subprocess.PIPE, env={**os.environ, "PYTHONPATH": str(REPOSITORY), **environment},
-    )  # fmt: skip
+        stdin=subprocess.PIPE,
+        stdout=theirs,
+        stderr=subprocess.PIPE,
+        env={**os.environ, "PYTHONPATH": str(REPOSITORY), **environment},
+    )
     os.close(theirs)
     said = process.communicate(given)[1].decode()
     out = "" if closed else os.fdopen(ours).read()
@@ -51,7 +58,9 @@ def test_nothing_is_wrong_where_nobody_reads_on(command: list[str], buffered: bo
 
 @pytest.mark.parametrize("buffered", [True, False])
 def test_an_error_is_told_where_nobody_reads_the_answer(buffered: bool, tmp_path: Path) -> None:
-    code, _, err = answered(tmp_path / "lake", "--json", "latest", "nope", closed=True, PYTHONUNBUFFERED="" if buffered else "1")
+    code, _, err = answered(
+        tmp_path / "lake", "--json", "latest", "nope", closed=True, PYTHONUNBUFFERED="" if buffered else "1"
+    )
     assert (code, err.count("\n")) == (5, 1), err
     assert err.startswith("Error (UNKNOWN_TOPIC)")
 
@@ -59,7 +68,9 @@ def test_an_error_is_told_where_nobody_reads_the_answer(buffered: bool, tmp_path
 @pytest.mark.parametrize("encoding", ["utf-8:strict", "ascii:strict"])
 def test_an_error_is_told_in_any_encoding(encoding: str, tmp_path: Path) -> None:
     """A file's name that is no UTF-8 is in the message."""
-    code, out, err = answered(tmp_path / "lake", "--json", "append", "t", os.fsdecode(b"\xff\xc3\xa9.csv"), PYTHONIOENCODING=encoding)
+    code, out, err = answered(
+        tmp_path / "lake", "--json", "append", "t", os.fsdecode(b"\xff\xc3\xa9.csv"), PYTHONIOENCODING=encoding
+    )
     assert (code, err.count("\n")) == (5, 1), err
     assert os.fsdecode(b"\xff\xc3\xa9") in json.loads(out)["message"]
 
@@ -69,7 +80,9 @@ def test_an_error_is_told_in_any_encoding(encoding: str, tmp_path: Path) -> None
 def test_nothing_is_wrong_where_a_standard_stream_is_closed(closed: str, command: str, tmp_path: Path) -> None:
     empty(tmp_path / "lake")
     line = f"{sys.executable} -m lakelog.cli.main --root {tmp_path}/lake {command} {closed}"
-    done = subprocess.run(line, shell=True, env={**os.environ, "PYTHONPATH": str(REPOSITORY)}, capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        line, shell=True, env={**os.environ, "PYTHONPATH": str(REPOSITORY)}, capture_output=True, text=True, check=False
+    )
     assert (done.returncode, "Traceback" in done.stderr) == (5 if command == "latest nope" else 0, False), done.stderr
 
 
@@ -79,24 +92,31 @@ def test_a_full_disk_under_stdout_is_told(options: list[str], tmp_path: Path) ->
     empty(tmp_path / "lake")
     command = [sys.executable, "-m", "lakelog.cli.main", "--root", str(tmp_path / "lake"), *options, "lake", "describe"]
     with open("/dev/full", "w") as full:
-        done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, env={**os.environ, "PYTHONPATH": str(REPOSITORY)}, check=False)
+        done = subprocess.run(
+            command, stdout=full, stderr=subprocess.PIPE, env={**os.environ, "PYTHONPATH": str(REPOSITORY)}, check=False
+        )
     assert (done.returncode, done.stderr.decode()) == (
-        1, "Error (OUTPUT_NOT_WRITTEN): The answer could not be written to standard output: No space left on device. What the command did until"
+        1,
+        "Error (OUTPUT_NOT_WRITTEN): The answer could not be written to standard output: No space left on device. What the command did until"
         " then is done.\n",
-    )  # fmt: skip
+    )
 
 
 @pytest.mark.skipif(not os.path.exists("/dev/full"), reason="needs the device /dev/full")
 @pytest.mark.parametrize(
-    ("command", "code"), [(["latest", "nope"], 5), (["--root", "/nowhere/lake", "topic", "list"], 5), ([*MANY, "table"], 0)]
+    ("command", "code"),
+    [(["latest", "nope"], 5), (["--root", "/nowhere/lake", "topic", "list"], 5), ([*MANY, "table"], 0)],
 )
 def test_a_full_disk_under_stderr_changes_no_code(command: list[str], code: int, tmp_path: Path) -> None:
     empty(tmp_path / "lake")
     with open("/dev/full", "w") as full:
         done = subprocess.run(
             [sys.executable, "-m", "lakelog.cli.main", "--root", str(tmp_path / "lake"), *command],
-            stdout=subprocess.PIPE, stderr=full, env={**os.environ, "PYTHONPATH": str(REPOSITORY)}, check=False,
-        )  # fmt: skip
+            stdout=subprocess.PIPE,
+            stderr=full,
+            env={**os.environ, "PYTHONPATH": str(REPOSITORY)},
+            check=False,
+        )
     assert done.returncode == code
 
 

@@ -26,8 +26,10 @@ def orders(spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n')
     monkeypatch.chdir(tmp_path)
     doors: dict[str, Any] = {
-        "append": [POSITIVE], "merge": [figure("few_deletes", "deleted_share", max_value=0.5)], "table": [rows("small", "_tombstone OR value < 9")],
-    }  # fmt: skip
+        "append": [POSITIVE],
+        "merge": [figure("few_deletes", "deleted_share", max_value=0.5)],
+        "table": [rows("small", "_tombstone OR value < 9")],
+    }
     suites = write(tmp_path / "suites", "orders", **doors)
     topic = Lake(spark, str(tmp_path / "lake"), clock=Clock(NOON)).create_topic(
         "orders", key="STRING", value="INT", config={"quality.suites": suites}
@@ -43,11 +45,19 @@ def test_what_a_gate_refuses_exits_with_3_and_is_told_as_json(orders: Topic, cli
     bad = lines(tmp_path / "bad.ndjson", '{"key": "c", "value": 3}', '{"key": "d", "value": -4}')
     refused = cli(f"append orders {bad} --json")
     told = json.loads(refused.out)
-    assert (refused.code, told["error"], told["rules"], told["records"], told["retry"]) == (3, "GATE_FAILED", ["positive"], [1], False)
+    assert (refused.code, told["error"], told["rules"], told["records"], told["retry"]) == (
+        3,
+        "GATE_FAILED",
+        ["positive"],
+        [1],
+        False,
+    )
     assert told["run"] == orders.verdicts(door="append", limit=1)[0].run
     plain = cli(f"append orders {bad}")
     assert (plain.code, plain.out) == (3, "")
-    assert plain.err.startswith("Error (GATE_FAILED): orders: nothing of the batch was written: positive (1 of 2 break it) failed. ")
+    assert plain.err.startswith(
+        "Error (GATE_FAILED): orders: nothing of the batch was written: positive (1 of 2 break it) failed. "
+    )
     write(tmp_path / "suites", "orders", append=[rows("positive", "_tombstone OR valeu > 0", "warning")])
     broken = json.loads(cli(f"append orders {bad} --json").out)
     assert (broken["error"], broken["outcome"], broken["rules"]) == ("GATE_BROKEN", "broken", ["positive"])
@@ -69,13 +79,18 @@ def test_a_merge_that_was_refused_is_accepted_by_its_run(orders: Topic, cli: Cli
     assert (unknown.code, json.loads(unknown.out)["error"]) == (5, "RUN_NOT_FOUND")
     assert versions(orders.log.root, "orders") == before
     accepted = cli(f"merge orders --accept {told['run'][:8]} --reason 'the shop closed'")
-    assert (accepted.code, accepted.out) == (0, "orders: merged 2 records into version 2: 0 inserted, 0 updated, 2 deleted\n"), accepted.err
+    assert (accepted.code, accepted.out) == (
+        0,
+        "orders: merged 2 records into version 2: 0 inserted, 0 updated, 2 deleted\n",
+    ), accepted.err
     verdict = next(one for one in orders.verdicts(door="merge") if one.outcome == "accepted")
     assert (verdict.accepts, verdict.reason) == (told["run"], "the shop closed")
 
 
 @pytest.mark.long
-def test_an_audit_answers_with_its_verdict_and_leaves_a_page_and_a_line_of_status(orders: Topic, cli: Cli, tmp_path: Path) -> None:
+def test_an_audit_answers_with_its_verdict_and_leaves_a_page_and_a_line_of_status(
+    orders: Topic, cli: Cli, tmp_path: Path
+) -> None:
     page = tmp_path / "verdicts.html"
     good = cli(f"check orders --page {page} --json")
     assert (good.code, json.loads(good.out)["outcome"]) == (0, "passed"), good.err
@@ -98,7 +113,11 @@ def test_an_audit_answers_with_its_verdict_and_leaves_a_page_and_a_line_of_statu
     line = "orders: the last verdict, at the door table (version 2), is failed; the latest table was last good at version 1."
     assert (status.code, line in status.out.splitlines()) == (0, True), status.out
     said = json.loads(cli("status orders --json").out)["topics"][0]
-    assert (said["last_verdict"]["outcome"], said["last_verdict"]["door"], said["good_version"]) == ("failed", "table", 1)
+    assert (said["last_verdict"]["outcome"], said["last_verdict"]["door"], said["good_version"]) == (
+        "failed",
+        "table",
+        1,
+    )
     write(tmp_path / "suites", "orders", table=[rows("small", "valeu < 9")])
     broken = cli("check orders --json")
     assert (broken.code, json.loads(broken.out)["outcome"]) == (3, "broken")

@@ -61,7 +61,11 @@ def place(tmp_path: Path) -> Path:
 # A call, its exit code, and what its one line says.
 EARLY = [
     ("append orders nope.ndjson --root ./lake", 5, "nope.ndjson: there is no such file"),
-    ("append orders orders.ndjson nope.ndjson --root ./lake", 5, "Error (NOT_FOUND): nope.ndjson: there is no such file"),
+    (
+        "append orders orders.ndjson nope.ndjson --root ./lake",
+        5,
+        "Error (NOT_FOUND): nope.ndjson: there is no such file",
+    ),
     ("append orders orders.txt --root ./lake", 5, "orders.txt: there is no such file"),
     ("append orders afile --root ./lake", 2, "--format ndjson, csv or parquet"),
     ("append orders orders.ndjson --format cvs --root ./lake", 2, "Did you mean csv?"),
@@ -144,8 +148,12 @@ def test_it_is_told_without_an_import_of_pyspark(place: Path) -> None:
     for call in (["append", "orders", "nope.ndjson"], ["merge", "order"], ["sql", "DELETE FROM x"]):
         answer = subprocess.run(
             [sys.executable, "-c", NO_SPARK, *call, "--root", "./lake"],
-            cwd=place, env={**os.environ, "PYTHONPATH": str(ROOT)}, capture_output=True, text=True, check=False,
-        )  # fmt: skip
+            cwd=place,
+            env={**os.environ, "PYTHONPATH": str(ROOT)},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
 
         assert answer.returncode in (2, 5), answer.stderr
 
@@ -166,14 +174,19 @@ def read_only() -> Iterator[Path]:
 
 
 @pytest.mark.parametrize(
-    "call", ["append orders orders.ndjson", "merge orders", "topic create other", "topic configure orders --unset segment.ms"]
+    "call",
+    ["append orders orders.ndjson", "merge orders", "topic create other", "topic configure orders --unset segment.ms"],
 )
 def test_a_read_only_root_is_told_before_anything_is_tried(call: str, read_only: Path) -> None:
     other = ["nobody"] if os.geteuid() == 0 else []
     answer = subprocess.run(
         [sys.executable, "-c", NO_SPARK, *other, *call.split(), "--root", "./lake"],
-        cwd=read_only, env={**os.environ, "PYTHONPATH": str(ROOT)}, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        cwd=read_only,
+        env={**os.environ, "PYTHONPATH": str(ROOT)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
 
     assert answer.returncode == 2, answer.stderr
     assert answer.stderr.startswith("Error (NOT_READY): ")
@@ -183,7 +196,12 @@ def test_a_read_only_root_is_told_before_anything_is_tried(call: str, read_only:
 
 @pytest.mark.parametrize(
     ("named", "found"),
-    [("afile", "is a file"), ("/proc/lakelog", "nothing can be written"), ("s3a://bucket/lake", "no connector"), ("default", "outlasts")],
+    [
+        ("afile", "is a file"),
+        ("/proc/lakelog", "nothing can be written"),
+        ("s3a://bucket/lake", "no connector"),
+        ("default", "outlasts"),
+    ],
 )
 def test_the_doctor_finds_it(named: str, found: str, place: Path) -> None:
     where = f"{place}/{named}" if named == "afile" else named
@@ -199,7 +217,9 @@ def test_a_configured_catalog_or_connector_is_fine() -> None:
         ("main.sales", {"spark.sql.catalog.main": "io.unitycatalog.spark.UCSingleCatalog"}),
         ("s3a://bucket/lake", {"spark.jars.packages": "org.apache.hadoop:hadoop-aws:3.4.2"}),
     ):
-        assert [check.found for check in doctor.lake(Settings(root=named, spark=settings)) if check.state == "fail"] == []
+        assert [
+            check.found for check in doctor.lake(Settings(root=named, spark=settings)) if check.state == "fail"
+        ] == []
 
 
 def test_python_gets_a_sentence_too(spark: SparkSession, place: Path) -> None:

@@ -28,15 +28,40 @@ VERBS = {"append": [], "sql": [], "erase": [], "explain": [], "status": [], "lat
 @pytest.mark.parametrize(
     ("text", "whole"),
     [
-        ("status", True), ("topic list", True), ("exit", True), ("SELECT 1;", True), ("SELECT 1", False), ("SELECT ';'", False), ("", True),
-        ("SELECT 1; -- done", True), ("SELECT 1 -- ;", False), ("/* ; */ SELECT 1", False), ('SELECT ";" ;', True), ("-- nothing", True),
-        ("SELECT 'it''s;'", False), ("people", True), ("selct 1", True), ("-- a comment\nlates people", True), ("/* begun", False),
-        ("(SELECT 1)", False), ("with x AS (", False), ("FROM orders", False), ("VALUES(1)", False), ("SELECT 1\npeople", False),
-        ("SELECT 'x;", False), ("SELECT 'x;\ny' AS a;", True), ("SELECT 1 /* one;", False), ('SELECT "a;', False),
-        ("SELECT 1 /* one;\n two */;", True), ("EXPLAIN SELECT 1", False), ("explain select 1;", True), ("explain orders 17", True),
-        ("erase orders it's", True), ("Status", True),
+        ("status", True),
+        ("topic list", True),
+        ("exit", True),
+        ("SELECT 1;", True),
+        ("SELECT 1", False),
+        ("SELECT ';'", False),
+        ("", True),
+        ("SELECT 1; -- done", True),
+        ("SELECT 1 -- ;", False),
+        ("/* ; */ SELECT 1", False),
+        ('SELECT ";" ;', True),
+        ("-- nothing", True),
+        ("SELECT 'it''s;'", False),
+        ("people", True),
+        ("selct 1", True),
+        ("-- a comment\nlates people", True),
+        ("/* begun", False),
+        ("(SELECT 1)", False),
+        ("with x AS (", False),
+        ("FROM orders", False),
+        ("VALUES(1)", False),
+        ("SELECT 1\npeople", False),
+        ("SELECT 'x;", False),
+        ("SELECT 'x;\ny' AS a;", True),
+        ("SELECT 1 /* one;", False),
+        ('SELECT "a;', False),
+        ("SELECT 1 /* one;\n two */;", True),
+        ("EXPLAIN SELECT 1", False),
+        ("explain select 1;", True),
+        ("explain orders 17", True),
+        ("erase orders it's", True),
+        ("Status", True),
     ],
-)  # fmt: skip
+)
 def test_where_a_statement_ends(text: str, whole: bool) -> None:
     assert (first_statement(f"{text}\n", VERBS, "duckdb") is not None) is whole
     assert (first_statement(f"{text}\n", VERBS, "spark") is not None) is whole
@@ -45,14 +70,18 @@ def test_where_a_statement_ends(text: str, whole: bool) -> None:
 @pytest.mark.parametrize(
     ("text", "duckdb", "spark"),
     [
-        ("SELECT 1; SELECT 2;", ["SELECT 1;", "SELECT 2;"], None), ("SELECT ';'; status", ["SELECT ';';", "status"], None),
+        ("SELECT 1; SELECT 2;", ["SELECT 1;", "SELECT 2;"], None),
+        ("SELECT ';'; status", ["SELECT ';';", "status"], None),
         (r"SELECT 'it\'s; one'; help", [r"SELECT 'it\'s;", "one'; help"], [r"SELECT 'it\'s; one';", "help"]),
-        (r"SELECT r'\'; help", [r"SELECT r'\';", "help"], None), (r"SELECT E'it\'s;' AS a; help", [r"SELECT E'it\'s;' AS a;", "help"], None),
+        (r"SELECT r'\'; help", [r"SELECT r'\';", "help"], None),
+        (r"SELECT E'it\'s;' AS a; help", [r"SELECT E'it\'s;' AS a;", "help"], None),
         ("SELECT $$a;\nb$$; help", ["SELECT $$a;\nb$$;", "help"], ["SELECT $$a;", "b$$; help"]),
         ("SELECT x LIKE'a';;; -- two\nSELECT 2", ["SELECT x LIKE'a';", "SELECT 2"], None),
     ],
-)  # fmt: skip
-def test_a_line_may_hold_several_statements_each_in_its_dialect(text: str, duckdb: list[str], spark: list[str] | None) -> None:
+)
+def test_a_line_may_hold_several_statements_each_in_its_dialect(
+    text: str, duckdb: list[str], spark: list[str] | None
+) -> None:
     for engine, wanted in (("duckdb", duckdb), ("spark", spark or duckdb)):
         assert [one.strip() for _, one in statements(text.splitlines(), VERBS, lambda engine=engine: engine)] == wanted
 
@@ -74,14 +103,16 @@ class Calls(list[list[str]]):
 @pytest.mark.parametrize(
     ("line", "called"),
     [
-        ("Status orders", ["status", "orders"]), ("explain orders 17", ["explain", "orders", "17"]),
+        ("Status orders", ["status", "orders"]),
+        ("explain orders 17", ["explain", "orders", "17"]),
         ("EXPLAIN SELECT 1;", ["sql", "--engine", "duckdb", "--", "EXPLAIN SELECT 1"]),
         ("explain formatted select 1;", ["sql", "--engine", "duckdb", "--", "explain formatted select 1"]),
         ("append orders a.csv --null -", ["append", "orders", "a.csv", "--null", "-"]),
-        ("sql 'SELECT 1'", ["sql", "--engine", "duckdb", "SELECT 1"]), ("help latest", ["latest", "--help"]),
+        ("sql 'SELECT 1'", ["sql", "--engine", "duckdb", "SELECT 1"]),
+        ("help latest", ["latest", "--help"]),
         ("help topic list", ["topic", "list", "--help"]),
     ],
-)  # fmt: skip
+)
 def test_verbs_and_queries_are_told_apart(line: str, called: list[str]) -> None:
     calls = Calls()
     assert (Shell(calls, [], VERBS).run(line), calls) == (0, [called])
@@ -108,9 +139,17 @@ def test_options_before_the_shell_are_those_of_its_statements(
 
 @pytest.mark.parametrize(
     ("line", "hint"),
-    [("people", ""), ("ls", ""), ("selct 1;", "Did you mean select?"), ("lates people", "Did you mean latest?"), ("hepl", "Did you mean help?")],
-)  # fmt: skip
-def test_a_line_that_begins_neither_a_verb_nor_a_query_is_refused(line: str, hint: str, capsys: pytest.CaptureFixture[str]) -> None:
+    [
+        ("people", ""),
+        ("ls", ""),
+        ("selct 1;", "Did you mean select?"),
+        ("lates people", "Did you mean latest?"),
+        ("hepl", "Did you mean help?"),
+    ],
+)
+def test_a_line_that_begins_neither_a_verb_nor_a_query_is_refused(
+    line: str, hint: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     calls = Calls()
     assert Shell(calls, [], VERBS).run(line) == 2
     told = capsys.readouterr().err
@@ -148,7 +187,10 @@ def test_a_script_that_fails_names_the_line(cli: Callable[..., Answer], tmp_path
     answer = cli(f"--root {tmp_path}/lake shell", stdin="help\n\n-- two topics\nselct *\n  FROM orders;\nhelp\n")
     assert (answer.code, answer.out.count("A verb of the command line")) == (2, 1)
     assert "Did you mean select?" in answer.err and answer.err.splitlines()[-1] == "The script ended at line 4: selct *"
-    answer = cli(f"--root {tmp_path}/lake shell --engine duckdb", stdin=f"help\nSELECT 1,\n  2\nFROM {'orders, ' * 20} orders;\nhelp\n")
+    answer = cli(
+        f"--root {tmp_path}/lake shell --engine duckdb",
+        stdin=f"help\nSELECT 1,\n  2\nFROM {'orders, ' * 20} orders;\nhelp\n",
+    )
     assert answer.code == 5
     assert (
         answer.err.splitlines()[-1]
@@ -156,7 +198,9 @@ def test_a_script_that_fails_names_the_line(cli: Callable[..., Answer], tmp_path
     )
 
 
-def test_a_script_may_begin_with_a_byte_order_mark_and_help_is_no_comment(cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_a_script_may_begin_with_a_byte_order_mark_and_help_is_no_comment(
+    cli: Callable[..., Answer], tmp_path: Path
+) -> None:
     (tmp_path / "lake").mkdir()
     for line in ("\ufeffhelp", "--help", "  -h", "help;", "-h;", "--help ;"):
         answer = cli(f"--root {tmp_path}/lake shell", stdin=f"{line}\n")
@@ -168,10 +212,17 @@ def test_a_script_may_begin_with_a_byte_order_mark_and_help_is_no_comment(cli: C
 
 def test_the_shells_own_errors_are_json_where_it_was_asked_for(cli: Callable[..., Answer], tmp_path: Path) -> None:
     (tmp_path / "lake").mkdir()
-    lines = {"selct 1;": "NOT_A_QUERY", "topic 'list": "INVALID_REQUEST", "engine mysql": "INVALID_REQUEST", "shell": "INVALID_REQUEST",
-             "help nope": "INVALID_REQUEST"}  # fmt: skip
+    lines = {
+        "selct 1;": "NOT_A_QUERY",
+        "topic 'list": "INVALID_REQUEST",
+        "engine mysql": "INVALID_REQUEST",
+        "shell": "INVALID_REQUEST",
+        "help nope": "INVALID_REQUEST",
+    }
     for line, name in lines.items():
-        plain, told = (cli(f"--root {tmp_path}/lake {options} shell", stdin=f"help\n{line}\n") for options in ("", "--json"))
+        plain, told = (
+            cli(f"--root {tmp_path}/lake {options} shell", stdin=f"help\n{line}\n") for options in ("", "--json")
+        )
         assert (plain.code, told.code, told.err) == (2, 2, plain.err), line
         assert told.err.startswith(f"Error ({name}): ") and told.err.endswith(f"The script ended at line 2: {line}\n")
         error = json.loads(told.out.removeprefix(plain.out))
@@ -181,8 +232,12 @@ def test_the_shells_own_errors_are_json_where_it_was_asked_for(cli: Callable[...
 
 @pytest.mark.parametrize(
     ("line", "option", "verb"),
-    [("--root /lake topic list", "--root", "topic"), ("--json status", "--json", "status"), ("--yes --config=a Latest x;", "--yes", "latest")],
-)  # fmt: skip
+    [
+        ("--root /lake topic list", "--root", "topic"),
+        ("--json status", "--json", "status"),
+        ("--yes --config=a Latest x;", "--yes", "latest"),
+    ],
+)
 def test_options_of_the_command_line_before_a_verb_are_no_comment(
     line: str, option: str, verb: str, cli: Callable[..., Answer], tmp_path: Path
 ) -> None:
@@ -213,7 +268,11 @@ def test_comments_stay_comments(cli: Callable[..., Answer], tmp_path: Path) -> N
 def test_a_query_may_begin_with_a_comment(before: str, cli: Callable[..., Answer], tmp_path: Path) -> None:
     empty(tmp_path / "lake")
     options = ["--engine", "duckdb", "--format", "csv"]
-    for words in ([f"{before}SELECT 1 AS a", *options], [*options, f"{before}SELECT 1 AS a"], [*options, "--", f"{before}SELECT 1 AS a"]):
+    for words in (
+        [f"{before}SELECT 1 AS a", *options],
+        [*options, f"{before}SELECT 1 AS a"],
+        [*options, "--", f"{before}SELECT 1 AS a"],
+    ):
         answer = cli(["--root", f"{tmp_path}/lake", "sql", *words])
         assert (answer.code, answer.out) == (0, "a\n1\n"), (words, answer)
 
@@ -264,7 +323,10 @@ def test_a_script_answers_what_the_commands_do(cli: Callable[..., Answer], root:
         "SELECT (SELECT count(*) FROM orders) + 10 * (SELECT count(*) FROM orders_deleted) + 100 * (SELECT count(*) FROM orders_log) AS n",
         "SELECT ';' AS sign",
     ]
-    single = [cli(f"--root {root} topic list"), *(cli(["--root", root, "sql", "--engine", engine, query]) for query in queries)]
+    single = [
+        cli(f"--root {root} topic list"),
+        *(cli(["--root", root, "sql", "--engine", engine, query]) for query in queries),
+    ]
     single.append(cli(f"--root {root} read orders --limit 1 --format json"))
     assert [answer.code for answer in single] == [0] * 5 and "412" in single[2].out
 
@@ -282,7 +344,15 @@ def test_topics_and_columns_complete(root: str) -> None:
     shell = Shell(Calls(), [], VERBS, lambda: Lake(root))
     assert shell.candidates("status ") == ["orders", "people"]
     assert shell.candidates("latest orders pe") == ["people"]
-    assert shell.candidates("SELECT * FROM o") == ["orders", "orders_deleted", "orders_log", "order_id", "ORDER BY", "ON", "OR"]
+    assert shell.candidates("SELECT * FROM o") == [
+        "orders",
+        "orders_deleted",
+        "orders_log",
+        "order_id",
+        "ORDER BY",
+        "ON",
+        "OR",
+    ]
     assert shell.candidates("SELECT count(") == shell.candidates("SELECT ") != []
     assert shell.candidates("SELECT * FROM orders WHERE ") != shell.candidates("SELECT * FROM people WHERE ")
     assert shell.candidates("SELECT * FROM orders WHERE PRI") == shell.candidates("SELECT orders.pri") == ["price"]

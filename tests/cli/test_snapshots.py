@@ -46,7 +46,11 @@ def test_a_log_that_is_followed_is_shown_up_to_the_limit(
         answer = cli("read t --since start --follow --limit 3 --format json")
     records = [json.loads(line) for line in answer.out.splitlines()]
     assert (answer.code, waited) == (0, [WAIT])
-    assert [(one["key"], one["value"], one.get("tombstone")) for one in records] == [("a", 1, None), ("b", 2, None), ("c", None, True)]
+    assert [(one["key"], one["value"], one.get("tombstone")) for one in records] == [
+        ("a", 1, None),
+        ("b", 2, None),
+        ("c", None, True),
+    ]
     told = re.fullmatch(r"next: (\{.*\})\n", answer.err)
     assert told is not None and json.loads(told[1])["offsets"] == {"0": 3}
     rest = cli(["read", "t", "--since", told[1], "--format", "json"])
@@ -112,7 +116,12 @@ def test_every_topic_is_taken_and_brought_back_under_one_name(here: Path, spark:
     )
     assert cli("restore --all --to friday --dry-run") == Answer(0, planned, "")
     refused = cli("restore --all --to friday")
-    assert (refused.code, refused.out, refused.err.startswith(planned), "Give --yes" in refused.err) == (2, "", True, True)
+    assert (refused.code, refused.out, refused.err.startswith(planned), "Give --yes" in refused.err) == (
+        2,
+        "",
+        True,
+        True,
+    )
     assert [versions(lake.root, name) for name in names] == before
 
     done = "".join(

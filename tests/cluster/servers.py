@@ -37,16 +37,23 @@ class Store:
     def spark(self) -> dict[str, str]:
         """Spark's settings for it."""
         settings = {
-            "endpoint": self.endpoint, "endpoint.region": REGION, "access.key": ACCESS, "secret.key": SECRET, "path.style.access": "true",
-            "connection.ssl.enabled": "false", "attempts.maximum": "3",
-        }  # fmt: skip
+            "endpoint": self.endpoint,
+            "endpoint.region": REGION,
+            "access.key": ACCESS,
+            "secret.key": SECRET,
+            "path.style.access": "true",
+            "connection.ssl.enabled": "false",
+            "attempts.maximum": "3",
+        }
         return {f"spark.hadoop.fs.s3a.{name}": value for name, value in settings.items()}
 
     def client(self) -> Any:
         """A client of it."""
         import boto3
 
-        return boto3.client("s3", endpoint_url=self.endpoint, aws_access_key_id=ACCESS, aws_secret_access_key=SECRET, region_name=REGION)
+        return boto3.client(
+            "s3", endpoint_url=self.endpoint, aws_access_key_id=ACCESS, aws_secret_access_key=SECRET, region_name=REGION
+        )
 
 
 def free_port() -> int:
@@ -61,7 +68,11 @@ def process(command: Sequence[str], port: int, log: Path, environment: dict[str,
     """A server for the length of a block, once it takes connections; gives its process."""
     with log.open("ab") as out:
         started = subprocess.Popen(
-            command, stdout=out, stderr=subprocess.STDOUT, start_new_session=True, env={**os.environ, **(environment or {})}
+            command,
+            stdout=out,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,
+            env={**os.environ, **(environment or {})},
         )
     try:
         until = time.monotonic() + 120
@@ -85,11 +96,25 @@ def versitygw(folder: Path) -> Iterator[Store]:
     if not program.exists():
         environment = {**os.environ, "GOBIN": str(program.parent)}
         subprocess.run(
-            ["go", "install", f"github.com/versity/versitygw/cmd/versitygw@{VERSITYGW}"], check=True, env=environment, timeout=1100
+            ["go", "install", f"github.com/versity/versitygw/cmd/versitygw@{VERSITYGW}"],
+            check=True,
+            env=environment,
+            timeout=1100,
         )
     objects, port = folder / "objects", free_port()
     objects.mkdir(parents=True)
-    command = [str(program), "--quiet", "--port", f"127.0.0.1:{port}", "--access", ACCESS, "--secret", SECRET, "posix", str(objects)]
+    command = [
+        str(program),
+        "--quiet",
+        "--port",
+        f"127.0.0.1:{port}",
+        "--access",
+        ACCESS,
+        "--secret",
+        SECRET,
+        "posix",
+        str(objects),
+    ]
     with process(command, port, folder / "versitygw.log"):
         yield _with_bucket(Store(f"http://127.0.0.1:{port}"))
 
@@ -132,19 +157,44 @@ def standalone(folder: Path, *, workers: int = 2) -> Iterator[str]:
     port = free_port()
     folder.mkdir(parents=True, exist_ok=True)
     environment = {
-        "SPARK_HOME": str(home), "SPARK_LOCAL_IP": "127.0.0.1", "SPARK_DAEMON_MEMORY": "256m", "PYSPARK_PYTHON": sys.executable,
-        "SPARK_WORKER_DIR": str(folder / "work"), "SPARK_LOCAL_DIRS": str(folder / "local"), "SPARK_NO_DAEMONIZE": "1",
-    }  # fmt: skip
+        "SPARK_HOME": str(home),
+        "SPARK_LOCAL_IP": "127.0.0.1",
+        "SPARK_DAEMON_MEMORY": "256m",
+        "PYSPARK_PYTHON": sys.executable,
+        "SPARK_WORKER_DIR": str(folder / "work"),
+        "SPARK_LOCAL_DIRS": str(folder / "local"),
+        "SPARK_NO_DAEMONIZE": "1",
+    }
     spark_class = str(home / "bin" / "spark-class")
     address = f"spark://127.0.0.1:{port}"
     with contextlib.ExitStack() as stack:
-        master = [spark_class, "org.apache.spark.deploy.master.Master", "--host", "127.0.0.1", "--port", str(port), "--webui-port", "0"]
+        master = [
+            spark_class,
+            "org.apache.spark.deploy.master.Master",
+            "--host",
+            "127.0.0.1",
+            "--port",
+            str(port),
+            "--webui-port",
+            "0",
+        ]
         stack.enter_context(process(master, port, folder / "master.log", environment))
         for number in range(workers):
             mine = free_port()
             worker = [
-                spark_class, "org.apache.spark.deploy.worker.Worker", "--host", "127.0.0.1", "--port", str(mine), "--webui-port", "0",
-                "--cores", "1", "--memory", "1g", address,
-            ]  # fmt: skip
+                spark_class,
+                "org.apache.spark.deploy.worker.Worker",
+                "--host",
+                "127.0.0.1",
+                "--port",
+                str(mine),
+                "--webui-port",
+                "0",
+                "--cores",
+                "1",
+                "--memory",
+                "1g",
+                address,
+            ]
             stack.enter_context(process(worker, mine, folder / f"worker{number}.log", environment))
         yield address

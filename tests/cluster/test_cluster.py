@@ -23,9 +23,12 @@ from tests.races.processes import race
 pytestmark = pytest.mark.soak
 # Small data: what the executors take is the least that Spark lets them.
 SMALL = {
-    "spark.sql.shuffle.partitions": "2", "spark.executor.memory": "512m", "spark.executor.cores": "1",
-    "spark.sql.codegen.wholeStage": "false", "spark.databricks.delta.snapshotPartitions": "1",
-}  # fmt: skip
+    "spark.sql.shuffle.partitions": "2",
+    "spark.executor.memory": "512m",
+    "spark.executor.cores": "1",
+    "spark.sql.codegen.wholeStage": "false",
+    "spark.databricks.delta.snapshotPartitions": "1",
+}
 
 
 @pytest.fixture(scope="module")
@@ -42,9 +45,14 @@ def plan(store: Store, name: str, root: str, **what: Any) -> dict[str, Any]:
     return {"name": name, "root": root, "master": "local[1]", "config": config, **what}
 
 
-def test_the_main_path_on_a_cluster(store: Store, tmp_path: Path, cli: Callable[..., Answer], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_main_path_on_a_cluster(
+    store: Store, tmp_path: Path, cli: Callable[..., Answer], monkeypatch: pytest.MonkeyPatch
+) -> None:
     with standalone(tmp_path / "cluster") as master:
-        said = race([plan(store, "path", store.root, master=master, mode="path", folder=str(tmp_path))], module="tests.cluster.driver")
+        said = race(
+            [plan(store, "path", store.root, master=master, mode="path", folder=str(tmp_path))],
+            module="tests.cluster.driver",
+        )
         registered = (tmp_path / "cluster" / "master.log").read_text(encoding="utf-8")
 
     assert registered.count("Registering worker") == 2
@@ -52,7 +60,9 @@ def test_the_main_path_on_a_cluster(store: Store, tmp_path: Path, cli: Callable[
     assert len(told) == 1 and "cannot arbitrate two writers" in told[0]
     # The same lake without a JVM, the store's settings from lakelog.toml.
     settings = "\n".join(f'"{name}" = "{value}"' for name, value in store.spark.items())
-    (tmp_path / "lakelog.toml").write_text(f'root = "{store.root}"\n[session.config]\n"spark.jars.packages" = "hadoop-aws"\n{settings}\n')
+    (tmp_path / "lakelog.toml").write_text(
+        f'root = "{store.root}"\n[session.config]\n"spark.jars.packages" = "hadoop-aws"\n{settings}\n'
+    )
     monkeypatch.chdir(tmp_path)
     rows = cli("latest orders --engine native --format json --limit 100")
     assert rows.code == 0, rows.err
@@ -77,5 +87,11 @@ def test_two_drivers_at_once(store: Store) -> None:
     use_settings(store.spark)
     offsets = sorted(row["offset"] for row in Lake(root).topic("orders").read().collect())
     assert offsets == list(range(len(offsets)))
-    written = {offset for lines in said.values() for line in lines if "append" in line for offset in range(*line["offsets"]["0"])}
+    written = {
+        offset
+        for lines in said.values()
+        for line in lines
+        if "append" in line
+        for offset in range(*line["offsets"]["0"])
+    }
     assert written == set(offsets), "an append that was answered is in the log"

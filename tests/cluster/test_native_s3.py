@@ -30,9 +30,19 @@ if TYPE_CHECKING:
 
 
 ASKED = (
-    "topic list", "topic describe orders", "lake describe", "status", "latest orders", "latest orders --at 1", "latest orders --at first",
-    "latest orders --deleted", "read orders --partition 0 --offset 1", "lag", "snapshot list", "snapshot describe orders first",
-)  # fmt: skip
+    "topic list",
+    "topic describe orders",
+    "lake describe",
+    "status",
+    "latest orders",
+    "latest orders --at 1",
+    "latest orders --at first",
+    "latest orders --deleted",
+    "read orders --partition 0 --offset 1",
+    "lag",
+    "snapshot list",
+    "snapshot describe orders first",
+)
 # How long ago something was, by the machine's clock.
 AGO = re.compile(r'"[\w-]*(age|last-run|expires|remaining)[\w-]*": -?\d+')
 
@@ -97,7 +107,12 @@ def test_a_lake_on_s3_is_read_without_a_jvm(
         assert (refused.code, "Spark has no connector for s3a://" in refused.err) == (2, True)
 
     use_settings({})
-    environment = {"AWS_ENDPOINT_URL": store.endpoint, "AWS_ACCESS_KEY_ID": ACCESS, "AWS_SECRET_ACCESS_KEY": SECRET, "AWS_REGION": REGION}
+    environment = {
+        "AWS_ENDPOINT_URL": store.endpoint,
+        "AWS_ACCESS_KEY_ID": ACCESS,
+        "AWS_SECRET_ACCESS_KEY": SECRET,
+        "AWS_REGION": REGION,
+    }
     for name, value in {**environment, "AWS_ALLOW_HTTP": "true"}.items():
         monkeypatch.setenv(name, value)
     assert Lake(store.root).topic("orders").latest().count() == 1
@@ -118,7 +133,9 @@ def test_a_run_that_a_signal_ended_is_recorded_on_s3_without_spark(
 
     assert [one.recorded for one in made] == [True, True] and again is True
     rows = Table(table_of(store.root)).records("SELECT run_id, topic, error FROM t ORDER BY run_id")
-    assert rows == [{"run_id": one.run, "topic": "orders", "error": "INTERRUPTED"} for one in sorted(made, key=lambda one: one.run)]
+    assert rows == [
+        {"run_id": one.run, "topic": "orders", "error": "INTERRUPTED"} for one in sorted(made, key=lambda one: one.run)
+    ]
 
     nowhere = not_begun(f"s3://{BUCKET}/nowhere", "orders", Interrupted(signal.SIGTERM), clock=lambda: 0)
     assert "there is no Delta table" in str(nowhere.recorded)

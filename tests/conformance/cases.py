@@ -48,7 +48,13 @@ def read(folder: Path) -> list[Case]:
         if content["format"] != 1:
             raise ValueError(f"{path}: format {content['format']}, this runner knows 1")
         for raw in content["cases"]:
-            case = Case(**{**raw, "rules": tuple(raw["rules"]), "warns": tuple(raw["warns"]) if raw.get("warns") is not None else None})
+            case = Case(
+                **{
+                    **raw,
+                    "rules": tuple(raw["rules"]),
+                    "warns": tuple(raw["warns"]) if raw.get("warns") is not None else None,
+                }
+            )
             if case.id in found:
                 raise ValueError(f"{path}: the id {case.id} is taken")
             found[case.id] = case
@@ -87,13 +93,21 @@ def model_rule(config: dict[str, Any]) -> Rule:
     header = config.get("compaction.strategy.header", "")
     if strategy == "header" and not header.strip():
         strategy = "offset"
-    return Rule(strategy, header=header, barriers=strategy == "header" and config.get("tombstone.unversioned") == "win_by_offset")
+    return Rule(
+        strategy,
+        header=header,
+        barriers=strategy == "header" and config.get("tombstone.unversioned") == "win_by_offset",
+    )
 
 
 def model_record(record: dict[str, Any], clock: int) -> Record:
     """A case's record, for the model."""
-    headers = tuple((name, None if value is None else bytes.fromhex(value)) for name, value in record.get("headers", ()))
-    return Record(record["key"], record["value"], record.get("timestamp", clock), headers, record.get("tombstone", False))
+    headers = tuple(
+        (name, None if value is None else bytes.fromhex(value)) for name, value in record.get("headers", ())
+    )
+    return Record(
+        record["key"], record["value"], record.get("timestamp", clock), headers, record.get("tombstone", False)
+    )
 
 
 def needs_cleaning(case: Case) -> Iterator[str]:
@@ -123,7 +137,13 @@ def needs_cleaning(case: Case) -> Iterator[str]:
             yield "verb clean (the log is incomplete)"
         elif step["do"] == "read" and cleaned:
             yield "verb clean (records are gone)"
-        if cleaned and step["do"] == "append" and "duplicate_of" in expect and expect["duplicate_of"] is None and _is_held(model, step):
+        if (
+            cleaned
+            and step["do"] == "append"
+            and "duplicate_of" in expect
+            and expect["duplicate_of"] is None
+            and _is_held(model, step)
+        ):
             yield "verb clean (records are gone)"
 
 
@@ -143,7 +163,9 @@ def rules_of(cases: Iterable[Case]) -> set[int]:
     return {rule for case in cases for rule in case.rules}
 
 
-def covering(cases: Sequence[Case], cost: Callable[[Sequence[Case]], float], *, beside: Sequence[Case] = ()) -> list[Case]:
+def covering(
+    cases: Sequence[Case], cost: Callable[[Sequence[Case]], float], *, beside: Sequence[Case] = ()
+) -> list[Case]:
     """A subset of cases with every rule of all of them: next is always the case that adds most rules for what it costs more.
 
     Args:
@@ -155,7 +177,9 @@ def covering(cases: Sequence[Case], cost: Callable[[Sequence[Case]], float], *, 
     missing, chosen, left = wanted, list[Case](), list(cases)
     while missing:
         before = cost(chosen)
-        best = max(left, key=lambda case: (len(missing & set(case.rules)) / (0.1 + cost([*chosen, case]) - before), case.id))
+        best = max(
+            left, key=lambda case: (len(missing & set(case.rules)) / (0.1 + cost([*chosen, case]) - before), case.id)
+        )
         chosen.append(best)
         left.remove(best)
         missing = missing - set(best.rules)

@@ -16,7 +16,12 @@ from tests.conformance.script import cost
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """``pytest tests/conformance --cases DIR``: run every case of another folder."""
-    parser.addoption("--cases", metavar="DIR", default=None, help="conformance cases to run instead of the project's own (all of them)")
+    parser.addoption(
+        "--cases",
+        metavar="DIR",
+        default=None,
+        help="conformance cases to run instead of the project's own (all of them)",
+    )
 
 
 class Choice:
@@ -71,7 +76,11 @@ def failures(request: pytest.FixtureRequest) -> Iterator[Callable[[Case], list[s
     spark = request.getfixturevalue("spark")
     root = request.getfixturevalue("tmp_path_factory").mktemp("conformance")
     waiting = _choice(request.config).waiting
-    selected = {item.callspec.params["case"].id: item.callspec.params["case"] for item in request.session.items if _is_case(item)}
+    selected = {
+        item.callspec.params["case"].id: item.callspec.params["case"]
+        for item in request.session.items
+        if _is_case(item)
+    }
     outcome: dict[str, list[str]] = {}
 
     def of(case: Case) -> list[str]:

@@ -61,7 +61,12 @@ class Looks:
                 if actual.get(name) != count:
                     for seat in self.seats:
                         if seat.case.id in counting:
-                            seat.fail(looks[0][1][0], f"count {name} (sum over {len(counting)} cases)", count, actual.get(name))
+                            seat.fail(
+                                looks[0][1][0],
+                                f"count {name} (sum over {len(counting)} cases)",
+                                count,
+                                actual.get(name),
+                            )
 
     def _expect(self, seat: Seat, number: int, step: Step, picture: Picture) -> None:
         cleaned = any(passed["do"] in support.PASSED_OVER for passed in seat.case.steps[: number - 1])
@@ -87,7 +92,11 @@ class Looks:
         if "error" in expect:
             return self.refused(seat, (number, step), fetch)
         found = fetch()
-        shown = {"answer": found.answer, "offset": found.offset, "ends": None if found.ends is None else texts(found.ends)}
+        shown = {
+            "answer": found.answer,
+            "offset": found.offset,
+            "ends": None if found.ends is None else texts(found.ends),
+        }
         shown["epoch"] = None if found.epoch is None else found.epoch - support.FIRST_EPOCH
         for name, wanted in expect.items():
             if shown[name] != wanted:

@@ -39,7 +39,9 @@ class Picture:
         """The part of a case: partitions from ``base``, numbered from 0."""
 
         def mine(rows: Rows) -> Rows:
-            return [{**row, "partition": row["partition"] - base} for row in rows if base <= row["partition"] < base + count]
+            return [
+                {**row, "partition": row["partition"] - base} for row in rows if base <= row["partition"] < base + count
+            ]
 
         def ours(by_partition: dict[int, Any]) -> dict[int, Any]:
             return {index - base: value for index, value in by_partition.items() if base <= index < base + count}
@@ -116,17 +118,28 @@ class Camera:
         )
         status = topic.status() if {"lso", "epoch"} & names else None
         return Picture(
-            sorted(rows["log"], key=lambda row: (row["partition"], row["offset"])), *_agreed(rows), topic.ends() if "leo" in names else {},
+            sorted(rows["log"], key=lambda row: (row["partition"], row["offset"])),
+            *_agreed(rows),
+            topic.ends() if "leo" in names else {},
             {part.partition: part.log_start_offset for part in status.partitions} if status else {},
-            self._segments() if "segments" in names else {}, self._first_dirty(topic) if "first_dirty" in names else {},
+            self._segments() if "segments" in names else {},
+            self._first_dirty(topic) if "first_dirty" in names else {},
             status.epoch - support.FIRST_EPOCH if status else None,
             [_plain(row) for row in topic.quarantined().collect()] if "quarantine" in names else [],
-        )  # fmt: skip
+        )
 
     def loaded(self, snapshot: Any) -> Picture:
         """The live rows of a snapshot."""
         return Picture(
-            [], [_plain(row) for row in _view(self.lake.topic(self.name).latest(snapshot)).collect()], [], {}, {}, {}, {}, None, []
+            [],
+            [_plain(row) for row in _view(self.lake.topic(self.name).latest(snapshot)).collect()],
+            [],
+            {},
+            {},
+            {},
+            {},
+            None,
+            [],
         )
 
     def _first_dirty(self, topic: Topic) -> dict[int, int]:
@@ -135,9 +148,13 @@ class Camera:
     def _segments(self) -> dict[int, list[int]]:
         """Base offsets of the segments that hold records, from the folders of bronze: a segment is a folder."""
         rows = (
-            self.lake.spark.read.format("delta").load(f"{self.lake.root}/{self.name}/bronze")
-            .filter("control IS NULL").select("partition", "segment").distinct().collect()
-        )  # fmt: skip
+            self.lake.spark.read.format("delta")
+            .load(f"{self.lake.root}/{self.name}/bronze")
+            .filter("control IS NULL")
+            .select("partition", "segment")
+            .distinct()
+            .collect()
+        )
         found: dict[int, list[int]] = {}
         for row in sorted(rows):
             found.setdefault(row["partition"], []).append(row["segment"])
@@ -151,7 +168,10 @@ def log_rows(frame: DataFrame) -> Rows:
 
 def _plain(row: Row) -> dict[str, Any]:
     shown = row.asDict(recursive=True)
-    headers = [[header["key"], None if header["value"] is None else bytes(header["value"]).hex()] for header in shown.get("headers") or []]
+    headers = [
+        [header["key"], None if header["value"] is None else bytes(header["value"]).hex()]
+        for header in shown.get("headers") or []
+    ]
     return {**shown, "key": _text(shown["key"]), "value": _text(shown["value"]), "headers": headers}
 
 
@@ -164,7 +184,9 @@ def _log(frame: DataFrame) -> DataFrame:
 def _version(frame: DataFrame, name: str) -> Column:
     from pyspark.sql import functions as F
 
-    return (F.unix_millis(name) if frame.schema[name].dataType.simpleString() == "timestamp" else F.col(name)).alias("version")
+    return (F.unix_millis(name) if frame.schema[name].dataType.simpleString() == "timestamp" else F.col(name)).alias(
+        "version"
+    )
 
 
 def _view(frame: DataFrame) -> DataFrame:
@@ -172,10 +194,15 @@ def _view(frame: DataFrame) -> DataFrame:
     from pyspark.sql import functions as F
 
     return frame.select(
-        F.col("_partition").alias("partition"), "key", "value", F.col("_offset").alias("offset"),
-        F.unix_millis("_timestamp").alias("timestamp"), _version(frame, "_version"), F.lit(None).cast("int").alias("epoch"),
+        F.col("_partition").alias("partition"),
+        "key",
+        "value",
+        F.col("_offset").alias("offset"),
+        F.unix_millis("_timestamp").alias("timestamp"),
+        _version(frame, "_version"),
+        F.lit(None).cast("int").alias("epoch"),
         F.lit(None).cast("boolean").alias("tombstone"),
-    )  # fmt: skip
+    )
 
 
 def _stored(frame: DataFrame) -> DataFrame:

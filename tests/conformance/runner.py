@@ -80,9 +80,14 @@ class Group:
         self.snapshots: dict[str, Any] = {}
         if first.warns is not None:
             told = set(self.topic.config.warnings())
-            if told != set(first.warns) or not all(any(name in str(warning.message) for warning in warned) for name in first.warns):
+            if told != set(first.warns) or not all(
+                any(name in str(warning.message) for warning in warned) for name in first.warns
+            ):
                 self.seats[0].fail(
-                    0, "warnings at creation", list(first.warns), sorted(told) + [str(warning.message) for warning in warned]
+                    0,
+                    "warnings at creation",
+                    list(first.warns),
+                    sorted(told) + [str(warning.message) for warning in warned],
                 )
 
     def run(self) -> dict[str, list[str]]:
@@ -184,7 +189,9 @@ class Group:
         """The good ones as one request, then each that must be refused by itself."""
         good = [(seat, step) for seat, step in appends if "error" not in step[1].get("expect", {})]
         if good:
-            answer = self._append([record for seat, (_, step) in good for record in self._records(seat, step)], good[0][1][1])
+            answer = self._append(
+                [record for seat, (_, step) in good for record in self._records(seat, step)], good[0][1][1]
+            )
             following = {partition: first for partition, (first, _) in answer.offsets.items()}
             for seat, (number, step) in good:
                 offsets = []
@@ -197,7 +204,9 @@ class Group:
                     seat.fail(number, "offsets of the records", wanted, offsets)
         for seat, step in appends:
             if "error" in step[1].get("expect", {}):
-                self._refused(seat, step, lambda seat=seat, step=step: self._append(self._records(seat, step[1]), step[1]))
+                self._refused(
+                    seat, step, lambda seat=seat, step=step: self._append(self._records(seat, step[1]), step[1])
+                )
 
     def _append(self, records: list[dict[str, Any]], step: Step) -> Any:
         more: dict[str, Any] = {}
@@ -213,7 +222,9 @@ class Group:
             record = {"key": given["key"], "value": given["value"], "partition": seat.base + given.get("partition", 0)}
             record |= {name: given[name] for name in ("timestamp", "tombstone") if name in given}
             if "headers" in given:
-                record["headers"] = [[name, None if value is None else {"hex": value}] for name, value in given["headers"]]
+                record["headers"] = [
+                    [name, None if value is None else {"hex": value}] for name, value in given["headers"]
+                ]
             if "expected" in given:
                 record["expected_offset"] = given["expected"]
             records.append(record)

@@ -72,8 +72,9 @@ def script(case: Case) -> Script:
             alone = alone or do not in ("merge", "roll", "clean")
     counts = [
         [(s, r, sorted(step["counts"])) for _, step in rounds.looks if "counts" in step]
-        for s, stretch in enumerate(stretches) for r, rounds in enumerate(stretch.rounds)
-    ]  # fmt: skip
+        for s, stretch in enumerate(stretches)
+        for r, rounds in enumerate(stretch.rounds)
+    ]
     events = [stretch.event for stretch in stretches]
     looked = [look for look in counts if look]
     rounds = [len(stretch.rounds) for stretch in stretches] if looked else None
@@ -84,7 +85,10 @@ def script(case: Case) -> Script:
 def _looked_at_since_a_restore(stretch: Stretch) -> bool:
     """Whether a merge would change what this stretch has looked at: a restore left something to merge, nothing was appended since."""
     return (
-        stretch.event is not None and stretch.event[0] == "restore" and stretch.rounds[-1].append is None and bool(stretch.rounds[-1].looks)
+        stretch.event is not None
+        and stretch.event[0] == "restore"
+        and stretch.rounds[-1].append is None
+        and bool(stretch.rounds[-1].looks)
     )
 
 
@@ -110,5 +114,7 @@ def cost(cases: Sequence[Case]) -> float:
         for stretches in zip(*[made.stretches for made in laid], strict=True):
             appends = max(len(stretch.rounds) for stretch in stretches) - 1
             looks = {place for stretch in stretches for place, made in enumerate(stretch.rounds) if made.looks}
-            total += 2 * appends + 0.5 * len(looks) + (stretches[0].event is not None and stretches[0].event[0] != "now")
+            total += (
+                2 * appends + 0.5 * len(looks) + (stretches[0].event is not None and stretches[0].event[0] != "now")
+            )
     return total + sum("error" in step.get("expect", {}) for case in cases for step in case.steps)

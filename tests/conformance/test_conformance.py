@@ -55,7 +55,9 @@ def choice(request: pytest.FixtureRequest) -> Choice:
 def test_no_rule_is_without_a_case_but_those_named(choice: Choice) -> None:
     """A rule that no quick case rests on would be broken unnoticed between two long runs; so would one whose cases all came to wait."""
     named = support.RULES_NOT_RUN
-    assert rules_of(choice.runnable) == rules_of(choice.all) - named, "run by the suites; take a rule that now runs off the list"
+    assert rules_of(choice.runnable) == rules_of(choice.all) - named, (
+        "run by the suites; take a rule that now runs off the list"
+    )
     assert rules_of(choice.quick) == rules_of(choice.runnable) - support.RULES_RUN_LONG, "run by the quick suite"
     assert rules_of([*choice.quick, *choice.long]) == rules_of(choice.runnable), "run by the quick and the long suite"
     assert rules_of(choice.runnable) - rules_of(choice.whole) == support.RULES_RUN_IN_PART
@@ -64,12 +66,20 @@ def test_no_rule_is_without_a_case_but_those_named(choice: Choice) -> None:
 def test_no_case_is_silently_absent(choice: Choice) -> None:
     """Every case that stands in a file is a test of one of the suites, and none waits for anything."""
     assert choice.waiting == {}
-    written = [case["id"] for path in sorted(DEFAULT.glob("*.json")) for case in json.loads(path.read_text(encoding="utf-8"))["cases"]]
+    written = [
+        case["id"]
+        for path in sorted(DEFAULT.glob("*.json"))
+        for case in json.loads(path.read_text(encoding="utf-8"))["cases"]
+    ]
     suites = [param for suite in ("quick", "long", "soak") for param in parameters(choice, suite)]
-    assert sorted(param.id for param in suites) == sorted(written), "each runs in one suite, and what waits is skipped once"
+    assert sorted(param.id for param in suites) == sorted(written), (
+        "each runs in one suite, and what waits is skipped once"
+    )
     for param in suites:
         reasons = [mark.kwargs["reason"] for mark in param.marks]
-        assert reasons == ([f"{param.id} waits: {', '.join(choice.waiting[param.id])}"] if param.id in choice.waiting else [])
+        assert reasons == (
+            [f"{param.id} waits: {', '.join(choice.waiting[param.id])}"] if param.id in choice.waiting else []
+        )
 
 
 def test_what_cases_wait_for_is_not_there(choice: Choice) -> None:
@@ -77,9 +87,16 @@ def test_what_cases_wait_for_is_not_there(choice: Choice) -> None:
     waits = {reason.partition(" (")[0] for reasons in choice.waiting.values() for reason in reasons}
     waits |= {f"verb {name}" for case in choice.runnable for name in case.passed_over}
     there = {f"count {name}" for name in COUNTS}
-    there |= {f"verb {name}" for case in choice.all for name in _verbs(case) if hasattr(Topic, support.METHODS.get(name, name) or "no")}
+    there |= {
+        f"verb {name}"
+        for case in choice.all
+        for name in _verbs(case)
+        if hasattr(Topic, support.METHODS.get(name, name) or "no")
+    }
     assert waits & there == set()
-    assert {f"verb {name}" for name in support.VERBS} <= there, "what runs can be seen to be there, or this test sees nothing"
+    assert {f"verb {name}" for name in support.VERBS} <= there, (
+        "what runs can be seen to be there, or this test sees nothing"
+    )
 
 
 def _verbs(case: Case) -> set[str]:

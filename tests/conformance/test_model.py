@@ -16,13 +16,23 @@ def _disagreements(case: Case) -> list[Any]:
         clock = step.get("now", clock)
         if step["do"] == "append" and "error" not in step.get("expect", {}):
             for given in step["records"]:
-                stamped = {**given, "timestamp": clock} if case.topic.get("message.timestamp.type") == "LogAppendTime" else given
+                stamped = (
+                    {**given, "timestamp": clock}
+                    if case.topic.get("message.timestamp.type") == "LogAppendTime"
+                    else given
+                )
                 model.append({given.get("partition", 0): [model_record(stamped, clock)]})
         if step["do"] == "expect":
             won = model.latest()
             for name, deletes in (("latest", False), ("tombstones", True)):
-                rows = sorted((partition, key, offset) for (partition, key), (offset, record) in won.items() if record.deletes == deletes)
-                if name in step and rows != sorted((row.get("partition", 0), row["key"], row["offset"]) for row in step[name]):
+                rows = sorted(
+                    (partition, key, offset)
+                    for (partition, key), (offset, record) in won.items()
+                    if record.deletes == deletes
+                )
+                if name in step and rows != sorted(
+                    (row.get("partition", 0), row["key"], row["offset"]) for row in step[name]
+                ):
                     found.append((case.id, number, name, rows))
             # The model never cleans, so to it no record comes after a delete that is gone.
             counts = {"late_after_delete": 0, **model.counts()}

@@ -24,8 +24,17 @@ def java(archive: ClassArchive, *given: str) -> subprocess.CompletedProcess[str]
     import pyspark
 
     jars = Path(pyspark.__file__).parent / "jars"
-    class_path = os.pathsep.join(map(str, [next(jars.glob("spark-launcher_*.jar")), next(jars.glob("spark-common-utils_*.jar"))]))
-    main = ["-cp", class_path, *given, "org.apache.spark.launcher.Main", "org.apache.spark.deploy.SparkSubmit", "--version"]
+    class_path = os.pathsep.join(
+        map(str, [next(jars.glob("spark-launcher_*.jar")), next(jars.glob("spark-common-utils_*.jar"))])
+    )
+    main = [
+        "-cp",
+        class_path,
+        *given,
+        "org.apache.spark.launcher.Main",
+        "org.apache.spark.deploy.SparkSubmit",
+        "--version",
+    ]
     environment = {**os.environ, "SPARK_HOME": str(jars.parent), "SPARK_SCALA_VERSION": "2.13"}
     command = [str(java_command()), *shlex.split(archive.java_options()), *main]
     return subprocess.run(command, capture_output=True, text=True, env=environment, timeout=120, check=False)
@@ -110,7 +119,9 @@ def test_the_first_start_of_spark_has_it_made_and_the_second_one_uses_it(tmp_pat
     environment = {**os.environ, "LAKELOG_CACHE": str(cache), "PYTHONPATH": str(REPOSITORY)}
 
     def start() -> str:
-        done = subprocess.run([sys.executable, "-c", script], env=environment, capture_output=True, text=True, check=True, timeout=300)
+        done = subprocess.run(
+            [sys.executable, "-c", script], env=environment, capture_output=True, text=True, check=True, timeout=300
+        )
         return done.stdout.strip()
 
     assert start() == "NONE"

@@ -106,7 +106,9 @@ def test_an_append_sees_settings_and_records_that_came_past_it(lake: Lake) -> No
     assert versions(lake.root, "t") == before
     lake.topic("t").append([record("b")])
     assert mine.append([record("c")]).offsets == {0: (2, 3)}
-    lake.spark.sql(f"INSERT INTO {mine.bronze.sql()} SELECT * FROM {mine.bronze.sql()} WHERE offset = 0 AND control IS NULL")
+    lake.spark.sql(
+        f"INSERT INTO {mine.bronze.sql()} SELECT * FROM {mine.bronze.sql()} WHERE offset = 0 AND control IS NULL"
+    )
     with pytest.raises(Damaged, match="another writer changed the log: version 5 .*WRITE by"):
         mine.append([record("d")])
 
@@ -213,8 +215,12 @@ def test_the_appends_of_others_are_followed_by_their_notes_and_all_else_is_read(
     other.append([record("f", 2)])
     found, read = followed(mine.log, known), log_end(mine.log)
     assert (found.version, found.tails, found.batch, found.file, found.ends()) == (
-        read.version, read.tails, read.batch, read.file, read.ends(),
-    )  # fmt: skip
+        read.version,
+        read.tails,
+        read.batch,
+        read.file,
+        read.ends(),
+    )
     assert found.tails[0].segment == 2
     assert mine.append([record("g", 0)]).offsets == {0: (3, 4)}
     known = mine._end

@@ -78,7 +78,9 @@ def test_the_token_of_an_empty_batch_is_remembered(lake: Lake) -> None:
     assert (topic.merge().inserted, topic.verify().ok) == (1, True)
 
 
-def test_a_refusal_is_given_only_after_a_look_that_no_cache_answers(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_refusal_is_given_only_after_a_look_that_no_cache_answers(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A mounted file system may show a folder as it was a while ago."""
     mine, other = lake.create_topic("t", key="STRING", value="STRING"), lake.topic("t")
     mine.append([record("a")])
@@ -90,7 +92,11 @@ def test_a_refusal_is_given_only_after_a_look_that_no_cache_answers(lake: Lake, 
         # The folder shows no commit after the first append's.
         mounted.setattr(commit_file, "newest", lambda spark, table: last)
         mounted.setattr(commit_file, "at", lambda spark, table, version: last if version == last.version else None)
-        mounted.setattr(commit_file, "note", lambda spark, table, version: note(spark, table, version) if version <= last.version else None)
+        mounted.setattr(
+            commit_file,
+            "note",
+            lambda spark, table, version: note(spark, table, version) if version <= last.version else None,
+        )
         assert mine.append([record("c")], expected_offset={0: 2}).offsets == {0: (2, 3)}
         with pytest.raises(ExpectedOffsetMismatch) as refused:
             other.append([record("d")], expected_offset={0: 2})
@@ -155,7 +161,9 @@ def test_every_writer_plans_its_rows_within_its_transaction(spark: SparkSession,
 
 
 @pytest.mark.parametrize("locked", [True, False])
-def test_a_rebuild_whose_topic_is_deleted_meanwhile_makes_no_table(lake: Lake, monkeypatch: pytest.MonkeyPatch, locked: bool) -> None:
+def test_a_rebuild_whose_topic_is_deleted_meanwhile_makes_no_table(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch, locked: bool
+) -> None:
     """With locks the deletion comes before the overwrite or after it; where there are none, the statement itself finds no table."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([record("a")])
@@ -190,7 +198,11 @@ def test_a_half_left_name_can_be_deleted_and_created(lake: Lake, tmp_path: Path)
     lake.create_topic("first")
     note = json.dumps({"lakelog.progress": {}})
     for name, place in (("one", "silver"), ("two", "bronze"), ("three", "silver")):
-        rows = lake.spark.sql("SELECT 1 AS n, 0 AS partition, 0 AS bucket").write.format("delta").option("userMetadata", note)
+        rows = (
+            lake.spark.sql("SELECT 1 AS n, 0 AS partition, 0 AS bucket")
+            .write.format("delta")
+            .option("userMetadata", note)
+        )
         rows = rows.partitionBy("partition" if place == "bronze" else "bucket")
         rows.save(f"{lake.root}/{name}/{place}")
     for name in ("two", "three"):

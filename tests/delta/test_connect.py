@@ -13,7 +13,9 @@ ROOT = Path(__file__).parent.parent.parent
 
 
 FOLDERS = sorted(
-    folder.name for folder in (ROOT / "tests").iterdir() if list(folder.glob("test_*.py")) and folder.name not in ("house", "cluster")
+    folder.name
+    for folder in (ROOT / "tests").iterdir()
+    if list(folder.glob("test_*.py")) and folder.name not in ("house", "cluster")
 )
 
 
@@ -22,8 +24,13 @@ def over_connect(*what: str) -> str:
     environment = {**os.environ, "LAKELOG_TEST_SESSION": "connect"}
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-n", "0", *what],
-        cwd=ROOT, env=environment, capture_output=True, text=True, check=False, timeout=4 * 3600,
-    )  # fmt: skip
+        cwd=ROOT,
+        env=environment,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=4 * 3600,
+    )
     assert done.returncode == 0, done.stdout[-6000:] + done.stderr[-2000:]
     return done.stdout
 

@@ -30,7 +30,8 @@ def test_a_type_is_parsed_by_its_own_session_without_an_active_one(spark: SparkS
         if CONNECT:
             active.session = None
         assert (
-            frames.declared(spark, "order_id BIGINT, region STRING", what="key").simpleString() == "struct<order_id:bigint,region:string>"
+            frames.declared(spark, "order_id BIGINT, region STRING", what="key").simpleString()
+            == "struct<order_id:bigint,region:string>"
         )
         for wrong in ("STRINGS", "DECIMAL(99,1)", "a", ""):
             with pytest.raises(InvalidConfig, match="is no type"):

@@ -42,7 +42,9 @@ def elsewhere(spark: SparkSession, tmp_path: Path) -> SparkSession:
     return session
 
 
-def test_what_lies_on_this_disk_is_for_the_session_to_say(spark: SparkSession, elsewhere: SparkSession, tmp_path: Path) -> None:
+def test_what_lies_on_this_disk_is_for_the_session_to_say(
+    spark: SparkSession, elsewhere: SparkSession, tmp_path: Path
+) -> None:
     assert on_this_disk(spark, "/data/lake") == on_this_disk(spark, "file:///data/lake") == "/data/lake"
     assert on_this_disk(elsewhere, "file:/data/lake") == "/data/lake"
     for location in ("/data/lake", "viewfs://cluster/data/lake", "hdfs:/data/lake", "s3a://bucket/lake"):
@@ -55,7 +57,9 @@ def test_what_lies_on_this_disk_is_for_the_session_to_say(spark: SparkSession, e
 
 
 @pytest.mark.parametrize("scheme", [True, pytest.param(False, marks=pytest.mark.long)])
-def test_a_lake_elsewhere_does_what_any_does(elsewhere: SparkSession, clock: Clock, tmp_path: Path, scheme: bool) -> None:
+def test_a_lake_elsewhere_does_what_any_does(
+    elsewhere: SparkSession, clock: Clock, tmp_path: Path, scheme: bool
+) -> None:
     root = f"viewfs://{cluster(tmp_path)}/data/lake" if scheme else "/data/lake"
     lake = Lake(elsewhere, root, clock=clock)
     topic = lake.create_topic("t", key="STRING", value="STRING")
@@ -95,7 +99,10 @@ def test_a_topic_that_cannot_be_removed_from_here_stays_and_is_not_reported_dele
     lake.create_topic("t", key="STRING", value="STRING").append([{"key": "a", "value": "1"}])
     before = versions(str(tmp_path / "store" / "lake"), "t")
     monkeypatch.setattr(filesystem, "has_own_catalog", lambda spark: False)
-    with pytest.raises(InvalidRequest, match=r"viewfs://\w+/data/lake/t/(silver|bronze) cannot be removed from here.*tools of its storage"):
+    with pytest.raises(
+        InvalidRequest,
+        match=r"viewfs://\w+/data/lake/t/(silver|bronze) cannot be removed from here.*tools of its storage",
+    ):
         lake.delete_topic("t")
     assert versions(str(tmp_path / "store" / "lake"), "t") == before
     assert lake.topic("t").ends() == {0: 1}

@@ -25,9 +25,7 @@ if TYPE_CHECKING:
     from lakelog import Lake
 
 ROOT = Path(__file__).parent.parent.parent
-HOLDER = (
-    "import sys; from lakelog.delta.lock import _TableLock; _TableLock(sys.argv[1]).acquire(); print('held', flush=True); sys.stdin.read()"
-)
+HOLDER = "import sys; from lakelog.delta.lock import _TableLock; _TableLock(sys.argv[1]).acquire(); print('held', flush=True); sys.stdin.read()"
 
 
 def holder(file: str) -> subprocess.Popen[str]:

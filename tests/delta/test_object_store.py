@@ -62,7 +62,12 @@ def test_settings_of_hadoop_become_those_of_delta_rs() -> None:
     }
 
     assert native_options({f"spark.hadoop.fs.s3a.{name}": value for name, value in hadoop.items()}) == {
-        "aws_endpoint": "http://127.0.0.1:9000", "aws_allow_http": "true", "aws_access_key_id": "a", "aws_secret_access_key": "b",
-    }  # fmt: skip
-    assert native_options({"spark.hadoop.fs.s3a.endpoint": "s3.example.com"}) == {"aws_endpoint": "https://s3.example.com"}
+        "aws_endpoint": "http://127.0.0.1:9000",
+        "aws_allow_http": "true",
+        "aws_access_key_id": "a",
+        "aws_secret_access_key": "b",
+    }
+    assert native_options({"spark.hadoop.fs.s3a.endpoint": "s3.example.com"}) == {
+        "aws_endpoint": "https://s3.example.com"
+    }
     assert native_options({"spark.sql.shuffle.partitions": "2"}) == {}

@@ -10,7 +10,10 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 # The session has the first, and not the second.
-BEFORE, WANTED = {"lakelog.test.one": "user's", "lakelog.test.two": None}, {"lakelog.test.one": "a", "lakelog.test.two": "b"}
+BEFORE, WANTED = (
+    {"lakelog.test.one": "user's", "lakelog.test.two": None},
+    {"lakelog.test.one": "a", "lakelog.test.two": "b"},
+)
 
 
 class Interrupted:

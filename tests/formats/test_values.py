@@ -30,7 +30,9 @@ def test_times_are_times_whatever_their_unit() -> None:
     assert _value(numpy.array([MOMENT.astype("datetime64[ns]")] * 2), TimestampType()) == [said] * 2
     assert _value(numpy.array(MOMENT.astype("datetime64[ns]")), TimestampType()) == said
     assert _value(numpy.datetime64("2026-05-06"), DateType()) == "2026-05-06"
-    assert _value(MOMENT.astype("datetime64[ns]"), LongType(), "timestamp") == _value(MOMENT.item(), LongType(), "timestamp")
+    assert _value(MOMENT.astype("datetime64[ns]"), LongType(), "timestamp") == _value(
+        MOMENT.item(), LongType(), "timestamp"
+    )
 
 
 @pytest.mark.parametrize(
@@ -39,7 +41,10 @@ def test_times_are_times_whatever_their_unit() -> None:
         (numpy.datetime64("NaT"), "value is NaT"),
         (numpy.datetime64("NaT", "ns"), "value is NaT"),
         (numpy.array(["2026-05-06", "NaT"], "datetime64[D]"), r"value\[\] is NaT"),
-        (numpy.datetime64("2026-05-06T10:00:00.123456789"), "value is 2026-05-06T10:00:00.123456789: a timestamp has a value, and micro"),
+        (
+            numpy.datetime64("2026-05-06T10:00:00.123456789"),
+            "value is 2026-05-06T10:00:00.123456789: a timestamp has a value, and micro",
+        ),
         (numpy.datetime64(2**60, "s"), "value is .*: a timestamp has a value"),
         (numpy.ma.masked, "value is masked"),
         (numpy.ma.array([1, 2], mask=[False, True]), "value is masked"),
@@ -56,8 +61,12 @@ def test_what_is_missing_cut_or_no_value_of_a_record_is_refused(value: Any, says
 
 def test_other_values_are_pythons() -> None:
     for value, plain in (
-        (numpy.int64(5), 5), (numpy.bool_(True), True), (numpy.str_("x\0"), "x\0"), (numpy.arange(3), [0, 1, 2]),
+        (numpy.int64(5), 5),
+        (numpy.bool_(True), True),
+        (numpy.str_("x\0"), "x\0"),
+        (numpy.arange(3), [0, 1, 2]),
         (numpy.array([[1.5], [2]]), [[1.5], [2]]),
-        (numpy.ma.array([1, 2]), [1, 2]), (numpy.bytes_(b"\x00"), {"hex": "00"}),
-    ):  # fmt: skip
+        (numpy.ma.array([1, 2]), [1, 2]),
+        (numpy.bytes_(b"\x00"), {"hex": "00"}),
+    ):
         assert _value(value, LongType()) == plain

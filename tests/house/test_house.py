@@ -36,7 +36,10 @@ BANNED_OPTIONS = {"inferSchema": "the types the topic declares", "mergeSchema": 
 # Of files that are read, not of tables that are written.
 OF_READERS = {("formats.parquet", "mergeSchema")}
 # Words within a text: paths that serverless sessions do not have.
-BANNED_WORDS = {"dbfs:": "a volume: /Volumes/catalog/schema/volume", "/dbfs/": "a volume: /Volumes/catalog/schema/volume"}
+BANNED_WORDS = {
+    "dbfs:": "a volume: /Volumes/catalog/schema/volume",
+    "/dbfs/": "a volume: /Volumes/catalog/schema/volume",
+}
 # Arguments by name.
 BANNED_KEYWORDS = {
     "processingTime": "trigger(availableNow=True): serverless streams know no other",
@@ -64,7 +67,11 @@ def modules() -> Iterator[tuple[Path, ast.Module]]:
 
 def place(path: Path) -> str:
     """A file's name below lakelog/, dotted."""
-    return ".".join(path.relative_to(ROOT / "lakelog").with_suffix("").parts) if "lakelog" in path.relative_to(ROOT).parts else path.stem
+    return (
+        ".".join(path.relative_to(ROOT / "lakelog").with_suffix("").parts)
+        if "lakelog" in path.relative_to(ROOT).parts
+        else path.stem
+    )
 
 
 def is_setting(node: ast.AST) -> bool:
@@ -82,15 +89,31 @@ def test_banned_calls_are_not_made() -> None:
     for path, tree in modules():
         for node in ast.walk(tree):
             where = f"{path.name}:{getattr(node, 'lineno', 0)}"
-            if isinstance(node, ast.Attribute) and node.attr in BANNED_CALLS and (place(path), node.attr) not in CLASSIC:
+            if (
+                isinstance(node, ast.Attribute)
+                and node.attr in BANNED_CALLS
+                and (place(path), node.attr) not in CLASSIC
+            ):
                 wrong.append(f"{where} .{node.attr}: use {BANNED_CALLS[node.attr]}")
             elif is_setting(node) and place(path) not in SETTERS:
-                wrong.append(f"{where} conf.set: use statement.during, which goes on where the session refuses (serverless)")
+                wrong.append(
+                    f"{where} conf.set: use statement.during, which goes on where the session refuses (serverless)"
+                )
             elif isinstance(node, ast.keyword) and node.arg in BANNED_KEYWORDS:
                 wrong.append(f"{path.name}:{node.value.lineno} {node.arg}: use {BANNED_KEYWORDS[node.arg]}")
-            elif isinstance(node, ast.Constant) and isinstance(node.value, str) and any(word in node.value for word in BANNED_WORDS):
-                wrong += [f"{where} {word}: use {instead}" for word, instead in BANNED_WORDS.items() if word in node.value]
-            elif isinstance(node, ast.Constant) and node.value in BANNED_OPTIONS and (place(path), node.value) not in OF_READERS:
+            elif (
+                isinstance(node, ast.Constant)
+                and isinstance(node.value, str)
+                and any(word in node.value for word in BANNED_WORDS)
+            ):
+                wrong += [
+                    f"{where} {word}: use {instead}" for word, instead in BANNED_WORDS.items() if word in node.value
+                ]
+            elif (
+                isinstance(node, ast.Constant)
+                and node.value in BANNED_OPTIONS
+                and (place(path), node.value) not in OF_READERS
+            ):
                 wrong.append(f"{where} {node.value}: use {BANNED_OPTIONS[str(node.value)]}")
     assert not wrong, "\n".join(wrong)
 

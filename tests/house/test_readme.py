@@ -36,7 +36,9 @@ class Block:
     text: str
 
 
-BLOCKS = [Block(*found) for found in re.findall(r"(?:<!-- (?P<m>[^\n]*?) -->\n)?```(\w+)\n(.*?)```\n", README, re.DOTALL)]
+BLOCKS = [
+    Block(*found) for found in re.findall(r"(?:<!-- (?P<m>[^\n]*?) -->\n)?```(\w+)\n(.*?)```\n", README, re.DOTALL)
+]
 BLOCKS = [Block(block.mark, block.language, block.text) for block in BLOCKS]
 
 
@@ -67,8 +69,12 @@ def test_readme_examples_give_what_the_readme_shows(
             printed = io.StringIO()
             with contextlib.redirect_stdout(printed):
                 exec(compile(block.text, "README.md", "exec"), scope)
-            assert following.language == "text" or not printed.getvalue(), f"the README does not show: {printed.getvalue()}"
-            assert not printed.getvalue() or same(following.text, printed.getvalue()), f"{block.text}\ngave\n{printed.getvalue()}"
+            assert following.language == "text" or not printed.getvalue(), (
+                f"the README does not show: {printed.getvalue()}"
+            )
+            assert not printed.getvalue() or same(following.text, printed.getvalue()), (
+                f"{block.text}\ngave\n{printed.getvalue()}"
+            )
         elif block.language == "console" and block.mark != "after: demo":
             for command, expected in commands(block.text):
                 said, pipe, call = command.rpartition("| lakelog ")
@@ -88,7 +94,9 @@ def test_two_commands_stand_on_the_first_screen() -> None:
 
     assert set(marks) == {"ci: demo", "ci: test"}
     first = next(block for block in BLOCKS if block.mark == "after: demo")
-    assert set(first.text.splitlines()) < set(first_screen) and marks["ci: demo"].endswith(".venv/bin/lakelog demo --into demo\n")
+    assert set(first.text.splitlines()) < set(first_screen) and marks["ci: demo"].endswith(
+        ".venv/bin/lakelog demo --into demo\n"
+    )
     for text in marks.values():
         assert text.strip() in first_screen
         assert text.startswith("python3 -m venv .venv && .venv/bin/pip install")
@@ -134,7 +142,19 @@ def test_every_command_is_in_the_readme_and_has_help(cli: Callable[..., Answer])
         "shell",
         "demo",
     ]
-    assert names == [*verbs, "topic", "lake", "snapshot", "quarantine", "read", "commit", "lag", "truncate", "explain", "what-if"]
+    assert names == [
+        *verbs,
+        "topic",
+        "lake",
+        "snapshot",
+        "quarantine",
+        "read",
+        "commit",
+        "lag",
+        "truncate",
+        "explain",
+        "what-if",
+    ]
     for name in names:
         assert f"| `lakelog {name}" in README
         assert "Usage: lakelog " + name in cli(f"{name} --help").out

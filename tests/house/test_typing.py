@@ -33,8 +33,12 @@ def check(folder: Path, text: str) -> subprocess.CompletedProcess[str]:
     (folder / "script.py").write_text(text)
     return subprocess.run(
         [sys.executable, "-m", "mypy", "--strict", "script.py"],
-        cwd=folder, env={**os.environ, "MYPYPATH": "", "PYTHONPATH": str(ROOT)}, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        cwd=folder,
+        env={**os.environ, "MYPYPATH": "", "PYTHONPATH": str(ROOT)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
 
 
 def test_a_users_script_is_checked_strictly(tmp_path: Path) -> None:

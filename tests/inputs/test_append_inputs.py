@@ -44,26 +44,36 @@ def _log(topic: Topic, *columns: str) -> list[tuple[Any, ...]]:
 @pytest.fixture(scope="module")
 def orders(house: Lake) -> Topic:
     """A topic with STRUCT key and value."""
-    return house.create_topic("orders", key="order_id BIGINT, region STRING", value="status STRING, amount DECIMAL(10,2)")
+    return house.create_topic(
+        "orders", key="order_id BIGINT, region STRING", value="status STRING, amount DECIMAL(10,2)"
+    )
 
 
 def test_records_as_dicts_carry_every_field(house: Lake) -> None:
     """What an NDJSON line can say arrives: octets, headers of every kind in order, times, flags, payloads of deletes."""
     topic = house.create_topic("dicts", partitions=2)
     headers = [["n", 5], ["t", "é"], ["x", {"hex": "00ff"}], ["t", None], ["", ""]]
-    answer = topic.append([
-        {"key": "a", "value": "1", "timestamp": 17, "headers": headers, "partition": 1},
-        {"key": {"hex": "ff00"}, "value": None, "partition": 1},
-        {"key": "", "value": "", "timestamp": -1, "tombstone": True, "partition": 0},
-    ])  # fmt: skip
+    answer = topic.append(
+        [
+            {"key": "a", "value": "1", "timestamp": 17, "headers": headers, "partition": 1},
+            {"key": {"hex": "ff00"}, "value": None, "partition": 1},
+            {"key": "", "value": "", "timestamp": -1, "tombstone": True, "partition": 0},
+        ]
+    )
     assert (answer.offsets, answer.records) == ({0: (0, 1), 1: (0, 2)}, 3)
     assert _log(topic, "partition", "offset", "hex(key)", "hex(value)", "unix_millis(timestamp)", "tombstone") == [
-        (0, 0, "", "", -1, True), (1, 0, "61", "31", 17, False), (1, 1, "FF00", None, NOON, True),
-    ]  # fmt: skip
+        (0, 0, "", "", -1, True),
+        (1, 0, "61", "31", 17, False),
+        (1, 1, "FF00", None, NOON, True),
+    ]
     stored = topic.read(partition=1, limit=1).collect()[0]["headers"]
     assert [(row["key"], row["value"] and bytes(row["value"])) for row in stored] == [
-        ("n", (5).to_bytes(8, "big")), ("t", "é".encode()), ("x", b"\x00\xff"), ("t", None), ("", bytearray()),
-    ]  # fmt: skip
+        ("n", (5).to_bytes(8, "big")),
+        ("t", "é".encode()),
+        ("x", b"\x00\xff"),
+        ("t", None),
+        ("", bytearray()),
+    ]
 
 
 def test_a_frame_of_records_and_a_frame_of_flat_columns_say_the_same(orders: Topic, spark: SparkSession) -> None:
@@ -77,12 +87,14 @@ def test_a_frame_of_records_and_a_frame_of_flat_columns_say_the_same(orders: Top
     )
     orders.append(flat)
     orders.append(records)
-    first, second = _log(orders, "key.order_id", "key.region", "value.status", "value.amount", "unix_millis(timestamp)", "tombstone")[:2]
+    first, second = _log(
+        orders, "key.order_id", "key.region", "value.status", "value.amount", "unix_millis(timestamp)", "tombstone"
+    )[:2]
     assert first == second
     orders.merge()
-    assert orders.latest().filter("order_id = 7").select("order_id", "region", "status", "_offset", "_partition").collect() == [
-        (7, "EU", "paid", 1, 0)
-    ]
+    assert orders.latest().filter("order_id = 7").select(
+        "order_id", "region", "status", "_offset", "_partition"
+    ).collect() == [(7, "EU", "paid", 1, 0)]
     orders.append(spark.sql("SELECT 7L AS order_id, 'EU' AS region, true AS _tombstone"))
     orders.merge()
     assert orders.latest().filter("order_id = 7").count() == 0
@@ -98,9 +110,16 @@ def test_a_frame_of_sparks_kafka_source_fits_as_it_is(house: Lake, spark: SparkS
         " UNION ALL SELECT CAST('k' AS BINARY), NULL, 'other', 1, 4712L, TIMESTAMP_MILLIS(12346), 0, NULL"
     )
     assert topic.append(frame).offsets == {1: (0, 2)}
-    assert _log(topic, "partition", "offset", "string(key)", "string(value)", "unix_millis(timestamp)", "string(headers[0].value)", "tombstone") == [
-        (1, 0, "k", "v", 12345, "x", False), (1, 1, "k", None, 12346, None, True),
-    ]  # fmt: skip
+    assert _log(
+        topic,
+        "partition",
+        "offset",
+        "string(key)",
+        "string(value)",
+        "unix_millis(timestamp)",
+        "string(headers[0].value)",
+        "tombstone",
+    ) == [(1, 0, "k", "v", 12345, "x", False), (1, 1, "k", None, 12346, None, True)]
 
 
 def test_files_of_every_format_say_the_same(house: Lake, spark: SparkSession, tmp_path: Path) -> None:
@@ -111,18 +130,26 @@ def test_files_of_every_format_say_the_same(house: Lake, spark: SparkSession, tm
     plain = write(tmp_path / "a.ndjson", *lines)
     (tmp_path / "a.jsonl.gz").write_bytes(gzip.compress("\n".join(lines).encode()))
     table = write(tmp_path / "a.csv", "key,value,timestamp", *[f"{key},{value},{time}" for key, value, time in rows])
-    spark.createDataFrame(rows, "key STRING, value BIGINT, timestamp BIGINT").coalesce(1).write.parquet(str(tmp_path / "a.parquet"))
+    spark.createDataFrame(rows, "key STRING, value BIGINT, timestamp BIGINT").coalesce(1).write.parquet(
+        str(tmp_path / "a.parquet")
+    )
     logs = []
     for source in (plain, str(tmp_path / "a.jsonl.gz"), table, str(tmp_path / "a.parquet")):
         ends = topic.ends()
         assert topic.append(source).records == 3
-        fresh = [row for row in _log(topic, "partition", "offset", "key", "value", "unix_millis(timestamp)") if row[1] >= ends[row[0]]]
+        fresh = [
+            row
+            for row in _log(topic, "partition", "offset", "key", "value", "unix_millis(timestamp)")
+            if row[1] >= ends[row[0]]
+        ]
         logs.append([(partition, *rest) for partition, _, *rest in fresh])
     assert logs[0] == logs[1] == logs[2] == logs[3]
     assert sorted(row[1:] for row in logs[0]) == rows
 
 
-def test_offsets_follow_path_and_position_whatever_sparks_splits(house: Lake, spark: SparkSession, tmp_path: Path) -> None:
+def test_offsets_follow_path_and_position_whatever_sparks_splits(
+    house: Lake, spark: SparkSession, tmp_path: Path
+) -> None:
     """The log is the file: same order, no gaps, file after file by path, though Spark reads in small pieces and in any order."""
     topic = house.create_topic("splits", key="STRING", value="BIGINT", partitions=2)
     expected: dict[int, list[int]] = {0: [], 1: []}
@@ -143,7 +170,9 @@ def test_offsets_follow_path_and_position_whatever_sparks_splits(house: Lake, sp
         spark.conf.unset("spark.sql.files.maxPartitionBytes")
     assert answer.offsets == {partition: (0, len(values)) for partition, values in expected.items()}
     rows = _log(topic, "partition", "offset", "value")
-    assert rows == [(partition, offset, value) for partition, values in expected.items() for offset, value in enumerate(values)]
+    assert rows == [
+        (partition, offset, value) for partition, values in expected.items() for offset, value in enumerate(values)
+    ]
 
 
 def test_a_frame_keeps_the_order_of_its_partitions(house: Lake, spark: SparkSession) -> None:
@@ -168,15 +197,25 @@ def test_another_engine_reads_the_live_rows_of_silver(house: Lake) -> None:
     from deltalake import DeltaTable
 
     topic = house.create_topic("shared", key="STRING", value="STRING")
-    topic.append([{"key": "a", "value": "1"}, {"key": "b", "value": "2"}, {"key": "a", "value": "3"}, {"key": "b", "value": None}])
+    topic.append(
+        [
+            {"key": "a", "value": "1"},
+            {"key": "b", "value": "2"},
+            {"key": "a", "value": "3"},
+            {"key": "b", "value": None},
+        ]
+    )
     topic.merge()
     engine = duckdb.connect()
     engine.register("silver", DeltaTable(f"{house.root}/shared/silver").to_pyarrow_table())
     engine.register("bronze", DeltaTable(f"{house.root}/shared/bronze").to_pyarrow_table())
     assert engine.sql('SELECT key, value, "offset" FROM silver WHERE NOT tombstone').fetchall() == [("a", "3", 2)]
     assert engine.sql('SELECT "offset", key, value FROM bronze WHERE control IS NULL ORDER BY "offset"').fetchall() == [
-        (0, "a", "1"), (1, "b", "2"), (2, "a", "3"), (3, "b", None),
-    ]  # fmt: skip
+        (0, "a", "1"),
+        (1, "b", "2"),
+        (2, "a", "3"),
+        (3, "b", None),
+    ]
 
 
 @pytest.mark.soak
@@ -196,7 +235,9 @@ def test_five_million_records_are_appended_with_a_small_driver(tmp_path: Path) -
         assert topic.read().groupBy("partition").agg({"offset": "max", "*": "count"}).filter("`max(offset)` + 1 <> `count(1)`").count() == 0
         """
     )
-    done = subprocess.run([sys.executable, "-c", program, str(tmp_path)], capture_output=True, text=True, timeout=1800, check=False)
+    done = subprocess.run(
+        [sys.executable, "-c", program, str(tmp_path)], capture_output=True, text=True, timeout=1800, check=False
+    )
     assert done.returncode == 0, done.stderr[-3000:]
 
 
@@ -257,14 +298,24 @@ def test_a_null_within_a_frame_where_any_value_may_stand_is_null(house: Lake) ->
     null, one = "parse_json('null')", "parse_json('[null]')"
     flat = f"{null} AS v, array({one}, {null}) AS l, map('x', {null}, 'y', {one}) AS m, named_struct('v', {null}) AS s, 1 AS i"
     told = (
-        "value.v IS NULL", "to_json(value.l)", "value.m['x'] IS NULL", "to_json(value.m['y'])", "value.s IS NOT NULL AND value.s.v IS NULL", "value.i",
-    )  # fmt: skip
+        "value.v IS NULL",
+        "to_json(value.l)",
+        "value.m['x'] IS NULL",
+        "to_json(value.m['y'])",
+        "value.s IS NOT NULL AND value.s.v IS NULL",
+        "value.i",
+    )
     of_flat_columns, of_records, of_nothing = (
         requested(house.spark, house.spark.sql(f"SELECT {columns}"), None, types).rows.selectExpr(*told)
         for columns in (
-            f"'k' AS k, {flat}", f"named_struct('k', 'k') AS key, struct({flat}) AS value",
+            f"'k' AS k, {flat}",
+            f"named_struct('k', 'k') AS key, struct({flat}) AS value",
             f"named_struct('k', 'k') AS key, CAST(NULL AS {types.value.simpleString()}) AS value",
         )
-    )  # fmt: skip
+    )
     all_null = (True, "[[null],null]", True, "[null]", True, 1)
-    assert _rows(of_flat_columns.unionAll(of_records).unionAll(of_nothing)) == [all_null, all_null, (True, None, True, None, False, None)]
+    assert _rows(of_flat_columns.unionAll(of_records).unionAll(of_nothing)) == [
+        all_null,
+        all_null,
+        (True, None, True, None, False, None),
+    ]

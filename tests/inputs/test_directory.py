@@ -116,7 +116,10 @@ def test_what_cannot_be_read_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
             with nobody(), pytest.raises(NotReady) as refused:
                 listed("in", recursive=True)
             Path("in", folder).chmod(0o755)
-            assert str(refused.value).encode().decode() == f"{place} cannot be read: Permission denied. Nothing was written."
+            assert (
+                str(refused.value).encode().decode()
+                == f"{place} cannot be read: Permission denied. Nothing was written."
+            )
         Path("in").chmod(0)
         with nobody(), pytest.raises(NotReady, match=r"^in/closed cannot be read: Permission denied"):
             listed("in/closed", recursive=False)
@@ -126,7 +129,9 @@ def test_what_cannot_be_read_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
         assert [file.name for file in listed("in", recursive=False)] == ["a.ndjson"]
 
 
-@pytest.mark.parametrize(("scheme", "is_flat"), [("s3", True), ("s3a", True), ("gs", True), ("hdfs", False), ("abfss", False)])
+@pytest.mark.parametrize(
+    ("scheme", "is_flat"), [("s3", True), ("s3a", True), ("gs", True), ("hdfs", False), ("abfss", False)]
+)
 def test_a_prefix_without_objects_is_an_empty_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, scheme: str, is_flat: bool
 ) -> None:
@@ -136,7 +141,9 @@ def test_a_prefix_without_objects_is_an_empty_directory(
     monkeypatch.setattr(directory, "filesystem", lambda location: (store, location.partition("://")[2]))
     assert [one.name for one in listed(f"{scheme}://bucket/other", recursive=True)] == ["a"]
     if is_flat:
-        assert listed(f"{scheme}://bucket/in", recursive=True) == listed(f"{scheme}://bucket/in/", recursive=False) == []
+        assert (
+            listed(f"{scheme}://bucket/in", recursive=True) == listed(f"{scheme}://bucket/in/", recursive=False) == []
+        )
     for nowhere in ("nobucket", "nobucket/in", "bucket/other/a", *([] if is_flat else ["bucket/in"])):
         with pytest.raises(NotFound, match="no such directory"):
             listed(f"{scheme}://{nowhere}", recursive=True)
@@ -159,7 +166,11 @@ def test_a_pattern_stands_for_the_files_that_it_fits(tmp_path: Path, monkeypatch
     """So that what is read is what a job or a bulk load has its name from."""
     monkeypatch.chdir(tmp_path)
     write(
-        tmp_path, *(f"in/{name}" for name in ("b.ndjson", "a.ndjson", "_c.ndjson", ".d.ndjson", "[e].ndjson", "_f=1.ndjson", "g._COPYING_"))
+        tmp_path,
+        *(
+            f"in/{name}"
+            for name in ("b.ndjson", "a.ndjson", "_c.ndjson", ".d.ndjson", "[e].ndjson", "_f=1.ndjson", "g._COPYING_")
+        ),
     )
     found = ["in/[e].ndjson", "in/_f=1.ndjson", "in/a.ndjson", "in/b.ndjson"]
     require_files(["in/*.ndjson"], None)

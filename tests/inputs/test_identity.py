@@ -37,7 +37,11 @@ def test_files_are_the_same_in_whatever_order_they_are_named(tmp_path: Path, mon
     assert of_files([lower, upper]).earlier not in (None, found.text)
     monkeypatch.chdir(tmp_path)
     assert of_files(["a.ndjson", "B.ndjson"]) == of_files(["./B.ndjson", f"{tmp_path}/a.ndjson"]) == found
-    assert of_files([f"{tmp_path}/"]).text.split(":")[2] == of_files([str(tmp_path)]).text.split(":")[2] == found.text.split(":")[2]
+    assert (
+        of_files([f"{tmp_path}/"]).text.split(":")[2]
+        == of_files([str(tmp_path)]).text.split(":")[2]
+        == found.text.split(":")[2]
+    )
     assert of_files([upper, upper]) != of_files([upper])
     os.rename(upper, tmp_path / "c.ndjson")
     assert of_files([str(tmp_path / "c.ndjson"), lower]) != found
@@ -83,7 +87,9 @@ def test_what_is_passed_over_in_a_folder_may_change_while_it_is_read(tmp_path: P
 
 
 @pytest.mark.long
-def test_a_file_that_grows_while_it_is_read_is_written_once(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_that_grows_while_it_is_read_is_written_once(
+    lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     path = file(tmp_path / "grows.ndjson", "a")
     before = versions(lake.root, "t")
@@ -94,7 +100,9 @@ def test_a_file_that_grows_while_it_is_read_is_written_once(lake: Lake, tmp_path
         return found
 
     def job(*files: str) -> str:
-        given = Namespace(topic="t", files=list(files), token=None, format=None, delimiter=None, encoding=None, null=None)
+        given = Namespace(
+            topic="t", files=list(files), token=None, format=None, delimiter=None, encoding=None, null=None
+        )
         return _VERBS["append"](Work(given, lake)).report
 
     with monkeypatch.context() as patch:

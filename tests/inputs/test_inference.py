@@ -39,8 +39,11 @@ def test_a_csv_file_gives_the_narrowest_types_that_give_its_texts_back(lake: Lak
     rows = {row["order_id"]: row for row in topic.latest().collect()}
     assert set(rows) == {1, 2}
     assert (rows[1]["zip"], rows[1]["amount"], rows[1]["note"], rows[2]["updated_at"]) == (
-        "00123", decimal.Decimal("12.500"), 'a "b", c', datetime.datetime(2026, 5, 7, 11, 30, 0, 123456),
-    )  # fmt: skip
+        "00123",
+        decimal.Decimal("12.500"),
+        'a "b", c',
+        datetime.datetime(2026, 5, 7, 11, 30, 0, 123456),
+    )
 
 
 def test_frames_and_parquet_files_say_their_types(spark: SparkSession, tmp_path: Path) -> None:
@@ -53,7 +56,10 @@ def test_frames_and_parquet_files_say_their_types(spark: SparkSession, tmp_path:
             "nothing": pyarrow.array([None], pyarrow.null()),
         }
     )
-    wanted = {"key": "id INT", "value": "at TIMESTAMP, tags ARRAY<STRING>, `Place` STRUCT<city: STRING, no: BIGINT>, nothing STRING"}
+    wanted = {
+        "key": "id INT",
+        "value": "at TIMESTAMP, tags ARRAY<STRING>, `Place` STRUCT<city: STRING, no: BIGINT>, nothing STRING",
+    }
     pyarrow.parquet.write_table(table.drop_columns(["nothing"]), tmp_path / "plain.parquet")
     fine = table.set_column(1, "at", pyarrow.array([1], pyarrow.timestamp("ns"))).drop_columns(["nothing"])
     pyarrow.parquet.write_table(fine, tmp_path / "fine.parquet")
@@ -61,8 +67,13 @@ def test_frames_and_parquet_files_say_their_types(spark: SparkSession, tmp_path:
     assert types_like(spark, table, ["id"]) == wanted
     assert types_like(spark, str(tmp_path / "plain.parquet"), "id") == less
     assert types_like(spark, str(tmp_path / "fine.parquet"), ["id"]) == less
-    assert types_like(spark, pandas.DataFrame({"id": [1], "price": [1.5]}), ["id"]) == {"key": "id BIGINT", "value": "price DOUBLE"}
-    records = spark.sql("SELECT 'a' AS key, named_struct('n', 1, 'at', DATE '2026-01-01') AS value, current_timestamp() AS timestamp")
+    assert types_like(spark, pandas.DataFrame({"id": [1], "price": [1.5]}), ["id"]) == {
+        "key": "id BIGINT",
+        "value": "price DOUBLE",
+    }
+    records = spark.sql(
+        "SELECT 'a' AS key, named_struct('n', 1, 'at', DATE '2026-01-01') AS value, current_timestamp() AS timestamp"
+    )
     assert types_like(spark, records) == {"key": "STRING", "value": "STRUCT<n: INT, at: DATE>"}
     kafka = spark.sql("SELECT X'00' AS key, X'01' AS value, 't' AS topic, 0L AS offset, 0 AS partition")
     assert types_like(spark, kafka) == {"key": "BINARY", "value": "BINARY"}
@@ -74,7 +85,11 @@ def test_ndjson_gives_its_fields_in_their_order_and_texts_that_are_times_as_time
             "key": {"id": 1, "area": "n"},
             "value": {"z": "2026-05-06T10:00:00Z", "a": 1.5, "deep": {"on": "2026-05-06", "raw": {"hex": "00ff"}}},
         },
-        {"key": {"id": 2, "area": "s"}, "value": {"z": "2026-05-07T10:00:00Z", "a": 20, "list": [1, 2]}, "timestamp": 5},
+        {
+            "key": {"id": 2, "area": "s"},
+            "value": {"z": "2026-05-07T10:00:00Z", "a": 20, "list": [1, 2]},
+            "timestamp": 5,
+        },
         {"key": {"id": 3, "area": "s"}, "value": None, "tombstone": True},
     ]
     file = tmp_path / "orders.ndjson"
@@ -126,7 +141,11 @@ def test_what_cannot_be_a_topic_is_refused_and_nothing_is_created(
 
 def test_other_mistakes_with_like(lake: Lake, tmp_path: Path) -> None:
     lines = tmp_path / "bad.ndjson"
-    for text, says in [("[1]\n", "a JSON object a line"), ('{"id": 1}\n', "has a field key"), ("{no\n", "is not a line of JSON")]:
+    for text, says in [
+        ("[1]\n", "a JSON object a line"),
+        ('{"id": 1}\n', "has a field key"),
+        ("{no\n", "is not a line of JSON"),
+    ]:
         lines.write_text(text)
         with pytest.raises(InvalidRequest, match=says):
             types_like(lake.spark, str(lines))

@@ -45,7 +45,9 @@ def new_york(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 def test_a_key_of_every_type_is_the_one_that_the_tables_hold(lake: Lake, new_york: None) -> None:
     """A TIMESTAMP_NTZ that does not exist there, in March, and the first moment of year 1, which is one of the year before there."""
     log = lake.create_topic("t", key="STRING", value="INT").log
-    fields = {f"f{n}": (kind, sql, value) for n, (kind, sql, value) in enumerate([*EVERY_TYPE, ("STRING", "NULL", None)])}
+    fields = {
+        f"f{n}": (kind, sql, value) for n, (kind, sql, value) in enumerate([*EVERY_TYPE, ("STRING", "NULL", None)])
+    }
     whole = (
         ", ".join(f"{name} {kind}" for name, (kind, _, _) in fields.items()),
         f"named_struct({', '.join(f'{name!r}, CAST({sql} AS {kind})' for name, (kind, sql, _) in fields.items())})",
@@ -61,8 +63,14 @@ def test_a_key_of_every_type_is_the_one_that_the_tables_hold(lake: Lake, new_yor
 
 def test_where_the_commit_files_show_it_a_key_of_times_and_inner_fields_is_told(lake: Lake, new_york: None) -> None:
     """Delta's statistics hold the least and greatest key of a data file, times cut to milliseconds."""
-    topic = lake.create_topic("t", key="n TIMESTAMP_NTZ, day DATE, inner STRUCT<at: TIMESTAMP, by: STRING>", value="INT")
-    key = {"n": "2026-03-08T02:30:00.000001", "day": "0999-12-31", "inner": {"at": "2026-05-06T10:00:00.000001Z", "by": None}}
+    topic = lake.create_topic(
+        "t", key="n TIMESTAMP_NTZ, day DATE, inner STRUCT<at: TIMESTAMP, by: STRING>", value="INT"
+    )
+    key = {
+        "n": "2026-03-08T02:30:00.000001",
+        "day": "0999-12-31",
+        "inner": {"at": "2026-05-06T10:00:00.000001Z", "by": None},
+    }
     other = {**key, "inner": {"at": "2026-05-06T10:00:00.000001Z", "by": "x"}}
     topic.append([{"key": key, "value": 1}, {"key": {**key, "day": "2026-01-01"}, "value": 2}])
     topic.merge()

@@ -24,7 +24,9 @@ def test_a_frame_is_read_twice_only_where_it_cannot_give_other_rows(spark: Any, 
     try:
         repeating = {
             "files": files,
-            "selected": files.filter("n % 2 = 0 AND key LIKE 'a%'").selectExpr("upper(key) AS key", "struct(n, n + 1 AS m) AS value"),
+            "selected": files.filter("n % 2 = 0 AND key LIKE 'a%'").selectExpr(
+                "upper(key) AS key", "struct(n, n + 1 AS m) AS value"
+            ),
             "two": files.union(files.selectExpr("concat(key, 'x')", "CAST(n AS BIGINT)")),
             "held": spark.createDataFrame(pyarrow.table({"key": ["a"], "value": ["v"]})),
             "nothing": files.filter("1 = 0"),
@@ -60,6 +62,9 @@ def test_a_frame_is_read_twice_only_where_it_cannot_give_other_rows(spark: Any, 
             assert requested(spark, frame, None, topic.types).repeatable, name
         assert not requested(spark, others["sorted"].select("key"), None, topic.types).repeatable
         assert topic.append(files.selectExpr("key", "struct(n) AS value")).offsets == {0: (0, 2)}
-        assert [(row["key"], row["value"]["n"]) for row in topic.read().orderBy("offset").collect()] == [("a", 1), ("b", 2)]
+        assert [(row["key"], row["value"]["n"]) for row in topic.read().orderBy("offset").collect()] == [
+            ("a", 1),
+            ("b", 2),
+        ]
     finally:
         spark.sql("DROP TABLE of_plans")

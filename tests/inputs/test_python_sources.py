@@ -29,7 +29,9 @@ if TYPE_CHECKING:
 
 UTC = datetime.timezone.utc
 WHEN = datetime.datetime(2026, 5, 6, 10, 0, 0, 123456)
-FIELDS = "b BINARY, d DECIMAL(10,2), t TIMESTAMP, n TIMESTAMP_NTZ, day DATE, u STRING, f DOUBLE, i INT, xs ARRAY<DOUBLE>"
+FIELDS = (
+    "b BINARY, d DECIMAL(10,2), t TIMESTAMP, n TIMESTAMP_NTZ, day DATE, u STRING, f DOUBLE, i INT, xs ARRAY<DOUBLE>"
+)
 
 
 @pytest.fixture(scope="module")
@@ -69,21 +71,49 @@ def test_values_as_python_has_them(house: Lake, clock: Any) -> None:
     zone = datetime.timezone(datetime.timedelta(hours=2))
     one = uuid.UUID(int=7)
     value = {
-        "b": b"\x00\xff", "d": Decimal("12.50"), "t": WHEN.replace(tzinfo=zone), "n": WHEN, "day": WHEN.date(), "u": one, "f": float("nan"),
-        "i": numpy.int64(5), "xs": [numpy.float64("inf"), 1, Decimal("0.5")],
-    }  # fmt: skip
-    topic.append([
-        {"key": {"id": one}, "value": value, "timestamp": WHEN.replace(tzinfo=UTC), "headers": [("h", b"\x00")]},
-        {"key": {"id": "naive"}, "value": {"t": WHEN, "b": bytearray(b"x"), "xs": (1.5,)}, "timestamp": numpy.int64(NOON)},
-    ])  # fmt: skip
-    first, second = (
-        topic.read().selectExpr("key.id", "value.*", "unix_micros(value.t) AS us", "unix_millis(timestamp) AS ms", "headers").collect()
+        "b": b"\x00\xff",
+        "d": Decimal("12.50"),
+        "t": WHEN.replace(tzinfo=zone),
+        "n": WHEN,
+        "day": WHEN.date(),
+        "u": one,
+        "f": float("nan"),
+        "i": numpy.int64(5),
+        "xs": [numpy.float64("inf"), 1, Decimal("0.5")],
+    }
+    topic.append(
+        [
+            {"key": {"id": one}, "value": value, "timestamp": WHEN.replace(tzinfo=UTC), "headers": [("h", b"\x00")]},
+            {
+                "key": {"id": "naive"},
+                "value": {"t": WHEN, "b": bytearray(b"x"), "xs": (1.5,)},
+                "timestamp": numpy.int64(NOON),
+            },
+        ]
     )
-    assert (first["id"], bytes(first["b"]), first["d"], first["n"], first["day"], first["u"], str(first["f"]), first["i"], first["xs"]) == (
-        str(one), b"\x00\xff", Decimal("12.50"), WHEN, WHEN.date(), str(one), "nan", 5, [float("inf"), 1.0, 0.5],
-    )  # fmt: skip
+    first, second = (
+        topic.read()
+        .selectExpr("key.id", "value.*", "unix_micros(value.t) AS us", "unix_millis(timestamp) AS ms", "headers")
+        .collect()
+    )
+    assert (
+        first["id"],
+        bytes(first["b"]),
+        first["d"],
+        first["n"],
+        first["day"],
+        first["u"],
+        str(first["f"]),
+        first["i"],
+        first["xs"],
+    ) == (str(one), b"\x00\xff", Decimal("12.50"), WHEN, WHEN.date(), str(one), "nan", 5, [float("inf"), 1.0, 0.5])
     micros = (WHEN - datetime.datetime(1970, 1, 1)) // datetime.timedelta(microseconds=1)
-    assert (first["us"], second["us"], first["ms"], second["ms"]) == (micros - 7200_000_000, micros, micros // 1000, NOON)
+    assert (first["us"], second["us"], first["ms"], second["ms"]) == (
+        micros - 7200_000_000,
+        micros,
+        micros // 1000,
+        NOON,
+    )
     assert (bytes(first["headers"][0]["value"]), bytes(second["b"]), second["xs"]) == (b"\x00", b"x", [1.5])
 
 
@@ -109,7 +139,9 @@ def test_values_that_do_not_fit_are_refused_by_record(house: Lake) -> None:
 
 
 def test_frames_of_pandas_and_tables_of_arrow(house: Lake, spark: Any, tmp_path: Path) -> None:
-    topic = house.create_topic("frames", key="id INT", value="t TIMESTAMP, f DOUBLE, s STRING, c STRING, o STRUCT<a: INT>, n TIMESTAMP_NTZ")
+    topic = house.create_topic(
+        "frames", key="id INT", value="t TIMESTAMP, f DOUBLE, s STRING, c STRING, o STRUCT<a: INT>, n TIMESTAMP_NTZ"
+    )
     times = pandas.to_datetime(["2026-05-06 10:00:00.123456", "2026-05-06 10:00:01"], format="ISO8601")
     frame = pandas.DataFrame(
         {
@@ -125,13 +157,22 @@ def test_frames_of_pandas_and_tables_of_arrow(house: Lake, spark: Any, tmp_path:
     frame.to_parquet(tmp_path / "nanoseconds.parquet")
     table = pyarrow.Table.from_pandas(frame.assign(f=[1.5, 2.5]), preserve_index=False)
     views = table.set_column(3, "s", table["s"].cast(pyarrow.large_string()))
-    for source in (frame, table, views.to_batches()[0], pyarrow.RecordBatchReader.from_batches(table.schema, table.to_batches())):
+    for source in (
+        frame,
+        table,
+        views.to_batches()[0],
+        pyarrow.RecordBatchReader.from_batches(table.schema, table.to_batches()),
+    ):
         topic.append(source)
     topic.append(tmp_path / "nanoseconds.parquet")
     rows = [tuple(row) for row in topic.read().selectExpr("key.id", "value.*").collect()]
     stamps = [WHEN, datetime.datetime(2026, 5, 6, 10, 0, 1)]
     shown = [
-        (id_, *rest) for id_, *rest in [(1, stamps[0], 1.5, "x", "p", (1,), stamps[0]), (2, stamps[1], 2.5, None, "q", None, stamps[1])]
+        (id_, *rest)
+        for id_, *rest in [
+            (1, stamps[0], 1.5, "x", "p", (1,), stamps[0]),
+            (2, stamps[1], 2.5, None, "q", None, stamps[1]),
+        ]
     ]
     assert rows[2:8] == shown * 3
     assert [str(row[2]) for row in (*rows[:2], *rows[8:])] == ["1.5", "nan", "1.5", "None"]
@@ -151,9 +192,16 @@ def test_frames_that_do_not_fit_are_refused(house: Lake, text: Topic, tmp_path: 
     both = [str(tmp_path / name) for name in ("a.parquet", "b.parquet")]
     _refused(topic, both, "columns of the same types; these have column id: BIGINT and STRING", kind=InvalidRequest)
     _refused(text, pandas.DataFrame({"key": ["a", "b"], "value": ["x", float("nan")]}), "a delete is not guessed")
-    _refused(text, pandas.DataFrame({"key": ["a"], "value": [datetime.timedelta(1)]}), "Column value is duration", kind=InvalidRequest)
+    _refused(
+        text,
+        pandas.DataFrame({"key": ["a"], "value": [datetime.timedelta(1)]}),
+        "Column value is duration",
+        kind=InvalidRequest,
+    )
     _refused(text, pandas.DataFrame({"key": ["a"], "valeu": ["x"]}), "Did you mean value?", kind=InvalidRequest)
-    _refused(text, pandas.DataFrame({"key": ["a", 5], "value": ["x", "y"]}), "cannot be taken over", kind=InvalidRequest)
+    _refused(
+        text, pandas.DataFrame({"key": ["a", 5], "value": ["x", "y"]}), "cannot be taken over", kind=InvalidRequest
+    )
     text.append(pandas.DataFrame({"key": ["a"], "value": [None]}))
 
 
@@ -175,7 +223,9 @@ def test_the_latest_table_comes_out_as_arrow_pandas_and_polars(house: Lake) -> N
     numbers.append(large)
     numbers.merge()
     found = numbers.to_pandas().sort_values("id")
-    assert (found["n"].tolist(), found["b"].tolist()) == ([2**53 + 1, pandas.NA], [True, pandas.NA]), "no integer is rounded"
+    assert (found["n"].tolist(), found["b"].tolist()) == ([2**53 + 1, pandas.NA], [True, pandas.NA]), (
+        "no integer is rounded"
+    )
     numbers.append(found[["id", "n", "b"]])
     with pytest.raises(InvalidRequest, match="leave out _offset, _version"):
         numbers.append(found)
@@ -188,22 +238,36 @@ def test_the_latest_table_comes_out_as_arrow_pandas_and_polars(house: Lake) -> N
 
 TEXTS = st.text(st.characters(exclude_categories=["Cs"]), max_size=8)
 RECORDS = st.tuples(
-    st.binary(min_size=1, max_size=4), st.none() | TEXTS, st.none() | st.integers(-(2**31), 2**31 - 1), st.integers(-(10**12), 10**12)
+    st.binary(min_size=1, max_size=4),
+    st.none() | TEXTS,
+    st.none() | st.integers(-(2**31), 2**31 - 1),
+    st.integers(-(10**12), 10**12),
 )
 
 
 @given(st.lists(RECORDS, min_size=120, max_size=120))
 @few(1)
-def test_the_same_records_by_any_way_make_the_same_log(house: Lake, tmp_path_factory: pytest.TempPathFactory, records: list[Any]) -> None:
+def test_the_same_records_by_any_way_make_the_same_log(
+    house: Lake, tmp_path_factory: pytest.TempPathFactory, records: list[Any]
+) -> None:
     folder = tmp_path_factory.mktemp("ways")
     keys, texts, numbers, times = zip(*records, strict=True)
     lines = [
-        {"key": {"k": {"hex": key.hex()}}, "value": {"t": text, "n": number}, "timestamp": time} for key, text, number, time in records
+        {"key": {"k": {"hex": key.hex()}}, "value": {"t": text, "n": number}, "timestamp": time}
+        for key, text, number, time in records
     ]
     (folder / "a.ndjson").write_text("\n".join(json.dumps(line) for line in lines), encoding="utf-8")
-    values = [{"key": {"k": key}, "value": {"t": text, "n": number}, "timestamp": time} for key, text, number, time in records]
-    flat = pyarrow.table({"k": pyarrow.array(keys, pyarrow.binary()), "t": pyarrow.array(texts, pyarrow.string()),
-                          "n": pyarrow.array(numbers, pyarrow.int32()), "_timestamp": pyarrow.array(times, pyarrow.int64())})  # fmt: skip
+    values = [
+        {"key": {"k": key}, "value": {"t": text, "n": number}, "timestamp": time} for key, text, number, time in records
+    ]
+    flat = pyarrow.table(
+        {
+            "k": pyarrow.array(keys, pyarrow.binary()),
+            "t": pyarrow.array(texts, pyarrow.string()),
+            "n": pyarrow.array(numbers, pyarrow.int32()),
+            "_timestamp": pyarrow.array(times, pyarrow.int64()),
+        }
+    )
     parquet.write_table(flat, folder / "a.parquet")
     frame = house.spark.createDataFrame(flat).coalesce(1)
     topic = house.create_topic("ways", key="k BINARY", value="t STRING, n INT")

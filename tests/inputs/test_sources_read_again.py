@@ -28,7 +28,9 @@ def _replaced(path: Path, records: int) -> None:
 def _append_while_replaced(topic: Topic, path: Path, records: int) -> Any:
     """An append whose first file holds other records when the write reads it."""
     log = topic.log
-    batch = staging.staged(log, requested(topic.spark, [str(path), str(path.with_name("b.parquet"))], None, topic.types), 1)
+    batch = staging.staged(
+        log, requested(topic.spark, [str(path), str(path.with_name("b.parquet"))], None, topic.types), 1
+    )
     _replaced(path, records)
     return bronze.append(log, batch, batch_id="b", now=1, terms=bronze.Terms(), captured=log_end(log))
 
@@ -62,16 +64,24 @@ def test_a_file_that_lost_records_is_told_and_the_commit_can_be_taken_back(lake:
     assert topic.verify().ok
 
 
-def test_a_file_whose_records_belong_to_other_partitions_now_fails_and_nothing_is_written(lake: Lake, tmp_path: Path) -> None:
+def test_a_file_whose_records_belong_to_other_partitions_now_fails_and_nothing_is_written(
+    lake: Lake, tmp_path: Path
+) -> None:
     topic = lake.create_topic("moves", key="STRING", value="STRING", partitions=2)
 
     def write(name: str, partitions: list[int]) -> Path:
-        rows = {"key": ["k"] * len(partitions), "value": ["v"] * len(partitions), "partition": pyarrow.array(partitions, pyarrow.int32())}
+        rows = {
+            "key": ["k"] * len(partitions),
+            "value": ["v"] * len(partitions),
+            "partition": pyarrow.array(partitions, pyarrow.int32()),
+        }
         parquet.write_table(pyarrow.table(rows), tmp_path / name)
         return tmp_path / name
 
     path, _ = write("a.parquet", [0, 0, 1]), write("b.parquet", [1])
-    batch = staging.staged(topic.log, requested(topic.spark, [str(path), str(path.with_name("b.parquet"))], None, topic.types), 1)
+    batch = staging.staged(
+        topic.log, requested(topic.spark, [str(path), str(path.with_name("b.parquet"))], None, topic.types), 1
+    )
     before = versions(lake.root, topic.name)
     write("a.parquet", [1, 0, 1])
     with pytest.raises(Refused, match="changed while it was appended"):

@@ -60,7 +60,12 @@ def parsed(command: str) -> list[Any]:
     found = [parse(call) for call in calls(command)]
     assert found, f"no job is called: {command}"
     for one in found:
-        texts = [text for value in vars(one).values() for text in (value if isinstance(value, list) else [value]) if isinstance(text, str)]
+        texts = [
+            text
+            for value in vars(one).values()
+            for text in (value if isinstance(value, list) else [value])
+            if isinstance(text, str)
+        ]
         assert not [text for text in texts if re.search(r"[{}%]|\$\(", text)], f"{texts} of {command}"
         assert "orders" in one.topic
     return found

@@ -35,7 +35,9 @@ def bundle(target: str) -> dict[str, dict[str, Any]]:
     main = documents(JOBS / "databricks.yml")[0]
     files = [file for pattern in main["include"] for file in sorted(JOBS.glob(pattern))]
     parts = [documents(file)[0] for file in files]
-    variables = {name: one["default"] for name, one in main["variables"].items()} | main["targets"][target].get("variables", {})
+    variables = {name: one["default"] for name, one in main["variables"].items()} | main["targets"][target].get(
+        "variables", {}
+    )
     jobs: dict[str, dict[str, Any]] = {}
     for part in parts:
         for name, job in part.get("resources", {}).get("jobs", {}).items():
@@ -56,12 +58,15 @@ def test_bundle_jobs_call_the_entry_point_with_parameters_it_takes(target: str) 
     jobs = bundle(target)
     assert set(jobs) == RECIPES
     for name, job in jobs.items():
-        given = {one["name"]: one["default"] for one in job["parameters"]} | ({"to": "friday"} if name == "restore" else {})
+        given = {one["name"]: one["default"] for one in job["parameters"]} | (
+            {"to": "friday"} if name == "restore" else {}
+        )
         check_root(given["root"])
         for task in job["tasks"]:
             if "condition_task" in task:
                 assert (
-                    task["condition_task"]["left"] == "{{job.parameters.confirm}}" and given["confirm"] != task["condition_task"]["right"]
+                    task["condition_task"]["left"] == "{{job.parameters.confirm}}"
+                    and given["confirm"] != task["condition_task"]["right"]
                 )
                 continue
             wheel = task["python_wheel_task"]

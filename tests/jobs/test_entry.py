@@ -42,8 +42,10 @@ Settings.open_lake = lambda self: SimpleNamespace(topic=lambda name: Topic())
 
 def cleaned(*stopped: tuple[str, int]) -> Cleaned:
     """What a clean answers whose first partitions were stopped, each by an error and its exit code."""
-    partitions = [PartitionCleaning(index, True, "forced", 0, 0, 0, 0, 0, 0, 0.0, 0, error=text, error_code=code)
-                  for index, (text, code) in enumerate(stopped)]  # fmt: skip
+    partitions = [
+        PartitionCleaning(index, True, "forced", 0, 0, 0, 0, 0, 0, 0.0, 0, error=text, error_code=code)
+        for index, (text, code) in enumerate(stopped)
+    ]
     return Cleaned("orders", False, partitions, 0, 0, 0, 0, 0, None)
 
 
@@ -70,7 +72,11 @@ class Topic:
             self.called[verb] = (given, options)
             if self.error:
                 raise self.error
-            return self.verdict if verb == "check" else SimpleNamespace(to_json=lambda: json.dumps({"did": verb}), failure=self.stopped)
+            return (
+                self.verdict
+                if verb == "check"
+                else SimpleNamespace(to_json=lambda: json.dumps({"did": verb}), failure=self.stopped)
+            )
 
         return answer
 
@@ -114,7 +120,10 @@ def test_the_entry_point_returns_after_one_line(
     assert main(["append", "--topic=orders", "--from=/in/", "--from", "kafka://b:1/t", "--format=csv"]) is None
     assert taken == [DirectorySource("/in", format="csv"), KafkaSource("t", "b:1")]
     taken.clear()
-    assert main(["append", "--topic=orders", "--from", "kafka://b:1/t", "--mirror", "--decode=key=json,value=debezium"]) is None
+    assert (
+        main(["append", "--topic=orders", "--from", "kafka://b:1/t", "--mirror", "--decode=key=json,value=debezium"])
+        is None
+    )
     assert taken == [KafkaSource("t", "b:1", mirror=True, decode={"key": "json", "value": "debezium"})]
     about_kafka = (["--mirror", "--from=/in"], ["--decode=key=json", "a.ndjson"], ["--mirror", "a.ndjson"])
     for wrong in (["--from=/in", "a.ndjson"], ["--from=/in", "--token=t"], ["--token=t"], [], *about_kafka):
@@ -132,7 +141,9 @@ def test_the_entry_point_raises_with_name_and_code(topic: Topic, capsys: pytest.
     assert (caught.value.error, caught.value.exit_code) == ("CONFLICT", 75)
     assert json.loads(capsys.readouterr().out)["retry"] is True
     topic.error = InvalidRequest("delimiter=';;': it is one character, or run merge(rebuild=True).")
-    with pytest.raises(JobFailed, match=r"--delimiter ';;': it is one character, or run `lakelog merge orders --rebuild`\.$"):
+    with pytest.raises(
+        JobFailed, match=r"--delimiter ';;': it is one character, or run `lakelog merge orders --rebuild`\.$"
+    ):
         main(["merge", "--topic", "orders"])
     assert json.loads(capsys.readouterr().out)["message"].startswith("--delimiter ';;'")
     topic.error = ZeroDivisionError("never")
@@ -155,14 +166,20 @@ def test_the_entry_point_raises_with_name_and_code(topic: Topic, capsys: pytest.
             "GATE_FAILED",
             r"rule_0 \(seen\) failed\. Correct the records",
         ),
-        ([("critical", "failed"), ("warning", "broken")], "GATE_BROKEN", r"rule_1 \(seen\) could not be evaluated\. Correct the suite"),
+        (
+            [("critical", "failed"), ("warning", "broken")],
+            "GATE_BROKEN",
+            r"rule_1 \(seen\) could not be evaluated\. Correct the suite",
+        ),
     ],
 )
 def test_an_audit_that_did_not_pass_says_whether_it_failed_or_is_broken(
     outcomes: list[tuple[str, str]], name: str, rules: str, topic: Topic, capsys: pytest.CaptureFixture[str]
 ) -> None:
     topic.verdict = verdict(*outcomes)
-    with pytest.raises(JobFailed, match=rf"^{name} \(exit code 3\): orders: .* audit at version 7 says {name[5:].lower()}: {rules}"):
+    with pytest.raises(
+        JobFailed, match=rf"^{name} \(exit code 3\): orders: .* audit at version 7 says {name[5:].lower()}: {rules}"
+    ):
         main(["check", "--topic", "orders"])
     assert run("check", ["--topic", "orders"]) == 3
     assert [json.loads(line)["outcome"] for line in capsys.readouterr().out.splitlines()] == [name[5:].lower()] * 2
@@ -197,7 +214,9 @@ def test_jobs_end_with_the_code_of_the_same_outcome(topic: Topic, capsys: pytest
         (["run", "--topic", "orders", "--report", ""], "--report"),
     ],
 )
-def test_wrong_parameters_raise_and_never_end_the_process(arguments: list[str], says: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_wrong_parameters_raise_and_never_end_the_process(
+    arguments: list[str], says: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     with pytest.raises(InvalidRequest, match=says):
         parse(arguments)
     with pytest.raises(JobFailed, match=r"^INVALID_REQUEST \(exit code 2\)"):
@@ -210,7 +229,9 @@ def test_nothing_of_a_job_ends_the_process_or_sets_a_hook() -> None:
         text = path.read_text(encoding="utf-8")
         for word in ("sys.exit(", "excepthook", "rich", "typer", "os._exit", "signal.signal"):
             assert word not in text, f"{path.name} has {word}"
-    assert "Signals" not in inspect.getsource(entry.main), "handlers of signals are for processes that a scheduler starts"
+    assert "Signals" not in inspect.getsource(entry.main), (
+        "handlers of signals are for processes that a scheduler starts"
+    )
 
 
 def test_within_ipython_a_good_job_returns_and_a_bad_one_raises() -> None:
@@ -229,7 +250,11 @@ print("STILL HERE")
 """
     )
     answer = subprocess.run(
-        [sys.executable, "-c", script], capture_output=True, text=True, check=False, env={"PYTHONPATH": str(ROOT), "HOME": "/tmp"}
+        [sys.executable, "-c", script],
+        capture_output=True,
+        text=True,
+        check=False,
+        env={"PYTHONPATH": str(ROOT), "HOME": "/tmp"},
     )
     results = [line for line in answer.stdout.splitlines() if line.startswith("RESULT")]
     assert results[:2] == ["RESULT True NoneType None"] * 2, answer.stdout + answer.stderr

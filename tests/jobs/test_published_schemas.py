@@ -22,8 +22,11 @@ from tests.jobs.test_databricks import TARGETS, bundle
 KUBERNETES, RELEASE = ("kubernetes-validate==1.37.0",), "1.32"
 DATABRICKS = ("databricks-bundles==1.22.1",)
 AIRFLOW = (
-    "apache-airflow>=3.1,<4", "apache-airflow-providers-standard", "apache-airflow-providers-apache-spark", "apache-airflow-providers-smtp",
-)  # fmt: skip
+    "apache-airflow>=3.1,<4",
+    "apache-airflow-providers-standard",
+    "apache-airflow-providers-apache-spark",
+    "apache-airflow-providers-smtp",
+)
 
 VALIDATE = f"""
 import json, sys

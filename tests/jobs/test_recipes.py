@@ -24,7 +24,11 @@ from tests.jobs.recipes import ALERT, CRON, DAY, JOBS, PROJECT, RECIPES, SCHEDUL
 
 
 def test_crontab_runs_every_job_once_at_a_time_and_mails_what_fails() -> None:
-    lines = [line for line in (JOBS / "cron" / "lakelog.crontab").read_text(encoding="utf-8").splitlines() if line and line[0] != "#"]
+    lines = [
+        line
+        for line in (JOBS / "cron" / "lakelog.crontab").read_text(encoding="utf-8").splitlines()
+        if line and line[0] != "#"
+    ]
     settings = dict(line.split("=", 1) for line in lines if re.match(r"[A-Z_]+=", line))
     assert settings["MAILTO"] == ALERT and settings["CRON_TZ"] == "UTC"
     verbs = []
@@ -32,7 +36,9 @@ def test_crontab_runs_every_job_once_at_a_time_and_mails_what_fails() -> None:
         *when, user, command = line.split(" ", 6)
         assert CRON.fullmatch(" ".join(when)) and user == "lakelog"
         assert not re.search(r"(?<!\\)%", command), "cron ends the command at a %"
-        assert re.match(r"flock -n -E 0 \$LOCKS/[\w-]+ timeout [1-4]h \$PYTHON ", command), "one at a time, and not for ever"
+        assert re.match(r"flock -n -E 0 \$LOCKS/[\w-]+ timeout [1-4]h \$PYTHON ", command), (
+            "one at a time, and not for ever"
+        )
         assert re.search(r">>(\$LOGS/\w+\.log) 2>&1 \|\| tail -n 3 \1$", command), "prints only where it failed"
         command = command.replace("\\%", "%")
         subprocess.run(["sh", "-n", "-c", command], check=True)
@@ -75,7 +81,11 @@ def test_services_end_in_time_and_call_for_help_and_timers_start_them() -> None:
             verbs |= {call.verb for call in found}
     assert verbs == RECIPES
     for one in timers.values():
-        assert one["OnCalendar"][0].endswith(" UTC") and one["Persistent"] == ["true"] and one["WantedBy"] == ["timers.target"]
+        assert (
+            one["OnCalendar"][0].endswith(" UTC")
+            and one["Persistent"] == ["true"]
+            and one["WantedBy"] == ["timers.target"]
+        )
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed")
@@ -84,7 +94,9 @@ def test_systemd_finds_nothing_wrong_with_the_units(tmp_path: Path) -> None:
         text = path.read_text(encoding="utf-8").replace("/opt/lakelog/venv/bin/python", sys.executable)
         (tmp_path / path.name).write_text(text, encoding="utf-8")
     names = [path.name.replace("@.", "@friday.") for path in UNITS]
-    found = subprocess.run(["systemd-analyze", "verify", "--man=no", *names], cwd=tmp_path, capture_output=True, text=True, check=False)
+    found = subprocess.run(
+        ["systemd-analyze", "verify", "--man=no", *names], cwd=tmp_path, capture_output=True, text=True, check=False
+    )
     if re.search(r"Failed to (initialize|create) manager|Read-only file system|Operation not permitted", found.stderr):
         pytest.skip(f"systemd-analyze does not work here: {found.stderr.strip()}")
     told = [line for line in found.stderr.splitlines() if "lakelog" in line]
@@ -99,15 +111,25 @@ def test_systemd_finds_nothing_wrong_with_the_units(tmp_path: Path) -> None:
 
 def operators(tree: ast.Module, name: str) -> list[dict[str, ast.expr]]:
     """The keyword arguments of the calls of a name."""
-    found = [node for node in ast.walk(tree) if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == name]
+    found = [
+        node
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == name
+    ]
     return [{str(one.arg): one.value for one in node.keywords} for node in found]
 
 
 def common(tree: ast.Module) -> dict[str, ast.expr]:
     """The default arguments of the tasks."""
-    (found,) = [node for node in tree.body if isinstance(node, ast.AnnAssign) and getattr(node.target, "id", "") == "COMMON"]
+    (found,) = [
+        node for node in tree.body if isinstance(node, ast.AnnAssign) and getattr(node.target, "id", "") == "COMMON"
+    ]
     assert isinstance(found.value, ast.Dict)
-    return {str(ast.literal_eval(key)): value for key, value in zip(found.value.keys, found.value.values, strict=True) if key}
+    return {
+        str(ast.literal_eval(key)): value
+        for key, value in zip(found.value.keys, found.value.values, strict=True)
+        if key
+    }
 
 
 def templated(text: str) -> str:
@@ -172,7 +194,9 @@ def test_cronjobs_run_one_at_a_time_with_parameters_the_jobs_take(tmp_path: Path
             spec = one["spec"]
             assert (spec["concurrencyPolicy"], spec["timeZone"]) == ("Forbid", "Etc/UTC")
             assert CRON.fullmatch(spec["schedule"]) and spec["startingDeadlineSeconds"] >= 10
-            assert spec["jobTemplate"]["spec"]["ttlSecondsAfterFinished"] == 86_400, "an alert on a Job that failed ends with it"
+            assert spec["jobTemplate"]["spec"]["ttlSecondsAfterFinished"] == 86_400, (
+                "an alert on a Job that failed ends with it"
+            )
             (call,) = check_job(spec["jobTemplate"]["spec"])
             assert one["metadata"]["name"] == f"lakelog-{call.verb}-orders" and takes_all(call)
             verbs.append(call.verb)
@@ -229,7 +253,9 @@ def test_spark_applications_run_one_at_a_time_with_the_same_settings() -> None:
         spec, template = one["spec"], one["spec"]["template"]
         assert spec["concurrencyPolicy"] == "Forbid" and CRON.fullmatch(spec["schedule"])
         assert template["restartPolicy"]["type"] == "OnFailure" and template["restartPolicy"]["onFailureRetries"] == 2
-        assert template["sparkConf"] == {name: value for name, value in spark_defaults().items() if name != "spark.jars.packages"}
+        assert template["sparkConf"] == {
+            name: value for name, value in spark_defaults().items() if name != "spark.jars.packages"
+        }
         assert template["sparkVersion"] == pin("pyspark", "local")
         (call,) = parsed(shlex.join([template["mainApplicationFile"], *template["arguments"]]))
         assert one["metadata"]["name"] == f"lakelog-{call.verb}-orders"
@@ -241,7 +267,9 @@ def test_images_have_the_versions_that_lakelog_is_made_for() -> None:
     assert f"FROM apache/spark:{pin('pyspark', 'local')}-" in text and package in text
     assert package.replace(":", "_", 1).replace(":", "-") + ".jar" in text
     for image, file in (("lakelog:", "Dockerfile"), ("lakelog-spark:", "Dockerfile.spark")):
-        assert f"registry.example.com/{image}{PROJECT['project']['version']}" in (JOBS / "kubernetes" / file).read_text(encoding="utf-8")
+        assert f"registry.example.com/{image}{PROJECT['project']['version']}" in (JOBS / "kubernetes" / file).read_text(
+            encoding="utf-8"
+        )
 
 
 # ---- the README of the jobs ----

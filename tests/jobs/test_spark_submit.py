@@ -37,7 +37,18 @@ print(json.dumps({"driver": lakelog.__file__, "executor": rows[0]["file"], "mast
 @pytest.mark.long
 def test_jobs_run_by_spark_submit_with_the_wheel_as_a_zip(tmp_path: Path) -> None:
     archive = tmp_path / "lakelog.zip"
-    built = [sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "--no-build-isolation", "--wheel-dir", str(tmp_path), str(ROOT)]
+    built = [
+        sys.executable,
+        "-m",
+        "pip",
+        "wheel",
+        "-q",
+        "--no-deps",
+        "--no-build-isolation",
+        "--wheel-dir",
+        str(tmp_path),
+        str(ROOT),
+    ]
     subprocess.run(built, check=True, capture_output=True)
     next(tmp_path.glob("lakelog-*.whl")).rename(archive)
     (tmp_path / "probe.py").write_text(PROBE)
@@ -46,14 +57,32 @@ def test_jobs_run_by_spark_submit_with_the_wheel_as_a_zip(tmp_path: Path) -> Non
 
     def submit(script: Path, *arguments: str) -> tuple[int, dict[str, Any]]:
         command = [
-            str(Path(pyspark.__file__).parent / "bin" / "spark-submit"), "--master", "local-cluster[1,1,1024]",
-            "--properties-file", str(ROOT / "jobs" / "spark-defaults.conf"), "--py-files", str(archive),
+            str(Path(pyspark.__file__).parent / "bin" / "spark-submit"),
+            "--master",
+            "local-cluster[1,1,1024]",
+            "--properties-file",
+            str(ROOT / "jobs" / "spark-defaults.conf"),
+            "--py-files",
+            str(archive),
             # The jars are on this machine already.
-            "--conf", "spark.jars.packages=", "--jars", ",".join(map(str, delta_jars(print))),
-            "--conf", f"spark.sql.warehouse.dir={tmp_path / 'warehouse'}", "--conf", "spark.sql.shuffle.partitions=1",
-            "--driver-memory", "1g", str(script), *arguments,
-        ]  # fmt: skip
-        kept = {name: value for name, value in os.environ.items() if name not in LEAKING_VARIABLES and not name.startswith("LAKELOG_")}
+            "--conf",
+            "spark.jars.packages=",
+            "--jars",
+            ",".join(map(str, delta_jars(print))),
+            "--conf",
+            f"spark.sql.warehouse.dir={tmp_path / 'warehouse'}",
+            "--conf",
+            "spark.sql.shuffle.partitions=1",
+            "--driver-memory",
+            "1g",
+            str(script),
+            *arguments,
+        ]
+        kept = {
+            name: value
+            for name, value in os.environ.items()
+            if name not in LEAKING_VARIABLES and not name.startswith("LAKELOG_")
+        }
         environment = {
             **kept,
             "PYSPARK_PYTHON": sys.executable,
@@ -67,7 +96,9 @@ def test_jobs_run_by_spark_submit_with_the_wheel_as_a_zip(tmp_path: Path) -> Non
     code, where = submit(tmp_path / "probe.py", lake)
     assert (code, where["master"]) == (0, "local-cluster[1,1,1024]")
     assert "lakelog.zip" in where["driver"] and "lakelog.zip" in where["executor"]
-    code, appended = submit(ROOT / "jobs" / "append.py", "--root", lake, "--topic", "orders", str(tmp_path / "in.ndjson"))
+    code, appended = submit(
+        ROOT / "jobs" / "append.py", "--root", lake, "--topic", "orders", str(tmp_path / "in.ndjson")
+    )
     assert (code, appended["records"]) == (0, 2), appended
     code, merged = submit(ROOT / "jobs" / "merge.py", "--root", lake, "--topic", "orders")
     assert (code, merged["inserted"]) == (0, 2), merged

@@ -132,7 +132,10 @@ ssl.keystore.password={STORE_PASSWORD}
         """Start it and wait until it takes connections."""
         with (self.folder / "broker.out").open("ab") as out:
             self.process = subprocess.Popen(
-                self._command("kafka.Kafka", str(self.settings)), stdout=out, stderr=subprocess.STDOUT, start_new_session=True
+                self._command("kafka.Kafka", str(self.settings)),
+                stdout=out,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
             )
         until = time.monotonic() + 120
         while True:

@@ -29,7 +29,11 @@ def _batches(dice: random.Random, count: int) -> list[Batch]:
         size = 0
         while size < 0.6 * SEGMENT:
             key = f"k{dice.randrange(60)}".encode()
-            value = None if dice.random() < 0.15 else f"{number}-{dice.randrange(10**9)}".encode() + b"." * dice.randrange(60)
+            value = (
+                None
+                if dice.random() < 0.15
+                else f"{number}-{dice.randrange(10**9)}".encode() + b"." * dice.randrange(60)
+            )
             batch.append((key, value))
             size += len(key) + len(value or b"") + 8
         found.append(batch)
@@ -42,7 +46,9 @@ def _produced(broker: Broker, batches: list[Batch], **settings: Any) -> None:
     from kafka.admin import KafkaAdminClient, NewTopic
 
     admin = KafkaAdminClient(bootstrap_servers=broker.address)
-    admin.create_topics([NewTopic(TOPIC, 1, 1, topic_configs={name.replace("_", "."): str(value) for name, value in settings.items()})])
+    admin.create_topics(
+        [NewTopic(TOPIC, 1, 1, topic_configs={name.replace("_", "."): str(value) for name, value in settings.items()})]
+    )
     admin.close()
     producer = KafkaProducer(bootstrap_servers=broker.address, batch_size=1 << 20, linger_ms=10_000, acks="all")
     for batch in batches:
@@ -91,7 +97,12 @@ def test_the_cleaned_log_is_that_of_a_broker(lake: Lake, tmp_path: Path) -> None
     batches = _batches(random.Random(3), 40)
     topic = lake.create_topic(TOPIC, config={"segment.bytes": 14, "min.cleanable.dirty.ratio": 0})
     for batch in batches:
-        topic.append([{"key": key, "value": value} if value is not None else {"key": key, "tombstone": True} for key, value in batch])
+        topic.append(
+            [
+                {"key": key, "value": value} if value is not None else {"key": key, "tombstone": True}
+                for key, value in batch
+            ]
+        )
     total = sum(map(len, batches))
     active = total - len(batches[-1])
     assert topic.clean(force=True).records > 0
@@ -101,9 +112,15 @@ def test_the_cleaned_log_is_that_of_a_broker(lake: Lake, tmp_path: Path) -> None
 
     with running(tmp_path / "broker") as broker:
         _produced(
-            broker, batches, cleanup_policy="compact", segment_bytes=SEGMENT, min_cleanable_dirty_ratio=0.001, delete_retention_ms=86_400_000,
-            segment_ms=86_400_000, segment_index_bytes=4096,
-        )  # fmt: skip
+            broker,
+            batches,
+            cleanup_policy="compact",
+            segment_bytes=SEGMENT,
+            min_cleanable_dirty_ratio=0.001,
+            delete_retention_ms=86_400_000,
+            segment_ms=86_400_000,
+            segment_index_bytes=4096,
+        )
         theirs = _cleaned(broker, total)
 
     def fold(log: dict[int, tuple[bytes, bytes | None]]) -> dict[bytes, bytes]:
@@ -119,4 +136,8 @@ def test_the_cleaned_log_is_that_of_a_broker(lake: Lake, tmp_path: Path) -> None
     explained = {offset for offset in closed_theirs - closed_ours if whole[offset][0] in in_active}
     assert closed_theirs - closed_ours == explained, "superseded by records of the active segment alone"
     assert explained, "or the difference was not seen"
-    print(json.dumps({"records": total, "ours": len(closed_ours), "theirs": len(closed_theirs), "explained": len(explained)}))
+    print(
+        json.dumps(
+            {"records": total, "ours": len(closed_ours), "theirs": len(closed_theirs), "explained": len(explained)}
+        )
+    )

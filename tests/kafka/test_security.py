@@ -32,10 +32,15 @@ def test_a_topic_is_taken_from_a_broker_with_sasl_and_tls(
         create(broker, "shop")
         truth = produce(broker, "shop", messages("abc"))
         options = {
-            "kafka.security.protocol": "SASL_SSL", "kafka.sasl.mechanism": "PLAIN", "kafka.sasl.jaas.config": "env:SHOP_JAAS",
-            "kafka.ssl.truststore.location": str(broker.truststore), "kafka.ssl.truststore.type": "PKCS12",
-            "kafka.ssl.truststore.password": f"file:{store}", "kafka.default.api.timeout.ms": "6000", "kafka.request.timeout.ms": "5000",
-        }  # fmt: skip
+            "kafka.security.protocol": "SASL_SSL",
+            "kafka.sasl.mechanism": "PLAIN",
+            "kafka.sasl.jaas.config": "env:SHOP_JAAS",
+            "kafka.ssl.truststore.location": str(broker.truststore),
+            "kafka.ssl.truststore.type": "PKCS12",
+            "kafka.ssl.truststore.password": f"file:{store}",
+            "kafka.default.api.timeout.ms": "6000",
+            "kafka.request.timeout.ms": "5000",
+        }
 
         def run(**changed: str | None) -> Answer:
             held = {name: text for name, text in {**options, **changed}.items() if text is not None}
@@ -49,12 +54,21 @@ def test_a_topic_is_taken_from_a_broker_with_sasl_and_tls(
         refused = run()
         assert refused.code != 0 and "uthentication" in refused.out + refused.err
         monkeypatch.setenv("SHOP_JAAS", jaas(SECRET))
-        stranger = run(**{"kafka.ssl.truststore.location": None, "kafka.ssl.truststore.password": None, "kafka.ssl.truststore.type": None})
+        stranger = run(
+            **{
+                "kafka.ssl.truststore.location": None,
+                "kafka.ssl.truststore.password": None,
+                "kafka.ssl.truststore.type": None,
+            }
+        )
         assert stranger.code != 0
         assert log(topic) == {}
         done = run()
         assert done.code == 0, done.out + done.err
-        assert (json.loads(report.read_text())["steps"][0]["report"]["sources"][0]["ends"], log(topic)) == ({"0": 3}, truth)
+        assert (json.loads(report.read_text())["steps"][0]["report"]["sources"][0]["ends"], log(topic)) == (
+            {"0": 3},
+            truth,
+        )
 
     runs = [str(row) for row in lake.spark.read.format("delta").load(f"{lake.root}/_lakelog/runs").collect()]
     told = "".join([report.read_text(), *runs, *(one.out + one.err for one in (refused, stranger, done))])

@@ -41,9 +41,15 @@ class Producer(threading.Thread):
 
         try:
             producer = KafkaProducer(
-                bootstrap_servers=self.broker.address, acks="all", enable_idempotence=True, retries=10**6, delivery_timeout_ms=900_000,
-                request_timeout_ms=5_000, max_in_flight_requests_per_connection=1, max_block_ms=900_000,
-            )  # fmt: skip
+                bootstrap_servers=self.broker.address,
+                acks="all",
+                enable_idempotence=True,
+                retries=10**6,
+                delivery_timeout_ms=900_000,
+                request_timeout_ms=5_000,
+                max_in_flight_requests_per_connection=1,
+                max_block_ms=900_000,
+            )
             size = max(len(self.records) // 200, 1)
             for first in range(0, len(self.records), size):
                 for number, record in enumerate(self.records[first : first + size], start=first):
@@ -66,7 +72,13 @@ def job(lake: Lake, toml: Path) -> subprocess.Popen[str]:
     """The job in a process group of its own, its Java with it."""
     command = [sys.executable, "-c", JOB, "--config", str(toml), "--topic", "history"]
     return subprocess.Popen(
-        command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=environment(), cwd=REPOSITORY, start_new_session=True
+        command,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        env=environment(),
+        cwd=REPOSITORY,
+        start_new_session=True,
     )
 
 
@@ -94,7 +106,8 @@ def test_the_log_is_the_topic_whatever_is_killed(lake: Lake, tmp_path: Path) -> 
         assert len(truth) == 2 * len(known.records)
         topic = lake.topic("history")
         assert _log(topic) == {
-            place: (key.decode(), None if value is None else json.loads(value), ms) for place, (key, value, ms) in truth.items()
+            place: (key.decode(), None if value is None else json.loads(value), ms)
+            for place, (key, value, ms) in truth.items()
         }
         topic.merge()
         for partition in (0, 1):
@@ -164,9 +177,14 @@ def _until_done(lake: Lake, toml: Path) -> str:
 def _log(topic: Any) -> dict[tuple[int, int], tuple[str, dict[str, Any] | None, int]]:
     from pyspark.sql import functions as F
 
-    rows = topic.read().select("partition", "offset", "key", "value", "tombstone", F.unix_millis("timestamp").alias("ms")).collect()
+    rows = (
+        topic.read()
+        .select("partition", "offset", "key", "value", "tombstone", F.unix_millis("timestamp").alias("ms"))
+        .collect()
+    )
     found = {
-        (row["partition"], row["offset"]): (row["key"], None if row["tombstone"] else row["value"].asDict(), row["ms"]) for row in rows
+        (row["partition"], row["offset"]): (row["key"], None if row["tombstone"] else row["value"].asDict(), row["ms"])
+        for row in rows
     }
     assert len(found) == len(rows)
     with contextlib.suppress(AttributeError):

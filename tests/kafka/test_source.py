@@ -33,7 +33,9 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
 
 
 def messages(keys: str, partition: int = 0, **more: Any) -> list[Message]:
-    return [Message(partition, key.encode(), f"{key}!".encode(), NOON + number, **more) for number, key in enumerate(keys)]
+    return [
+        Message(partition, key.encode(), f"{key}!".encode(), NOON + number, **more) for number, key in enumerate(keys)
+    ]
 
 
 def log(topic: Topic) -> dict[tuple[int, int], tuple[Any, ...]]:
@@ -67,18 +69,30 @@ def test_a_mirror_keeps_offsets_and_goes_on_where_the_log_ends(lake: Lake, broke
 
     # An aborted transaction and the markers of all leave holes; partition 1 ends with nothing but those.
     headers = (("trace", b"\x01"), ("trace", b"\x02"))
-    truth = produce(broker, "mirror", messages("abc", headers=headers), messages("xy") + messages("xyz", 1), messages("d"), abort=[1])
+    truth = produce(
+        broker,
+        "mirror",
+        messages("abc", headers=headers),
+        messages("xy") + messages("xyz", 1),
+        messages("d"),
+        abort=[1],
+    )
     assert sorted(truth) == [(0, 0), (0, 1), (0, 2), (0, 7)]
     first = take(topic, source)
     assert (first.records, first.ends, log(topic)) == (4, {0: 9, 1: 4, 2: 0}, truth)
     assert ends(topic) == {0: 9, 1: 4, 2: 0}, "the log ends where its source does, whatever lies there"
-    kept = [(one["key"], bytes(one["value"])) for one in topic.read(partition=0, offset=2).orderBy("offset").first()["headers"]]
+    kept = [
+        (one["key"], bytes(one["value"]))
+        for one in topic.read(partition=0, offset=2).orderBy("offset").first()["headers"]
+    ]
     assert kept == list(headers)
     assert (take(topic, source).batches, topic.merge().inserted) == ([], 4)
     topic.snapshot("before")
 
     # In several appends, with a delete.
-    truth |= produce(broker, "mirror", [*messages("ab", 2), Message(0, b"a", None, NOON)], messages("efg"), transactional=True)
+    truth |= produce(
+        broker, "mirror", [*messages("ab", 2), Message(0, b"a", None, NOON)], messages("efg"), transactional=True
+    )
     small = take(topic, dataclasses.replace(source, max_offsets=4))
     assert len(small.batches) > 1 and log(topic) == truth
     assert topic.merge().deleted == 1
@@ -99,7 +113,10 @@ def test_a_mirror_is_written_by_its_source_alone(lake: Lake, broker: Broker) -> 
     produce(broker, "alone", messages("abc"))
     topic, source = lake.create_topic("alone"), KafkaSource("alone", broker.address, mirror=True)
     take(topic, source)
-    for append in (lambda: topic.append([{"key": b"x", "value": b"y"}]), lambda: take(topic, dataclasses.replace(source, mirror=False))):
+    for append in (
+        lambda: topic.append([{"key": b"x", "value": b"y"}]),
+        lambda: take(topic, dataclasses.replace(source, mirror=False)),
+    ):
         with pytest.raises(Refused, match="whose offsets its records keep") as refused:
             append()
         assert refused.value.name == "LOG_MIRRORED"
@@ -135,7 +152,11 @@ def test_what_is_gone_is_named(lake: Lake, broker: Broker) -> None:
         before = ends(target)
         with pytest.raises(Refused, match=r"offsets \[6, 8\) of partition 0 of kafka://.*are gone") as refused:
             take(target, one)
-        assert (refused.value.name, refused.value.expected, refused.value.actual) == ("SOURCE_TRUNCATED", {0: 6}, {0: 8})
+        assert (refused.value.name, refused.value.expected, refused.value.actual) == (
+            "SOURCE_TRUNCATED",
+            {0: 6},
+            {0: 8},
+        )
         assert ends(target) == before
         # What may be missing is said, and stays a hole.
         assert take(target, dataclasses.replace(one, starting_offsets={0: 8})).records == 3
@@ -193,10 +214,12 @@ def test_messages_are_decoded_into_the_declared_types(lake: Lake, broker: Broker
     change = {"before": order, "after": None, "op": "d", "ts_ms": NOON + 5, "source": {"table": "orders"}}
     values = {
         "json": [json.dumps(order).encode()],
-        "debezium": [json.dumps({**change, "op": "c", "after": order, "before": None}).encode(),
-                     json.dumps({"schema": {}, "payload": change}).encode()],
+        "debezium": [
+            json.dumps({**change, "op": "c", "after": order, "before": None}).encode(),
+            json.dumps({"schema": {}, "payload": change}).encode(),
+        ],
         f"avro:7={tmp_path}/order.avsc": [b"\0\0\0\0\x07" + avro],
-    }  # fmt: skip
+    }
     for form, found in values.items():
         name = f"decoded_{form[:4]}"
         create(broker, name)
@@ -208,14 +231,17 @@ def test_messages_are_decoded_into_the_declared_types(lake: Lake, broker: Broker
         assert take(topic, source).records == len(found)
         read = topic.read().orderBy("offset").collect()
         assert {
-            (row["key"]["order_id"], str(row["value"]["amount"]), bytes(row["value"]["raw"]), row["value"]["share"]) for row in read
+            (row["key"]["order_id"], str(row["value"]["amount"]), bytes(row["value"]["raw"]), row["value"]["share"])
+            for row in read
         } == {(1, "12.50", b"\x00\xff", 0.5)}
         assert [row["tombstone"] for row in read] == [False, True][: len(found)]
         assert int(read[0]["timestamp"].timestamp() * 1000) == (NOON + 5 if form == "debezium" else NOON - 1)
         assert take(topic, source).batches == []
 
         # One that is wrong refuses the batch, and is named by its offset.
-        produce(broker, name, [Message(0, b'{"order_id": 2}', found[0]), Message(0, b'{"order_id": 3}', b'{"id": "x"}')])
+        produce(
+            broker, name, [Message(0, b'{"order_id": 2}', found[0]), Message(0, b'{"order_id": 3}', b'{"id": "x"}')]
+        )
         with pytest.raises(InvalidRecords, match=rf"{name}-0, offset {len(found) + 1}: value") as refused:
             take(topic, source)
         assert refused.value.problems[0]["offset"] == len(found) + 1
@@ -225,7 +251,10 @@ def test_messages_are_decoded_into_the_declared_types(lake: Lake, broker: Broker
 @pytest.mark.long
 def test_what_cannot_be_decoded_is_put_aside_and_leaves_a_hole(lake: Lake, broker: Broker, tmp_path: Path) -> None:
     create(broker, "aside")
-    config = {"quality.suites": write(tmp_path, "aside", append=[rows("has_n", "n IS NOT NULL")]), "quality.on.failure": "quarantine"}
+    config = {
+        "quality.suites": write(tmp_path, "aside", append=[rows("has_n", "n IS NOT NULL")]),
+        "quality.on.failure": "quarantine",
+    }
     topic = lake.create_topic("aside", key="STRING", value="n INT", config=config)
     source = KafkaSource("aside", broker.address, mirror=True, decode={"value": "json"})
     values = [b'{"n": 1}', b"{", b'{"n": null}', b'{"n": 4}', b"\xff"]
@@ -234,7 +263,10 @@ def test_what_cannot_be_decoded_is_put_aside_and_leaves_a_hole(lake: Lake, broke
     assert (first.records, first.quarantined, first.ends) == (2, 3, {0: 5})
     assert sorted(row["offset"] for row in topic.read().collect()) == [0, 3]
     aside = [(row["source"], json.loads(row["raw"])) for row in topic.quarantined().filter("raw IS NOT NULL").collect()]
-    assert sorted((source, said["offset"], said["value"]) for source, said in aside) == [("aside-0", 1, "{"), ("aside-0", 4, "hex FF")]
+    assert sorted((source, said["offset"], said["value"]) for source, said in aside) == [
+        ("aside-0", 1, "{"),
+        ("aside-0", 4, "hex FF"),
+    ]
     # Nothing but what cannot be decoded: the log moves on, so that it is put aside once.
     produce(broker, "aside", [Message(0, b"k", b"[")])
     assert (take(topic, source).quarantined, take(topic, source).batches, ends(topic)) == (1, [], {0: 6})
@@ -277,7 +309,10 @@ def test_the_command_line_and_what_it_does_not_tell(
     lake.create_topic("shop", key="STRING", value="STRING")
     place, address = f"--root {lake.root}", f"kafka://{broker.address}/shop"
     done = cli(f"append shop --from {address} --mirror {place}")
-    assert (done.code, done.out) == (0, f"shop: appended 2 records of 1 range from {address}: offsets [0, 2) of partition 0\n")
+    assert (done.code, done.out) == (
+        0,
+        f"shop: appended 2 records of 1 range from {address}: offsets [0, 2) of partition 0\n",
+    )
     toml = tmp_path / "lakelog.toml"
     client = '{"kafka.security.protocol" = "SASL_PLAINTEXT", "kafka.sasl.mechanism" = "PLAIN", "kafka.sasl.jaas.config" = "env:SHOP_JAAS",'
     client += ' "kafka.default.api.timeout.ms" = "4000", "kafka.request.timeout.ms" = "3000"}'
@@ -299,7 +334,9 @@ def test_the_command_line_and_what_it_does_not_tell(
     held = lake.spark.read.format("delta").load(f"{lake.root}/_lakelog/runs")
     runs = [str(row) for row in held.collect()]
     assert held.filter("verb = 'run'").count() == 2
-    assert not any(secret in one or "PlainLoginModule" in one for one in [failed.out, failed.err, report.read_text(), *runs])
+    assert not any(
+        secret in one or "PlainLoginModule" in one for one in [failed.out, failed.err, report.read_text(), *runs]
+    )
 
 
 @pytest.mark.long

@@ -32,7 +32,12 @@ def test_a_mirror_does_not_begin_behind_what_another_appended_meanwhile(
     create(broker, "begun", 1)
     produce(broker, "begun", messages("abc"))
     topic = lake.create_topic("begun")
-    late(monkeypatch, kafka, "firsts", lambda: lake.topic("begun").append([{"key": {"hex": "ff"}, "value": {"hex": "00"}}]))
+    late(
+        monkeypatch,
+        kafka,
+        "firsts",
+        lambda: lake.topic("begun").append([{"key": {"hex": "ff"}, "value": {"hex": "00"}}]),
+    )
 
     with pytest.raises(Refused) as refused:
         take(topic, KafkaSource("begun", broker.address, mirror=True))

@@ -88,14 +88,24 @@ def produce(
         if more:
             producer.begin_transaction()
         sent = [
-            producer.send(name, value=one.value, key=one.key, partition=one.partition, timestamp_ms=one.ms, headers=list(one.headers))
+            producer.send(
+                name,
+                value=one.value,
+                key=one.key,
+                partition=one.partition,
+                timestamp_ms=one.ms,
+                headers=list(one.headers),
+            )
             for one in batch
         ]
         producer.flush()
         if more:
             producer.abort_transaction() if number in abort else producer.commit_transaction()
         if number not in abort:
-            found |= {(one.partition, future.get(30).offset): (one.key, one.value, one.ms) for one, future in zip(batch, sent, strict=True)}
+            found |= {
+                (one.partition, future.get(30).offset): (one.key, one.value, one.ms)
+                for one, future in zip(batch, sent, strict=True)
+            }
     producer.close()
     return found
 

@@ -33,14 +33,34 @@ def test_arguments_of_a_wrong_type_are_refused_by_name(lake: Lake, tmp_path: Pat
         (lambda: untyped.delete_topic(5), NotFound, r"^There is no topic 5 in "),
         (lambda: untyped.create_topic("x", key=5), InvalidConfig, r"^key: 5 is no type"),
         (lambda: untyped.create_topic("x", key="STRING", value=["a"]), InvalidConfig, r"^value: \['a'\] is no type"),
-        (lambda: untyped.create_topic("x", key="STRING", partitions="4"), InvalidConfig, r"^partitions='4': a topic has 1 to"),
-        (lambda: untyped.create_topic("x", key="STRING", partitions=1.5), InvalidConfig, r"^partitions=1\.5: a topic has 1 to"),
-        (lambda: untyped.create_topic("x", key="STRING", config=["a=b"]), InvalidConfig, r"^\['a=b'\] are no settings: they are a dict"),
+        (
+            lambda: untyped.create_topic("x", key="STRING", partitions="4"),
+            InvalidConfig,
+            r"^partitions='4': a topic has 1 to",
+        ),
+        (
+            lambda: untyped.create_topic("x", key="STRING", partitions=1.5),
+            InvalidConfig,
+            r"^partitions=1\.5: a topic has 1 to",
+        ),
+        (
+            lambda: untyped.create_topic("x", key="STRING", config=["a=b"]),
+            InvalidConfig,
+            r"^\['a=b'\] are no settings: they are a dict",
+        ),
         (lambda: untyped.configure("a=b"), InvalidConfig, r"^'a=b' are no settings"),
         (lambda: orders.configure(["a=b"]), InvalidConfig, r"^\['a=b'\] are no settings"),
         (lambda: orders.configure(value=5), InvalidConfig, r"^value: 5 is no type"),
-        (lambda: orders.append(RECORD, expected_offset="0:3"), InvalidRequest, r"^expected_offset='0:3': it is a dict of partition"),
-        (lambda: orders.append(RECORD, expected_offset={"0": 3}), InvalidRequest, r"^expected_offset={'0': 3}: it is a dict of partition"),
+        (
+            lambda: orders.append(RECORD, expected_offset="0:3"),
+            InvalidRequest,
+            r"^expected_offset='0:3': it is a dict of partition",
+        ),
+        (
+            lambda: orders.append(RECORD, expected_offset={"0": 3}),
+            InvalidRequest,
+            r"^expected_offset={'0': 3}: it is a dict of partition",
+        ),
         (lambda: orders.append(RECORD, token=7), InvalidRequest, r"^token=7: it is a text"),
         (lambda: orders.append(RECORD, epoch="1"), InvalidRequest, r"^epoch='1': it is a whole number\.$"),
         (lambda: orders.append(RECORD, token="\udcff"), InvalidRequest, r"^A token is a text of 1 to 1024 octets\.$"),
@@ -68,14 +88,30 @@ def test_arguments_of_a_wrong_type_are_refused_by_name(lake: Lake, tmp_path: Pat
             )
             for wrong in (0, "5", None, 1.5)
         ],
-        (lambda: orders.load(file, identity="x", problems=0), InvalidRequest, r"^problems=0: it is a whole number, at least 1\.$"),
-        (lambda: orders.append(stream), InvalidRequest, r"^append takes no streaming frame: append each batch of it, in foreachBatch"),
+        (
+            lambda: orders.load(file, identity="x", problems=0),
+            InvalidRequest,
+            r"^problems=0: it is a whole number, at least 1\.$",
+        ),
+        (
+            lambda: orders.append(stream),
+            InvalidRequest,
+            r"^append takes no streaming frame: append each batch of it, in foreachBatch",
+        ),
         (lambda: orders.append(table, format=5), InvalidRequest, r"^There is no file format 5\."),
-        (lambda: orders.append(table, encoding=None), InvalidRequest, r"^encoding=None: there is no such encoding of text"),
+        (
+            lambda: orders.append(table, encoding=None),
+            InvalidRequest,
+            r"^encoding=None: there is no such encoding of text",
+        ),
         (lambda: orders.append(table, delimiter=None), InvalidRequest, r"^delimiter=None: it is one character"),
         (lambda: orders.append(table, null=0), InvalidRequest, r"^null is the text that means NULL; 0 is none\.$"),
         (lambda: orders.merge(max_records=0), InvalidRequest, r"^max_records=0: it is a whole number, at least 1\.$"),
-        (lambda: orders.merge(max_records="9"), InvalidRequest, r"^max_records='9': it is a whole number, at least 1\.$"),
+        (
+            lambda: orders.merge(max_records="9"),
+            InvalidRequest,
+            r"^max_records='9': it is a whole number, at least 1\.$",
+        ),
         (lambda: orders.snapshot(2026), InvalidRequest, r"^2026 is no name of a snapshot"),
         (lambda: orders.latest(at=-1), InvalidRequest, r"^at=-1 is neither a version"),
         (lambda: orders.latest(at=True), InvalidRequest, r"^at=True is neither a version"),
@@ -100,7 +136,11 @@ def test_arguments_of_a_wrong_type_are_refused_by_name(lake: Lake, tmp_path: Pat
         (lambda: native.read(limit="5"), InvalidRequest, r"^limit='5': it is a whole number, at least 0\.$"),
         (lambda: native.read().limit(None), InvalidRequest, r"^limit=None: it is a whole number, at least 0\.$"),
         (lambda: native.describe_snapshot(5), InvalidRequest, r"^snapshot=5: it is a text\.$"),
-        (lambda: orders.read(since=orders.start(), max_records=0), InvalidRequest, r"^max_records=0: it is a whole number, at least 1\.$"),
+        (
+            lambda: orders.read(since=orders.start(), max_records=0),
+            InvalidRequest,
+            r"^max_records=0: it is a whole number, at least 1\.$",
+        ),
     ]
     for call, kind, message in refused:
         with pytest.raises(kind, match=message):

@@ -36,7 +36,10 @@ def test_the_value_widens_and_old_records_read_nulls(lake: Lake) -> None:
     topic.append([{"key": {"id": 2}, "value": {"a": 2**40, "inner": {"x": 2, "y": "z"}, "b": "new"}}])
     lake.topic("t").merge()
 
-    rows = {row["id"]: (row["a"], row["inner"]["x"], row["inner"]["y"], row["b"]) for row in lake.topic("t").latest().collect()}
+    rows = {
+        row["id"]: (row["a"], row["inner"]["x"], row["inner"]["y"], row["b"])
+        for row in lake.topic("t").latest().collect()
+    }
     assert rows == {1: (1, 1, None, None), 2: (2**40, 2, "z", "new")}
 
 
@@ -163,7 +166,10 @@ def test_of_two_creations_the_first_log_says_what_the_topic_is(lake: Lake) -> No
     assert [tuple(row)[:2] for row in topic.latest().collect()] == [("a", "b")]
     assert topic.verify().ok
     stored = table_properties.read(lake.spark, topic.silver) or {}
-    assert (stored[table_properties.IDENTITY], stored["delta.logRetentionDuration"]) == (topic.uuid, "interval 2592000 seconds")
+    assert (stored[table_properties.IDENTITY], stored["delta.logRetentionDuration"]) == (
+        topic.uuid,
+        "interval 2592000 seconds",
+    )
 
 
 @pytest.mark.usefixtures("impatient")

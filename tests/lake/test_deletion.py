@@ -33,7 +33,11 @@ def test_a_deletion_that_is_cut_off_is_finished_by_the_next_writer(lake: Lake, m
         topic.append([{"key": "a", "value": "1"}])
         with monkeypatch.context() as patch, pytest.raises(Cut):
             remove = delete.remove
-            patch.setattr(delete, "remove", lambda spark, path, remove=remove: cut() if path.endswith("bronze") else remove(spark, path))
+            patch.setattr(
+                delete,
+                "remove",
+                lambda spark, path, remove=remove: cut() if path.endswith("bronze") else remove(spark, path),
+            )
             lake.delete_topic(name)
         assert (Path(topic.bronze.path or "").exists(), Path(topic.silver.path or "").exists()) == (True, False)
         assert topic.read().count() == 1, "reading verbs do not write"
@@ -53,7 +57,9 @@ def test_a_deletion_that_is_cut_off_is_finished_by_the_next_writer(lake: Lake, m
 
 
 @pytest.mark.long
-def test_writers_under_way_make_nothing_of_a_topic_that_is_deleted_meanwhile(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_writers_under_way_make_nothing_of_a_topic_that_is_deleted_meanwhile(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A rebuild, a merge and an append that were about to commit: no table appears, the name can be used again."""
     for module, name, write in (
         (upsert.tables, "overwrite", lambda topic: topic.merge(rebuild=True)),
@@ -84,9 +90,13 @@ def test_writers_under_way_make_nothing_of_a_topic_that_is_deleted_meanwhile(lak
 
 
 @pytest.mark.soak
-def test_the_slower_of_two_deletions_leaves_a_topic_that_was_made_since(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_slower_of_two_deletions_leaves_a_topic_that_was_made_since(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Before it announces, before it drops, between two tables; and a writer that finishes a deletion."""
-    for number, (step, by) in enumerate((("require_droppable", "delete"), ("drop", "delete"), ("remove", "delete"), ("drop", "append"))):
+    for number, (step, by) in enumerate(
+        (("require_droppable", "delete"), ("drop", "delete"), ("remove", "delete"), ("drop", "append"))
+    ):
         name = f"t{number}"
         topic = lake.create_topic(name, key="STRING", value="STRING")
         topic.append([{"key": "old", "value": "1"}])
@@ -96,7 +106,9 @@ def test_the_slower_of_two_deletions_leaves_a_topic_that_was_made_since(lake: La
                 lake.delete_topic(name)
         original, seen = getattr(delete, step), []
 
-        def later(*given: Any, name: str = name, step: str = step, original: Any = original, seen: list[int] = seen) -> Any:
+        def later(
+            *given: Any, name: str = name, step: str = step, original: Any = original, seen: list[int] = seen
+        ) -> Any:
             first, done = not seen, None
             seen.append(1)
             if step == "remove":
@@ -135,7 +147,9 @@ def test_a_topic_whose_log_is_lost_is_not_made_anew_over_what_is_left(lost: str,
     shutil.move(Path(again.root, "t", lost), tmp_path / "lost")
     before = sorted(Path(again.root, "t").rglob("*"))
     for _ in range(2):
-        with pytest.raises(Damaged, match="the Delta log of .*/bronze is gone, and what it held is not: .*silver.*delete_topic removes"):
+        with pytest.raises(
+            Damaged, match="the Delta log of .*/bronze is gone, and what it held is not: .*silver.*delete_topic removes"
+        ):
             again.create_topic("t", key="STRING", value="STRING")
     assert sorted(Path(again.root, "t").rglob("*")) == before
     if lost == "bronze":

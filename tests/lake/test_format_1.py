@@ -32,7 +32,11 @@ def old(spark: SparkSession, tmp_path: Path, clock: Clock) -> Lake:
 
 
 def order(number: int, status: str | None, at: str) -> dict[str, Any]:
-    return {"key": {"order_id": number, "region": "eu"}, "value": {"status": status, "updated_at": at}, "partition": number % 3}
+    return {
+        "key": {"order_id": number, "region": "eu"},
+        "value": {"status": status, "updated_at": at},
+        "partition": number % 3,
+    }
 
 
 def statuses(topic: Topic) -> dict[tuple[int, str], str]:

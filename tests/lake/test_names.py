@@ -35,11 +35,16 @@ def schema(lake: Lake) -> str:
 
 def test_fields_may_be_called_like_lakelogs_own_columns(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("t", key="url STRING", value=", ".join(f"{name} DOUBLE" for name in FIELDS))
-    rows = [{"url": f"k{number}", **{name: number * 10.0 + place for place, name in enumerate(FIELDS)}} for number in range(3)]
+    rows = [
+        {"url": f"k{number}", **{name: number * 10.0 + place for place, name in enumerate(FIELDS)}}
+        for number in range(3)
+    ]
     frame = lake.spark.createDataFrame([tuple(row.values()) for row in rows[:1]], list(rows[0]))
     text = "\n".join(",".join(map(str, row.values())) for row in rows[1:2])
     (tmp_path / "in.csv").write_text(",".join(rows[0]) + "\n" + text + "\n")
-    lake.spark.createDataFrame([tuple(row.values()) for row in rows[2:]], list(rows[0])).write.parquet(str(tmp_path / "in"))
+    lake.spark.createDataFrame([tuple(row.values()) for row in rows[2:]], list(rows[0])).write.parquet(
+        str(tmp_path / "in")
+    )
 
     topic.append(frame)
     topic.append(str(tmp_path / "in.csv"))
@@ -54,7 +59,11 @@ def test_values_that_spark_takes_for_secrets_are_read_as_they_are(lake: Lake) ->
     settings = {"compaction.strategy": "header", "compaction.strategy.header": "token_seq"}
     topic = lake.create_topic("url_tokens", key="hourly STRING", value="password STRING", config=settings)
     again = Lake(lake.spark, lake.root, clock=lake.clock).topic("url_tokens")
-    assert (again.uuid, again.rule.header, str(again.types.key.simpleString())) == (topic.uuid, "token_seq", "struct<hourly:string>")
+    assert (again.uuid, again.rule.header, str(again.types.key.simpleString())) == (
+        topic.uuid,
+        "token_seq",
+        "struct<hourly:string>",
+    )
     newer = {"key": {"hourly": "a"}, "value": {"password": "x"}, "headers": [["token_seq", 2]]}
     again.append([newer, {**newer, "headers": [["token_seq", 1]]}])
     assert (again.merge().late, lake.topics()) == (1, ["url_tokens"])
@@ -72,9 +81,11 @@ def test_files_are_read_by_exactly_their_names(lake: Lake, tmp_path: Path) -> No
     (tmp_path / "d.parquet").write_bytes(b"no Parquet")
     before = versions(lake.root, "t")
     for name, form, says in (
-        ("_b.ndjson", None, "names begin with _"), ("f.ndjson._COPYING_", "ndjson", "end in ._COPYING_"),
-        ("c.ndjson.gz", None, "cannot be read"), ("d.parquet", None, "d.parquet"),
-    ):  # fmt: skip
+        ("_b.ndjson", None, "names begin with _"),
+        ("f.ndjson._COPYING_", "ndjson", "end in ._COPYING_"),
+        ("c.ndjson.gz", None, "cannot be read"),
+        ("d.parquet", None, "d.parquet"),
+    ):
         with pytest.raises(InvalidRequest, match=says):
             topic.append(str(tmp_path / name), format=form)
     assert versions(lake.root, "t") == before
@@ -83,11 +94,17 @@ def test_files_are_read_by_exactly_their_names(lake: Lake, tmp_path: Path) -> No
     assert sorted(row["key"] for row in topic.read().collect()) == ["mine", "of a partition"]
 
 
-def test_a_relative_folder_is_a_root_wherever_its_slash_stands(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_relative_folder_is_a_root_wherever_its_slash_stands(
+    lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     assert [Lake(lake.spark, root).root for root in ("lake/", "./lake", "a/../lake", "s3a://bucket/lake/", "lake")] == [
-        str(tmp_path / "lake"), str(tmp_path / "lake"), str(tmp_path / "lake"), "s3a://bucket/lake", "lake",
-    ]  # fmt: skip
+        str(tmp_path / "lake"),
+        str(tmp_path / "lake"),
+        str(tmp_path / "lake"),
+        "s3a://bucket/lake",
+        "lake",
+    ]
     # What a creation leaves that was cut off at once is no reason not to create.
     runs = tmp_path / "lake" / "_lakelog" / "runs"
     (runs / "_delta_log").mkdir(parents=True)
@@ -95,7 +112,9 @@ def test_a_relative_folder_is_a_root_wherever_its_slash_stands(lake: Lake, tmp_p
 
 
 def test_type_names_within_field_names_are_no_types(lake: Lake) -> None:
-    topic = lake.create_topic("t", key="variant_id BIGINT, roadmap_id STRING, array_size INT", value="interval_days INT, collated STRING")
+    topic = lake.create_topic(
+        "t", key="variant_id BIGINT, roadmap_id STRING, array_size INT", value="interval_days INT, collated STRING"
+    )
     assert topic.types.key.names == ["variant_id", "roadmap_id", "array_size"]
 
 
@@ -123,19 +142,35 @@ def test_a_catalog_is_read_by_spark_without_a_word(
     orders = Lake(lake.spark, schema, clock=lake.clock).create_topic("orders", key="STRING", value="INT")
     orders.append([{"key": "a", "value": 1}])
     orders.merge()
-    (tmp_path / "lakelog.toml").write_text(f'root = "{schema}"\n[session.config]\n"spark.sql.catalogImplementation" = "hive"\n')
+    (tmp_path / "lakelog.toml").write_text(
+        f'root = "{schema}"\n[session.config]\n"spark.sql.catalogImplementation" = "hive"\n'
+    )
     monkeypatch.chdir(tmp_path)
-    verbs = ("topic list", "topic describe orders", "lake describe", "status", "latest orders", "read orders", "lag", "snapshot list")
+    verbs = (
+        "topic list",
+        "topic describe orders",
+        "lake describe",
+        "status",
+        "latest orders",
+        "read orders",
+        "lag",
+        "snapshot list",
+    )
     for verb in verbs:
         answers = [cli(f"{verb}{engine}") for engine in ("", " --engine spark")]
         assert [(one.code, one.err) for one in answers] == [(0, "")] * 2, verb
         assert answers[0].out == answers[1].out != "" or verb == "status"
         refused = cli(f"{verb} --engine native")
         assert (refused.code, refused.out) == (2, "")
-        assert f"{schema} cannot be read without Spark: a catalog is known to Spark alone. Ask with --engine spark." in refused.err
+        assert (
+            f"{schema} cannot be read without Spark: a catalog is known to Spark alone. Ask with --engine spark."
+            in refused.err
+        )
     assert cli("read orders --format json").out.startswith('{"key": "a", "value": 1, ')
     shell = cli("shell", stdin="topic list\nSELECT value + 1 AS n FROM orders;\n")
-    assert (shell.code, shell.out.split()[0], shell.out.split()[-1], shell.err) == (0, "orders", "2", ""), "its queries are Spark's"
+    assert (shell.code, shell.out.split()[0], shell.out.split()[-1], shell.err) == (0, "orders", "2", ""), (
+        "its queries are Spark's"
+    )
     assert "a catalog is known to Spark alone" in cli(["sql", "SELECT 1", "--engine", "duckdb"]).err
 
 

@@ -155,4 +155,6 @@ def test_a_snapshot_is_asked_however_old_it_is(lake: Lake) -> None:
     topic.append([{"key": "a", "value": "2"}])
     topic.merge()
     asked = lake.sql("SELECT value FROM t", at=taken.id)
-    assert [row["value"] for row in asked.collect()] == [row["value"] for row in topic.latest(taken.id).collect()] == ["1"]
+    assert (
+        [row["value"] for row in asked.collect()] == [row["value"] for row in topic.latest(taken.id).collect()] == ["1"]
+    )

@@ -59,7 +59,12 @@ def test_a_command_leaves_nothing_where_it_runs(tmp_path: Path) -> None:
     environment |= {"PYTHONPATH": str(repository), "TMPDIR": str(tmp_path)}
     (tmp_path / "here").mkdir()
     done = subprocess.run(
-        [sys.executable, "-c", lines], cwd=tmp_path / "here", env=environment, capture_output=True, text=True, check=False
+        [sys.executable, "-c", lines],
+        cwd=tmp_path / "here",
+        env=environment,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     assert done.returncode == 0, done.stderr
     assert list((tmp_path / "here").iterdir()) == []

@@ -62,9 +62,11 @@ def test_columns_that_another_process_added_are_shown_by_a_topic_that_was_open(l
     opened = [lake.topic("t") for _ in range(6)]
     topic.configure(value="v INT, more STRING")
     verbs: list[Callable[[Topic], list[str]]] = [
-        lambda one: one.latest().columns, lambda one: one.latest(at=0).columns, lambda one: one.deleted().columns,
+        lambda one: one.latest().columns,
+        lambda one: one.latest(at=0).columns,
+        lambda one: one.deleted().columns,
         lambda one: one.to_arrow().column_names,
-    ]  # fmt: skip
+    ]
     shown = ["key", "v", "more", "_partition", "_offset", "_timestamp", "_version"]
     assert [columns(one) for one, columns in zip(opened, verbs, strict=False)] == [shown] * 4
     assert [field.name for field in cast(StructType, opened[4].rows().schema["value"].dataType)] == ["v", "more"]
@@ -128,7 +130,11 @@ def test_silver_restored_to_before_a_change_of_types_follows_again(lake: Lake) -
     assert live(topic, "note") == {"a": None, "b": None}
     topic.append([order("b", 2**41, note="y")])
     assert topic.merge().records == 2
-    assert (live(topic), live(topic, "note"), topic.verify().problems) == ({"a": 2**40, "b": 2**41}, {"a": "x", "b": "y"}, [])
+    assert (live(topic), live(topic, "note"), topic.verify().problems) == (
+        {"a": 2**40, "b": 2**41},
+        {"a": "x", "b": "y"},
+        [],
+    )
 
 
 def test_fields_with_names_that_sql_quotes_are_added_at_any_depth(lake: Lake) -> None:
@@ -137,7 +143,9 @@ def test_fields_with_names_that_sql_quotes_are_added_at_any_depth(lake: Lake) ->
     topic.merge()
     added = "`a-b` STRUCT<c: INT, `d.e`: ARRAY<STRUCT<`x-y`: INT>>>, more STRUCT<`x-y`: INT, `select`: MAP<STRING, STRUCT<`1`: INT>>>"
     topic.configure(value=f"v INT, {added}")
-    topic.append([order("b", 2, **{"a-b": {"c": 1, "d.e": [{"x-y": 7}]}, "more": {"x-y": 8, "select": {"m": {"1": 9}}}})])
+    topic.append(
+        [order("b", 2, **{"a-b": {"c": 1, "d.e": [{"x-y": 7}]}, "more": {"x-y": 8, "select": {"m": {"1": 9}}}})]
+    )
     assert topic.merge().inserted == 1
     assert topic.status().intent is None
     found = {row["key"]: (row["a-b"], row["more"]) for row in topic.latest().collect()}
@@ -169,7 +177,9 @@ def test_a_log_that_begins_above_0_is_like_any_other(lake: Lake, monkeypatch: py
         patch.setattr(create.bronze, "create", lambda *given, **more: write(*given, **more, origins={0: 100, 1: 7}))
         topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     assert (topic.ends(), topic.status().partitions[0].log_start_offset) == ({0: 100, 1: 7}, 100)
-    assert topic.append([{"key": "a", "value": "1", "partition": 0}], expected_offset={0: 100, 1: 7}).offsets == {0: (100, 101)}
+    assert topic.append([{"key": "a", "value": "1", "partition": 0}], expected_offset={0: 100, 1: 7}).offsets == {
+        0: (100, 101)
+    }
     merged = topic.merge()
     assert (merged.from_offsets, merged.to_offsets, merged.inserted) == ({0: 100, 1: 7}, {0: 101, 1: 7}, 1)
     topic.append([{"key": "a", "value": "2", "partition": 0}, {"key": "b", "value": "1", "partition": 1}])
@@ -182,7 +192,9 @@ def test_a_log_that_begins_above_0_is_like_any_other(lake: Lake, monkeypatch: py
 
 
 @pytest.mark.soak
-def test_of_two_changes_of_types_at_once_the_second_is_judged_by_the_first(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_of_two_changes_of_types_at_once_the_second_is_judged_by_the_first(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     topic = lake.create_topic("t", key="STRING", value="v INT")
     topic.append([{"key": "a", "value": {"v": 1}}])
     with monkeypatch.context() as patch:
@@ -198,11 +210,16 @@ def test_of_two_changes_of_types_at_once_the_second_is_judged_by_the_first(lake:
     topic.append([{"key": "d", "value": {"v": 1 << 40, "f": 5}}])
     topic.merge()
     assert {row["key"]: (row["v"], row["g"], row["f"]) for row in topic.latest().collect()} == {
-        "a": (1, None, None), "b": (1, 2, None), "c": (3, None, None), "d": (1 << 40, None, 5),
-    }  # fmt: skip
+        "a": (1, None, None),
+        "b": (1, 2, None),
+        "c": (3, None, None),
+        "d": (1 << 40, None, 5),
+    }
     # One that an earlier lakelog began and that can never be done: it is given up.
     end = log_end(topic.log)
-    impossible = Intent("configure", "x", {"value": StructType().add("value", StructType().add("v", LongType())).jsonValue()})
+    impossible = Intent(
+        "configure", "x", {"value": StructType().add("value", StructType().add("v", LongType())).jsonValue()}
+    )
     states = {index: tail.state.next("x", intent=impossible) for index, tail in end.tails.items()}
     assert change_state(topic.log, end, states, "intent", now=0)
     with pytest.raises(InvalidConfig, match="is missing"):

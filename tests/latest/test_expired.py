@@ -28,7 +28,10 @@ def cleaned(topic: Topic, times: int = 1) -> None:
 def timed(topic: Topic, **values: tuple[int, str | None]) -> None:
     """Append values, or deletes, at times."""
     topic.append(
-        [{"key": key, "timestamp": at, **({"value": value} if value else {"tombstone": True})} for key, (at, value) in values.items()]
+        [
+            {"key": key, "timestamp": at, **({"value": value} if value else {"tombstone": True})}
+            for key, (at, value) in values.items()
+        ]
     )
 
 
@@ -70,9 +73,13 @@ def test_a_key_that_lives_again_after_its_delete_was_forgotten_is_not_wrong(lake
     assert topic.verify().problems == ["1 rows of silver differ from their record in the log"]
 
 
-def test_a_delete_that_a_clean_took_out_of_the_log_alone_still_stands(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_delete_that_a_clean_took_out_of_the_log_alone_still_stands(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A clean is cut off between its two commits, and a late record of the key is in the log."""
-    topic = lake.create_topic("t", key="STRING", value="STRING", config={**VERSIONED, "tombstone.version.retention.ms": -1})
+    topic = lake.create_topic(
+        "t", key="STRING", value="STRING", config={**VERSIONED, "tombstone.version.retention.ms": -1}
+    )
     timed(topic, k=(10, "10"), a=(1, "1"))
     timed(topic, k=(20, None))
     cleaned(topic)

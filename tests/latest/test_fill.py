@@ -20,7 +20,11 @@ RULES: dict[str, dict[str, Any]] = {
     "offset": {},
     "timestamp": {"compaction.strategy": "timestamp"},
     "header": {"compaction.strategy": "header", "compaction.strategy.header": "seq"},
-    "barrier": {"compaction.strategy": "column", "compaction.strategy.column": "version", "tombstone.unversioned": "win_by_offset"},
+    "barrier": {
+        "compaction.strategy": "column",
+        "compaction.strategy.column": "version",
+        "tombstone.unversioned": "win_by_offset",
+    },
 }
 COLUMN = RULES["barrier"]
 
@@ -32,17 +36,28 @@ def history(seed: int, keys: int, records: int) -> list[dict[str, Any]]:
     for number in range(records):
         version = chance.choice([None, *range(6)])
         seq = chance.choice([version, version, {"hex": "00"}])
-        found.append({
-            "key": f"k{chance.randrange(keys)}", "partition": chance.randrange(2), "value": {"version": version, "payload": f"v{number}"},
-            "headers": [] if seq is None else [["seq", seq]], "timestamp": 1_700_000_000_000 + chance.randrange(5),
-            "tombstone": chance.random() < 0.25,
-        })  # fmt: skip
+        found.append(
+            {
+                "key": f"k{chance.randrange(keys)}",
+                "partition": chance.randrange(2),
+                "value": {"version": version, "payload": f"v{number}"},
+                "headers": [] if seq is None else [["seq", seq]],
+                "timestamp": 1_700_000_000_000 + chance.randrange(5),
+                "tombstone": chance.random() < 0.25,
+            }
+        )
     return found
 
 
-@pytest.mark.parametrize("rule", [pytest.param(rule, marks=[] if rule == "barrier" else pytest.mark.long) for rule in RULES])
-def test_it_finds_the_winners_and_counts_of_the_ordinary_fold(lake: Lake, monkeypatch: pytest.MonkeyPatch, rule: str) -> None:
-    topic = lake.create_topic("t", key="STRING", value="version BIGINT, payload STRING", partitions=2, config=RULES[rule])
+@pytest.mark.parametrize(
+    "rule", [pytest.param(rule, marks=[] if rule == "barrier" else pytest.mark.long) for rule in RULES]
+)
+def test_it_finds_the_winners_and_counts_of_the_ordinary_fold(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch, rule: str
+) -> None:
+    topic = lake.create_topic(
+        "t", key="STRING", value="version BIGINT, payload STRING", partitions=2, config=RULES[rule]
+    )
     # Many keys with one record; then keys with many records.
     topic.append(history(1, keys=60, records=60))
     first, middle = dict.fromkeys(range(2), 0), topic.ends()
@@ -50,12 +65,16 @@ def test_it_finds_the_winners_and_counts_of_the_ordinary_fold(lake: Lake, monkey
 
     def found(how: Any, start: dict[int, int], ends: dict[int, int]) -> tuple[Any, list[Any]]:
         compared = how(start, ends)
-        rows = compared.changes.select("bucket", "partition", "key", "value", "version", "offset", "tombstone", "timestamp", "epoch")
+        rows = compared.changes.select(
+            "bucket", "partition", "key", "value", "version", "offset", "tombstone", "timestamp", "epoch"
+        )
         return compared.counts, sorted(rows.collect(), key=lambda row: (row["partition"], row["key"]))
 
     version = tables.history(lake.spark, topic.bronze, 1)[0]["version"]
     for start, ends in ((first, middle), (middle, topic.ends()), (first, topic.ends())):
-        expected = found(lambda low, high: compare(topic.log, fold.fold(topic.log, low, high, version), None), start, ends)
+        expected = found(
+            lambda low, high: compare(topic.log, fold.fold(topic.log, low, high, version), None), start, ends
+        )
         assert sum(counts["records"] for counts in expected[0].values()) == sum(ends.values()) - sum(start.values())
         for broadcast in (fill.BROADCAST, 30, 0):
             monkeypatch.setattr(fill, "BROADCAST", broadcast)

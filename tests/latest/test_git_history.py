@@ -23,7 +23,9 @@ if TYPE_CHECKING:
 DATA = Path(__file__).parent.parent / "data" / "git-history"
 TYPES = {"key": "STRING", "value": "commit STRING, blob STRING, mode STRING"}
 NAMES = ("requests", "kafka")
-SHORT, LONG = (pytest.param(name, id=name, marks=mark) for name, mark in (("requests", ()), ("kafka", pytest.mark.long)))
+SHORT, LONG = (
+    pytest.param(name, id=name, marks=mark) for name, mark in (("requests", ()), ("kafka", pytest.mark.long))
+)
 REPOSITORIES = [SHORT, LONG]
 # The long suite merges the long history in ten steps; at once, and shuffled, it takes two minutes each: that is soak.
 LONGEST = pytest.param("kafka", id="kafka", marks=pytest.mark.soak)
@@ -95,7 +97,10 @@ def test_the_latest_rows_are_gits_trees_merged_in_ten_uneven_steps(repository: s
     history = _history(repository)
     topic = lake.create_topic("files", partitions=len(history.points), **TYPES)
     for low, high in zip(UNEVEN, UNEVEN[1:], strict=False):
-        pieces = {index: history.records[count * low // 100 : count * high // 100] for index, (count, _) in enumerate(history.points)}
+        pieces = {
+            index: history.records[count * low // 100 : count * high // 100]
+            for index, (count, _) in enumerate(history.points)
+        }
         _append(topic, tmp_path, {index: piece for index, piece in pieces.items() if piece})
         _merge_twice(lake, topic)
     assert _trees(topic) == {index: tree for index, (_, tree) in enumerate(history.points)}
@@ -145,7 +150,9 @@ def test_under_timestamp_the_result_is_that_of_plain_python(repository: str, lak
 
 
 @pytest.mark.parametrize("repository", [pytest.param("requests", id="requests", marks=pytest.mark.long), LONGEST])
-def test_a_shuffled_history_with_its_line_numbers_as_versions_gives_the_same_trees(repository: str, lake: Lake, tmp_path: Path) -> None:
+def test_a_shuffled_history_with_its_line_numbers_as_versions_gives_the_same_trees(
+    repository: str, lake: Lake, tmp_path: Path
+) -> None:
     """Under ``header`` the order of arrival is nothing: the line number in a header puts every record in its place again."""
     history = _history(repository)
     chance = random.Random(20260506)
@@ -153,7 +160,9 @@ def test_a_shuffled_history_with_its_line_numbers_as_versions_gives_the_same_tre
     topic = lake.create_topic("files", partitions=len(history.points), config=config, **TYPES)
     shuffled = {}
     for index, (count, _) in enumerate(history.points):
-        shuffled[index] = [{**record, "headers": [["line", number]]} for number, record in enumerate(history.records[:count])]
+        shuffled[index] = [
+            {**record, "headers": [["line", number]]} for number, record in enumerate(history.records[:count])
+        ]
         chance.shuffle(shuffled[index])
     for third in range(3):
         _append(topic, tmp_path, {index: records[third::3] for index, records in shuffled.items()})

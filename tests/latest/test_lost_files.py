@@ -38,9 +38,13 @@ def test_a_lost_file_is_named_and_the_latest_table_is_written_anew(lake: Lake, c
     for verb in verbs:
         with pytest.raises(Damaged, match="run merge with rebuild once") as refused:
             verb()
-        assert f"{lost} is missing. A file of the table is missing or broken: put it back from a copy" in str(refused.value)
+        assert f"{lost} is missing. A file of the table is missing or broken: put it back from a copy" in str(
+            refused.value
+        )
     for command in ("merge", "verify", "latest --engine spark"):
-        answer = cli(f"--root {lake.root} {command.replace(' ', ' orders ', 1) if ' ' in command else f'{command} orders'}")
+        answer = cli(
+            f"--root {lake.root} {command.replace(' ', ' orders ', 1) if ' ' in command else f'{command} orders'}"
+        )
         assert (answer.code, "run `lakelog merge orders --rebuild` once" in answer.err) == (70, True), answer
     assert topic.merge(rebuild=True).inserted == 3
     assert topic.verify().ok
@@ -113,7 +117,10 @@ def test_a_lost_file_is_named_where_no_snapshot_can_prove_the_latest_table(lake:
     topic.append([{"key": key, "value": "2"} for key in "ab"])
     topic.merge()
     old = set(aside.rglob("*.parquet"))
-    current = {Path(unquote(urlparse(one).path)).name for one in topic.spark.sql(f"SELECT * FROM {topic.silver.sql()}").inputFiles()}
+    current = {
+        Path(unquote(urlparse(one).path)).name
+        for one in topic.spark.sql(f"SELECT * FROM {topic.silver.sql()}").inputFiles()
+    }
     for file in old:
         if file.name not in current and "_delta_log" not in str(file):
             Path(folder, file.relative_to(aside)).unlink()
@@ -145,14 +152,20 @@ def test_a_version_whose_files_are_gone_is_not_found_by_either_engine(
     newest = topic.merge().version
     lose(lake, "silver")
     root = ["--root", lake.root]
-    for at, code, name in (("first", 5, "SNAPSHOT_NOT_FOUND"), (str(older), 5, "SNAPSHOT_NOT_FOUND"), (str(newest), 70, "DAMAGED")):
+    for at, code, name in (
+        ("first", 5, "SNAPSHOT_NOT_FOUND"),
+        (str(older), 5, "SNAPSHOT_NOT_FOUND"),
+        (str(newest), 70, "DAMAGED"),
+    ):
         for command in (["latest", "orders"], ["latest", "orders", "--deleted"]):
             for engine in ("spark", "native"):
                 answer = cli([*root, *command, "--at", at, "--engine", engine])
                 assert (answer.code, f"({name})" in answer.err) == (code, True), (at, command, engine, answer)
                 assert code == 70 or f"files of version {older} were removed" in answer.err, answer
         for engine in ("spark", "duckdb"):
-            answer = cli([*root, "sql", "--at", at, "--engine", engine, "SELECT count(key) AS n, max(value) AS v FROM orders"])
+            answer = cli(
+                [*root, "sql", "--at", at, "--engine", engine, "SELECT count(key) AS n, max(value) AS v FROM orders"]
+            )
             assert (answer.code, f"({name})" in answer.err) == (code, True), (at, engine, answer)
     with pytest.raises(NotFound, match=f"files of version {older} were removed") as refused:
         topic.to_arrow("first")
@@ -198,20 +211,33 @@ def test_what_the_newest_version_needs_as_well_is_damage_at_every_point(lake: La
     (lost,) = [file for file in data_files(Path(lake.root, "orders", "silver")) if is_of(topic, file, older)]
     lost.unlink()
     asked = [["latest", "orders", "--at", str(older)], ["sql", "--at", str(older), "SELECT * FROM orders"]]
-    commands = [[*one, "--engine", engine] for one in asked for engine in ("spark", "native" if one[0] == "latest" else "duckdb")]
-    for command in (*commands, ["snapshot", "diff", "orders", str(older), "now"], ["snapshot", "diff", "orders", str(older), str(older)]):
+    commands = [
+        [*one, "--engine", engine]
+        for one in asked
+        for engine in ("spark", "native" if one[0] == "latest" else "duckdb")
+    ]
+    for command in (
+        *commands,
+        ["snapshot", "diff", "orders", str(older), "now"],
+        ["snapshot", "diff", "orders", str(older), str(older)],
+    ):
         answer = cli(["--root", lake.root, *command])
         assert (answer.code, f"{lost.name} is missing" in answer.err) == (70, True), (command, answer)
 
 
 def is_of(topic: Topic, file: Path, version: int) -> bool:
     """Whether a data file of records, below a folder of a bucket of them, belongs to a version of silver and the newest one."""
-    rows = [topic.spark.sql(f"SELECT * FROM {topic.silver.sql()}{at} WHERE bucket > -1") for at in (f" VERSION AS OF {version}", "")]
+    rows = [
+        topic.spark.sql(f"SELECT * FROM {topic.silver.sql()}{at} WHERE bucket > -1")
+        for at in (f" VERSION AS OF {version}", "")
+    ]
     return all(file.name in {address.rsplit("/", 1)[-1] for address in one.inputFiles()} for one in rows)
 
 
 @pytest.mark.long
-def test_a_deletion_vector_that_only_an_older_version_needs_is_no_damage(lake: Lake, cli: Callable[..., Answer]) -> None:
+def test_a_deletion_vector_that_only_an_older_version_needs_is_no_damage(
+    lake: Lake, cli: Callable[..., Answer]
+) -> None:
     """Spark names the data file, which is there."""
     topic = lake.create_topic("orders", key="STRING", value="STRING", config={"deletion.vectors": True})
     topic.append([{"key": str(number), "value": "1"} for number in range(500)])
@@ -229,9 +255,11 @@ def test_a_deletion_vector_that_only_an_older_version_needs_is_no_damage(lake: L
         file.unlink()
     older = versions[0]
     for command in (
-        ["latest", "orders", "--at", str(older), "--engine", "spark"], ["latest", "orders", "--at", str(older)],
-        ["snapshot", "diff", "orders", str(older), "now"], ["snapshot", "diff", "orders", str(older), str(versions[1])],
-    ):  # fmt: skip
+        ["latest", "orders", "--at", str(older), "--engine", "spark"],
+        ["latest", "orders", "--at", str(older)],
+        ["snapshot", "diff", "orders", str(older), "now"],
+        ["snapshot", "diff", "orders", str(older), str(versions[1])],
+    ):
         answer = cli(["--root", lake.root, *command])
         assert (answer.code, f"files of version {older} were removed" in answer.err) == (5, True), (command, answer)
     for command in (["latest", "orders", "--engine", "spark"], ["snapshot", "diff", "orders", str(versions[1]), "now"]):
@@ -240,5 +268,7 @@ def test_a_deletion_vector_that_only_an_older_version_needs_is_no_damage(lake: L
     # What cannot be said of another topic, whose name is part of this one's, stands in the way of nothing.
     other = lake.create_topic("order", key="STRING", value="STRING")
     lake.spark.sql(f"ALTER TABLE {other.bronze.sql()} SET TBLPROPERTIES ('lakelog.format' = '99')")
-    answer = cli(["--root", lake.root, "sql", "--engine", "spark", "--at", "with5", "SELECT count(key) AS n FROM orders"])
+    answer = cli(
+        ["--root", lake.root, "sql", "--engine", "spark", "--at", "with5", "SELECT count(key) AS n FROM orders"]
+    )
     assert (answer.code, f"files of version {older} were removed" in answer.err) == (5, True), answer

@@ -27,7 +27,10 @@ def records(*pairs: tuple[str, int]) -> list[dict[str, Any]]:
 
 def data_files(lake: Lake, version: int) -> dict[str, set[str]]:
     """The data files that a commit of silver added and removed, control rows' aside."""
-    actions = [json.loads(line) for line in Path(lake.root, "t", "silver", "_delta_log", f"{version:020}.json").read_text().splitlines()]
+    actions = [
+        json.loads(line)
+        for line in Path(lake.root, "t", "silver", "_delta_log", f"{version:020}.json").read_text().splitlines()
+    ]
     return {
         kind: {action[kind]["path"] for action in actions if kind in action and "bucket=-1" not in action[kind]["path"]}
         for kind in ("add", "remove")
@@ -36,7 +39,9 @@ def data_files(lake: Lake, version: int) -> dict[str, set[str]]:
 
 @pytest.mark.parametrize("vectors", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_a_merge_rewrites_what_changes_and_no_more(lake: Lake, vectors: bool) -> None:
-    topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", config={**COLUMN, "deletion.vectors": vectors})
+    topic = lake.create_topic(
+        "t", key="STRING", value="payload STRING, version BIGINT", config={**COLUMN, "deletion.vectors": vectors}
+    )
     topic.append(records(*[(f"k{index}", 100 + index) for index in range(50)]))
     first = topic.merge()
     assert (first.inserted, data_files(lake, first.version)["remove"]) == (50, set())
@@ -44,7 +49,9 @@ def test_a_merge_rewrites_what_changes_and_no_more(lake: Lake, vectors: bool) ->
     topic.append(records(*[(f"k{index}", 5) for index in range(50)]))
     late = topic.merge()
     assert late.late == 50
-    assert data_files(lake, late.version) == {"add": set(), "remove": set()}, "a batch that is late as a whole touched data files"
+    assert data_files(lake, late.version) == {"add": set(), "remove": set()}, (
+        "a batch that is late as a whole touched data files"
+    )
     assert topic.merge().version is None, "a merge with nothing to do made a commit"
 
     topic.append([*records(("k1", 500), ("new", 1)), {"key": "k2", "value": {"version": 600}, "tombstone": True}])
@@ -52,10 +59,14 @@ def test_a_merge_rewrites_what_changes_and_no_more(lake: Lake, vectors: bool) ->
     assert (merged.inserted, merged.updated, merged.deleted, merged.late) == (1, 1, 1, 0)
     touched = data_files(lake, merged.version)
     assert len(touched["remove"]) == 1
-    assert bool(touched["add"] & touched["remove"]) == vectors, "with deletion vectors the old file stays, without it is rewritten"
+    assert bool(touched["add"] & touched["remove"]) == vectors, (
+        "with deletion vectors the old file stays, without it is rewritten"
+    )
     assert {row["key"]: row["version"] for row in topic.latest().collect()} == {
-        **{f"k{index}": 100 + index for index in range(50) if index not in (1, 2)}, "k1": 500, "new": 1,
-    }  # fmt: skip
+        **{f"k{index}": 100 + index for index in range(50) if index not in (1, 2)},
+        "k1": 500,
+        "new": 1,
+    }
     assert topic.verify().problems == []
 
 
@@ -84,7 +95,9 @@ def test_a_merge_that_was_overtaken_writes_nothing(lake: Lake) -> None:
 @pytest.mark.long
 def test_winners_are_broadcast_only_while_what_they_carry_is_small(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """A million winners are few as numbers; as whole rows their octets decide, or the memory of the driver does."""
-    topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", config={**COLUMN, "deletion.vectors": True})
+    topic = lake.create_topic(
+        "t", key="STRING", value="payload STRING, version BIGINT", config={**COLUMN, "deletion.vectors": True}
+    )
     topic.append(records(*[(f"k{index}", 1) for index in range(20)]))
     topic.merge()
     monkeypatch.setattr(fold, "BROADCAST_OCTETS", 10_000)
@@ -93,7 +106,10 @@ def test_winners_are_broadcast_only_while_what_they_carry_is_small(lake: Lake, m
     def explained(source: Any, *given: Any, **more: Any) -> int | None:
         source.createOrReplaceTempView("source_of_merge")
         # So that Spark broadcasts nothing of its own accord.
-        with during(lake.spark, {"spark.sql.autoBroadcastJoinThreshold": "-1", "spark.sql.adaptive.autoBroadcastJoinThreshold": "-1"}):
+        with during(
+            lake.spark,
+            {"spark.sql.autoBroadcastJoinThreshold": "-1", "spark.sql.adaptive.autoBroadcastJoinThreshold": "-1"},
+        ):
             joined = f"SELECT * FROM {topic.silver.sql()} t JOIN source_of_merge s ON t.offset = s.match_offset"
             plans.append("BroadcastHashJoin" in lake.spark.sql(f"EXPLAIN {joined}").collect()[0][0])
         return merge(source, *given, **more)
@@ -152,7 +168,9 @@ def test_the_progress_a_commit_carries_is_that_of_the_control_rows(lake: Lake) -
         noted = progress(topic.log)
         assert noted.marks == stored(lake.spark, topic.silver).marks
         seen[noted.version] = noted.marks
-        topic.append([{**record, "partition": index % 2} for index, record in enumerate(records(("a", number), ("b", number)))])
+        topic.append(
+            [{**record, "partition": index % 2} for index, record in enumerate(records(("a", number), ("b", number)))]
+        )
         topic.merge(rebuild=number == 1)
     table_properties.change(lake.spark, topic.silver, {"a.user": "was here"})
     assert progress(topic.log).marks == stored(lake.spark, topic.silver).marks
@@ -165,7 +183,9 @@ def test_a_bitmap_holds_for_its_offsets_and_for_few_others(spark: Any) -> None:
     sets = [{-1}, {0}, {63, 64, 10**12}, set(range(0, 90_000, 7)), {-1, 2**62, *range(5_000, 5_300)}]
     every = sorted({*range(-1, 100_000), *sets[2], *sets[4]})
     frame = spark.createDataFrame([(offset,) for offset in every], "o BIGINT")
-    held = frame.selectExpr("o", *[f"{bitmap('o', offsets)} AS b{index}" for index, offsets in enumerate(sets)]).collect()
+    held = frame.selectExpr(
+        "o", *[f"{bitmap('o', offsets)} AS b{index}" for index, offsets in enumerate(sets)]
+    ).collect()
     for index, offsets in enumerate(sets):
         found = {row["o"] for row in held if row[f"b{index}"]}
         assert offsets <= found
@@ -199,9 +219,9 @@ def test_a_rebuild_keeps_the_partitioning(lake: Lake) -> None:
     topic.merge(rebuild=True)
     assert tables.partition_columns(lake.spark, topic.silver) == ("bucket",)
     identity = tables.identity(lake.spark, topic.silver)
-    lake.spark.read.table(topic.silver.sql()).write.format("delta").mode("overwrite").option("overwriteSchema", "true").saveAsTable(
-        topic.silver.sql()
-    )
+    lake.spark.read.table(topic.silver.sql()).write.format("delta").mode("overwrite").option(
+        "overwriteSchema", "true"
+    ).saveAsTable(topic.silver.sql())
     assert tables.partition_columns(lake.spark, topic.silver) == ()
     assert "silver" in topic.maintain().files, "as a whole, since it has no directories"
     topic.merge(rebuild=True)

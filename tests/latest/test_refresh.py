@@ -46,9 +46,15 @@ class Frame:
 
 VIEWS: dict[str, Any] = {}
 VERBS: list[Callable[[Opened], Any]] = [
-    lambda topic: topic.rows(), lambda topic: topic.rows(3), lambda topic: topic.latest(), lambda topic: topic.latest(3),
-    lambda topic: topic.deleted(), lambda topic: topic.deleted("kept"), lambda topic: topic.to_arrow(), lambda topic: topic.to_arrow(3),
-]  # fmt: skip
+    lambda topic: topic.rows(),
+    lambda topic: topic.rows(3),
+    lambda topic: topic.latest(),
+    lambda topic: topic.latest(3),
+    lambda topic: topic.deleted(),
+    lambda topic: topic.deleted("kept"),
+    lambda topic: topic.to_arrow(),
+    lambda topic: topic.to_arrow(3),
+]
 
 
 @pytest.fixture(autouse=True)

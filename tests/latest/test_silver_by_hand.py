@@ -21,7 +21,9 @@ CLEANED = {"min.cleanable.dirty.ratio": 0}
 
 
 def put(topic: Topic, **values: str | None) -> None:
-    topic.append([{"key": key, "value": value} if value else {"key": key, "tombstone": True} for key, value in values.items()])
+    topic.append(
+        [{"key": key, "value": value} if value else {"key": key, "tombstone": True} for key, value in values.items()]
+    )
 
 
 def live(topic: Topic, column: str = "value") -> dict[Any, Any]:
@@ -46,7 +48,9 @@ def test_a_key_that_stands_twice_is_named_and_no_merge_makes_it_worse(lake: Lake
     assert (found.problems, found.keys) == (["2 keys stand more than once in silver"], 2)
     assert {one["key"]: one["difference"] for one in found.differences} == {"a": "twice", "b": "twice"}
     put(topic, a="3", b="3")
-    with pytest.raises(Damaged, match=r"holds a key more than once \(partition 0: 2 rows more .*Run verify with repair"):
+    with pytest.raises(
+        Damaged, match=r"holds a key more than once \(partition 0: 2 rows more .*Run verify with repair"
+    ):
         topic.merge()
     assert topic.repair().done == ["the latest table was computed anew"]
     assert (live(topic), topic.verify().problems) == ({"a": "3", "b": "3"}, [])
@@ -123,7 +127,11 @@ def test_log_and_latest_table_are_looked_at_in_one_moment(lake: Lake, monkeypatc
 
         patch.setattr(module, name, called)
 
-    for module, name, after in ((verify, "true_end", True), (recompute, "winners", False), (verify.tables, "newest_version", True)):
+    for module, name, after in (
+        (verify, "true_end", True),
+        (recompute, "winners", False),
+        (verify.tables, "newest_version", True),
+    ):
         with monkeypatch.context() as patch:
             beside(module, name, after=after)
             assert topic.verify().problems == [], name
@@ -145,7 +153,9 @@ def test_a_latest_table_of_another_epoch_is_damaged_where_the_log_begins_at_its_
     assert topic.verify().problems == []
     lake.spark.sql(f"RESTORE TABLE {topic.silver.sql()} TO VERSION AS OF {old}").collect()
     put(topic, d="1")
-    with pytest.raises(Damaged, match="up to offset 2, of epoch 0, but shares only what is below offset 1 .*Run verify with repair"):
+    with pytest.raises(
+        Damaged, match="up to offset 2, of epoch 0, but shares only what is below offset 1 .*Run verify with repair"
+    ):
         topic.merge()
     assert any("of epoch 0" in problem for problem in topic.verify().problems)
     topic.repair()
@@ -172,7 +182,9 @@ def test_a_latest_table_overwritten_with_an_old_version_was_brought_back(lake: L
         lake.spark.sql(how.format(silver, old))
     else:
         rows = lake.spark.sql(f"SELECT * FROM {silver} VERSION AS OF {old}")
-        rows.write.format("delta").mode("overwrite").partitionBy("bucket").option("overwriteSchema", "true").save(topic.silver.path)
+        rows.write.format("delta").mode("overwrite").partitionBy("bucket").option("overwriteSchema", "true").save(
+            topic.silver.path
+        )
     put(topic, y="1")
     with pytest.raises(Damaged, match="the log holds every delete from offset 3 on: silver was brought back by hand"):
         topic.merge()
@@ -194,7 +206,9 @@ def test_a_latest_table_brought_back_on_a_cleaned_log_is_not_wrong(lake: Lake, h
     if how == "restore":
         topic.restore("s", log="keep")
     else:
-        lake.spark.sql(f"RESTORE TABLE {topic.silver.sql()} TO VERSION AS OF {topic.describe_snapshot('s').version}").collect()
+        lake.spark.sql(
+            f"RESTORE TABLE {topic.silver.sql()} TO VERSION AS OF {topic.describe_snapshot('s').version}"
+        ).collect()
     assert live(topic) == {"a": "1", "b": "1"}
     assert (topic.verify().problems, topic.repair().problems) == ([], [])
     assert live(topic) == {"a": "1", "b": "1"}, "nothing was undone"
@@ -249,7 +263,10 @@ def test_keys_that_python_does_not_know_are_named_as_text(lake: Lake) -> None:
     topic.merge()
     lake.spark.sql(f"DELETE FROM {topic.silver.sql()} WHERE bucket >= 0 AND key > TIMESTAMP '2021-01-01'")
     found = topic.verify()
-    assert (found.problems, [one["key"] for one in found.differences]) == (["1 keys are missing in silver"], ["+10000-01-02 00:00:00"])
+    assert (found.problems, [one["key"] for one in found.differences]) == (
+        ["1 keys are missing in silver"],
+        ["+10000-01-02 00:00:00"],
+    )
     assert topic.repair().done == ["the latest table was computed anew"]
     assert topic.verify().problems == []
 

@@ -106,9 +106,13 @@ def test_an_old_note_is_corrected_by_the_rows(lake: Lake) -> None:
 
 
 @pytest.mark.parametrize(
-    "config", [{}, pytest.param({"compaction.strategy": "timestamp"}, marks=pytest.mark.long)], ids=["same rule", "other rule"]
+    "config",
+    [{}, pytest.param({"compaction.strategy": "timestamp"}, marks=pytest.mark.long)],
+    ids=["same rule", "other rule"],
 )
-def test_a_rebuild_does_not_move_progress_backwards(lake: Lake, monkeypatch: pytest.MonkeyPatch, config: dict[str, str]) -> None:
+def test_a_rebuild_does_not_move_progress_backwards(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch, config: dict[str, str]
+) -> None:
     """Where the versions are of another type, silver's columns are replaced too."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([record("a", 0)])
@@ -164,7 +168,9 @@ def test_what_others_do_while_a_rebuild_looks_at_the_log_stands(lake: Lake, monk
 
 @pytest.mark.soak
 @pytest.mark.parametrize("lost", ["another topic's", "gone"])
-def test_what_others_do_while_a_lost_latest_table_is_computed_anew_stands(lake: Lake, monkeypatch: pytest.MonkeyPatch, lost: str) -> None:
+def test_what_others_do_while_a_lost_latest_table_is_computed_anew_stands(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch, lost: str
+) -> None:
     """Another repair is first, and the topic goes on: the slower one finds that nothing is left to do."""
     topic, other = lake.create_topic("t", key="STRING", value="STRING"), lake.topic("t")
     topic.append([record("a", 0)])
@@ -193,7 +199,9 @@ def test_what_others_do_while_a_lost_latest_table_is_computed_anew_stands(lake: 
         ({"compaction.strategy": "timestamp"}, {"compaction.strategy": "header", "compaction.strategy.header": "n"}),
     ],
 )
-def test_a_repair_while_a_change_of_the_rule_waits_for_its_rebuild(lake: Lake, before: dict[str, str], after: dict[str, str]) -> None:
+def test_a_repair_while_a_change_of_the_rule_waits_for_its_rebuild(
+    lake: Lake, before: dict[str, str], after: dict[str, str]
+) -> None:
     """What silver remembers is of the old rule: of another type, and nothing to the new one."""
     topic = lake.create_topic("t", key="STRING", value="at TIMESTAMP, n INT", config=before)
 
@@ -249,7 +257,9 @@ def silver_is_there(topic: Topic) -> bool:
     return Path(topic.silver.path or "", "_delta_log").is_dir()
 
 
-def test_a_merge_beside_an_append_reads_a_log_that_rested_longer_than_its_retention(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_merge_beside_an_append_reads_a_log_that_rested_longer_than_its_retention(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Delta refuses a version older than the retention of removed files as soon as it is not the newest: the merge has pinned that one."""
     topic, other = lake.create_topic("t", key="STRING", value="STRING", partitions=1), lake.topic("t")
     kept = "'delta.logRetentionDuration' = 'interval 1 seconds', 'delta.deletedFileRetentionDuration' = 'interval 1 seconds'"

@@ -24,21 +24,41 @@ if TYPE_CHECKING:
 SIX = {"origin": 0, "start": 0, "cleaned": 0, "deletes_from": 0}
 
 
-def says(merged: int | None = 6, end: int = 6, epochs: tuple[tuple[int, int], ...] = ((0, 0),), epoch: int = 0, **state: int) -> list[str]:
+def says(
+    merged: int | None = 6, end: int = 6, epochs: tuple[tuple[int, int], ...] = ((0, 0),), epoch: int = 0, **state: int
+) -> list[str]:
     """What is wrong with a partition of six records, all merged, that says so of itself."""
     return wrong(Tail(0, end, 0, 0, None, "b", PartitionState(0, 1, "b", epoch, epochs, **{**SIX, **state})), merged)
 
 
 def test_what_a_partition_says_of_itself_and_cannot_be() -> None:
-    assert says() == says(merged=0) == says(epochs=((0, 0), (2, 6)), epoch=2) == says(start=6, cleaned=6, deletes_from=6) == []
+    assert (
+        says()
+        == says(merged=0)
+        == says(epochs=((0, 0), (2, 6)), epoch=2)
+        == says(start=6, cleaned=6, deletes_from=6)
+        == []
+    )
     for epochs, epoch in (
-        (((0, 0), (0, 3)), 0), (((1, 0), (0, 3)), 0), (((0, 0), (1, 3)), 0), (((0, 0), (1, 3)), 2), (((0, 4), (1, 3)), 1), (((0, 0), (1, 7)), 1),
-    ):  # fmt: skip
+        (((0, 0), (0, 3)), 0),
+        (((1, 0), (0, 3)), 0),
+        (((0, 0), (1, 3)), 0),
+        (((0, 0), (1, 3)), 2),
+        (((0, 4), (1, 3)), 1),
+        (((0, 0), (1, 7)), 1),
+    ):
         listed = [list(pair) for pair in epochs]
-        assert says(epochs=epochs, epoch=epoch) == [f"its epochs {listed} do not follow one upon the other up to epoch {epoch}"]
+        assert says(epochs=epochs, epoch=epoch) == [
+            f"its epochs {listed} do not follow one upon the other up to epoch {epoch}"
+        ]
     assert says(start=7, merged=7)[0] == "the log start 7 lies outside [0, 6]"
     assert says(origin=3, start=2) == ["the log start 2 lies outside [3, 6]"]
-    assert says(cleaned=7) == says(deletes_from=7) == says(cleaned=3, deletes_from=7) == ["it was cleaned up to 7, beyond its end 6"]
+    assert (
+        says(cleaned=7)
+        == says(deletes_from=7)
+        == says(cleaned=3, deletes_from=7)
+        == ["it was cleaned up to 7, beyond its end 6"]
+    )
     assert says(records_from=7) == ["it lacks records below 7, beyond its end 6"]
     assert says(merged=None) == ["silver has no progress of it"]
     assert says(merged=7) == ["silver holds it up to 7, outside the log [0, 6)"]
@@ -53,7 +73,11 @@ def put(topic: Topic, *keys: str) -> None:
 
 def batches(bronze: Path, partition: int) -> list[str]:
     """The identities of a partition's appends, in order."""
-    rows = DeltaTable(str(bronze)).to_pyarrow_table(columns=["partition", "segment", "offset", "control", "batch"]).to_pylist()
+    rows = (
+        DeltaTable(str(bronze))
+        .to_pyarrow_table(columns=["partition", "segment", "offset", "control", "batch"])
+        .to_pylist()
+    )
     ends = [row for row in rows if row["partition"] == partition and row["segment"] >= 0 and row["control"]]
     return [row["batch"] for row in sorted(ends, key=lambda row: row["offset"])]
 
@@ -72,8 +96,18 @@ def damage(bronze: Path) -> None:
     deleted(bronze, f"partition = 5 AND batch = '{second}' AND control IS NOT NULL")
     deleted(bronze, 'partition = 6 AND "offset" = 1')
     deleted(bronze, f"partition = 7 AND batch = '{second}'")
-    control = {"type": "state", "sequence": 2, "epochs": [[0, 0]], "origin": 0, "start": 2, "cleaned": 2, "deletes_from": 2}
-    rows_like(bronze, segment=-1, partition=8, offset=-3, epoch=0, tombstone=True, batch="later", control=json.dumps(control))
+    control = {
+        "type": "state",
+        "sequence": 2,
+        "epochs": [[0, 0]],
+        "origin": 0,
+        "start": 2,
+        "cleaned": 2,
+        "deletes_from": 2,
+    }
+    rows_like(
+        bronze, segment=-1, partition=8, offset=-3, epoch=0, tombstone=True, batch="later", control=json.dumps(control)
+    )
     rows_like(bronze, **one, partition=9, offset=0, batch=first)
     rows_like(bronze, **one, offset=0, batch=first)
 
@@ -107,7 +141,9 @@ def test_what_is_wrong_with_the_log_is_named(lake: Lake) -> None:
     commits = DeltaTable(str(bronze)).version() - before
     foreign, rest = verified.problems[:commits], verified.problems[commits:]
     by = r"another writer changed the log: version (\d+) of .* \((?:WRITE|DELETE) by "
-    assert [int(found[1]) for text in foreign if (found := re.match(by, text))] == list(range(before + commits, before, -1))
+    assert [int(found[1]) for text in foreign if (found := re.match(by, text))] == list(
+        range(before + commits, before, -1)
+    )
     assert rest == [*FOUND, f"{topic.bronze}: partition 1 has no state row. The log is not as lakelog left it."]
     assert (verified.records, verified.keys, verified.share, verified.ok) == (58, 0, 0.0, False)
 
@@ -120,9 +156,26 @@ def test_where_records_are_missing_is_known_above_what_may_be_gone(lake: Lake) -
         put(topic, *keys)
     bronze = Path(topic.bronze.path or "")
     first, second, _ = batches(bronze, 0)
-    state = {"type": "state", "sequence": 2, "epochs": [[0, 0]], "origin": 0, "start": 3, "cleaned": 3, "deletes_from": 3}
+    state = {
+        "type": "state",
+        "sequence": 2,
+        "epochs": [[0, 0]],
+        "origin": 0,
+        "start": 3,
+        "cleaned": 3,
+        "deletes_from": 3,
+    }
     for index, said in ((1, state), (2, state), (4, {**state, "start": 0, "cleaned": 4})):
-        rows_like(bronze, segment=-1, partition=index, offset=-3, epoch=0, tombstone=True, batch="later", control=json.dumps(said))
+        rows_like(
+            bronze,
+            segment=-1,
+            partition=index,
+            offset=-3,
+            epoch=0,
+            tombstone=True,
+            batch="later",
+            control=json.dumps(said),
+        )
     deleted(bronze, f"partition IN (1, 2) AND batch = '{first}'")
     assert inspection.problems(topic.log)[1] == []
     deleted(bronze, 'partition = 1 AND "offset" = 3')
@@ -150,7 +203,9 @@ def test_what_is_wrong_with_the_latest_table_is_named_key_by_key(lake: Lake) -> 
     lake.spark.sql(f"UPDATE {silver} SET offset = 0 WHERE key = 'a'")
     lake.spark.sql(f"UPDATE {silver} SET tombstone = true WHERE key = 'c'")
     lake.spark.sql(f"DELETE FROM {silver} WHERE key = 'd'")
-    rows_like(Path(topic.silver.path or ""), bucket=0, partition=0, key="z", value="1", offset=9, epoch=0, tombstone=False)
+    rows_like(
+        Path(topic.silver.path or ""), bucket=0, partition=0, key="z", value="1", offset=9, epoch=0, tombstone=False
+    )
     verified = topic.verify()
     assert verified.problems == [
         "1 keys are missing in silver",
@@ -159,13 +214,18 @@ def test_what_is_wrong_with_the_latest_table_is_named_key_by_key(lake: Lake) -> 
         "1 rows of silver differ from their record in the log",
     ]
     assert {one["key"]: (one["difference"], one["expected"], one["found"]) for one in verified.differences} == {
-        "a": ("other", 4, 0), "c": ("changed", 2, 2), "d": ("missing", 3, None), "z": ("unknown", None, 9),
-    }  # fmt: skip
+        "a": ("other", 4, 0),
+        "c": ("changed", 2, 2),
+        "d": ("missing", 3, None),
+        "z": ("unknown", None, 9),
+    }
     assert verified.keys == 5
 
 
 @pytest.mark.soak
-def test_what_the_latest_table_says_of_itself_and_cannot_be_is_named(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_what_the_latest_table_says_of_itself_and_cannot_be_is_named(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     put(topic, "a")
     topic.snapshot("s")
@@ -182,7 +242,9 @@ def test_what_the_latest_table_says_of_itself_and_cannot_be_is_named(lake: Lake,
     assert topic.verify().problems == ["silver was made for another topic (other)"]
     lake.spark.sql(f"RESTORE TABLE {silver} TO VERSION AS OF {topic.describe_snapshot('s').version}").collect()
     topic.configure({"compaction.strategy": "timestamp"})
-    assert topic.verify().problems == ["silver was made under the rule offset, the topic says timestamp: run merge with rebuild"]
+    assert topic.verify().problems == [
+        "silver was made under the rule offset, the topic says timestamp: run merge with rebuild"
+    ]
     topic.configure({"compaction.strategy": None})
 
     def cut(*_: Any, **__: Any) -> None:
@@ -192,7 +254,9 @@ def test_what_the_latest_table_says_of_itself_and_cannot_be_is_named(lake: Lake,
         patch.setattr(restore, "carry_out", cut)
         topic.restore("s")
     begun = topic.verify()
-    assert begun.problems == ["the operation restore was begun and is not finished: the next command that writes finishes it"]
+    assert begun.problems == [
+        "the operation restore was begun and is not finished: the next command that writes finishes it"
+    ]
     assert (begun.keys, begun.share) == (0, 0.0)
     topic.merge()
     assert topic.verify().problems == []

@@ -19,8 +19,11 @@ if TYPE_CHECKING:
 
 HEADER = next(kind for kind in KINDS if kind.name == "header")
 STRICT = {
-    "compaction.header.invalid": "reject", "tombstone.strict": True, "max.message.bytes": 40, "message.timestamp.after.max.ms": 1000,
-}  # fmt: skip
+    "compaction.header.invalid": "reject",
+    "tombstone.strict": True,
+    "max.message.bytes": 40,
+    "message.timestamp.after.max.ms": 1000,
+}
 GOOD = {"key": "k", "value": "v", "headers": [["seq", 1]], "tombstone": False}
 BAD: dict[str, tuple[str, dict[str, Any]]] = {
     "no key": ("INVALID_RECORD", {"key": None}),
@@ -53,13 +56,17 @@ def _refused(lake: Lake, examples: int, *, derandomize: bool) -> None:
         with pytest.raises(InvalidRecords) as refused:
             topic.append(records)
         names = {BAD[name][0] for name in wrong.values()}
-        assert refused.value.name == next(name for name in ("INVALID_TIMESTAMP", "INVALID_RECORD", "MESSAGE_TOO_LARGE") if name in names)
+        assert refused.value.name == next(
+            name for name in ("INVALID_TIMESTAMP", "INVALID_RECORD", "MESSAGE_TOO_LARGE") if name in names
+        )
         assert (refused.value.records, refused.value.count) == (sorted(wrong), len(wrong))
         assert versions(lake.root, topic.name) == before
         assert topic.ends() == ends
 
     law()
-    assert topic.append([{**GOOD, "partition": 1}]).offsets == {1: (1, 2)}, "the offsets of refused records are not used up"
+    assert topic.append([{**GOOD, "partition": 1}]).offsets == {1: (1, 2)}, (
+        "the offsets of refused records are not used up"
+    )
 
 
 def test_a_refused_batch_leaves_every_table_unmoved(lake: Lake) -> None:
@@ -96,9 +103,13 @@ def _follow(lake: Lake, logs: list[list[Record]], cut: Cut) -> None:
             position[partition] = got[-1][0] + 1 if got else position[partition]
         assert position == commits[-1] == topic.ends()
     for partition, records in read.items():
-        sent = [(offset, record.key, *topics.seen(record)) for offset, record in enumerate(model.log.get(partition, []))]
+        sent = [
+            (offset, record.key, *topics.seen(record)) for offset, record in enumerate(model.log.get(partition, []))
+        ]
         topics.same(topic, model, {partition: records}, {partition: sent})
-    for index, ends in enumerate(commits[1:], 1):  # law 10, seen from outside: every version of the table holds whole appends
+    for index, ends in enumerate(
+        commits[1:], 1
+    ):  # law 10, seen from outside: every version of the table holds whole appends
         held = (
             lake.spark.read.format("delta")
             .option("versionAsOf", first + index)
@@ -107,7 +118,9 @@ def _follow(lake: Lake, logs: list[list[Record]], cut: Cut) -> None:
             .groupBy("partition")
             .count()
         )
-        assert {row["partition"]: row["count"] for row in held.collect()} == {partition: end for partition, end in ends.items() if end}
+        assert {row["partition"]: row["count"] for row in held.collect()} == {
+            partition: end for partition, end in ends.items() if end
+        }
     _merge_in_steps(topic, model, commits, cut)
 
 

@@ -63,7 +63,9 @@ class Cleaned:
     def same(self) -> None:
         """Live rows are those of the model; of deleted keys a tombstone may be there still."""
         rows, wanted = topics.silver(self.topic), topics.wanted(self.model)
-        assert {key: row for key, row in rows.items() if not row[-1]} == {key: row for key, row in wanted.items() if not row[-1]}
+        assert {key: row for key, row in rows.items() if not row[-1]} == {
+            key: row for key, row in wanted.items() if not row[-1]
+        }
         assert {key: row for key, row in rows.items() if row[-1]}.items() <= wanted.items()
 
     def clean(self) -> None:
@@ -89,7 +91,9 @@ class Cleaned:
         """In partitions whose log tells everything from the reader's position on, it ends with the model's live rows. Returns how many those are."""
         tails = log_end(self.topic.log).tails
         told = {
-            index for index, tail in tails.items() if not missed(tail.state, self.position[index], versioned=self.topic.log.rule.versioned)
+            index
+            for index, tail in tails.items()
+            if not missed(tail.state, self.position[index], versioned=self.topic.log.rule.versioned)
         }
         log = topics.log(self.topic.read().filter(F.col("partition").isin(sorted(told))))
         behind = {index: [one for one in records if one[0] >= self.position[index]] for index, records in log.items()}
@@ -138,7 +142,9 @@ def test_of_random_histories_cleaned_at_moving_clocks_the_latest_table_is_that_o
     told = topic.read_on()
     topic.end()
     twice = sum(count >= 2 for count in topic.cleans.values())
-    record_property("of 36 histories", {"expired": len(topic.expired), "twice": twice, "late": len(topic.late), "told": told})
+    record_property(
+        "of 36 histories", {"expired": len(topic.expired), "twice": twice, "late": len(topic.late), "told": told}
+    )
     # Of the 216 of all rules at least 50 of each.
     assert min(len(topic.expired), twice) >= 24 and told > 0, (topic.expired, twice, told)
     assert len(topic.late) >= (0 if kind.rule.strategy == "offset" else 12), topic.late

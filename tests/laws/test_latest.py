@@ -55,7 +55,9 @@ def _in_one_go(lake: Lake, kind: Kind, shape: Shape, logs: list[list[Record]], m
 def _as_the_model_says(lake: Lake, topic: Topic, shape: Shape, model: Model) -> None:
     topics.same(topic, model, topics.silver(topic, shape=shape), topics.wanted(model))  # laws 1 and 3
     counts = topic.status().counts
-    assert {name: counts[name] for name in COUNTED} == model.counts(), "what became of the losers does not depend on the jobs either"
+    assert {name: counts[name] for name in COUNTED} == model.counts(), (
+        "what became of the losers does not depend on the jobs either"
+    )
     before = versions(lake.root, topic.name)
     again = topic.merge()
     assert (again.records, again.version) == (0, None)

@@ -34,7 +34,10 @@ def apply(model: Model, held: Held, log: dict[int, list[tuple[Any, ...]]]) -> No
 
 def loaded(rows: Any, rule: Rule) -> Held:
     """Silver's rows as a reader holds them; a remembered version has no headers and value, the model is told it by such as have it."""
-    versions = {(row["partition"], bytes(row["key"])): row["version"] for row in rows.select("partition", "key", "version").collect()}
+    versions = {
+        (row["partition"], bytes(row["key"])): row["version"]
+        for row in rows.select("partition", "key", "version").collect()
+    }
     found = {}
     for place, (offset, value, timestamp, headers, tombstone) in topics.stored(rows).items():
         version = versions[place]
@@ -68,7 +71,10 @@ def caught_up(topic: Topic, model: Model, held: Held, position: Position, most: 
 def _snapshot_and_tail(lake: Lake, kind: Kind, logs: list[list[Record]], chance: random.Random) -> None:
     topic, model = (
         topics.fresh(
-            lake, kind, partitions=len(logs), config={"segment.bytes": chance.choice([40, 400, 1 << 30]), "min.cleanable.dirty.ratio": 0}
+            lake,
+            kind,
+            partitions=len(logs),
+            config={"segment.bytes": chance.choice([40, 400, 1 << 30]), "min.cleanable.dirty.ratio": 0},
         ),
         Model(kind.rule),
     )
@@ -78,7 +84,10 @@ def _snapshot_and_tail(lake: Lake, kind: Kind, logs: list[list[Record]], chance:
     cleaned = 0
     position, seen = topic.position(), dict[int, list[Any]]()
     for step in range(4):
-        batch = {partition: [records.pop(0) for _ in range(min(len(records), chance.randint(0, 6)))] for partition, records in left.items()}
+        batch = {
+            partition: [records.pop(0) for _ in range(min(len(records), chance.randint(0, 6)))]
+            for partition, records in left.items()
+        }
         batch = {partition: records for partition, records in batch.items() if records}
         if batch:
             topic.append(topics.batch(batch, kind))
@@ -100,7 +109,8 @@ def _snapshot_and_tail(lake: Lake, kind: Kind, logs: list[list[Record]], chance:
             cleaned += topic.clean().records
     wanted = topics.wanted(model)
     everything = {
-        index: [(offset, record.key, *topics.seen(record)) for offset, record in enumerate(records)] for index, records in model.log.items()
+        index: [(offset, record.key, *topics.seen(record)) for offset, record in enumerate(records)]
+        for index, records in model.log.items()
     }
     topics.same(topic, model, seen, {index: records for index, records in everything.items() if records})
     topics.same(topic, model, shown(keeping_up), wanted)
@@ -120,14 +130,18 @@ def _snapshot_and_tail(lake: Lake, kind: Kind, logs: list[list[Record]], chance:
             with pytest.raises(OffsetOutOfRange, match="Load the snapshot s" if not cleaned else None):
                 topic.read(since=Position(ends, 0))
     begin = topic.bootstrap()
-    topics.same(topic, model, shown(caught_up(topic, model, loaded(begin.rows, kind.rule), begin.position, None)), wanted)
+    topics.same(
+        topic, model, shown(caught_up(topic, model, loaded(begin.rows, kind.rule), begin.position, None)), wanted
+    )
     verified = topic.verify()
     assert verified.problems == []
     assert (cleaned and kind.rule.barriers) or (verified.base is None) == (not any(starts.values()))
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind.name in ("offset", "header-barriers", "column")], ids=str)
+@pytest.mark.parametrize(
+    "kind", [kind for kind in KINDS if kind.name in ("offset", "header-barriers", "column")], ids=str
+)
 def test_a_snapshot_and_the_log_from_its_end_are_the_latest_table(kind: Kind, lake: Lake) -> None:
     """A reader may begin at any snapshot, stop, and go on: it ends with the table that everybody else has, or is told what to load."""
 

@@ -22,7 +22,11 @@ class Past:
 
     def __init__(self, lake: Lake, kind: Kind, logs: list[list[Record]]) -> None:
         config = {"segment.bytes": 100, "min.cleanable.dirty.ratio": 0}
-        self.kind, self.topic, self.model = kind, topics.fresh(lake, kind, partitions=len(logs), config=config), Model(kind.rule)
+        self.kind, self.topic, self.model = (
+            kind,
+            topics.fresh(lake, kind, partitions=len(logs), config=config),
+            Model(kind.rule),
+        )
         self.cleaned = False
         self.left = [list(log) for log in logs]
         self.taken: dict[str, tuple[dict[int, int], dict[Any, Any]]] = {}
@@ -67,7 +71,9 @@ class Past:
             assert (status.epoch, self.topic.ends()) == (epoch, log_ends)
         else:
             assert (status.epoch, self.topic.ends()) == (epoch + 1, ends)
-            self.model.log = {partition: list(self.logs[name].get(partition, [])[:end]) for partition, end in ends.items()}
+            self.model.log = {
+                partition: list(self.logs[name].get(partition, [])[:end]) for partition, end in ends.items()
+            }
 
     def clean(self) -> None:
         self.topic.roll()

@@ -16,10 +16,14 @@ Winners = dict[tuple[int, bytes], tuple[int, Record]]
 PLAIN = Shape()
 
 
-def fresh(lake: Lake, kind: Kind, *, partitions: int, shape: Shape = PLAIN, config: dict[str, Any] | None = None) -> Topic:
+def fresh(
+    lake: Lake, kind: Kind, *, partitions: int, shape: Shape = PLAIN, config: dict[str, Any] | None = None
+) -> Topic:
     """A new topic of a kind, in a shape."""
     settings = {**kind.config, **shape.config, **(config or {})}
-    return lake.create_topic(f"t{next(_names)}", key=shape.key, value=kind.value, partitions=partitions, config=settings)
+    return lake.create_topic(
+        f"t{next(_names)}", key=shape.key, value=kind.value, partitions=partitions, config=settings
+    )
 
 
 def _json(octets: bytes | None) -> Any:
@@ -34,9 +38,13 @@ def ndjson(record: Record, partition: int, kind: Kind, shape: Shape) -> dict[str
     else:
         value = _json(value)
     return {
-        "key": shape.typed(record.key), "value": value, "timestamp": record.timestamp, "partition": partition, "tombstone": record.tombstone,
+        "key": shape.typed(record.key),
+        "value": value,
+        "timestamp": record.timestamp,
+        "partition": partition,
+        "tombstone": record.tombstone,
         "headers": [[name, _json(octets)] for name, octets in record.headers],
-    }  # fmt: skip
+    }
 
 
 def batch(pieces: dict[int, list[Record]], kind: Kind, shape: Shape = PLAIN) -> list[dict[str, Any]]:
@@ -96,6 +104,10 @@ def same(topic: Topic, model: Model, actual: dict[Any, Any], expected: dict[Any,
         return
     key = sorted(key for key in actual.keys() | expected.keys() if actual.get(key) != expected.get(key))[0]
     partition, of_key = key if isinstance(key, tuple) else (key, None)
-    records = [(offset, record) for offset, record in enumerate(model.log.get(partition, [])) if of_key in (None, record.key)]
+    records = [
+        (offset, record) for offset, record in enumerate(model.log.get(partition, [])) if of_key in (None, record.key)
+    ]
     history = "\n".join(f"  {offset}: {record}" for offset, record in records)
-    raise AssertionError(f"{topic.rule}: {key}: expected {expected.get(key)}, found {actual.get(key)}; its history:\n{history}")
+    raise AssertionError(
+        f"{topic.rule}: {key}: expected {expected.get(key)}, found {actual.get(key)}; its history:\n{history}"
+    )

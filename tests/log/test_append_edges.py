@@ -21,7 +21,11 @@ if TYPE_CHECKING:
 SWAPPED: dict[str, dict[str, Any]] = {
     "a null key": {"key": [None, "b"], "value": ["1", "2"]},
     "a record that is too large": {"key": ["a", "b"], "value": ["1", "x" * 100]},
-    "a partition that is not there": {"key": ["a", "b"], "value": ["1", "2"], "partition": pyarrow.array([0, 7], pyarrow.int32())},
+    "a partition that is not there": {
+        "key": ["a", "b"],
+        "value": ["1", "2"],
+        "partition": pyarrow.array([0, 7], pyarrow.int32()),
+    },
     "an expected offset": {"key": ["a", "b"], "value": ["1", "2"], "expected_offset": [9, 10]},
 }
 
@@ -34,7 +38,12 @@ def test_a_file_swapped_after_the_check_is_refused_by_the_write(
     path = tmp_path / "a.parquet"
     full = {"key": ["a", "b"], "value": ["1", "2"], **{name: [None, None] for name in ("partition", "expected_offset")}}
     schema = pyarrow.schema(
-        [("key", pyarrow.string()), ("value", pyarrow.string()), ("partition", pyarrow.int32()), ("expected_offset", pyarrow.int64())]
+        [
+            ("key", pyarrow.string()),
+            ("value", pyarrow.string()),
+            ("partition", pyarrow.int32()),
+            ("expected_offset", pyarrow.int64()),
+        ]
     )
     parquet.write_table(pyarrow.table(full, schema=schema), path)
     before = versions(lake.root, "swapped")
@@ -74,7 +83,9 @@ def test_two_thousand_fields_are_appended_merged_and_read(lake: Lake, tmp_path: 
     record = {"key": {"id": 1}, "value": {name: index for index, name in enumerate(names)}}
     topic.append([record, {"key": {"id": 2}, "value": {}}])
     topic.merge()
-    flat = pyarrow.table({"id": [3], **{name: pyarrow.array([index], pyarrow.int32()) for index, name in enumerate(names)}})
+    flat = pyarrow.table(
+        {"id": [3], **{name: pyarrow.array([index], pyarrow.int32()) for index, name in enumerate(names)}}
+    )
     parquet.write_table(flat, tmp_path / "wide.parquet")
     topic.append(str(tmp_path / "wide.parquet"))
     topic.merge()
@@ -85,11 +96,26 @@ def test_two_thousand_fields_are_appended_merged_and_read(lake: Lake, tmp_path: 
 
 
 UNUSABLE = {
-    "TIME": "time", "VOID": "void", "GEOMETRY(4326)": "geometry", "GEOGRAPHY(4326)": "geography", "INTERVAL DAY": "interval",
-    "a STRUCT<b: VOID>": "void", "ARRAY<VOID>": "void", "MAP<STRING, TIME>": "time", "VARCHAR(5)": "Use STRING", "CHAR(3)": "Use STRING",
-    "a INT, b ARRAY<VARCHAR(5)>": "Use STRING", "STRING COLLATE UNICODE_CI": "collate", "`a b` INT": "'a b'", "a STRUCT<`x=1`: INT>": "'x=1'",
-    "`a,b` INT": "'a,b'", "`a(b)` INT": "'a(b)'", "a INT, A INT": "repeat", "x STRUCT<a: INT, A: INT>": "repeat", "no such type": "is no type",
-}  # fmt: skip
+    "TIME": "time",
+    "VOID": "void",
+    "GEOMETRY(4326)": "geometry",
+    "GEOGRAPHY(4326)": "geography",
+    "INTERVAL DAY": "interval",
+    "a STRUCT<b: VOID>": "void",
+    "ARRAY<VOID>": "void",
+    "MAP<STRING, TIME>": "time",
+    "VARCHAR(5)": "Use STRING",
+    "CHAR(3)": "Use STRING",
+    "a INT, b ARRAY<VARCHAR(5)>": "Use STRING",
+    "STRING COLLATE UNICODE_CI": "collate",
+    "`a b` INT": "'a b'",
+    "a STRUCT<`x=1`: INT>": "'x=1'",
+    "`a,b` INT": "'a,b'",
+    "`a(b)` INT": "'a(b)'",
+    "a INT, A INT": "repeat",
+    "x STRUCT<a: INT, A: INT>": "repeat",
+    "no such type": "is no type",
+}
 
 
 def test_a_type_or_a_name_that_tables_cannot_hold_is_refused_at_creation(lake: Lake) -> None:
@@ -133,7 +159,9 @@ def test_octets_that_are_none_and_keys_of_nulls_are_refused(lake: Lake) -> None:
     with pytest.raises(InvalidRecords) as caught:
         topic.append([record for record, _ in wrong])
     assert versions(lake.root, "octets") == before
-    assert [word in problem["reason"] for problem, (_, word) in zip(caught.value.problems, wrong, strict=True)] == [True] * len(wrong)
+    assert [word in problem["reason"] for problem, (_, word) in zip(caught.value.problems, wrong, strict=True)] == [
+        True
+    ] * len(wrong)
     topic.append([{"key": {"b": {"c": 0}}, "value": {"hex": "0aBC"}, "headers": [["h", {"hex": ""}]]}])
     assert bytes(topic.read().collect()[0]["value"]) == b"\x0a\xbc"
 
@@ -147,4 +175,8 @@ def test_a_frames_time_beyond_all_years_is_refused_by_record(lake: Lake) -> None
     )
     with pytest.raises(InvalidRecords) as caught:
         topic.append(frame)
-    assert (caught.value.name, caught.value.records, versions(lake.root, "years")) == ("INVALID_TIMESTAMP", [1, 2], before)
+    assert (caught.value.name, caught.value.records, versions(lake.root, "years")) == (
+        "INVALID_TIMESTAMP",
+        [1, 2],
+        before,
+    )

@@ -29,7 +29,9 @@ def text(house: Lake) -> Topic:
     return topic
 
 
-def _refuses(topic: Topic, action: Callable[[], Any], kind: type[LakelogError], *words: str, name: str | None = None) -> Any:
+def _refuses(
+    topic: Topic, action: Callable[[], Any], kind: type[LakelogError], *words: str, name: str | None = None
+) -> Any:
     """The action raises that error, its text has all words, and no table of the topic moved."""
     before = versions(topic.root, topic.name)
     with pytest.raises(kind) as refused:
@@ -53,8 +55,16 @@ BAD_LINES = {
     "wrong flag": ('{"key": "a", "value": "x", "tombstone": "yes"}', "INVALID_RECORD", "tombstone"),
     "wrong headers": ('{"key": "a", "value": "x", "headers": {"h": 1}}', "INVALID_RECORD", "headers"),
     "too large": ('{"key": "a", "value": "0123456789012345678901234567890"}', "MESSAGE_TOO_LARGE", "max.message.bytes"),
-    "out of the window": (f'{{"key": "a", "value": "x", "timestamp": {NOON + 1001}}}', "INVALID_TIMESTAMP", "after.max.ms"),
-    "beyond all years": ('{"key": "a", "value": "x", "timestamp": 999999999999999999}', "INVALID_TIMESTAMP", "timestamp"),
+    "out of the window": (
+        f'{{"key": "a", "value": "x", "timestamp": {NOON + 1001}}}',
+        "INVALID_TIMESTAMP",
+        "after.max.ms",
+    ),
+    "beyond all years": (
+        '{"key": "a", "value": "x", "timestamp": 999999999999999999}',
+        "INVALID_TIMESTAMP",
+        "timestamp",
+    ),
     "no such partition": ('{"key": "a", "value": "x", "partition": 2}', "INVALID_RECORD", "partition"),
 }
 
@@ -64,7 +74,12 @@ def test_a_bad_line_is_named_by_file_and_line_and_nothing_is_written(bad: str, t
     """Whoever sent the file can open it at that line; a blank line before it counts, as it does in an editor."""
     line, name, word = BAD_LINES[bad]
     path = write(
-        tmp_path / "batch.ndjson", '{"key": "a", "value": "x"}', "", '{"key": "b", "value": "y"}', line, '{"key": "c", "value": "z"}'
+        tmp_path / "batch.ndjson",
+        '{"key": "a", "value": "x"}',
+        "",
+        '{"key": "b", "value": "y"}',
+        line,
+        '{"key": "c", "value": "z"}',
     )
     error = _refuses(text, lambda: text.append(path), InvalidRecords, "batch.ndjson", "line 4", word, name=name)
     assert (error.records, error.count) == ([2], 1)
@@ -78,7 +93,9 @@ def test_many_bad_records_are_counted_and_the_first_twenty_listed(text: Topic) -
     assert (error.records, error.count) == (list(range(1, 41, 2)), 30)
 
 
-def test_the_line_of_a_bad_record_is_right_however_spark_splits_the_file(text: Topic, spark: SparkSession, tmp_path: Path) -> None:
+def test_the_line_of_a_bad_record_is_right_however_spark_splits_the_file(
+    text: Topic, spark: SparkSession, tmp_path: Path
+) -> None:
     """Large files are read in pieces; the number is still that of the file, whose name Spark might take for a pattern."""
     lines = ['{"key": "k", "value": "v"}'] * 500
     lines[371] = '{"key": "k", "value": broken}'
@@ -102,7 +119,9 @@ def test_an_unknown_column_is_refused_with_a_suggestion(text: Topic, spark: Spar
 
 def test_a_column_of_the_wrong_type_is_refused(text: Topic, spark: SparkSession) -> None:
     """Nothing is cast where something could be lost."""
-    _refuses(text, lambda: text.append(spark.sql("SELECT 'a' AS key, 5 AS value")), InvalidRequest, "value", "int", "string")
+    _refuses(
+        text, lambda: text.append(spark.sql("SELECT 'a' AS key, 5 AS value")), InvalidRequest, "value", "int", "string"
+    )
 
 
 def test_a_frame_without_a_key_is_refused(text: Topic, spark: SparkSession) -> None:
@@ -123,7 +142,9 @@ def test_a_file_without_a_key_column_is_refused(ending: str, text: Topic, spark:
 
 def test_a_null_key_in_a_frame_is_refused_by_its_position(text: Topic, spark: SparkSession) -> None:
     """The position counts over the whole request, in the order of the frame's partitions."""
-    frame = spark.createDataFrame([("a", "1"), ("b", "2"), (None, "3"), ("c", "4")], "key STRING, value STRING").coalesce(1)
+    frame = spark.createDataFrame(
+        [("a", "1"), ("b", "2"), (None, "3"), ("c", "4")], "key STRING, value STRING"
+    ).coalesce(1)
     assert _refuses(text, lambda: text.append(frame), InvalidRecords, "key", name="INVALID_RECORD").records == [2]
 
 
@@ -136,7 +157,9 @@ def test_a_file_that_is_not_there_or_of_no_known_format_is_refused(text: Topic, 
 
 def test_an_unknown_topic_is_answered_with_those_there_are(house: Lake, text: Topic) -> None:
     """A misspelt name costs a second, not a search."""
-    error = _refuses(text, lambda: house.topic("texd"), TopicNotFound, "texd", "Did you mean text?", name="UNKNOWN_TOPIC")
+    error = _refuses(
+        text, lambda: house.topic("texd"), TopicNotFound, "texd", "Did you mean text?", name="UNKNOWN_TOPIC"
+    )
     assert "text" in error.details["existing"]
 
 
@@ -145,7 +168,9 @@ def test_an_existing_topic_is_not_created_again(house: Lake, text: Topic) -> Non
     _refuses(text, lambda: house.create_topic("text"), Invalid, "text", name="TOPIC_ALREADY_EXISTS")
 
 
-@pytest.mark.parametrize("name", ["a'b", 'a"b', "a.b", "a`b", "", "Orders", "9lives", "a b", "x_silver", "lakelog_runs", "../up", "a;drop"])
+@pytest.mark.parametrize(
+    "name", ["a'b", 'a"b', "a.b", "a`b", "", "Orders", "9lives", "a b", "x_silver", "lakelog_runs", "../up", "a;drop"]
+)
 def test_a_hostile_or_reserved_topic_name_is_refused(name: str, house: Lake, text: Topic) -> None:
     """Names become folders, tables and views: none may reach SQL or the file system as anything else than a name."""
     _refuses(text, lambda: house.create_topic(name), Invalid)
@@ -164,7 +189,13 @@ def test_a_bad_setting_is_refused_before_anything_is_created(house: Lake, text: 
         ({"compaction.strategy": "header", "compaction.header.required": True}, "compaction.strategy.header"),
     ]
     for config, word in bad:
-        _refuses(text, lambda config=config: house.create_topic("never", config=config), InvalidConfig, word, name="INVALID_CONFIG")
+        _refuses(
+            text,
+            lambda config=config: house.create_topic("never", config=config),
+            InvalidConfig,
+            word,
+            name="INVALID_CONFIG",
+        )
         _refuses(text, lambda config=config: text.configure(config), InvalidConfig, word)
     assert "never" not in house.topics()
 

@@ -50,7 +50,9 @@ def test_an_append_is_refused_unless_the_log_ends_where_it_expects(lake: Lake, t
     with pytest.raises(ExpectedOffsetMismatch) as untouched:
         topic.append(records("x", partition=1), expected_offset={0: 1})
     with pytest.raises(ExpectedOffsetMismatch) as of_a_record:
-        topic.append([*records("x", partition=1, expected_offset=0), *records("d", "e", partition=0, expected_offset=3)])
+        topic.append(
+            [*records("x", partition=1, expected_offset=0), *records("d", "e", partition=0, expected_offset=3)]
+        )
     with pytest.raises(InvalidRequest, match="below -1|0 or more"):
         topic.append(records("d", partition=0), expected_offset={0: -2})
     with pytest.raises(InvalidRequest, match="partitions are 0 to 1"):
@@ -71,7 +73,12 @@ def test_a_token_is_written_once_and_answers_again_until_it_is_forgotten(lake: L
     topic.append(records("x", partition=0))
     again = lake.topic("t").append(records("a", partition=0) + records("b", partition=1), token="day 'one'")
 
-    assert (again.offsets, again.version, again.batch, again.repeated) == (first.offsets, first.version, first.batch, True)
+    assert (again.offsets, again.version, again.batch, again.repeated) == (
+        first.offsets,
+        first.version,
+        first.batch,
+        True,
+    )
     assert topic.ends() == {0: 2, 1: 1}
 
     clock.tick(topic.config.number("producer.id.expiration.ms"))
@@ -139,9 +146,16 @@ def test_a_commit_log_that_was_restored_is_read_anew(topic: Topic) -> None:
     assert [row["key"] for row in log.bootstrap().collect()] == ["a", "x", "y", "z"]
 
 
-def test_a_bulk_load_goes_on_behind_its_own_chunks_and_stops_behind_others(lake: Lake, topic: Topic, tmp_path: Path) -> None:
+def test_a_bulk_load_goes_on_behind_its_own_chunks_and_stops_behind_others(
+    lake: Lake, topic: Topic, tmp_path: Path
+) -> None:
     file = tmp_path / "long.ndjson"
-    file.write_text("".join(json.dumps({"key": f"k{index}", "value": str(index), "partition": index % 2}) + "\n\n" for index in range(25)))
+    file.write_text(
+        "".join(
+            json.dumps({"key": f"k{index}", "value": str(index), "partition": index % 2}) + "\n\n"
+            for index in range(25)
+        )
+    )
     topic.append(records("first", partition=0))
     loaded = topic.load(str(file), identity="long", chunk=10)
     assert (loaded.offsets, loaded.records, loaded.chunks, loaded.found) == ({0: (1, 14), 1: (0, 12)}, 25, 3, 0)
@@ -155,7 +169,9 @@ def test_a_bulk_load_goes_on_behind_its_own_chunks_and_stops_behind_others(lake:
 
     # Another writer appends between two chunks of a second file: the load stops there, what stood stands.
     other = tmp_path / "other.ndjson"
-    other.write_text("".join(json.dumps({"key": f"o{index}", "value": str(index), "partition": 0}) + "\n" for index in range(4)))
+    other.write_text(
+        "".join(json.dumps({"key": f"o{index}", "value": str(index), "partition": 0}) + "\n" for index in range(4))
+    )
     seen: list[int] = []
 
     def intrude(done: int, total: int) -> None:
@@ -177,7 +193,11 @@ def test_a_bulk_load_goes_on_behind_its_own_chunks_and_stops_behind_others(lake:
 def test_a_bulk_load_never_writes_a_record_twice(lake: Lake, topic: Topic, tmp_path: Path, clock: Clock) -> None:
     """Whatever the chunk of a restart is, and however many of the load's tokens have expired."""
     file = tmp_path / "long.ndjson"
-    file.write_text("".join(json.dumps({"key": f"k{index}", "value": str(index), "partition": index % 2}) + "\n" for index in range(25)))
+    file.write_text(
+        "".join(
+            json.dumps({"key": f"k{index}", "value": str(index), "partition": index % 2}) + "\n" for index in range(25)
+        )
+    )
 
     def killed(done: int, total: int) -> None:
         raise InterruptedError
@@ -189,7 +209,9 @@ def test_a_bulk_load_never_writes_a_record_twice(lake: Lake, topic: Topic, tmp_p
         clock.tick(400_000_000)
     before = versions(lake.root, "t")
 
-    with pytest.raises(Refused, match=r"17 of 25 records of the bulk load long .*producer\.id\.expiration\.ms") as refused:
+    with pytest.raises(
+        Refused, match=r"17 of 25 records of the bulk load long .*producer\.id\.expiration\.ms"
+    ) as refused:
         topic.load(str(file), identity="long", chunk=10, tell=killed)
     assert (refused.value.name, versions(lake.root, "t")) == ("LOAD_EXPIRED", before)
 
@@ -253,7 +275,9 @@ def test_settings_of_conditional_appends_do_what_they_say(lake: Lake) -> None:
     per_key = lake.create_topic("keys", key="STRING", value="STRING", config={"check.expected.offsets.scope": "key"})
     per_key.append(records("a", "b"))
     before = versions(lake.root, "keys")
-    with pytest.raises(ExpectedOffsetMismatch, match="record 0 expected offset 1 of partition 0, it would get 2") as mismatch:
+    with pytest.raises(
+        ExpectedOffsetMismatch, match="record 0 expected offset 1 of partition 0, it would get 2"
+    ) as mismatch:
         per_key.append(records("c", expected_offset=7), expected_offset={0: 1})
     assert (mismatch.value.expected, mismatch.value.actual, versions(lake.root, "keys")) == (1, 2, before)
     assert per_key.append(records("c", expected_offset=7), expected_offset={0: 2}).offsets == {0: (2, 3)}

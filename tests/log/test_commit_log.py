@@ -39,7 +39,9 @@ def test_what_the_log_no_longer_tells_is_refused_and_stays_so(lake: Lake) -> Non
 
 @pytest.mark.long
 def test_a_delete_that_has_expired_is_not_passed_over(lake: Lake, clock: Clock) -> None:
-    topic = lake.create_topic("t", key="STRING", value="STRING", config={"min.cleanable.dirty.ratio": 0, "delete.retention.ms": DAY})
+    topic = lake.create_topic(
+        "t", key="STRING", value="STRING", config={"min.cleanable.dirty.ratio": 0, "delete.retention.ms": DAY}
+    )
     topic.append(records("k"))
     log = CommitLog(topic)
     assert [row["key"] for row in log.bootstrap().collect()] == ["k"]
@@ -62,7 +64,10 @@ def test_nothing_is_appended_once_expected_offsets_are_no_longer_checked(lake: L
     assert log.bootstrap().count() == 0
     other = lake.topic("t")
     other.append(records("missed"))
-    for setting in ({"check.expected.offsets": False}, {"check.expected.offsets": None, "check.expected.offsets.scope": "key"}):
+    for setting in (
+        {"check.expected.offsets": False},
+        {"check.expected.offsets": None, "check.expected.offsets.scope": "key"},
+    ):
         other.configure(setting)
         before = versions(lake.root, "t")
         with pytest.raises(InvalidRequest, match=r"check\.expected\.offsets"):

@@ -24,7 +24,9 @@ from tests.tables import versions
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
 
-SIGNS = st.sampled_from(['"', ",", ";", "\n", "\r", "\r\n", " ", "\t", "é", "🙂", "a", "1", "'", "\\", "null", "\x0b", "\u2028"])
+SIGNS = st.sampled_from(
+    ['"', ",", ";", "\n", "\r", "\r\n", " ", "\t", "é", "🙂", "a", "1", "'", "\\", "null", "\x0b", "\u2028"]
+)
 NUMBERS = itertools.count()
 TEXTS = st.lists(SIGNS, max_size=6).map("".join)
 
@@ -58,7 +60,9 @@ def _refused(topic: Topic, source: Any, *words: str, kind: type[Invalid] = Inval
 @pytest.mark.long
 @given(st.lists(TEXTS, min_size=150, max_size=150))
 @few(2)
-def test_texts_written_by_other_programs_come_back_equal(house: Lake, tmp_path_factory: pytest.TempPathFactory, texts: list[str]) -> None:
+def test_texts_written_by_other_programs_come_back_equal(
+    house: Lake, tmp_path_factory: pytest.TempPathFactory, texts: list[str]
+) -> None:
     import duckdb
     import pandas
     import polars
@@ -67,7 +71,9 @@ def test_texts_written_by_other_programs_come_back_equal(house: Lake, tmp_path_f
     rows = [(f"k{index:04}", value) for index, value in enumerate(texts)]
     with (folder / "a_module.csv").open("w", newline="", encoding="utf-8") as file:
         csv.writer(file, quoting=csv.QUOTE_ALL).writerows([("key", "value"), *rows])
-    pandas.DataFrame(rows, columns=["key", "value"]).to_csv(folder / "b_pandas.csv", index=False, quoting=csv.QUOTE_NONNUMERIC)
+    pandas.DataFrame(rows, columns=["key", "value"]).to_csv(
+        folder / "b_pandas.csv", index=False, quoting=csv.QUOTE_NONNUMERIC
+    )
     # Where it quotes what it must alone, an empty text and a lone carriage return are not quoted.
     filled = [(key, value.replace("\r", "r") or "-") for key, value in rows]
     pandas.DataFrame(filled, columns=["key", "value"]).to_csv(folder / "c_minimal.csv", index=False)
@@ -80,7 +86,9 @@ def test_texts_written_by_other_programs_come_back_equal(house: Lake, tmp_path_f
     assert found == [*rows, *rows, *filled, *rows, *rows]
 
 
-def test_a_quoted_empty_field_is_text_and_an_empty_one_is_never_guessed_to_be_a_delete(text: Topic, tmp_path: Path) -> None:
+def test_a_quoted_empty_field_is_text_and_an_empty_one_is_never_guessed_to_be_a_delete(
+    text: Topic, tmp_path: Path
+) -> None:
     path = _file(tmp_path / "a.csv", 'key,value\na,1\n"b",""\nc,\n')
     error = _refused(text, path, "a.csv", "line 4", "a delete is not guessed", "say what means NULL: null=''")
     assert (error.count, error.problems[0]["line"]) == (1, 4)
@@ -94,7 +102,12 @@ def test_a_quoted_empty_field_is_text_and_an_empty_one_is_never_guessed_to_be_a_
 
 def test_fields_with_delimiters_line_breaks_and_doubled_quotes(text: Topic, tmp_path: Path) -> None:
     path = _file(tmp_path / "a.csv", '\ufeffkey,value\r\n1,"12"" pipe"\r\n\r\n2,"a,b\r\nc\n"\r\n3,x"y\r\n4,"last"')
-    assert _appended(text, path) == [("1", '12" pipe', False), ("2", "a,b\r\nc\n", False), ("3", 'x"y', False), ("4", "last", False)]
+    assert _appended(text, path) == [
+        ("1", '12" pipe', False),
+        ("2", "a,b\r\nc\n", False),
+        ("3", 'x"y', False),
+        ("4", "last", False),
+    ]
 
 
 WRONG: dict[str, tuple[str | bytes, tuple[str, ...]]] = {
@@ -103,7 +116,10 @@ WRONG: dict[str, tuple[str | bytes, tuple[str, ...]]] = {
     "a carriage return that is not quoted": ("key,value\na,1\nb,\r2\n", ("line 3", "quoted")),
     "too few fields": ('key,value\n"a\n",1\nb\nc,3\n', ("line 4", "1 instead of 2")),
     "too many fields": ("key,value\na,1\nb,2,3\n", ("line 3", "3 instead of 2")),
-    "octets that are not UTF-8": (b"key,value\na,1\n\nb,\xe9\nc,3\n", ("line 4", "is not utf-8 text", "encoding='cp1252'")),
+    "octets that are not UTF-8": (
+        b"key,value\na,1\n\nb,\xe9\nc,3\n",
+        ("line 4", "is not utf-8 text", "encoding='cp1252'"),
+    ),
 }
 
 
@@ -118,16 +134,21 @@ def test_a_file_that_names_other_columns_than_the_first_is_refused(text: Topic, 
     _refused(text, [one, other], "b.csv", "line 1", "names the columns value, key")
 
 
-def test_where_records_are_put_aside_lines_are_kept_and_what_hides_others_refuses_the_file(house: Lake, tmp_path: Path) -> None:
+def test_where_records_are_put_aside_lines_are_kept_and_what_hides_others_refuses_the_file(
+    house: Lake, tmp_path: Path
+) -> None:
     suites = write(tmp_path / "suites", "sifted", append=[rows("any", "true")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     topic = house.create_topic("sifted", key="STRING", value="STRING", config=config)
     one = _file(tmp_path / "a.csv", b"key,value\nk1,v1\nk2,v2,and more\nk3,caf\xe9\nk4,v4\n")
     for content, *words in (
-        (WRONG["text behind a closing quote"][0], "line 5", "doubled"), (WRONG["a quote that is not closed"][0], "line 4", "not closed"),
+        (WRONG["text behind a closing quote"][0], "line 5", "doubled"),
+        (WRONG["a quote that is not closed"][0], "line 4", "not closed"),
         ("value,key\n1,a\n", "line 1", "names the columns value, key"),
-    ):  # fmt: skip
-        error = _refused(topic, [one, _file(tmp_path / "b.csv", content)], "b.csv", *words, "mend the file, or leave it out")
+    ):
+        error = _refused(
+            topic, [one, _file(tmp_path / "b.csv", content)], "b.csv", *words, "mend the file, or leave it out"
+        )
         assert (error.count, len(error.problems), error.name) == (1, 1, "INVALID_RECORD")
     done = topic.append(one)
     assert (done.records, done.quarantined) == (2, 2)
@@ -139,12 +160,17 @@ def test_where_records_are_put_aside_lines_are_kept_and_what_hides_others_refuse
 def test_delimiter_encoding_and_names_are_as_stated_or_a_hint_is_given(text: Topic, tmp_path: Path) -> None:
     semicolons = _file(tmp_path / "a.csv", "key;value\né;1\n".encode("cp1252"))
     assert _appended(text, semicolons, delimiter=";", encoding="cp1252") == [("é", "1", False)]
-    assert _appended(text, _file(tmp_path / "b.csv", "key\tvalue\né\t1\n".encode("utf-16")), delimiter="\t", encoding="utf-16") == [
-        ("é", "1", False)
-    ]
+    assert _appended(
+        text, _file(tmp_path / "b.csv", "key\tvalue\né\t1\n".encode("utf-16")), delimiter="\t", encoding="utf-16"
+    ) == [("é", "1", False)]
     _refused(text, semicolons, "another delimiter", "delimiter=';'", kind=InvalidRequest)
     _refused(text, semicolons, "line 2", "is not utf-8 text", delimiter=";")
-    _refused(text, _file(tmp_path / "c.csv", "Key,value\na,1\n"), "The column 'Key' must be called 'key'", kind=InvalidRequest)
+    _refused(
+        text,
+        _file(tmp_path / "c.csv", "Key,value\na,1\n"),
+        "The column 'Key' must be called 'key'",
+        kind=InvalidRequest,
+    )
     _refused(text, _file(tmp_path / "d.csv", "key, value\na,1\n"), "Did you mean value?", kind=InvalidRequest)
     _refused(text, _file(tmp_path / "e.csv", "key,value,value\na,1,2\n"), "named twice", kind=InvalidRequest)
     _refused(text, semicolons, "one character", kind=InvalidRequest, delimiter=";;")
@@ -171,13 +197,22 @@ def test_a_large_file_is_read_in_batches(house: Lake, tmp_path: Path) -> None:
     assert topic.append(_file(tmp_path / "a.csv", "id,note\n" + "".join(lines))).records == 50_000
     assert topic.read().filter("offset <> key.id OR value.note <> 'note\n' || key.id").count() == 0
     lines[49_000] = 'x,"note"\n'
-    _refused(topic, _file(tmp_path / "b.csv", "id,note\n" + "".join(lines)), f"line {2 * 49_000 + 2}", "id should be bigint but is x")
+    _refused(
+        topic,
+        _file(tmp_path / "b.csv", "id,note\n" + "".join(lines)),
+        f"line {2 * 49_000 + 2}",
+        "id should be bigint but is x",
+    )
 
 
-def test_the_command_line_takes_the_same_options(house: Lake, text: Topic, cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_the_command_line_takes_the_same_options(
+    house: Lake, text: Topic, cli: Callable[..., Answer], tmp_path: Path
+) -> None:
     path = _file(tmp_path / "a.csv", "key\tvalue\né\tNA\n".encode("cp1252"))
     start = text.ends()[0]
-    answer = cli(["--root", house.root, "append", "text", path, "--delimiter", "\\t", "--encoding", "cp1252", "--null", "NA"])
+    answer = cli(
+        ["--root", house.root, "append", "text", path, "--delimiter", "\\t", "--encoding", "cp1252", "--null", "NA"]
+    )
     assert answer.code == 0, answer.err
     assert [(row["key"], row["tombstone"]) for row in text.read(0, start).collect()] == [("é", True)]
 
@@ -198,5 +233,7 @@ def test_what_runs_within_sparks_tasks_needs_no_package_there(tmp_path: Path) ->
         "how = types.SimpleNamespace(delimiter=',', encoding='utf-8', codec='utf-8-sig', octets='utf-8', errors='surrogateescape', null='')\n"
         "print([b.to_pylist() for b in batches('s', stream('file:' + sys.argv[2], None), names=['k', 'v'], of='', options=how)])"
     )
-    done = subprocess.run([sys.executable, "-c", program, tmp_path / "f", tmp_path / "a.csv"], capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [sys.executable, "-c", program, tmp_path / "f", tmp_path / "a.csv"], capture_output=True, text=True, check=False
+    )
     assert "'c0': 'a', 'c1': ''" in done.stdout and "'c0': 'b', 'c1': None" in done.stdout, done.stderr

@@ -40,8 +40,11 @@ def test_appends_and_merges_read_the_end_of_the_log_alone(lake: Lake) -> None:
     merged = topic.merge()
 
     assert [one.offsets for one in (unconditional, conditional, once, again)] == [
-        {0: (COMMITS, COMMITS + 1)}, {0: (COMMITS + 1, COMMITS + 2)}, {0: (COMMITS + 2, COMMITS + 3)}, {0: (COMMITS + 2, COMMITS + 3)},
-    ]  # fmt: skip
+        {0: (COMMITS, COMMITS + 1)},
+        {0: (COMMITS + 1, COMMITS + 2)},
+        {0: (COMMITS + 2, COMMITS + 3)},
+        {0: (COMMITS + 2, COMMITS + 3)},
+    ]
     assert again.repeated
     assert mismatch.value.actual == COMMITS + 3
     assert (merged.inserted, merged.to_offsets) == (1, {0: COMMITS + 3})

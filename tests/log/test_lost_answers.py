@@ -17,10 +17,20 @@ if TYPE_CHECKING:
 
 POSITIVE = rows("positive", "_tombstone OR value > 0")
 # What Spark says where the connection breaks, as a defect and as an error that has a meaning to lakelog's users.
-RAW, OURS = RuntimeError("Connection reset"), RuntimeError("java.net.UnknownHostException: bucket.example: Name or service not known")
+RAW, OURS = (
+    RuntimeError("Connection reset"),
+    RuntimeError("java.net.UnknownHostException: bucket.example: Name or service not known"),
+)
 
 
-def lose(patch: pytest.MonkeyPatch, error: Exception, owner: Any = guard, name: str = "_appended", *, unreadable: bool = False) -> None:
+def lose(
+    patch: pytest.MonkeyPatch,
+    error: Exception,
+    owner: Any = guard,
+    name: str = "_appended",
+    *,
+    unreadable: bool = False,
+) -> None:
     """The answer to the next commit is lost; with ``unreadable`` the log cannot be read from then on."""
     function = getattr(owner, name)
 
@@ -39,7 +49,9 @@ def lose(patch: pytest.MonkeyPatch, error: Exception, owner: Any = guard, name: 
 
 def gated(lake: Lake, folder: Path, failure: str) -> Topic:
     suites = write(folder / failure, failure, append=[POSITIVE])
-    return lake.create_topic(failure, key="STRING", value="INT", config={"quality.suites": suites, "quality.on.failure": failure})
+    return lake.create_topic(
+        failure, key="STRING", value="INT", config={"quality.suites": suites, "quality.on.failure": failure}
+    )
 
 
 def some(**values: int) -> list[dict[str, Any]]:
@@ -94,13 +106,19 @@ def test_where_nobody_can_look_the_append_says_so_and_changes_nothing_more(
             lose(patched, RAW, unreadable=True)
             topic.append(batch, token=None if topic is refusing else "day")
         assert error.value.name == OUTCOME_UNKNOWN
-        assert topic.log.spark.read.table(topic.log.table.sql()).filter(f"batch = '{error.value.details['batch']}'").count()
+        assert (
+            topic.log.spark.read.table(topic.log.table.sql())
+            .filter(f"batch = '{error.value.details['batch']}'")
+            .count()
+        )
     assert (refusing.ends(), aside(splitting)) == ({0: 1}, ["bad"])
     again = splitting.append(some(bad=-1), token="day")
     assert (again.quarantined, again.repeated, aside(splitting)) == (1, True, ["bad"])
 
 
-def test_records_are_put_aside_once_where_the_answer_to_that_was_lost(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_records_are_put_aside_once_where_the_answer_to_that_was_lost(
+    lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The commit met itself when it was tried again: the append goes on. Another failure refuses it, and then nothing is put aside."""
     topic = gated(lake, tmp_path, "quarantine")
     lose(monkeypatch, Conflict("another writer committed first"), tables, "merge")

@@ -35,7 +35,12 @@ WRONG = {
     b'{"key": "a", "value": "1", "key": "b"}': "names key twice",
     b'{"key": "a", "value": {"x": 1, "y": 2, "x": 3}}': "names x twice in its value",
 }
-RIGHT = {b'{"key": "\\ud83d\\ude42"}': "🙂", b'{"key": "\\\\ud800"}': "\\ud800", b'  {"key": "}{"}\t\r': "}{", b'{"key": "\\u00e9"}': "é"}
+RIGHT = {
+    b'{"key": "\\ud83d\\ude42"}': "🙂",
+    b'{"key": "\\\\ud800"}': "\\ud800",
+    b'  {"key": "}{"}\t\r': "}{",
+    b'{"key": "\\u00e9"}': "é",
+}
 
 
 def test_a_line_is_one_object_of_sound_text(lake: Lake, tmp_path: Path) -> None:
@@ -47,7 +52,9 @@ def test_a_line_is_one_object_of_sound_text(lake: Lake, tmp_path: Path) -> None:
         topic.append(str(path))
     found = {problem["line"]: problem["reason"] for problem in caught.value.problems}
     assert sorted(found) == list(range(3, 3 + len(WRONG)))
-    assert [(line, said) for line, said, says in zip(found, found.values(), WRONG.values(), strict=True) if says not in said] == []
+    assert [
+        (line, said) for line, said, says in zip(found, found.values(), WRONG.values(), strict=True) if says not in said
+    ] == []
     assert versions(lake.root, "t") == before
     path.write_bytes(b"\n".join(RIGHT))
     topic.append(str(path))
@@ -83,9 +90,13 @@ def test_a_null_where_any_value_may_stand_is_null(lake: Lake) -> None:
     assert [one["value"] for one in told] == [{"n": None, "d": 1.5, "s": "1"}]
     topic.append(told)
     assert topic.read().filter("offset >= 4").selectExpr("count(DISTINCT to_json(value)) AS n").collect()[0]["n"] == 1
-    within = lake.create_topic("within", key="STRING", value="v VARIANT, l ARRAY<VARIANT>, m MAP<STRING, VARIANT>, i INT")
+    within = lake.create_topic(
+        "within", key="STRING", value="v VARIANT, l ARRAY<VARIANT>, m MAP<STRING, VARIANT>, i INT"
+    )
     within.append([{"key": "a", "value": {"v": None, "l": [1, None], "m": {"x": None, "y": [None]}, "i": 1}}])
-    found = within.read().selectExpr("value.v IS NULL", "value.l[1] IS NULL", "value.m['x'] IS NULL", "to_json(value.m['y'])", "value.i")
+    found = within.read().selectExpr(
+        "value.v IS NULL", "value.l[1] IS NULL", "value.m['x'] IS NULL", "to_json(value.m['y'])", "value.i"
+    )
     assert [tuple(row) for row in found.collect()] == [(True, True, True, "[null]", 1)]
     strict = lake.create_topic("strict", key="STRING", value="VARIANT", config={"tombstone.strict": "true"})
     with pytest.raises(InvalidRecords, match="null value without the tombstone flag"):

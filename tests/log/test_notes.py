@@ -16,12 +16,22 @@ from lakelog.model.log_state import PartitionState
 from lakelog.model.segments import Tail
 
 
-def commit(version: int, operation: str = "WRITE", kind: str | None = None, to: int | None = None, **said: Any) -> dict[str, Any]:
-    note = None if kind is None else json.dumps({"lakelog": kind, "checked": version - 1, "ends": {"0": version}, **said})
+def commit(
+    version: int, operation: str = "WRITE", kind: str | None = None, to: int | None = None, **said: Any
+) -> dict[str, Any]:
+    note = (
+        None if kind is None else json.dumps({"lakelog": kind, "checked": version - 1, "ends": {"0": version}, **said})
+    )
     return {
-        "version": version, "operation": operation, "operationParameters": {"version": None if to is None else str(to)}, "userMetadata": note,
-        "timestamp": "then", "engineInfo": "Spark", "userName": None, "userId": None,
-    }  # fmt: skip
+        "version": version,
+        "operation": operation,
+        "operationParameters": {"version": None if to is None else str(to)},
+        "userMetadata": note,
+        "timestamp": "then",
+        "engineInfo": "Spark",
+        "userName": None,
+        "userId": None,
+    }
 
 
 def looked_at(*commits: dict[str, Any]) -> tuple[int, dict[str, Any]]:
@@ -112,20 +122,61 @@ def test_a_note_that_names_no_rows_is_held_against_its_ends_and_epoch() -> None:
 @pytest.mark.parametrize(
     ("operation", "is_harmless"),
     [
-        *((name, True) for name in ("OPTIMIZE", "VACUUM START", "VACUUM END", "SET TBLPROPERTIES", "UNSET TBLPROPERTIES", "ADD COLUMNS")),
         *(
             (name, True)
-            for name in ("CHANGE COLUMN", "CHANGE COLUMNS", "UPGRADE PROTOCOL", "DROP FEATURE", "REORG", "ROW TRACKING BACKFILL")
+            for name in (
+                "OPTIMIZE",
+                "VACUUM START",
+                "VACUUM END",
+                "SET TBLPROPERTIES",
+                "UNSET TBLPROPERTIES",
+                "ADD COLUMNS",
+            )
+        ),
+        *(
+            (name, True)
+            for name in (
+                "CHANGE COLUMN",
+                "CHANGE COLUMNS",
+                "UPGRADE PROTOCOL",
+                "DROP FEATURE",
+                "REORG",
+                "ROW TRACKING BACKFILL",
+            )
         ),
         *(
             (name, False)
-            for name in ("WRITE", "STREAMING UPDATE", "DELETE", "UPDATE", "MERGE", "TRUNCATE", "CLONE", "CONVERT", "DROP COLUMNS")
+            for name in (
+                "WRITE",
+                "STREAMING UPDATE",
+                "DELETE",
+                "UPDATE",
+                "MERGE",
+                "TRUNCATE",
+                "CLONE",
+                "CONVERT",
+                "DROP COLUMNS",
+            )
         ),
         *(
             (name, False)
-            for name in ("CREATE TABLE", "CREATE TABLE AS SELECT", "CREATE OR REPLACE TABLE", "CREATE OR REPLACE TABLE AS SELECT")
+            for name in (
+                "CREATE TABLE",
+                "CREATE TABLE AS SELECT",
+                "CREATE OR REPLACE TABLE",
+                "CREATE OR REPLACE TABLE AS SELECT",
+            )
         ),
-        *((name, False) for name in ("REPLACE TABLE", "REPLACE TABLE AS SELECT", "REPLACE COLUMNS", "RENAME COLUMN", "UPDATE SCHEMA")),
+        *(
+            (name, False)
+            for name in (
+                "REPLACE TABLE",
+                "REPLACE TABLE AS SELECT",
+                "REPLACE COLUMNS",
+                "RENAME COLUMN",
+                "UPDATE SCHEMA",
+            )
+        ),
     ],
 )
 def test_only_what_moves_no_rows_is_harmless(operation: str, is_harmless: bool) -> None:
@@ -141,7 +192,9 @@ def test_only_what_moves_no_rows_is_harmless(operation: str, is_harmless: bool) 
 NOON = datetime.datetime(2026, 5, 6, 12)
 
 
-def at(version: int, minutes: float, operation: str = "WRITE", *, ours: bool = False, text: str | None = None) -> dict[str, Any]:
+def at(
+    version: int, minutes: float, operation: str = "WRITE", *, ours: bool = False, text: str | None = None
+) -> dict[str, Any]:
     row = commit(version, operation, "append" if ours else None)
     parameters = {"version": None, "timestamp": text}
     return {**row, "timestamp": NOON + datetime.timedelta(minutes=minutes), "operationParameters": parameters}
@@ -149,7 +202,9 @@ def at(version: int, minutes: float, operation: str = "WRITE", *, ours: bool = F
 
 def as_java_says(minutes: float, *, hours: float) -> str:
     """A time in a zone that is so far from UTC."""
-    told = (NOON + datetime.timedelta(minutes=minutes)).astimezone(datetime.timezone.utc) + datetime.timedelta(hours=hours)
+    told = (NOON + datetime.timedelta(minutes=minutes)).astimezone(datetime.timezone.utc) + datetime.timedelta(
+        hours=hours
+    )
     return f"{told:%Y-%m-%d %H:%M:%S}.0"
 
 
@@ -175,7 +230,10 @@ def test_a_restore_to_a_time_went_to_one_of_these_versions(
     least, greatest = restored_between(restore, older)
     assert least <= found[0] and greatest == found[1]
     # Of a history that goes back further, what lies before it may be meant as well.
-    assert restored_between({**restore, "version": 5}, [{**row, "version": row["version"] + 1} for row in older])[1] == found[1] + 1
+    assert (
+        restored_between({**restore, "version": 5}, [{**row, "version": row["version"] + 1} for row in older])[1]
+        == found[1] + 1
+    )
     # Where nothing is known of times, nothing is known.
     assert restored_between({**restore, "operationParameters": {"version": None}}, older) == (-1, 3)
 
@@ -187,7 +245,9 @@ def test_a_commit_is_taken_back_by_a_restore_to_a_time_below_it_alone() -> None:
         if is_sound:
             assert looked_at(*rows)[0] == 4
             continue
-        with pytest.raises(Damaged, match=r"another writer changed the log: version 2 .*RESTORE to version 1\)") as found:
+        with pytest.raises(
+            Damaged, match=r"another writer changed the log: version 2 .*RESTORE to version 1\)"
+        ) as found:
             looked_at(*rows)
     assert "A RESTORE to a time came after it, and may have left it." in str(found.value)
 

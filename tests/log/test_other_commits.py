@@ -28,7 +28,9 @@ def record(key: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("text", ["nightly 7", "7", '["a list"]', '{"lakelog": "append"}'])
-def test_a_harmless_commit_with_a_text_of_its_own_stops_no_append(text: str, lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_harmless_commit_with_a_text_of_its_own_stops_no_append(
+    text: str, lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([record("a")])
 
@@ -48,7 +50,12 @@ def test_a_harmless_commit_with_a_text_of_its_own_stops_no_append(text: str, lak
 def overwritten(lake: Lake, topic: Topic, condition: str) -> None:
     """What people do who take a record out of a table with Spark."""
     rows = lake.spark.read.table(topic.bronze.sql()).filter(condition)
-    writer = rows.write.format("delta").mode("overwrite").option("overwriteSchema", "true").partitionBy("partition", "segment")
+    writer = (
+        rows.write.format("delta")
+        .mode("overwrite")
+        .option("overwriteSchema", "true")
+        .partitionBy("partition", "segment")
+    )
     writer.saveAsTable(topic.bronze.sql())
 
 
@@ -63,7 +70,9 @@ def test_a_log_that_was_written_over_is_named(lake: Lake) -> None:
     assert versions(lake.root, "t") == before
 
 
-def test_records_that_were_checked_under_other_settings_are_not_written(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_records_that_were_checked_under_other_settings_are_not_written(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", config={"check.expected.offsets": False})
     for setting, append in (
         ("check.expected.offsets", lambda: topic.append([record("a")], expected_offset={0: 7})),
@@ -79,7 +88,9 @@ def test_records_that_were_checked_under_other_settings_are_not_written(lake: La
         assert topic.append([record("a")]).offsets == {0: (0, 1)}
 
 
-@pytest.mark.parametrize(("owner", "name", "refusal"), [(Token, "remembered", Conflict), (topics, "log_end", InvalidRecords)])
+@pytest.mark.parametrize(
+    ("owner", "name", "refusal"), [(Token, "remembered", Conflict), (topics, "log_end", InvalidRecords)]
+)
 def test_settings_that_are_changed_before_an_append_looks_at_the_log_are_known_to_it(
     owner: Any, name: str, refusal: type[Exception], lake: Lake, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -91,7 +102,9 @@ def test_settings_that_are_changed_before_an_append_looks_at_the_log_are_known_t
     assert topic.ends() == {0: 0}
 
 
-def test_a_version_that_was_read_under_another_encoding_is_not_written(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_version_that_was_read_under_another_encoding_is_not_written(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     config = {"compaction.strategy": "header", "compaction.strategy.header": "v", "compaction.header.invalid": "reject"}
     topic = lake.create_topic("t", key="STRING", value="STRING", config=config)
     late(monkeypatch, staging, "staged", lambda: lake.topic("t").configure({"compaction.header.encoding": "text"}))
@@ -112,7 +125,9 @@ def test_a_load_writes_no_chunk_of_records_that_were_checked_under_other_setting
 
     with monkeypatch.context() as patch:
         late(patch, staging, "staged", lambda: changed({"tombstone.strict": True}))
-        with pytest.raises(Conflict, match=r"changed while the append ran: tombstone\.strict\. Nothing was written; try again\.$"):
+        with pytest.raises(
+            Conflict, match=r"changed while the append ran: tombstone\.strict\. Nothing was written; try again\.$"
+        ):
             topic.load(path, identity="load", chunk=2)
     assert topic.ends() == {0: 0, 1: 0}
     # Others append to the other partition while a chunk is written, or do not: the end is read anew for the next one, or is known.
@@ -121,7 +136,8 @@ def test_a_load_writes_no_chunk_of_records_that_were_checked_under_other_setting
             if beside:
                 late(patch, guard, "insert", lambda: lake.topic("t").append([{**record("x"), "partition": 1}]))
             with pytest.raises(
-                Conflict, match=rf"Nothing of this chunk was written; try again\. {done} of 4 records .* goes on behind them\.$"
+                Conflict,
+                match=rf"Nothing of this chunk was written; try again\. {done} of 4 records .* goes on behind them\.$",
             ):
                 topic.load(
                     path,

@@ -36,7 +36,11 @@ def test_records_after_a_restore_of_the_log_are_never_skipped(lake: Lake, monkey
     topic.merge()
     lake.spark.sql(f"RESTORE TABLE {topic.bronze.sql()} TO VERSION AS OF 1")
     before = versions(lake.root, "t")
-    for verb in (topic.merge, lambda: topic.append([record("x")]), lambda: lake.topic("t").append([record("x")], token="once")):
+    for verb in (
+        topic.merge,
+        lambda: topic.append([record("x")]),
+        lambda: lake.topic("t").append([record("x")], token="once"),
+    ):
         with pytest.raises(Damaged, match=r"restored by hand: version 3 .*RESTORE.*repair"):
             verb()
     assert versions(lake.root, "t") == before
@@ -54,7 +58,13 @@ def test_records_after_a_restore_of_the_log_are_never_skipped(lake: Lake, monkey
     topic.append([record("a", "w")], epoch=1)
     assert (topic.merge().updated, topic.repair().done) == (1, [])
     rows = topic.read().orderBy("partition", "offset").collect()
-    assert [(row["partition"], row["offset"], row["epoch"]) for row in rows] == [(0, 0, 0), (0, 1, 0), (0, 2, 0), (0, 3, 1), (1, 0, 0)]
+    assert [(row["partition"], row["offset"], row["epoch"]) for row in rows] == [
+        (0, 0, 0),
+        (0, 1, 0),
+        (0, 2, 0),
+        (0, 3, 1),
+        (1, 0, 0),
+    ]
 
 
 @pytest.mark.long
@@ -175,7 +185,12 @@ def test_a_restore_to_a_time_before_an_epoch_is_seen_where_the_log_ends_at_the_s
 def test_what_restores_took_back_is_told_by_versions() -> None:
     def commit(version: int, operation: str = "WRITE", **more: Any) -> dict[str, Any]:
         note = '{"lakelog": "append"}' if more.get("ours") else None
-        return {"version": version, "operation": operation, "operationParameters": {"version": more.get("to")}, "userMetadata": note}
+        return {
+            "version": version,
+            "operation": operation,
+            "operationParameters": {"version": more.get("to")},
+            "userMetadata": note,
+        }
 
     rows = [commit(6), commit(5, "RESTORE", to="2"), commit(4, ours=True), commit(3), commit(2, ours=True), commit(1)]
     assert [row["version"] for row in standing(rows)] == [6, 5, 2, 1]
@@ -233,16 +248,18 @@ def test_a_repair_does_not_give_up_what_another_began_meanwhile(lake: Lake, monk
 
 
 @pytest.mark.soak
-def test_the_appends_that_the_advice_against_another_writer_takes_back_are_named(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_appends_that_the_advice_against_another_writer_takes_back_are_named(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The other writer commits while an append is about to: what was acknowledged after it goes with it."""
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     topic.append([record("a"), record("p", partition=1)])
 
     def foreign() -> None:
         rows = lake.spark.read.table(topic.bronze.sql()).filter("partition = 1 AND segment >= 0 AND control IS NULL")
-        rows.withColumns({"offset": F.col("offset") + 50, "batch": F.lit(None).cast("string")}).write.format("delta").mode("append").save(
-            topic.bronze.path
-        )
+        rows.withColumns({"offset": F.col("offset") + 50, "batch": F.lit(None).cast("string")}).write.format(
+            "delta"
+        ).mode("append").save(topic.bronze.path)
 
     with monkeypatch.context() as patch:
         late(patch, guard, "_appended", foreign)
@@ -275,7 +292,10 @@ def test_readers_of_what_a_hole_took_go_back_to_it(lake: Lake) -> None:
     assert behind.records.count() == 4
     lake.spark.sql(f"DELETE FROM {topic.bronze.sql()} WHERE partition = 0 AND offset = 2 AND control IS NULL")
     repaired = topic.repair()
-    assert repaired.done[:2] == ["epoch 1 begins at offset 2 of partition 0", "epoch 1 begins at offset 2 of partition 1"]
+    assert repaired.done[:2] == [
+        "epoch 1 begins at offset 2 of partition 0",
+        "epoch 1 begins at offset 2 of partition 1",
+    ]
     assert live(topic) == {"a": "v", "k": "1", "p": "w", "z": "v"}
     assert topic.validate(before).answer == "VALID", "it has read nothing that is gone"
     found = topic.validate(reader)

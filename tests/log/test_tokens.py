@@ -55,7 +55,9 @@ def while_staging(monkeypatch: pytest.MonkeyPatch, what: Callable[[], Any]) -> N
 
 
 @pytest.mark.long
-def test_a_restore_leaves_the_tokens_of_a_loads_chunks_whose_records_stay(lake: Lake, topic: Topic, tmp_path: Path) -> None:
+def test_a_restore_leaves_the_tokens_of_a_loads_chunks_whose_records_stay(
+    lake: Lake, topic: Topic, tmp_path: Path
+) -> None:
     file = numbered(tmp_path, 30)
 
     def tell(done: int, total: int) -> None:
@@ -86,7 +88,10 @@ def test_a_load_does_not_go_on_behind_chunks_that_a_restore_takes_away(
 
     with pytest.raises(InterruptedError):
         topic.load(file, identity="long", chunk=2, tell=tell)
-    with monkeypatch.context() as patch, pytest.raises(FencedEpoch, match="the log was restored while the load ran: epoch 1 instead of 0"):
+    with (
+        monkeypatch.context() as patch,
+        pytest.raises(FencedEpoch, match="the log was restored while the load ran: epoch 1 instead of 0"),
+    ):
         late(patch, bulk, "_part", lambda: lake.topic("t").restore("first"))
         topic.load(file, identity="long", chunk=2)
     assert values(topic) == [0, 1]
@@ -98,7 +103,9 @@ def test_a_token_that_is_written_while_the_repeat_is_read_answers_before_the_exp
 ) -> None:
     records = [{"key": "a", "value": "1"}]
     first = []
-    while_staging(monkeypatch, lambda: first.append(lake.topic("t").append(records, token="one", expected_offset={0: 0})))
+    while_staging(
+        monkeypatch, lambda: first.append(lake.topic("t").append(records, token="one", expected_offset={0: 0}))
+    )
 
     again = topic.append(records, token="one", expected_offset={0: 0})
 

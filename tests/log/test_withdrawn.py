@@ -13,7 +13,14 @@ Rows = list[tuple[dict[str, Any], dict[str, Any]]]
 
 def taken(name: str, epoch: int, low: int, high: int) -> tuple[dict[str, Any], dict[str, Any]]:
     """An entry as an append writes it."""
-    said = {"type": "source", "source": "in", "name": name, "digest": name, "offsets": {"0": [low, high]}, "records": high - low}
+    said = {
+        "type": "source",
+        "source": "in",
+        "name": name,
+        "digest": name,
+        "offsets": {"0": [low, high]},
+        "records": high - low,
+    }
     return {"segment": 16, "offset": ord(name), "epoch": epoch, "batch": name, "ms": 1}, said
 
 
@@ -22,7 +29,9 @@ def restored(rows: Rows, *, leave: int, end: int, epoch: int, number: int) -> Ro
     gone, written = decided(rows, {0: (leave, end, epoch)}, number)
     left = [(row, said) for row, said in rows if (row["segment"], row["offset"], row["batch"]) not in gone]
     for _, segment, offset, _, made, batch, control in written:
-        left.append(({"segment": segment, "offset": offset, "epoch": made, "batch": batch, "ms": 2}, json.loads(control)))
+        left.append(
+            ({"segment": segment, "offset": offset, "epoch": made, "batch": batch, "ms": 2}, json.loads(control))
+        )
     return left
 
 
@@ -59,4 +68,7 @@ def test_entries_go_and_come_with_their_records() -> None:
 
 def test_tokens_are_forgotten() -> None:
     row = {"segment": 3, "offset": 9, "epoch": 0, "batch": "t", "ms": 1}
-    assert decided([(row, {"type": "token", "digest": "t", "offsets": {"0": [5, 6]}})], {0: (5, 5, 0)}, 1) == ([(3, 9, "t")], [])
+    assert decided([(row, {"type": "token", "digest": "t", "offsets": {"0": [5, 6]}})], {0: (5, 5, 0)}, 1) == (
+        [(3, 9, "t")],
+        [],
+    )

@@ -44,16 +44,21 @@ def test_the_walk_steps_over_the_newest_on_the_present_history_and_stops_at_the_
 
 
 def test_ids_are_ordered_epoch_first() -> None:
-    ids = [SnapshotId(1, {0: 1, 1: 9}), SnapshotId(0, {0: 7, 1: 0}), SnapshotId(0, {0: 5, 1: 9}), SnapshotId(0, {0: 5, 1: 10})]
+    ids = [
+        SnapshotId(1, {0: 1, 1: 9}),
+        SnapshotId(0, {0: 7, 1: 0}),
+        SnapshotId(0, {0: 5, 1: 9}),
+        SnapshotId(0, {0: 5, 1: 10}),
+    ]
     assert [one.text for one in sorted(ids, key=lambda one: one.order)] == ["0@5,9", "0@5,10", "0@7,0", "1@1,9"]
     assert [SnapshotId.parse(one.text) for one in ids] == ids
     assert [SnapshotId.parse(text) for text in ("3", "0@", "a@1", "0@1,", "2026-05-06")] == [None] * 5
 
 
 def test_how_long_to_keep() -> None:
-    assert [keep_ms(keep) for keep in (None, 5, "90 days", " 1 Week", "12 hours", "3 minutes", datetime.timedelta(days=2))] == [
-        None, 5, 7_776_000_000, 604_800_000, 43_200_000, 180_000, 172_800_000
-    ]  # fmt: skip
+    assert [
+        keep_ms(keep) for keep in (None, 5, "90 days", " 1 Week", "12 hours", "3 minutes", datetime.timedelta(days=2))
+    ] == [None, 5, 7_776_000_000, 604_800_000, 43_200_000, 180_000, 172_800_000]
     assert until(1000, FOREVER) == FOREVER == until(FOREVER, 5)
     for wrong in ("1 month", "90", "days", -1, datetime.timedelta(days=-1)):
         with pytest.raises(InvalidRequest):
@@ -70,8 +75,14 @@ def test_when_a_merge_takes_one() -> None:
 def test_what_lies_on_a_history() -> None:
     history = [(0, 0), (1, 4), (3, 6)]  # epoch 2 began at or beyond 6 and was restored away
     assert [is_on(history, epoch, end) for epoch, end in ((0, 4), (0, 5), (1, 6), (1, 7), (2, 6), (2, 7), (3, 99))] == [
-        True, False, True, False, True, False, True
-    ]  # fmt: skip
+        True,
+        False,
+        True,
+        False,
+        True,
+        False,
+        True,
+    ]
     assert common_end(history, 0, 9) == 4
     # Begun anew at 6 behind a snapshot of epoch 1: what epoch 2 had below 6 is not there.
     assert [is_on(history, epoch, 6, forgotten=6) for epoch in (1, 2, 3)] == [True, False, True]

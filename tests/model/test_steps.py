@@ -18,7 +18,12 @@ def commits(chance: random.Random, *, racing: bool) -> list[list[BatchEnd]]:
     for version in range(chance.randint(1, 12)):
         touched = chance.sample(range(PARTITIONS), chance.randint(1, 3))
         after = version - 1
-        while racing and after >= 0 and not {one.partition for one in made[after]} & set(touched) and chance.random() < 0.7:
+        while (
+            racing
+            and after >= 0
+            and not {one.partition for one in made[after]} & set(touched)
+            and chance.random() < 0.7
+        ):
             after -= 1
         for partition in touched:
             ends[partition] += chance.randint(1, 5)
@@ -37,9 +42,15 @@ def taken(made: list[list[BatchEnd]], ends: dict[int, int]) -> list[bool]:
 def steps(made: list[list[BatchEnd]], most: int) -> list[dict[int, int]]:
     """The ends of all steps until the log is merged."""
     at, found = dict.fromkeys(range(PARTITIONS), 0), list[dict[int, int]]()
-    last = {partition: max((one.end for commit in made for one in commit if one.partition == partition), default=0) for partition in at}
+    last = {
+        partition: max((one.end for commit in made for one in commit if one.partition == partition), default=0)
+        for partition in at
+    }
     while at != last:
-        beyond = sorted((one for commit in made for one in commit if one.end > at[one.partition]), key=lambda one: (one.partition, one.end))
+        beyond = sorted(
+            (one for commit in made for one in commit if one.end > at[one.partition]),
+            key=lambda one: (one.partition, one.end),
+        )
         before, at = at, step_ends(at, beyond, most)
         assert sum(at.values()) - sum(before.values()) >= min(most, sum(last.values()) - sum(before.values()))
         found.append(at)

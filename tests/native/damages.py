@@ -129,14 +129,22 @@ DAMAGES: dict[str, Damage] = {
     "silver-log-gone": lambda lake, topic: shutil.rmtree(topic / "silver" / "_delta_log"),
     "silver-control-rows-deleted": lambda lake, topic: deleted(topic / "silver", "bucket = -1"),
     "silver-all-deleted": lambda lake, topic: deleted(topic / "silver", "partition >= 0"),
-    "silver-control-row-twice": lambda lake, topic: rows_like(topic / "silver", bucket=-1, partition=0, offset=5, epoch=0, control="{}"),
-    "silver-foreign-row": lambda lake, topic: rows_like(topic / "silver", bucket=0, partition=0, offset=5, epoch=0, tombstone=False),
+    "silver-control-row-twice": lambda lake, topic: rows_like(
+        topic / "silver", bucket=-1, partition=0, offset=5, epoch=0, control="{}"
+    ),
+    "silver-foreign-row": lambda lake, topic: rows_like(
+        topic / "silver", bucket=0, partition=0, offset=5, epoch=0, tombstone=False
+    ),
     "silver-restored": lambda lake, topic: restored(topic / "silver", 0),
     "silver-compacted": lambda lake, topic: compacted(topic / "silver"),
     "silver-files-gone": lambda lake, topic: [file.unlink() for file in data_files(topic / "silver")],
-    "silver-files-cut": lambda lake, topic: [file.write_bytes(file.read_bytes()[:40]) for file in data_files(topic / "silver")],
+    "silver-files-cut": lambda lake, topic: [
+        file.write_bytes(file.read_bytes()[:40]) for file in data_files(topic / "silver")
+    ],
     "silver-commit-garbage": lambda lake, topic: garbage(topic / "silver"),
-    "bronze-foreign-row": lambda lake, topic: rows_like(topic / "bronze", partition=0, segment=0, offset=10_000, tombstone=False),
+    "bronze-foreign-row": lambda lake, topic: rows_like(
+        topic / "bronze", partition=0, segment=0, offset=10_000, tombstone=False
+    ),
     "bronze-rows-deleted": lambda lake, topic: deleted(topic / "bronze", '"offset" = 1'),
     "bronze-state-deleted": lambda lake, topic: deleted(topic / "bronze", "segment = -1"),
     "bronze-restored": lambda lake, topic: restored(topic / "bronze", version_of(topic / "bronze") - 1),
@@ -145,17 +153,27 @@ DAMAGES: dict[str, Damage] = {
     "bronze-files-cut": lambda lake, topic: [file.write_bytes(b"PAR1") for file in data_files(topic / "bronze")],
     "bronze-commit-garbage": lambda lake, topic: garbage(topic / "bronze"),
     "bronze-first-commit-gone": lambda lake, topic: commits(topic / "bronze")[0].unlink(),
-    "bronze-log-empty": lambda lake, topic: [file.unlink() for file in (topic / "bronze" / "_delta_log").iterdir() if file.is_file()],
+    "bronze-log-empty": lambda lake, topic: [
+        file.unlink() for file in (topic / "bronze" / "_delta_log").iterdir() if file.is_file()
+    ],
     "bronze-gone": lambda lake, topic: shutil.rmtree(topic / "bronze"),
-    "bronze-without-identity": lambda lake, topic: rewritten(topic / "bronze", "lakelog.topic.uuid", "lakelog.topic.other"),
-    "bronze-other-identity": lambda lake, topic: rewritten(topic / "bronze", 'lakelog.topic.uuid":"', 'lakelog.topic.uuid":"x'),
-    "bronze-newer-format": lambda lake, topic: rewritten(topic / "bronze", '"lakelog.format":"2"', '"lakelog.format":"9"'),
-    "lake-newer-format": lambda lake, topic: rewritten(_of(lake, topic), '"lakelog.format":"2"', '"lakelog.format":"9"'),
+    "bronze-without-identity": lambda lake, topic: rewritten(
+        topic / "bronze", "lakelog.topic.uuid", "lakelog.topic.other"
+    ),
+    "bronze-other-identity": lambda lake, topic: rewritten(
+        topic / "bronze", 'lakelog.topic.uuid":"', 'lakelog.topic.uuid":"x'
+    ),
+    "bronze-newer-format": lambda lake, topic: rewritten(
+        topic / "bronze", '"lakelog.format":"2"', '"lakelog.format":"9"'
+    ),
+    "lake-newer-format": lambda lake, topic: rewritten(
+        _of(lake, topic), '"lakelog.format":"2"', '"lakelog.format":"9"'
+    ),
     "lake-without-format": lambda lake, topic: rewritten(_of(lake, topic), "lakelog.format", "lakelog.other"),
     "lake-gone": lambda lake, topic: shutil.rmtree(lake / "_lakelog"),
     "lake-commit-garbage": lambda lake, topic: garbage(_of(lake, topic)),
     "topic-gone": lambda lake, topic: shutil.rmtree(topic),
-}  # fmt: skip
+}
 
 # What lakelog wrote, and somebody else changed so that it cannot be read: of the latest table, and of the properties.
 UNREADABLE: dict[str, Damage] = {
@@ -164,13 +182,17 @@ UNREADABLE: dict[str, Damage] = {
     "silver-control-empty": lambda lake, topic: updated(topic / "silver", "bucket = -1", control="'{}'"),
     "silver-control-offset-null": lambda lake, topic: updated(topic / "silver", "bucket = -1", offset="NULL"),
     "silver-control-row-gone": lambda lake, topic: deleted(topic / "silver", "bucket = -1 AND partition = 1"),
-    "silver-control-row-moved": lambda lake, topic: updated(topic / "silver", "bucket = -1 AND partition = 1", partition="7"),
+    "silver-control-row-moved": lambda lake, topic: updated(
+        topic / "silver", "bucket = -1 AND partition = 1", partition="7"
+    ),
     "silver-of-another-topic": lambda lake, topic: updated(
         topic / "silver", "bucket = -1", control=f"replace(control, '{identity(topic / 'bronze')}', 'another')"
     ),
     "silver-plain-table": lambda lake, topic: plain(topic / "silver"),
     "types-broken": lambda lake, topic: configured(topic / "bronze", "lakelog.topic.types", "{x"),
-    "types-without-key": lambda lake, topic: configured(topic / "bronze", "lakelog.topic.types", '{"type":"struct","fields":[]}'),
+    "types-without-key": lambda lake, topic: configured(
+        topic / "bronze", "lakelog.topic.types", '{"type":"struct","fields":[]}'
+    ),
     "types-missing": lambda lake, topic: configured(topic / "bronze", "lakelog.topic.types", None),
     "partitions-broken": lambda lake, topic: configured(topic / "bronze", "lakelog.topic.partitions", "x"),
     "setting-broken": lambda lake, topic: configured(topic / "bronze", "lakelog.segment.ms", "abc"),
@@ -193,7 +215,9 @@ def part(source: Path, target: Path, *topics: str) -> Path:
             if "metaData" in found:
                 kept = found["metaData"]["configuration"]
                 found["metaData"]["configuration"] = {
-                    name: text for name, text in kept.items() if not name.startswith("lakelog.lake.topic.") or name.split(".")[-1] in topics
+                    name: text
+                    for name, text in kept.items()
+                    if not name.startswith("lakelog.lake.topic.") or name.split(".")[-1] in topics
                 }
             lines.append(json.dumps(found, separators=(",", ":")))
         file.write_text("\n".join(lines) + "\n")
@@ -218,7 +242,9 @@ def three_versions(folder: Path) -> TableRef:
     now = time.time()
     for version in range(3):
         kept = {"delta.deletedFileRetentionDuration": "interval 86400 seconds"}
-        write_deltalake(str(folder), pyarrow.table({"n": [version]}), mode="overwrite", configuration=kept if version == 0 else None)
+        write_deltalake(
+            str(folder), pyarrow.table({"n": [version]}), mode="overwrite", configuration=kept if version == 0 else None
+        )
         when = now - (3 - version) * 86_400 * (version < 2)
         os.utime(folder / f"_delta_log/{version:020}.json", (when, when))
     return TableRef(str(folder))

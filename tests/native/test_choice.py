@@ -36,9 +36,16 @@ ROOTS: list[tuple[str, dict[str, str], str, str]] = [
 ]
 # Every command that takes --engine, as it may be called on a topic orders.
 READING = (
-    "topic list", "topic describe orders", "lake describe", "snapshot list", "snapshot describe orders first", "read orders", "latest orders",
-    "lag orders", "status orders",
-)  # fmt: skip
+    "topic list",
+    "topic describe orders",
+    "lake describe",
+    "snapshot list",
+    "snapshot describe orders first",
+    "read orders",
+    "latest orders",
+    "lag orders",
+    "status orders",
+)
 
 
 @pytest.mark.parametrize(("root", "spark", "auto", "why"), ROOTS)
@@ -65,7 +72,9 @@ def test_what_is_no_root_is_no_matter_of_the_engine(engine: str) -> None:
 
 def test_without_delta_rs_spark_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     found = importlib.util.find_spec
-    monkeypatch.setattr(importlib.util, "find_spec", lambda name, *more: None if name == "deltalake" else found(name, *more))
+    monkeypatch.setattr(
+        importlib.util, "find_spec", lambda name, *more: None if name == "deltalake" else found(name, *more)
+    )
     settings = Settings(root="/data/lake")
     assert chosen_engine(settings, "auto") == "spark"
     with pytest.raises(NotReady, match=r"deltalake is not installed \(pip install 'lakelog\[native\]'\)"):
@@ -111,7 +120,9 @@ def with_engine() -> set[str]:
 
 
 def test_the_engine_opens_the_lake(cli: Callable[..., Answer], beyond: list[str]) -> None:
-    assert {next(one for one in with_engine() if f"{command} ".startswith(f"{one} ")) for command in READING} == with_engine()
+    assert {
+        next(one for one in with_engine() if f"{command} ".startswith(f"{one} ")) for command in READING
+    } == with_engine()
 
     def opened(command: str) -> str:
         answer = cli(f"--root ./lake {command}")
@@ -120,9 +131,15 @@ def test_the_engine_opens_the_lake(cli: Callable[..., Answer], beyond: list[str]
 
     asked = [*READING, *(one.removesuffix(" orders") for one in READING if one in ("lag orders", "status orders"))]
     for command in asked:
-        found = [opened(f"{command}{engine}") for engine in ("", " --engine auto", " --engine native", " --engine spark")]
+        found = [
+            opened(f"{command}{engine}") for engine in ("", " --engine auto", " --engine native", " --engine spark")
+        ]
         assert found == ["NATIVE", "NATIVE", "NATIVE", "SPARK"], command
-    assert [opened(f"sql 'SELECT 1'{engine}") for engine in ("", " --engine spark", " --engine duckdb")] == ["SPARK", "SPARK", "NATIVE"]
+    assert [opened(f"sql 'SELECT 1'{engine}") for engine in ("", " --engine spark", " --engine duckdb")] == [
+        "SPARK",
+        "SPARK",
+        "NATIVE",
+    ]
     for more in ("--since start", "--follow"):
         assert [opened(f"read orders {more}{engine}") for engine in ("", " --engine spark", " --engine native")] == [
             "SPARK",
@@ -138,5 +155,7 @@ def test_the_engine_opens_the_lake(cli: Callable[..., Answer], beyond: list[str]
 def test_what_delta_rs_cannot_read_spark_opens(cli: Callable[..., Answer], beyond: list[str]) -> None:
     beyond.append("a feature")
     for command in READING:
-        found = [cli(f"--root ./lake {command} --engine {engine}").err.split()[1] for engine in ("auto", "native", "spark")]
+        found = [
+            cli(f"--root ./lake {command} --engine {engine}").err.split()[1] for engine in ("auto", "native", "spark")
+        ]
         assert found == ["(SPARK):", f"({UNSUPPORTED_FEATURE}):", "(SPARK):"], command

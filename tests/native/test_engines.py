@@ -34,21 +34,53 @@ ALL = (
     "lag --json",
 )
 EACH = (
-    "topic describe {0}", "topic describe {0} --json", "status {0}", "status {0} --json", "latest {0}", "latest {0} --json",
-    "latest {0} --format json", "latest {0} --format csv",
-    "latest {0} --deleted --json", "latest {0} --at 0 --json", "latest {0} --at 1 --json", "latest {0} --limit 2",
-    "latest {0} --limit 0 --json", "read {0}", "read {0} --json", "read {0} --format json", "read {0} --format csv",
-    "read {0} --partition 0 --offset 1 --limit 2 --json", "read {0} --offset 2 --json", "snapshot list {0}", "snapshot list {0} --json",
-    "snapshot describe {0} latest", "snapshot describe {0} first --json", "latest {0} --at first --json", "latest {0} --at latest --deleted --json",
-    "lag {0}", "lag {0} --json", "lag {0} --cleaning --json",
-)  # fmt: skip
+    "topic describe {0}",
+    "topic describe {0} --json",
+    "status {0}",
+    "status {0} --json",
+    "latest {0}",
+    "latest {0} --json",
+    "latest {0} --format json",
+    "latest {0} --format csv",
+    "latest {0} --deleted --json",
+    "latest {0} --at 0 --json",
+    "latest {0} --at 1 --json",
+    "latest {0} --limit 2",
+    "latest {0} --limit 0 --json",
+    "read {0}",
+    "read {0} --json",
+    "read {0} --format json",
+    "read {0} --format csv",
+    "read {0} --partition 0 --offset 1 --limit 2 --json",
+    "read {0} --offset 2 --json",
+    "snapshot list {0}",
+    "snapshot list {0} --json",
+    "snapshot describe {0} latest",
+    "snapshot describe {0} first --json",
+    "latest {0} --at first --json",
+    "latest {0} --at latest --deleted --json",
+    "lag {0}",
+    "lag {0} --json",
+    "lag {0} --cleaning --json",
+)
 # What is refused.
 REFUSED = (
-    "read {0} --partition 99 --json", "read {0} --offset 999999 --json", "read {0} --partition 0 --offset 999999 --json", "latest nope --json",
-    "topic describe Nope --json", "read nope --json", "status nope --json", "latest {0} --at 2001-01-01 --json", "latest {0} --at tomorrow --json",
-    "latest {0} --at 9999-01-01 --json", "latest {0} --format nope", "latest {0} --at nope --json", "lag nope --json",
-    "snapshot describe {0} nope --json", "snapshot list nope --json",
-)  # fmt: skip
+    "read {0} --partition 99 --json",
+    "read {0} --offset 999999 --json",
+    "read {0} --partition 0 --offset 999999 --json",
+    "latest nope --json",
+    "topic describe Nope --json",
+    "read nope --json",
+    "status nope --json",
+    "latest {0} --at 2001-01-01 --json",
+    "latest {0} --at tomorrow --json",
+    "latest {0} --at 9999-01-01 --json",
+    "latest {0} --format nope",
+    "latest {0} --at nope --json",
+    "lag nope --json",
+    "snapshot describe {0} nope --json",
+    "snapshot list nope --json",
+)
 UNREADABLE = ("latest {0} --at 99 --json", "latest {0} --at 99999999999999999999 --json")
 # What a topic without records, and one without a snapshot, cannot answer.
 OF_RECORDS, OF_SNAPSHOTS = re.compile(r"--offset|--at 1"), re.compile(r"snapshot describe|--at (first|latest)")
@@ -105,14 +137,24 @@ def test_both_print_the_same(cli: Callable[..., Answer], sound: Path) -> None:
     wrong = []
     for command, answered in asked:
         native, through_spark = both(cli, sound, command)
-        if told(native) != told(through_spark) or (through_spark.code in (2, 5)) == answered or (through_spark.code == 0) != answered:
+        if (
+            told(native) != told(through_spark)
+            or (through_spark.code in (2, 5)) == answered
+            or (through_spark.code == 0) != answered
+        ):
             wrong.append(f"{command}\n  native {told(native)}\n  spark  {told(through_spark)}")
     assert not wrong, "\n".join(wrong)[:20_000]
 
 
 def test_what_native_cannot_read_spark_does(cli: Callable[..., Answer], many_topics: Path) -> None:
     """delta-rs does not know Delta's type widening: native says so, and auto asks Spark."""
-    for command in ("status {0} --json", "latest {0} --json", "latest {0} --format csv", "read {0} --format json", "read {0} --format csv"):
+    for command in (
+        "status {0} --json",
+        "latest {0} --json",
+        "latest {0} --format csv",
+        "read {0} --format json",
+        "read {0} --format csv",
+    ):
         native, through_spark = both(cli, many_topics, command.format(WIDENED))
         assert native.code == 2 and "UNSUPPORTED_FEATURE" in native.out + native.err
         assert "--json" in command or native.out == ""
@@ -140,12 +182,15 @@ def test_views_hold_the_same_rows(cli: Callable[..., Answer], many_topics: Path,
     for view in (topic, f"{topic}_deleted", f"{topic}_log"):
         for point in points:
             command = f'sql "SELECT * FROM {view}" --format json {point}'
-            native, through_spark = (cli(f"--root {root} {command} --engine {engine}") for engine in ("duckdb", "spark"))
+            native, through_spark = (
+                cli(f"--root {root} {command} --engine {engine}") for engine in ("duckdb", "spark")
+            )
             rows[view, point] = sorted(through_spark.out.splitlines())
             assert (native.code, sorted(native.out.splitlines()), native.err) == (0, rows[view, point], ""), command
         for point in ("--at 999", "--at 2001-01-01", "--at nope"):
             native, through_spark = (
-                cli(f'--root {root} sql "SELECT * FROM {view}" --json {point} --engine {engine}') for engine in ("duckdb", "spark")
+                cli(f'--root {root} sql "SELECT * FROM {view}" --json {point} --engine {engine}')
+                for engine in ("duckdb", "spark")
             )
             assert named(native) == named(through_spark) == (5, "SNAPSHOT_NOT_FOUND"), (view, point)
     assert rows[topic, ""] != rows[topic, "--at 1"] == rows[topic, f"--at {time}"] != rows[topic, "--at 0"] == []
@@ -163,10 +208,20 @@ def test_a_version_that_is_not_there_has_the_same_name(cli: Callable[..., Answer
 def test_damage_has_the_same_name(cli: Callable[..., Answer], many_topics: Path, tmp_path: Path, damage: str) -> None:
     root = damaged(many_topics, tmp_path / "lake", "many", damage)
     wrong = []
-    for command in ("status many --json", "latest many --json", "read many --json", "topic describe many --json", "topic list --json"):
+    for command in (
+        "status many --json",
+        "latest many --json",
+        "read many --json",
+        "topic describe many --json",
+        "topic list --json",
+    ):
         native, through_spark = both(cli, root, command)
         if named(native) != named(through_spark) or native.code not in (0, 2, 5, 70):
-            wrong.append(f"{command}: native {named(native)} {native.out[:300]}, spark {named(through_spark)} {through_spark.out[:300]}")
+            wrong.append(
+                f"{command}: native {named(native)} {native.out[:300]}, spark {named(through_spark)} {through_spark.out[:300]}"
+            )
         elif native.code == 0 and told(native) != told(through_spark):
-            wrong.append(f"{command}: native {json.dumps(native.out[:300])}, spark {json.dumps(through_spark.out[:300])}")
+            wrong.append(
+                f"{command}: native {json.dumps(native.out[:300])}, spark {json.dumps(through_spark.out[:300])}"
+            )
     assert not wrong, "\n".join(wrong)

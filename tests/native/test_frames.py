@@ -36,10 +36,19 @@ EDGES: Mapping[str, tuple[Any, ...]] = {
     "double": (*FLOATS, 5e-324, 1.7976931348623157e308, 0.1),
     "string": ("", "a", "é\n\t\r", "\u2028 \U0001f600", "NULL", '"a", \\', " b ", "x" * 300),
     "binary": (b"", b"text", b"\x00\xff", bytes(range(256))),
-    "date": (datetime.date(1, 1, 1), datetime.date(1582, 10, 10), datetime.date(1969, 12, 31), datetime.date(9999, 12, 31)),
-    "timestamp_ntz": (datetime.datetime(1, 1, 2), datetime.datetime(1969, 12, 31, 23, 59, 59, 999999), datetime.datetime(2026, 5, 6, 12, 0, 0, 1),
-                      datetime.datetime(9999, 12, 30, 23, 59, 59, 999999)),
-}  # fmt: skip
+    "date": (
+        datetime.date(1, 1, 1),
+        datetime.date(1582, 10, 10),
+        datetime.date(1969, 12, 31),
+        datetime.date(9999, 12, 31),
+    ),
+    "timestamp_ntz": (
+        datetime.datetime(1, 1, 2),
+        datetime.datetime(1969, 12, 31, 23, 59, 59, 999999),
+        datetime.datetime(2026, 5, 6, 12, 0, 0, 1),
+        datetime.datetime(9999, 12, 30, 23, 59, 59, 999999),
+    ),
+}
 
 
 def atomic(word: str, chance: random.Random) -> tuple[str, Maker]:
@@ -85,7 +94,9 @@ def struct(inner: tuple[str, Maker], chance: random.Random) -> tuple[str, Maker]
 def fields(kinds: Mapping[str, tuple[str, Maker]], chance: random.Random) -> tuple[str, Maker]:
     """A list of fields as a topic's types name them, and what makes them."""
     makers = {name: at_times(maker, chance) for name, (_, maker) in kinds.items()}
-    return ", ".join(f"{name} {kind}" for name, (kind, _) in kinds.items()), lambda: {name: maker() for name, maker in makers.items()}
+    return ", ".join(f"{name} {kind}" for name, (kind, _) in kinds.items()), lambda: {
+        name: maker() for name, maker in makers.items()
+    }
 
 
 def types(chance: random.Random) -> tuple[tuple[str, Maker], tuple[str, Maker]]:
@@ -93,7 +104,9 @@ def types(chance: random.Random) -> tuple[tuple[str, Maker], tuple[str, Maker]]:
     key = fields({f"k{place}": atomic(word, chance) for place, word in enumerate(ATOMIC)}, chance)
     made = {f"v{place}": atomic(word, chance) for place, word in enumerate(ATOMIC)}
     for outer, inner in itertools.product((array, mapping, struct), repeat=2):
-        made[f"{outer.__name__}_of_{inner.__name__}"] = outer(inner(atomic(chance.choice(ATOMIC), chance), chance), chance)
+        made[f"{outer.__name__}_of_{inner.__name__}"] = outer(
+            inner(atomic(chance.choice(ATOMIC), chance), chance), chance
+        )
     return key, fields(made, chance)
 
 
@@ -108,7 +121,8 @@ def seen(rows: Any, order: tuple[str, str]) -> tuple[list[str], list[str]]:
     ordered = rows.orderBy(*order)
     kinds = [field.dataType for field in ordered.schema.fields]
     printed = [
-        json.dumps([plain(value, kind) for value, kind in zip(row, kinds, strict=True)], sort_keys=True) for row in ordered.collect()
+        json.dumps([plain(value, kind) for value, kind in zip(row, kinds, strict=True)], sort_keys=True)
+        for row in ordered.collect()
     ]
     return [repr(row) for row in ordered.toArrow().to_pylist()], printed
 
@@ -122,7 +136,12 @@ def test_both_engines_read_the_same_of_any_rows(lake: Lake, chance: random.Rando
 
     def record() -> dict[str, Any]:
         content = None if chance.random() < 0.1 else value()
-        return {"key": chance.choice(keys), "value": content, "tombstone": chance.random() < 0.25, "headers": [["h", b"\x00"]]}
+        return {
+            "key": chance.choice(keys),
+            "value": content,
+            "tombstone": chance.random() < 0.25,
+            "headers": [["h", b"\x00"]],
+        }
 
     topic.append([record() for _ in range(RECORDS)])
     topic.merge()
@@ -133,13 +152,19 @@ def test_both_engines_read_the_same_of_any_rows(lake: Lake, chance: random.Rando
     place = ("_partition", "_offset")
     found = {name: seen(getattr(topic, name)(), place) for name in ("latest", "deleted")}
     found |= {"first": seen(topic.latest(at=1), place), "log": seen(topic.read(), ("partition", "offset"))}
-    assert (len(found["log"][0]), len(found["first"][0]) > 0, len(found["deleted"][0]) > 0) == (RECORDS + RECORDS // 3, True, True)
+    assert (len(found["log"][0]), len(found["first"][0]) > 0, len(found["deleted"][0]) > 0) == (
+        RECORDS + RECORDS // 3,
+        True,
+        True,
+    )
     assert seen(native.latest(), place) == found["latest"]
     assert seen(native.deleted(), place) == found["deleted"]
     assert seen(native.latest(at=1), place) == found["first"]
     assert seen(native.read(), ("partition", "offset")) == found["log"]
     assert native.describe() == topic.describe()
-    assert [field.name for field in native.latest().schema.fields] == [field.name for field in topic.latest().schema.fields]
+    assert [field.name for field in native.latest().schema.fields] == [
+        field.name for field in topic.latest().schema.fields
+    ]
 
 
 DIFFERENT = (
@@ -148,20 +173,29 @@ DIFFERENT = (
 )
 
 
-def test_values_that_the_engines_hold_differently_are_told_in_the_same_words(lake: Lake, cli: Callable[..., Answer]) -> None:
+def test_values_that_the_engines_hold_differently_are_told_in_the_same_words(
+    lake: Lake, cli: Callable[..., Answer]
+) -> None:
     """Decimals that Java writes with an exponent, entries of maps, of which Python's dicts have some not, and a limit beyond what Py4J takes."""
     topic = lake.create_topic(f"t{next(NUMBERS)}", key="k INT", value=DIFFERENT)
-    topic.append(lake.spark.sql("""
+    topic.append(
+        lake.spark.sql("""
         SELECT 1 AS k, CAST(0.00000001 AS DECIMAL(10,8)) AS d, CAST('1E-38' AS DECIMAL(38,38)) AS e,
             map('k', TIMESTAMP '2026-05-06 10:00:00', 'n', NULL, '', TIMESTAMP '1969-12-31 23:59:59') AS m,
             map(array(2, NULL), CAST(0.00000001 AS DECIMAL(10,8)), array(1), NULL) AS a,
             array(named_struct('x', map(named_struct('y', array('b', NULL)), map(array('c'), 1))), named_struct('x', NULL), NULL) AS n
-        UNION ALL SELECT 2, 1.5, CAST(0 AS DECIMAL(38,38)), NULL, NULL, NULL"""))  # fmt: skip
+        UNION ALL SELECT 2, 1.5, CAST(0 AS DECIMAL(38,38)), NULL, NULL, NULL""")
+    )
     topic.merge()
     wrong = []
-    for command in (*(f"{verb} {topic.name} --format {form}" for verb in ("latest", "read") for form in ("table", "json", "csv")),
-                    f"latest {topic.name} --limit 3000000000 --json", f"read {topic.name} --limit 2147483648 --json"):  # fmt: skip
-        native, through_spark = (cli(f"--root {lake.root} {command} --engine {engine}") for engine in ("native", "spark"))
+    for command in (
+        *(f"{verb} {topic.name} --format {form}" for verb in ("latest", "read") for form in ("table", "json", "csv")),
+        f"latest {topic.name} --limit 3000000000 --json",
+        f"read {topic.name} --limit 2147483648 --json",
+    ):
+        native, through_spark = (
+            cli(f"--root {lake.root} {command} --engine {engine}") for engine in ("native", "spark")
+        )
         if (
             native != through_spark
             or native.code
@@ -174,4 +208,7 @@ def test_values_that_the_engines_hold_differently_are_told_in_the_same_words(lak
     (record,) = topic.explain({"k": 1}).partitions[0].records
     assert record.value["a"] == {"[1]": None, "[2, null]": "0.00000001"}
     query = "SELECT map(array(1), 2) AS m, 3 AS n, 4 AS n, map(array(array(1)), array('x')) AS `a.b`"
-    assert cli(["--root", lake.root, "sql", query, "--format", "csv"]).out == 'm,n,n,a.b\n"{""[1]"": 2}",3,4,"{""[[1]]"": [""x""]}"\n'
+    assert (
+        cli(["--root", lake.root, "sql", query, "--format", "csv"]).out
+        == 'm,n,n,a.b\n"{""[1]"": 2}",3,4,"{""[[1]]"": [""x""]}"\n'
+    )

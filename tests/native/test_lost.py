@@ -67,7 +67,9 @@ def test_a_topic_whose_log_is_gone_is_named_by_every_command(lake: Path, cli: Cl
     for query in ("SELECT * FROM orders", "DESCRIBE orders_log"):
         answer = cli(["--root", str(lake), "sql", "--engine", "duckdb", query])
         assert (answer.code, "(UNKNOWN_TOPIC): The topic orders is listed in " in answer.err) == (5, True), answer
-    assert cli(["--root", str(lake), "sql", "--engine", "duckdb", "SELECT orders.a FROM (SELECT 1 AS a) orders"]).code == 0
+    assert (
+        cli(["--root", str(lake), "sql", "--engine", "duckdb", "SELECT orders.a FROM (SELECT 1 AS a) orders"]).code == 0
+    )
     for command in ("status", "lag"):
         (entry,) = json.loads(cli(f"--root {lake} {command} --json").out)["topics"]
         assert (entry["topic"], entry["error"]) == ("orders", "UNKNOWN_TOPIC")
@@ -86,7 +88,8 @@ def test_a_data_file_that_is_gone_is_named_with_what_to_do(lake: Path, table: st
     answer = cli(f"--root {lake} {verb} orders")
     assert answer.code == 70
     assert (
-        f"orders/{table}: {lost.relative_to(lake / 'orders' / table)} is missing. A file of the table is missing or broken: " in answer.err
+        f"orders/{table}: {lost.relative_to(lake / 'orders' / table)} is missing. A file of the table is missing or broken: "
+        in answer.err
     )
     assert "put it back from a copy before going on." in answer.err and remedy in answer.err
     with pytest.raises(Damaged, match="is missing"):
@@ -100,14 +103,20 @@ def test_a_broken_file_and_a_log_that_ends_too_early_are_found(lake: Path, cli: 
     whole = broken.read_bytes()
     broken.write_bytes(whole[:-1])
     state, told = checks(cli, lake)["topic orders"]
-    assert (state, f"{broken.name} is broken: it has {len(whole) - 1} octets of {len(whole)}" in told) == ("fail", True), told
+    assert (state, f"{broken.name} is broken: it has {len(whole) - 1} octets of {len(whole)}" in told) == (
+        "fail",
+        True,
+    ), told
     broken.write_bytes(whole)
     assert checks(cli, lake)["topics"][0] == "ok"
     # The append that the latest table holds, and the one after it.
     for file in commits(lake / "orders" / "bronze")[1:]:
         file.unlink()
     state, told = checks(cli, Path(f"file://{lake}"))["topic orders"]
-    assert (state, "its log ends at 0: the log lost records. Run `lakelog verify orders --repair`" in told) == ("fail", True), told
+    assert (state, "its log ends at 0: the log lost records. Run `lakelog verify orders --repair`" in told) == (
+        "fail",
+        True,
+    ), told
 
 
 def test_a_damaged_topic_hides_no_other_from_lag(lake: Path, cli: Cli) -> None:
@@ -122,7 +131,9 @@ def test_what_somebody_else_wrote_in_place_of_lakelogs_is_damage(damage: str, la
     """Control rows, properties and whole tables: what is wrong is named with its table and the remedy."""
     UNREADABLE[damage](lake, lake / "orders")
     kind = damage.split("-")[0]
-    place = {"silver": lake / "orders" / "silver", "lake": lake / "_lakelog" / "runs"}.get(kind, lake / "orders" / "bronze")
+    place = {"silver": lake / "orders" / "silver", "lake": lake / "_lakelog" / "runs"}.get(
+        kind, lake / "orders" / "bronze"
+    )
     remedy = "verify orders --repair" if kind == "silver" else "ALTER TABLE"
     for command in (
         "status orders",
@@ -153,7 +164,8 @@ def readable(root: str) -> Iterator[Path]:  # noqa: F811
 
 
 @pytest.mark.parametrize(
-    "closed", ["", "_lakelog", "orders", "orders/bronze", "orders/silver", "orders/silver/_delta_log", "orders/silver/bucket=0"]
+    "closed",
+    ["", "_lakelog", "orders", "orders/bronze", "orders/silver", "orders/silver/_delta_log", "orders/silver/bucket=0"],
 )
 def test_what_nobody_may_look_at_is_not_told_as_lost(closed: str, readable: Path) -> None:
     (readable / closed).chmod(0)
@@ -162,16 +174,25 @@ def test_what_nobody_may_look_at_is_not_told_as_lost(closed: str, readable: Path
     for command in ("doctor", "latest orders", "status", "lag", "topic list"):
         answer = subprocess.run(
             [sys.executable, "-c", NO_SPARK, *other, *command.split(), "--root", str(readable)],
-            cwd="/", env=environment, capture_output=True, text=True, check=False,
-        )  # fmt: skip
+            cwd="/",
+            env=environment,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
         told = answer.stdout + answer.stderr
         assert not re.search("UNEXPECTED|Traceback|is missing|DAMAGED|topic delete|--rebuild", told), (command, told)
         if command == "doctor":
             assert "Permission denied" in told
             continue
         # These two look elsewhere.
-        needless = (command == "topic list" and closed.startswith("orders")) or (command == "lag" and "silver" in closed)
-        assert (answer.returncode, "Permission denied" in told) == ((0, False) if needless else (2, True)), (command, told)
+        needless = (command == "topic list" and closed.startswith("orders")) or (
+            command == "lag" and "silver" in closed
+        )
+        assert (answer.returncode, "Permission denied" in told) == ((0, False) if needless else (2, True)), (
+            command,
+            told,
+        )
     (readable / closed).chmod(0o755)
 
 
@@ -183,10 +204,16 @@ def test_a_folder_that_is_no_lake_says_what_is_missing(lake: Path, cli: Cli) -> 
     ):
         answer = cli(f"--root {folder} topic list")
         assert (answer.code, answer.err) == (5, f"Error (NOT_A_LAKE): {folder} {says}\n")
-    assert checks(cli, lake.parent)["root"] == ("fail", f"{lake.parent} is not a lake; lake in it is one: name {lake}. ")
+    assert checks(cli, lake.parent)["root"] == (
+        "fail",
+        f"{lake.parent} is not a lake; lake in it is one: name {lake}. ",
+    )
     shutil.rmtree(lake / "_lakelog" / "runs")
     answer = cli(f"--root {lake} topic list")
-    assert (answer.code, f"{lake} is not a lake any more: it holds the topic orders, but not _lakelog/runs" in answer.err) == (5, True)
+    assert (
+        answer.code,
+        f"{lake} is not a lake any more: it holds the topic orders, but not _lakelog/runs" in answer.err,
+    ) == (5, True)
     write_deltalake(str(lake.parent / "medallion" / "sales" / "bronze"), pyarrow.table({"n": [1]}))
     answer = cli(f"--root {lake.parent / 'medallion'} topic list")
     assert "medallion is not a lake, and not empty. Name the root of a lake, or a new or empty folder." in answer.err
@@ -195,24 +222,44 @@ def test_a_folder_that_is_no_lake_says_what_is_missing(lake: Path, cli: Cli) -> 
 def test_the_remedy_is_told_by_the_table_and_not_by_the_name_of_a_folder() -> None:
     for table, found, advised in (
         (TableRef.of("/data/silver/lake", "t", "bronze"), "/data/silver/lake/t/bronze/x.parquet is missing", False),
-        (TableRef.of("main.silver", "t", "silver"), "x", True), (TableRef.of("/lake", "silver", "bronze"), "x", False),
-        ("quicksilver", "/lake/quicksilver/bronze/x.parquet is missing", False), ("/data/silver", "x", False),
+        (TableRef.of("main.silver", "t", "silver"), "x", True),
+        (TableRef.of("/lake", "silver", "bronze"), "x", False),
+        ("quicksilver", "/lake/quicksilver/bronze/x.parquet is missing", False),
+        ("/data/silver", "x", False),
         ("orders", "/data/bronze/orders/silver/bucket=0/x.parquet is missing", True),
-    ):  # fmt: skip
+    ):
         assert ("run merge with rebuild once" in str(damaged(table, found))) is advised, table
 
 
 # What somebody does to the log of orders before it is restored to a time, and what is wrong with it then, of each partition.
 BY_HAND: dict[str, tuple[Callable[[Path], None], str]] = {
     "nothing": (lambda bronze: None, ""),
-    "a record is gone": (lambda bronze: deleted(bronze, "partition = 0 AND \"offset\" = 1 AND control IS NULL"), "records of its batches are missing"),
-    "an append is gone": (lambda bronze: deleted(bronze, "partition = 1 AND segment >= 0 AND \"offset\" = 0"), "whole appends are missing"),
-    "a batch row is gone": (lambda bronze: deleted(bronze, "partition = 1 AND \"offset\" = 0 AND control IS NOT NULL"), "whose batch rows are missing"),
-    "a record without a batch": (lambda bronze: rows_like(bronze, partition=0, segment=0, offset=1, tombstone=False), "carry no batch"),
-    "an offset given twice": (lambda bronze: rows_like(bronze, partition=0, segment=0, offset=1, epoch=0, batch="x"), "1 offsets were given twice"),
-    "another partition": (lambda bronze: rows_like(bronze, partition=7, segment=0, offset=0, epoch=0, batch="x"), "there is no such partition"),
+    "a record is gone": (
+        lambda bronze: deleted(bronze, 'partition = 0 AND "offset" = 1 AND control IS NULL'),
+        "records of its batches are missing",
+    ),
+    "an append is gone": (
+        lambda bronze: deleted(bronze, 'partition = 1 AND segment >= 0 AND "offset" = 0'),
+        "whole appends are missing",
+    ),
+    "a batch row is gone": (
+        lambda bronze: deleted(bronze, 'partition = 1 AND "offset" = 0 AND control IS NOT NULL'),
+        "whose batch rows are missing",
+    ),
+    "a record without a batch": (
+        lambda bronze: rows_like(bronze, partition=0, segment=0, offset=1, tombstone=False),
+        "carry no batch",
+    ),
+    "an offset given twice": (
+        lambda bronze: rows_like(bronze, partition=0, segment=0, offset=1, epoch=0, batch="x"),
+        "1 offsets were given twice",
+    ),
+    "another partition": (
+        lambda bronze: rows_like(bronze, partition=7, segment=0, offset=0, epoch=0, batch="x"),
+        "there is no such partition",
+    ),
     "no state": (lambda bronze: deleted(bronze, "partition = 1 AND segment = -1"), "there is no state row"),
-}  # fmt: skip
+}
 
 
 LEFT = r"another writer changed the log: version \d+ of .* by delta-rs.*A RESTORE to a time came after it, and may have left it\."

@@ -32,9 +32,24 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 AT = datetime.datetime(2026, 5, 6, 12, 0, 0, 1, datetime.timezone.utc)
-READING = ("topic list", "topic describe orders", "lake describe", "status", "latest orders", "latest orders --deleted --json", "read orders",
-           "latest orders --at 0", "lag", "lag orders --cleaning", "snapshot list", "snapshot describe orders first", "latest orders --at first",
-           "status --html page.html", "sql --engine duckdb 'select * from orders'", "shell")  # fmt: skip
+READING = (
+    "topic list",
+    "topic describe orders",
+    "lake describe",
+    "status",
+    "latest orders",
+    "latest orders --deleted --json",
+    "read orders",
+    "latest orders --at 0",
+    "lag",
+    "lag orders --cleaning",
+    "snapshot list",
+    "snapshot describe orders first",
+    "latest orders --at first",
+    "status --html page.html",
+    "sql --engine duckdb 'select * from orders'",
+    "shell",
+)
 SCRIPT = "status orders\nSELECT count(*) AS n FROM orders_log;\nlag orders\n"
 
 
@@ -45,8 +60,10 @@ def root(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> str:
     orders = Lake(spark, folder, clock=lambda: NOON).create_topic(
         "orders", key="id INT", value="price DECIMAL(5,2), at TIMESTAMP", partitions=2
     )
-    orders.append([{"key": {"id": n}, "value": {"price": "1.50", "at": AT}, "partition": n % 2} for n in range(3)]
-                  + [{"key": {"id": 2}, "tombstone": True, "partition": 0}])  # fmt: skip
+    orders.append(
+        [{"key": {"id": n}, "value": {"price": "1.50", "at": AT}, "partition": n % 2} for n in range(3)]
+        + [{"key": {"id": 2}, "tombstone": True, "partition": 0}]
+    )
     orders.merge()
     orders.snapshot("first", keep="9000 days")
     orders.commit("readers", orders.position())
@@ -104,7 +121,9 @@ def test_what_no_topic_has_is_no_matter_of_spark(root: str) -> None:
         topic.nonsense  # noqa: B018
     assert getattr(topic, "nonsense", 5) == 5
     found = topic.to_pandas()
-    assert (found.dtypes["id"].name, found.dtypes["_version"].name) == ("Int32", "Int64"), "the same whether a value is missing or not"
+    assert (found.dtypes["id"].name, found.dtypes["_version"].name) == ("Int32", "Int64"), (
+        "the same whether a value is missing or not"
+    )
     assert topic.latest().toPandas().equals(found)
     assert topic.to_polars().to_dicts() == topic.to_arrow().to_pylist()
     with pytest.raises(AttributeError, match="not a DataFrame of Spark's and have no select: ask in SQL"):
@@ -113,7 +132,9 @@ def test_what_no_topic_has_is_no_matter_of_spark(root: str) -> None:
         topic.latest().nonsense  # noqa: B018
 
 
-def test_a_lake_is_opened_at_a_path_of_python_and_asked_at_whatever_is_a_point(root: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_lake_is_opened_at_a_path_of_python_and_asked_at_whatever_is_a_point(
+    root: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(Path(root).parent)
     for place in (Path(root), Path("lake")):
         assert Lake(place).root == root
@@ -164,7 +185,12 @@ def test_a_version_whose_files_a_vacuum_may_take_is_refused_and_a_snapshot_is_re
     lake = Lake(str(tmp_path / "lake"))
     topic = lake.topic("orders")
     for point in (1, str(newest - 1)):
-        for read in (topic.latest, topic.deleted, topic.to_arrow, lambda at: lake.sql("SELECT * FROM orders", engine="duckdb", at=at)):
+        for read in (
+            topic.latest,
+            topic.deleted,
+            topic.to_arrow,
+            lambda at: lake.sql("SELECT * FROM orders", engine="duckdb", at=at),
+        ):
             with pytest.raises(NotFound, match="cannot be read any more or does not exist") as refused:
                 read(at=point)
             assert refused.value.name == "SNAPSHOT_NOT_FOUND"
@@ -185,9 +211,16 @@ def test_reading_commands_start_no_java(root: str, tmp_path: Path) -> None:
     script += f"\nfor one in {READING!r}: assert main(['--root', {root!r}, *shlex.split(one)]) == 0"
     script += "\nassert 'pyspark' not in sys.modules"
     out = tmp_path / "out"
-    with out.open("wb") as told, subprocess.Popen(
-        [sys.executable, "-c", script], env={**environment, "PYTHONPATH": str(REPOSITORY)}, cwd=tmp_path, stdout=told, stderr=subprocess.PIPE
-    ) as running:  # fmt: skip
+    with (
+        out.open("wb") as told,
+        subprocess.Popen(
+            [sys.executable, "-c", script],
+            env={**environment, "PYTHONPATH": str(REPOSITORY)},
+            cwd=tmp_path,
+            stdout=told,
+            stderr=subprocess.PIPE,
+        ) as running,
+    ):
         watched, children = psutil.Process(running.pid), set()
         while running.poll() is None:
             children |= {child.pid for child in watched.children(recursive=True)}
@@ -211,22 +244,39 @@ def test_sql_in_duckdb(cli: Callable[..., Answer], root: str) -> None:
     def asked(query: str, *more: str) -> Answer:
         return cli(["--root", root, "sql", "--engine", "duckdb", *more, query])
 
-    counted = asked("SELECT (SELECT count(*) FROM orders) + 10 * (SELECT count(*) FROM orders_deleted) + 100 * (SELECT count(*) FROM orders_log) AS n",
-                    "--format", "csv")  # fmt: skip
+    counted = asked(
+        "SELECT (SELECT count(*) FROM orders) + 10 * (SELECT count(*) FROM orders_deleted) + 100 * (SELECT count(*) FROM orders_log) AS n",
+        "--format",
+        "csv",
+    )
     assert counted.out == "n\n512\n"
     assert asked("SELECT count(*) AS n FROM orders", "--format", "csv", "--at", "0").out == "n\n0\n"
-    for query, name in (("DELETE FROM orders", "NOT_A_QUERY"), ("SELECT * FROM nope", "UNKNOWN_TABLE"), ("SELECT nope FROM orders", "INVALID_QUERY"),
-                        ("SELECT 1; SELECT 2", "NOT_A_QUERY"), ("SELECT FROM", "INVALID_QUERY")):  # fmt: skip
+    for query, name in (
+        ("DELETE FROM orders", "NOT_A_QUERY"),
+        ("SELECT * FROM nope", "UNKNOWN_TABLE"),
+        ("SELECT nope FROM orders", "INVALID_QUERY"),
+        ("SELECT 1; SELECT 2", "NOT_A_QUERY"),
+        ("SELECT FROM", "INVALID_QUERY"),
+    ):
         refused = asked(query)
         assert refused.code in (2, 5), refused
         assert f"({name})" in refused.err
-    assert "does not exist. Did you mean orders? Views: orders, orders_deleted, orders_log." in asked("SELECT * FROM order_s").err
-    assert 'near "FROM". A column called offset needs quotes in DuckDB: "offset".' in asked("SELECT offset FROM orders_log").err
+    assert (
+        "does not exist. Did you mean orders? Views: orders, orders_deleted, orders_log."
+        in asked("SELECT * FROM order_s").err
+    )
+    assert (
+        'near "FROM". A column called offset needs quotes in DuckDB: "offset".'
+        in asked("SELECT offset FROM orders_log").err
+    )
     for wrong in ("SELECT 'offset' FROM orders WHER x", "SELECT 1 LIMIT 1 OFFSET", "SELECT 1 OFFSET 1 LIMIT 2 3"):
         assert "needs quotes" not in asked(wrong).err, wrong
     assert "does not exist. Views: orders" in asked("SELECT * FROM x.y.z").err
     assert asked("-", "--format", "csv").code == 2
-    assert cli(["--root", root, "sql", "--engine", "duckdb", "-", "--format", "csv"], stdin="\ufeffSELECT 1 AS a\n").out == "a\n1\n"
+    assert (
+        cli(["--root", root, "sql", "--engine", "duckdb", "-", "--format", "csv"], stdin="\ufeffSELECT 1 AS a\n").out
+        == "a\n1\n"
+    )
     plan = asked("EXPLAIN SELECT id FROM orders WHERE id > 1").out
     assert plan.count("\n") > 5 and "\\n" not in plan
     assert cli(["--root", root, "sql", "--engine", "duckdb", "SELECT '\udcff'"]).err.startswith(
@@ -242,9 +292,12 @@ def test_columns_that_another_process_added_are_shown_by_a_topic_that_was_open(r
     types["fields"][1]["type"]["fields"].append({"name": "later", "type": "string", "nullable": True, "metadata": {}})
     bronze.alter.set_table_properties({"lakelog.topic.types": json.dumps(types)}, raise_if_not_exists=False)
     verbs: list[Callable[[Any], list[str]]] = [
-        lambda topic: topic.latest().columns, lambda topic: topic.deleted().columns, lambda topic: topic.latest(at="first").columns,
-        lambda topic: topic.to_arrow().column_names, lambda topic: list(topic.to_pandas().columns),
-    ]  # fmt: skip
+        lambda topic: topic.latest().columns,
+        lambda topic: topic.deleted().columns,
+        lambda topic: topic.latest(at="first").columns,
+        lambda topic: topic.to_arrow().column_names,
+        lambda topic: list(topic.to_pandas().columns),
+    ]
     for topic, columns in zip(opened, verbs, strict=True):
         assert columns(topic) == ["id", "price", "at", "later", "_partition", "_offset", "_timestamp", "_version"]
 
@@ -303,12 +356,23 @@ def test_the_slices_of_a_log_hold_every_place_once_and_in_order() -> None:
     connection = duckdb_connection()
     for seed in range(40):
         dice = random.Random(seed)
-        files = sorted((dice.randrange(3), dice.randrange(60), dice.randrange(1, 9), 1) for _ in range(dice.randrange(0, 30)))
+        files = sorted(
+            (dice.randrange(3), dice.randrange(60), dice.randrange(1, 9), 1) for _ in range(dice.randrange(0, 30))
+        )
         parts = list(log.slices(files, dice.randrange(1, 9)))
-        connection.execute('CREATE OR REPLACE TABLE t AS SELECT p.range AS partition, o.range AS "offset" FROM range(3) p, range(70) o')
-        found = [connection.execute(f'SELECT partition, "offset" FROM t WHERE true{part} ORDER BY 1, 2').fetchall() for part in parts]
-        assert [place for rows in found for place in rows] == [(partition, offset) for partition in range(3) for offset in range(70)]
+        connection.execute(
+            'CREATE OR REPLACE TABLE t AS SELECT p.range AS partition, o.range AS "offset" FROM range(3) p, range(70) o'
+        )
+        found = [
+            connection.execute(f'SELECT partition, "offset" FROM t WHERE true{part} ORDER BY 1, 2').fetchall()
+            for part in parts
+        ]
+        assert [place for rows in found for place in rows] == [
+            (partition, offset) for partition in range(3) for offset in range(70)
+        ]
         assert len(parts) > 1 or sum(rows for _, _, rows, _ in files) < 40
     assert len(list(log.slices([(0, number, 1, 1) for number in range(10_000)], 20))) < 8
     assert next(iter(log.slices([(0, number, 1, 1) for number in range(10_000)], 20))).endswith('"offset" < 40))')
-    assert len(list(log.slices([(0, number, 1, 40 << 20) for number in range(10)], None))) == 5, "large records, in few at once"
+    assert len(list(log.slices([(0, number, 1, 40 << 20) for number in range(10)], None))) == 5, (
+        "large records, in few at once"
+    )

@@ -30,7 +30,10 @@ NEEDS_SPARK: dict[str, list[Callable[[Any], Any]]] = {
         lambda lake: lake.create_topic("No Name", key="NO TYPE", partitions=0, config={"no.such.name": 1}),
     ],
     "delete_topic": [lambda lake: lake.delete_topic("t", dry_run=True), lambda lake: lake.delete_topic("nobody")],
-    "import_topic": [lambda lake: lake.import_topic("no/such/export"), lambda lake: lake.import_topic("no/such/export", name="t")],
+    "import_topic": [
+        lambda lake: lake.import_topic("no/such/export"),
+        lambda lake: lake.import_topic("no/such/export", name="t"),
+    ],
     "snapshot": [lambda lake: lake.snapshot("s"), lambda lake: lake.snapshot("no name!", keep="for ever")],
     "restore": [lambda lake: lake.restore("s"), lambda lake: lake.restore("no name!", log="neither", dry_run=True)],
     "sql": [lambda lake: lake.sql("SELECT 1"), lambda lake: lake.sql("DROP TABLE t")],
@@ -52,7 +55,10 @@ def lake(tmp_path: Path) -> Lake:
     for table, properties in kept.items():
         schema = pyarrow.schema([("partition", pyarrow.int32())])
         DeltaTable.create(
-            str(tmp_path / "lake" / table), schema, configuration={FORMAT: str(FORMAT_VERSION), **properties}, raise_if_key_not_exists=False
+            str(tmp_path / "lake" / table),
+            schema,
+            configuration={FORMAT: str(FORMAT_VERSION), **properties},
+            raise_if_key_not_exists=False,
         )
     return Lake(str(tmp_path / "lake"))
 
@@ -69,7 +75,9 @@ def test_every_verb_of_a_lake_is_answered_or_says_that_it_needs_spark() -> None:
     assert public(Lake) == {*NEEDS_SPARK, *ANSWERED}
 
 
-@pytest.mark.parametrize(("verb", "number"), [(verb, number) for verb, calls in NEEDS_SPARK.items() for number in range(len(calls))])
+@pytest.mark.parametrize(
+    ("verb", "number"), [(verb, number) for verb, calls in NEEDS_SPARK.items() for number in range(len(calls))]
+)
 def test_a_verb_of_a_lake_says_first_that_it_needs_spark(lake: Lake, tmp_path: Path, verb: str, number: int) -> None:
     """Where there is a lake with a topic, and where there is none; nothing is made there."""
     for one in (lake, Lake(str(tmp_path / "none"))):
@@ -93,8 +101,14 @@ def test_every_verb_of_a_topic_is_answered_or_says_first_that_it_needs_spark(lak
 
 def test_a_read_since_a_position_needs_spark(lake: Lake) -> None:
     topic = lake.topic("t")
-    for more in ({"since": Position({0: 0}, 0, "u")}, {"since": Position({0: 0}, 0, "u"), "max_records": 1}, {"max_records": 1}):
-        assert str(refusal(lambda more=more: topic.read(**more))).startswith("topic.read from a position (since=) needs Spark")
+    for more in (
+        {"since": Position({0: 0}, 0, "u")},
+        {"since": Position({0: 0}, 0, "u"), "max_records": 1},
+        {"max_records": 1},
+    ):
+        assert str(refusal(lambda more=more: topic.read(**more))).startswith(
+            "topic.read from a position (since=) needs Spark"
+        )
 
 
 def test_what_python_cannot_hold_of_rows_is_told_as_through_spark(lake: Lake) -> None:

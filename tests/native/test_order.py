@@ -21,7 +21,10 @@ from lakelog.native.table import Table
 EARLY, LATE = (datetime.datetime(2026, 5, day, tzinfo=datetime.timezone.utc) for day in (1, 9))
 TIME = pyarrow.timestamp("us", "UTC")
 LONG, INT, TEXT = Kind("long"), Kind("integer"), Kind("string")
-KEY, VALUE = struct([("id", INT)]), struct([("status", TEXT), ("tags", Kind("array", elementType=TEXT)), ("later", TEXT)])
+KEY, VALUE = (
+    struct([("id", INT)]),
+    struct([("status", TEXT), ("tags", Kind("array", elementType=TEXT)), ("later", TEXT)]),
+)
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +38,9 @@ def silver(tmp_path_factory: pytest.TempPathFactory) -> Table:
         "bucket": pyarrow.array([0] * count, pyarrow.int32()),
         "partition": pyarrow.array([0] * count, pyarrow.int32()),
         "key": pyarrow.array([{"id": 10 - n} for n in range(count)], pyarrow.struct([("id", pyarrow.int32())])),
-        "value": pyarrow.array(values, pyarrow.struct([("status", pyarrow.string()), ("tags", pyarrow.list_(pyarrow.string()))])),
+        "value": pyarrow.array(
+            values, pyarrow.struct([("status", pyarrow.string()), ("tags", pyarrow.list_(pyarrow.string()))])
+        ),
         "offset": pyarrow.array(range(count), pyarrow.int64()),
         "epoch": pyarrow.array([0] * count, pyarrow.int32()),
         "timestamp": pyarrow.array([LATE] * count, TIME),
@@ -56,18 +61,41 @@ def live(silver: Table) -> Rows:
 def bronze(tmp_path_factory: pytest.TempPathFactory) -> Table:
     """A log of two partitions in a file for every two records; the later the offset, the earlier the time. Two rows are none of the log's records."""
     path = str(tmp_path_factory.mktemp("order") / "bronze")
-    kinds = {"partition": pyarrow.int32(), "segment": pyarrow.int64(), "offset": pyarrow.int64(), "timestamp": TIME, "key": pyarrow.string(),
-             "value": pyarrow.string(), "headers": pyarrow.list_(pyarrow.string()), "tombstone": pyarrow.bool_(), "epoch": pyarrow.int32(),
-             "control": pyarrow.string()}  # fmt: skip
+    kinds = {
+        "partition": pyarrow.int32(),
+        "segment": pyarrow.int64(),
+        "offset": pyarrow.int64(),
+        "timestamp": TIME,
+        "key": pyarrow.string(),
+        "value": pyarrow.string(),
+        "headers": pyarrow.list_(pyarrow.string()),
+        "tombstone": pyarrow.bool_(),
+        "epoch": pyarrow.int32(),
+        "control": pyarrow.string(),
+    }
     for partition in (1, 0):
         for first in (4, 0, 2):
             rows: list[dict[str, Any]] = [
-                {"partition": partition, "segment": 0, "offset": offset, "timestamp": LATE - datetime.timedelta(hours=offset), "key": f"k{offset}",
-                 "value": None if offset == 3 else f"v{offset}", "tombstone": False, "epoch": 0}
+                {
+                    "partition": partition,
+                    "segment": 0,
+                    "offset": offset,
+                    "timestamp": LATE - datetime.timedelta(hours=offset),
+                    "key": f"k{offset}",
+                    "value": None if offset == 3 else f"v{offset}",
+                    "tombstone": False,
+                    "epoch": 0,
+                }
                 for offset in (first + 1, first)
-            ]  # fmt: skip
-            control = [{"partition": partition, "segment": 0, "offset": 1, "control": "{}", "timestamp": EARLY}] if first == 0 else []
-            found = pyarrow.table({name: pyarrow.array([row.get(name) for row in rows + control], kind) for name, kind in kinds.items()})
+            ]
+            control = (
+                [{"partition": partition, "segment": 0, "offset": 1, "control": "{}", "timestamp": EARLY}]
+                if first == 0
+                else []
+            )
+            found = pyarrow.table(
+                {name: pyarrow.array([row.get(name) for row in rows + control], kind) for name, kind in kinds.items()}
+            )
             write_deltalake(path, found, mode="append", partition_by=["partition", "segment"])
     return Table(TableRef(path))
 
@@ -79,7 +107,9 @@ def records(bronze: Table) -> Rows:
 
 def test_the_latest_table_is_ordered_by_any_column_it_shows(live: Rows) -> None:
     assert [row["status"] for row in live.orderBy("status").collect()] == [None, "done", "open", "ready", "void"]
-    assert [row["id"] for row in live.orderBy("later", "id").collect()] == [6, 7, 8, 9, 10], "a field that was added is NULL in all of them"
+    assert [row["id"] for row in live.orderBy("later", "id").collect()] == [6, 7, 8, 9, 10], (
+        "a field that was added is NULL in all of them"
+    )
     assert [row["_offset"] for row in live.orderBy("_version", "_offset").limit(2).collect()] == [0, 1]
     assert [row["status"] for row in live.orderBy("status").limit(2).collect()] == [None, "done"]
 
@@ -102,12 +132,16 @@ def test_a_limit_that_stands_before_an_order_chooses_the_rows(records: Rows) -> 
     assert [row["value"] for row in first.orderBy("value").collect()] == [None, "v0", "v1", "v2"]
     assert by_time.toArrow().column("offset").to_pylist() == [3, 2, 1, 0]
     assert (by_time.count(), records.limit(0).orderBy("timestamp").collect()) == (4, [])
-    assert [row["offset"] for row in records.orderBy("timestamp", "partition").limit(2).collect()] == [5, 5], "the whole log by time"
+    assert [row["offset"] for row in records.orderBy("timestamp", "partition").limit(2).collect()] == [5, 5], (
+        "the whole log by time"
+    )
 
 
 def test_what_duckdb_answers_is_ordered_with_null_first_and_nan_last() -> None:
     found = asked(
-        connection(), "SELECT * FROM (VALUES ('nan'::DOUBLE, 1), (NULL, 2), (1.5, NULL), ('-inf'::DOUBLE, 4), (1.5, 0)) t(a, b)", ()
+        connection(),
+        "SELECT * FROM (VALUES ('nan'::DOUBLE, 1), (NULL, 2), (1.5, NULL), ('-inf'::DOUBLE, 4), (1.5, 0)) t(a, b)",
+        (),
     )
     assert [repr(row["a"]) for row in found.orderBy("a").collect()] == ["None", "-inf", "1.5", "1.5", "nan"]
     assert [row["b"] for row in found.orderBy("a", "b").collect()] == [2, 4, None, 0, 1]
@@ -116,7 +150,9 @@ def test_what_duckdb_answers_is_ordered_with_null_first_and_nan_last() -> None:
     assert nothing.orderBy("n", "t").collect() == [(None, None), (None, "a")]
 
 
-def test_a_whole_log_is_read_in_slices_that_are_ordered_one_by_one(bronze: Table, records: Rows, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_whole_log_is_read_in_slices_that_are_ordered_one_by_one(
+    bronze: Table, records: Rows, monkeypatch: pytest.MonkeyPatch
+) -> None:
     asked_for: list[str] = []
 
     def batches(table: Table, query: str) -> Iterator[pyarrow.RecordBatch]:
@@ -130,12 +166,10 @@ def test_a_whole_log_is_read_in_slices_that_are_ordered_one_by_one(bronze: Table
     assert found == [(partition, offset) for partition in (0, 1) for offset in range(6)]
     assert len(asked_for) == 6, "a query for the files of each slice"
     asked_for.clear()
-    assert [row["offset"] for row in log.records(bronze, TEXT, partition=1, offset=2).orderBy("partition", "offset").collect()] == [
-        2,
-        3,
-        4,
-        5,
-    ]
+    assert [
+        row["offset"]
+        for row in log.records(bronze, TEXT, partition=1, offset=2).orderBy("partition", "offset").collect()
+    ] == [2, 3, 4, 5]
     assert len(asked_for) == 2
     asked_for.clear()
     assert (len(records.orderBy("offset").collect()), len(asked_for)) == (12, 1), "in another order, all at once"

@@ -39,9 +39,16 @@ def now() -> int:
 
 @pytest.mark.parametrize(
     ("text", "expected"),
-    [("interval 86400 seconds", 86_400), ("interval 1 week", 604_800), ("INTERVAL 2 Days 1 hour", 176_400), ("3 minutes", 180),
-     ("interval 1 month", None), ("", None), ("interval", None)],
-)  # fmt: skip
+    [
+        ("interval 86400 seconds", 86_400),
+        ("interval 1 week", 604_800),
+        ("INTERVAL 2 Days 1 hour", 176_400),
+        ("3 minutes", 180),
+        ("interval 1 month", None),
+        ("", None),
+        ("interval", None),
+    ],
+)
 def test_the_length_of_an_interval(text: str, expected: int | None) -> None:
     assert past.seconds(text) == expected
 
@@ -65,7 +72,9 @@ def test_a_file_that_is_missing_is_damage_of_the_newest_version_alone(table: Tab
     for file in data_files(Path(table.path or "")):
         file.unlink()
     for at in (0, 1):
-        with pytest.raises(NotFound, match=f"cannot be read any more or does not exist: files of version {at} were removed") as refused:
+        with pytest.raises(
+            NotFound, match=f"cannot be read any more or does not exist: files of version {at} were removed"
+        ) as refused:
             Table(table, at).records("SELECT n FROM t")
         assert refused.value.name == "SNAPSHOT_NOT_FOUND"
     for newest in (None, 2):
@@ -86,7 +95,9 @@ def test_a_version_whose_commit_file_is_gone_is_read_from_its_checkpoint(table: 
     DeltaTable(table.path or "", version=1).create_checkpoint()
     for version in (0, 1):
         Path(table.path or "", "_delta_log", f"{version:020}.json").unlink()
-    assert past.table_at(table, 1, now=now()).records("SELECT n FROM t") == [{"n": 1}], "when it was committed is not known"
+    assert past.table_at(table, 1, now=now()).records("SELECT n FROM t") == [{"n": 1}], (
+        "when it was committed is not known"
+    )
 
 
 @pytest.mark.parametrize("begun", [None, 1])
@@ -100,7 +111,9 @@ def test_a_table_that_keeps_the_times_of_its_commits_goes_by_them(table: TableRe
         for line in lines:
             if "commitInfo" in line and version >= (begun or 0):
                 line["commitInfo"]["inCommitTimestamp"] = times[version]
-        file.write_text("".join(json.dumps(line) + "\n" for line in sorted(lines, key=lambda line: "commitInfo" not in line)))
+        file.write_text(
+            "".join(json.dumps(line) + "\n" for line in sorted(lines, key=lambda line: "commitInfo" not in line))
+        )
     configured(path, "delta.enableInCommitTimestamps", "true")
     if begun is not None:
         configured(path, "delta.inCommitTimestampEnablementVersion", str(begun))
@@ -133,14 +146,18 @@ def test_both_engines_go_by_the_times_that_commits_keep(lake: Lake, cli: Callabl
     copied = Path(shutil.copytree(lake.root, tmp_path / "copied"))
     files = commits(copied / "t" / "silver")
     begun = next(int(file.stem) for file in files if "delta.inCommitTimestampEnablementVersion" in file.read_text())
-    first, last = (json.loads(files[place].read_text().splitlines()[0])["commitInfo"]["inCommitTimestamp"] for place in (begun, -1))
+    first, last = (
+        json.loads(files[place].read_text().splitlines()[0])["commitInfo"]["inCommitTimestamp"] for place in (begun, -1)
+    )
     assert 0 < begun < int(files[-1].stem)
     for file in files:
         when = (first if int(file.stem) < begun else last) / 1000 + 3600
         os.utime(file, (when, when))
     for at, code in ((first - 1, 5), (first, 0), (last - 1, 0), (last, 0)):
         text = datetime.datetime.fromtimestamp(at / 1000, tz=datetime.timezone.utc).isoformat()
-        native, through_spark = (cli(f"--root {copied} latest t --at {text} --json --engine {engine}") for engine in ("native", "spark"))
+        native, through_spark = (
+            cli(f"--root {copied} latest t --at {text} --json --engine {engine}") for engine in ("native", "spark")
+        )
         assert (native.code, through_spark.code) == (code, code), (at, native, through_spark)
         assert native.out == through_spark.out or code, at
 
@@ -158,9 +175,15 @@ def test_both_engines_refuse_the_same_versions(lake: Lake, clock: Clock, cli: Ca
     newest = Table(lake.topic("t").silver).version
     old = (datetime.datetime.now(datetime.timezone.utc) - datetime.timedelta(days=29)).isoformat()
     for at, code in (("1", 5), (str(newest - 1), 5), (str(newest), 0), ("kept", 0), (old, 0), ("2001-01-01", 5)):
-        native, through_spark = (cli(f"--root {lake.root} latest t --at {at} --json --engine {engine}") for engine in ("native", "spark"))
+        native, through_spark = (
+            cli(f"--root {lake.root} latest t --at {at} --json --engine {engine}") for engine in ("native", "spark")
+        )
         assert (native.code, through_spark.code) == (code, code), (at, native, through_spark)
-        same = ("SNAPSHOT_NOT_FOUND" in native.out, "SNAPSHOT_NOT_FOUND" in through_spark.out) if code else (native.out, through_spark.out)
+        same = (
+            ("SNAPSHOT_NOT_FOUND" in native.out, "SNAPSHOT_NOT_FOUND" in through_spark.out)
+            if code
+            else (native.out, through_spark.out)
+        )
         assert same[0] == same[1] and same[0], at
     orders = lake.topic("t")
     kept, asked = orders.latest(at="kept"), lake.sql("SELECT value FROM t", at="kept")
@@ -168,4 +191,6 @@ def test_both_engines_refuse_the_same_versions(lake: Lake, clock: Clock, cli: Ca
         with pytest.raises(NotFound, match="cannot be read any more"):
             orders.latest(at=at).collect()
     # Rows of a kept one may be asked for later.
-    assert [row["value"] for row in (*kept.collect(), *kept.filter("value > 0").collect(), *asked.collect())] == ["1"] * 3
+    assert [row["value"] for row in (*kept.collect(), *kept.filter("value > 0").collect(), *asked.collect())] == [
+        "1"
+    ] * 3

@@ -38,16 +38,25 @@ def test_what_python_has_no_value_for_is_a_text() -> None:
     ]
 
 
-@pytest.mark.parametrize(("value", "text"), [
-    ("INTERVAL 1 DAY", "1 day"), ("'12:00:00+01'::TIMETZ", "12:00:00+01"), ("'101'::BIT", "101"), ("7::BIGNUM", "7"), ("7::UHUGEINT", "7"),
-    ("'12:00:00.123456789'::TIME_NS", "12:00:00.123456789"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [
+        ("INTERVAL 1 DAY", "1 day"),
+        ("'12:00:00+01'::TIMETZ", "12:00:00+01"),
+        ("'101'::BIT", "101"),
+        ("7::BIGNUM", "7"),
+        ("7::UHUGEINT", "7"),
+        ("'12:00:00.123456789'::TIME_NS", "12:00:00.123456789"),
+    ],
+)
 def test_what_python_has_no_value_for_is_a_text_however_deep_it_lies(value: str, text: str) -> None:
     """Fields that are called as such a type is, and types with words of their own, stay as they are."""
     kind = value.split("::")[-1].split()[0]
     query = f"""SELECT [v, NULL] AS l, {{'interval': 1, 'a b"c': [v]}} AS s, MAP {{v: {{'x': v}}}} AS m, [v]::{kind}[1] AS f,
         ['b'::ENUM('a', 'b')] AS e, {{'bit': 1, 'j': '{{}}'::JSON}} AS j, union_value(u := v) AS u FROM (SELECT {value} AS v)"""
-    assert asked(connection(), query, ()).collect() == [([text, None], (1, [text]), {text: (text,)}, [text], ["b"], (1, "{}"), text)]
+    assert asked(connection(), query, ()).collect() == [
+        ([text, None], (1, [text]), {text: (text,)}, [text], ["b"], (1, "{}"), text)
+    ]
 
 
 def test_a_map_whose_keys_are_nested_has_tuples_as_keys(capsys: pytest.CaptureFixture[str]) -> None:
@@ -56,8 +65,9 @@ def test_a_map_whose_keys_are_nested_has_tuples_as_keys(capsys: pytest.CaptureFi
     assert rows.collect() == [({(2, None): 1, (1,): 2}, {((1,),): 3}, {(((1,), 2),): 4})]
     for form, shown in (
         ("json", '{"a": {"[1]": 2, "[2, null]": 1}, "b": {"{\\"x\\": [1]}": 3}, "c": {"{\\"[1]\\": 2}": 4}}'),
-        ("table", '{"[1]": 2, "[2, null]": 1}'), ("csv", '"{""[1]"": 2, ""[2, null]"": 1}"'),
-    ):  # fmt: skip
+        ("table", '{"[1]": 2, "[2, null]": 1}'),
+        ("csv", '"{""[1]"": 2, ""[2, null]"": 1}"'),
+    ):
         frame(rows, form)  # type: ignore[arg-type]
         assert shown in capsys.readouterr().out, form
 

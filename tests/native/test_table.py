@@ -57,10 +57,15 @@ def test_commits_are_told_by_the_names_of_their_files(ref: TableRef) -> None:
     file_of(ref, 5).write_text(json.dumps({"txn": {"appId": "another", "version": 1}}) + "\n")
     silent = Table(ref)
     assert notes(silent, 2) == [(5, None), (4, "note 4")], "a commit need not say anything"
-    assert (silent.history(1)[0]["operation"], silent.committed()) == ("", file_of(ref, 5).stat().st_mtime_ns // 1_000_000 / 1000)
+    assert (silent.history(1)[0]["operation"], silent.committed()) == (
+        "",
+        file_of(ref, 5).stat().st_mtime_ns // 1_000_000 / 1000,
+    )
     DeltaTable(ref.path or "").create_checkpoint()
     file_of(ref, 5).unlink()
-    assert (notes(Table(ref), 3), Table(ref).committed()) == ([(5, None)], None), "its file is no more, its checkpoint is"
+    assert (notes(Table(ref), 3), Table(ref).committed()) == ([(5, None)], None), (
+        "its file is no more, its checkpoint is"
+    )
 
 
 @pytest.mark.parametrize("version", [4, 1_795_725_600, 2**70])
@@ -78,7 +83,9 @@ def test_a_checksum_without_its_commit_is_no_damage(ref: TableRef) -> None:
     lines = [json.loads(line) for line in file_of(ref, 0).read_text().splitlines()]
     said = {name: next(line[name] for line in lines if name in line) for name in ("metaData", "protocol")}
     sizes = {"tableSizeBytes": 1, "numFiles": 4, "numMetadata": 1, "numProtocol": 1}
-    file_of(ref, 4).with_suffix(".crc").write_text(json.dumps({**sizes, "metadata": said["metaData"], "protocol": said["protocol"]}))
+    file_of(ref, 4).with_suffix(".crc").write_text(
+        json.dumps({**sizes, "metadata": said["metaData"], "protocol": said["protocol"]})
+    )
     assert info.version() == Table(ref).version == 3
 
 
@@ -90,7 +97,9 @@ def test_a_lost_checkpoint_is_left_to_spark_and_a_broken_one_is_damage(ref: Tabl
     with pytest.raises(Damaged, match="missing or broken"):
         Table(ref)
     file.unlink()
-    with pytest.raises(NotReady, match="_last_checkpoint in its Delta log names a checkpoint that is not there") as refused:
+    with pytest.raises(
+        NotReady, match="_last_checkpoint in its Delta log names a checkpoint that is not there"
+    ) as refused:
         Table(ref)
     assert refused.value.name == UNSUPPORTED_FEATURE
     file_of(ref, 2).unlink()
@@ -128,15 +137,29 @@ def test_how_much_lies_within_thousands_of_spans(tmp_path: Path) -> None:
     rows = [(index, dice.randrange(20)) for index in range(partitions) for _ in range(3)]
     times = [BEGUN + datetime.timedelta(milliseconds=dice.randrange(10_000)) for _ in rows]
     ints = {
-        name: pyarrow.array([row[place] for row in rows], kind) for name, place, kind in (("partition", 0, "int32"), ("offset", 1, "int64"))
+        name: pyarrow.array([row[place] for row in rows], kind)
+        for name, place, kind in (("partition", 0, "int32"), ("offset", 1, "int64"))
     }
-    columns = {**ints, "segment": pyarrow.array([0] * len(rows), "int64"), "control": pyarrow.nulls(len(rows), "string")}
-    write_deltalake(str(tmp_path / "log"), pyarrow.table({**columns, "appended_at": pyarrow.array(times, pyarrow.timestamp("us", "UTC"))}))
-    spans = [(f"group {number}", index, dice.randrange(20), 15) for number in range(2) for index in range(number, partitions, number + 1)]
+    columns = {
+        **ints,
+        "segment": pyarrow.array([0] * len(rows), "int64"),
+        "control": pyarrow.nulls(len(rows), "string"),
+    }
+    write_deltalake(
+        str(tmp_path / "log"),
+        pyarrow.table({**columns, "appended_at": pyarrow.array(times, pyarrow.timestamp("us", "UTC"))}),
+    )
+    spans = [
+        (f"group {number}", index, dice.randrange(20), 15)
+        for number in range(2)
+        for index in range(number, partitions, number + 1)
+    ]
     spans.append(("nothing", 0, 50, 60))
     wanted: dict[str, list[datetime.datetime]] = {}
     for name, index, low, high in spans:
-        for (partition, offset), time in zip(rows[3 * index : 3 * index + 3], times[3 * index : 3 * index + 3], strict=True):
+        for (partition, offset), time in zip(
+            rows[3 * index : 3 * index + 3], times[3 * index : 3 * index + 3], strict=True
+        ):
             if partition == index and low <= offset < high:
                 wanted.setdefault(name, []).append(time)
     found = log.within(Table(TableRef(str(tmp_path / "log"))), spans)
@@ -150,7 +173,9 @@ def test_what_a_link_stands_for_counts(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["v%31", "b\\s"])
-def test_a_table_behind_a_link_to_a_folder_that_delta_rs_reads_otherwise_is_left_to_spark(tmp_path: Path, name: str) -> None:
+def test_a_table_behind_a_link_to_a_folder_that_delta_rs_reads_otherwise_is_left_to_spark(
+    tmp_path: Path, name: str
+) -> None:
     """It followed the link, and read the table of another folder, or found none."""
     commit(str(tmp_path / "v1"), 1)
     commit(str(tmp_path / "made"), 2)

@@ -23,19 +23,27 @@ from tests.tables import with_times_of_96_bits
 
 UTC = datetime.timezone.utc
 # The first time and the last one there are, and such as 64 bits of nanoseconds do not hold.
-TIMES = [datetime.datetime(1, 1, 1, tzinfo=UTC), datetime.datetime(1600, 1, 1, 0, 0, 0, 1, UTC), datetime.datetime(2026, 1, 1, tzinfo=UTC),
-         datetime.datetime(2300, 1, 1, tzinfo=UTC), datetime.datetime(9999, 12, 31, 23, 59, 59, 999999, UTC)]  # fmt: skip
+TIMES = [
+    datetime.datetime(1, 1, 1, tzinfo=UTC),
+    datetime.datetime(1600, 1, 1, 0, 0, 0, 1, UTC),
+    datetime.datetime(2026, 1, 1, tzinfo=UTC),
+    datetime.datetime(2300, 1, 1, tzinfo=UTC),
+    datetime.datetime(9999, 12, 31, 23, 59, 59, 999999, UTC),
+]
 NESTED = "z TIMESTAMP, r ARRAY<TIMESTAMP>, g MAP<STRING, TIMESTAMP>, e STRUCT<u: ARRAY<STRUCT<w: TIMESTAMP>>>"
 
 
 def test_times_of_96_bits_are_read_as_they_are(tmp_path: Path) -> None:
     kind = pyarrow.timestamp("us", "UTC")
     within = pyarrow.struct([("u", pyarrow.list_(pyarrow.struct([("w", kind)])))])
-    rows = pyarrow.table({
-        "z": pyarrow.array(TIMES, kind), "r": pyarrow.array([[one, None] for one in TIMES], pyarrow.list_(kind)),
-        "g": pyarrow.array([[(one, one)] for one in TIMES], pyarrow.map_(kind, kind)),
-        "e": pyarrow.array([{"u": [{"w": one}]} for one in TIMES], within),
-    })  # fmt: skip
+    rows = pyarrow.table(
+        {
+            "z": pyarrow.array(TIMES, kind),
+            "r": pyarrow.array([[one, None] for one in TIMES], pyarrow.list_(kind)),
+            "g": pyarrow.array([[(one, one)] for one in TIMES], pyarrow.map_(kind, kind)),
+            "e": pyarrow.array([{"u": [{"w": one}]} for one in TIMES], within),
+        }
+    )
     write_deltalake(str(tmp_path / "t"), rows)
     (file,) = data_files(tmp_path / "t")
     pyarrow.parquet.write_table(rows, file, use_deprecated_int96_timestamps=True, store_schema=False)
@@ -56,10 +64,22 @@ def test_what_read_prints_is_appended_again_wherever_the_machine_is(
 ) -> None:
     topic = lake.create_topic("contracts", key="INT", value=f"{NESTED}, n DOUBLE, f ARRAY<FLOAT>")
     numbers = (math.nan, math.inf, -math.inf, 1.5, None)
-    topic.append([
-        {"key": key, "value": {"z": one, "r": [one, None], "g": {"until": one}, "e": {"u": [{"w": one}]}, "n": number, "f": [number]}}
-        for key, (one, number) in enumerate(zip(TIMES, numbers, strict=True))
-    ])  # fmt: skip
+    topic.append(
+        [
+            {
+                "key": key,
+                "value": {
+                    "z": one,
+                    "r": [one, None],
+                    "g": {"until": one},
+                    "e": {"u": [{"w": one}]},
+                    "n": number,
+                    "f": [number],
+                },
+            }
+            for key, (one, number) in enumerate(zip(TIMES, numbers, strict=True))
+        ]
+    )
     topic.merge()
     printed = []
     try:
@@ -67,7 +87,9 @@ def test_what_read_prints_is_appended_again_wherever_the_machine_is(
             monkeypatch.setenv("TZ", zone)
             time.tzset()
             for command in ("read contracts --format json", "latest contracts --format csv", "latest contracts"):
-                native, spark = (cli(f"--root {lake.root} {command} --engine {engine}") for engine in ("native", "spark"))
+                native, spark = (
+                    cli(f"--root {lake.root} {command} --engine {engine}") for engine in ("native", "spark")
+                )
                 assert (native.code, native.out) == (0, spark.out), command
                 printed.append(native.out)
     finally:
@@ -83,14 +105,26 @@ def test_whoever_wrote_the_files_both_engines_tell_the_same_times(
     lake: Lake, clock: Clock, cli: Callable[..., Answer], tmp_path: Path
 ) -> None:
     """Spark's sessions write 96 bits by default; lakelog writes 64, whatever it writes."""
-    config = {"deletion.vectors": True, "segment.bytes": 14, "compaction.strategy": "column", "compaction.strategy.column": "z"}
+    config = {
+        "deletion.vectors": True,
+        "segment.bytes": 14,
+        "compaction.strategy": "column",
+        "compaction.strategy.column": "z",
+    }
     topic = lake.create_topic("contracts", key="STRING", value=NESTED, config=config)
     for times in (TIMES[:2], TIMES[2:]):
         values = [(one, {"z": one, "r": [one, None], "g": {"until": one}, "e": {"u": [{"w": one}]}}) for one in times]
-        topic.append([
-            {"key": f"{name}{one.year}", "value": value, "timestamp": (one - EPOCH) // datetime.timedelta(milliseconds=1)}
-            for one, value in values for name in ("k", "gone")
-        ])  # fmt: skip
+        topic.append(
+            [
+                {
+                    "key": f"{name}{one.year}",
+                    "value": value,
+                    "timestamp": (one - EPOCH) // datetime.timedelta(milliseconds=1),
+                }
+                for one, value in values
+                for name in ("k", "gone")
+            ]
+        )
         topic.merge()
     topic.snapshot("kept", keep="400 days")
     topic.export(tmp_path / "out")
@@ -115,6 +149,9 @@ def test_whoever_wrote_the_files_both_engines_tell_the_same_times(
 
     lake.spark.sql(f"OPTIMIZE {topic.silver.sql()}")
     lake.spark.sql(f"OPTIMIZE {topic.bronze.sql()}")
-    assert {file.relative_to(lake.root).parts[1] for file in with_times_of_96_bits(Path(lake.root))} == {"bronze", "silver"}
+    assert {file.relative_to(lake.root).parts[1] for file in with_times_of_96_bits(Path(lake.root))} == {
+        "bronze",
+        "silver",
+    }
     assert all("9999-12-31T23:59:59.999999Z" in one and "0001-01-01T00:00:00Z" in one for one in told())
     assert {row["z"] for row in Lake(lake.root).topic("contracts").latest().collect()} == set(TIMES)

@@ -29,34 +29,80 @@ def day(number: int) -> datetime.datetime:
 
 def report(number: int, outcome: str = "done", **more: Any) -> dict[str, Any]:
     """A run's report as it is read back."""
-    clean = {"step": "clean", "outcome": outcome, "seconds": 2.5, "report": {"partitions": [{"dirty_ratio": 0.25}, {"dirty_ratio": 0.5}]}}
+    clean = {
+        "step": "clean",
+        "outcome": outcome,
+        "seconds": 2.5,
+        "report": {"partitions": [{"dirty_ratio": 0.25}, {"dirty_ratio": 0.5}]},
+    }
     return {
-        "started_at": day(number).isoformat(), "ended_at": (day(number) + datetime.timedelta(seconds=9)).isoformat(), "seconds": 9.0,
-        "outcome": outcome, "exit_code": 0 if outcome == "done" else 4, "counts": {"files": 1, "appended": 10}, "octets": {"log": 1000 * number},
+        "started_at": day(number).isoformat(),
+        "ended_at": (day(number) + datetime.timedelta(seconds=9)).isoformat(),
+        "seconds": 9.0,
+        "outcome": outcome,
+        "exit_code": 0 if outcome == "done" else 4,
+        "counts": {"files": 1, "appended": 10},
+        "octets": {"log": 1000 * number},
         "before": {"ends": {"0": 10 * number, "1": 5}, "merged": {"0": 10 * number, "1": 5}},
-        "after": {"ends": {"0": 10 * number + 10, "1": 5}, "merged": {"0": 10 * number, "1": 5}}, "steps": [clean], "error": None, **more,
-    }  # fmt: skip
+        "after": {"ends": {"0": 10 * number + 10, "1": 5}, "merged": {"0": 10 * number, "1": 5}},
+        "steps": [clean],
+        "error": None,
+        **more,
+    }
 
 
 def shown(**changes: Any) -> Overview:
     """A lake of a topic that tells all, with hostile words wherever words of others come in, and of one that is damaged."""
     status = TopicStatus(
-        "orders", HOSTILE, 20, 12, 10, 2, 3, 90_000, 7, 4, 0, [PartitionStatus(0, 0, 20, 17, 0, 4096)], {}, HOSTILE,
-        {"outcome": HOSTILE}, 3, CleaningStatus(123_456, 0.4, 60_000, 2, 3_600_000, 2_000_000, 1_000),
-    )  # fmt: skip
+        "orders",
+        HOSTILE,
+        20,
+        12,
+        10,
+        2,
+        3,
+        90_000,
+        7,
+        4,
+        0,
+        [PartitionStatus(0, 0, 20, 17, 0, 4096)],
+        {},
+        HOSTILE,
+        {"outcome": HOSTILE},
+        3,
+        CleaningStatus(123_456, 0.4, 60_000, 2, 3_600_000, 2_000_000, 1_000),
+    )
     error = {"error": HOSTILE, "message": HOSTILE}
     runs = [report(3, HOSTILE, error=error, exit_code=HOSTILE), report(2), report(1)]
     runs[1]["steps"][0]["step"] = HOSTILE
     orders = TopicView(
-        "orders", status, None, runs,
+        "orders",
+        status,
+        None,
+        runs,
         [
             SnapshotLife(HOSTILE, "0@1", 1, day(0), None, True, "version", False, HOSTILE),
             SnapshotLife("0@20", "0@20", 2, day(1), day(12), False, "version", True, ""),
         ],
-        [{"ms": 1_770_000_000_000, "door": HOSTILE, "outcome": HOSTILE, "version": None, "run": HOSTILE, "passed": 1, "critical": 0, "warnings": 2}],
-        [Reader(HOSTILE, 5, day(1), False)], {"bronze": [(day(1), 10.0), (day(2), 2e6)], "silver": []}, [HOSTILE],
-    )  # fmt: skip
-    return Overview(f"/data/{HOSTILE}", day(4), [orders, TopicView("broken", error=Damaged(HOSTILE)), *changes.get("more", [])])
+        [
+            {
+                "ms": 1_770_000_000_000,
+                "door": HOSTILE,
+                "outcome": HOSTILE,
+                "version": None,
+                "run": HOSTILE,
+                "passed": 1,
+                "critical": 0,
+                "warnings": 2,
+            }
+        ],
+        [Reader(HOSTILE, 5, day(1), False)],
+        {"bronze": [(day(1), 10.0), (day(2), 2e6)], "silver": []},
+        [HOSTILE],
+    )
+    return Overview(
+        f"/data/{HOSTILE}", day(4), [orders, TopicView("broken", error=Damaged(HOSTILE)), *changes.get("more", [])]
+    )
 
 
 class Looked(html.parser.HTMLParser):
@@ -108,12 +154,23 @@ def test_the_page_fetches_nothing_and_runs_nothing() -> None:
     looked = looked_at(text)
     said = " ".join(looked.words)
     assert said.count("<script src=//evil>") > 10
-    for words in ("overdue for 60 s", "2 tombstones due", "2 MB → 1 kB", "for ever", "by retention", "no longer", "DAMAGED", "90 s"):
+    for words in (
+        "overdue for 60 s",
+        "2 tombstones due",
+        "2 MB → 1 kB",
+        "for ever",
+        "by retention",
+        "no longer",
+        "DAMAGED",
+        "90 s",
+    ):
         assert words in said, words
     for table in re.findall(r"<table>.*?</table>", text, re.DOTALL):
         assert {row.count("<td") + row.count("<th ") for row in table.split("<tr>")[1:]} == {table.count("<th ")}, table
     drawings = [attributes for tag, attributes in looked.found if tag == "svg"]
-    assert len(drawings) == 7 and all(one["role"] == "img" and (one["aria-label"] or "").startswith("orders") for one in drawings)
+    assert len(drawings) == 7 and all(
+        one["role"] == "img" and (one["aria-label"] or "").startswith("orders") for one in drawings
+    )
     assert page.page(shown()) == text, "the same lake gives the same page"
     assert len(text) < 250_000
 
@@ -125,7 +182,19 @@ def test_the_page_of_verdicts_fetches_nothing_and_runs_nothing() -> None:
         Finding("fine", "expect_rows_to_satisfy", "critical", "passed", "it holds", "", 9, 0),
     ]
     verdicts = [
-        Verdict(f"{HOSTILE}{index}", HOSTILE, HOSTILE, HOSTILE, found, HOSTILE, day(index), 3, 9, reason=HOSTILE, accepts=HOSTILE)
+        Verdict(
+            f"{HOSTILE}{index}",
+            HOSTILE,
+            HOSTILE,
+            HOSTILE,
+            found,
+            HOSTILE,
+            day(index),
+            3,
+            9,
+            reason=HOSTILE,
+            accepts=HOSTILE,
+        )
         for index in range(2)
     ]
     text = pages.page(HOSTILE, verdicts)
@@ -178,7 +247,15 @@ def test_sizes_are_counted_back_from_now() -> None:
 
 @pytest.mark.parametrize(
     ("number", "told"),
-    [(0, "0 B"), (999, "999 B"), (1000, "1 kB"), (12_345, "12.3 kB"), (999_949, "1000 kB"), (2_500_000, "2.5 MB"), (3e15, "3 PB")],
+    [
+        (0, "0 B"),
+        (999, "999 B"),
+        (1000, "1 kB"),
+        (12_345, "12.3 kB"),
+        (999_949, "1000 kB"),
+        (2_500_000, "2.5 MB"),
+        (3e15, "3 PB"),
+    ],
 )
 def test_sizes_for_people(number: float, told: str) -> None:
     assert charts.octets(number) == told

@@ -10,13 +10,20 @@ from typing import Any
 def rows(name: str, expression: str, severity: str = "critical", **more: Any) -> dict[str, Any]:
     """A rule about single rows."""
     return {
-        "type": "expect_rows_to_satisfy", "kwargs": {"name": name, "expression": expression, **more}, "severity": severity, "description": name,
-    }  # fmt: skip
+        "type": "expect_rows_to_satisfy",
+        "kwargs": {"name": name, "expression": expression, **more},
+        "severity": severity,
+        "description": name,
+    }
 
 
 def figure(name: str, of: str, **bounds: float) -> dict[str, Any]:
     """A rule about a figure."""
-    return {"type": "expect_figure_to_be_between", "kwargs": {"name": name, "figure": of, **bounds}, "description": name}
+    return {
+        "type": "expect_figure_to_be_between",
+        "kwargs": {"name": name, "figure": of, **bounds},
+        "description": name,
+    }
 
 
 def stock(kind: str, severity: str = "critical", **kwargs: Any) -> dict[str, Any]:

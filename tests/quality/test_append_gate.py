@@ -32,19 +32,32 @@ def record(key: int | None, status: str | None = "new", amount: Any = 1, **more:
 
 FRESH = "SELECT max(_timestamp) FROM {batch} HAVING max(_timestamp) < '2020-01-01'"
 GOOD = [record(1), record(2, "shipped", 2000), record(3)]
-MIXED = [record(1), record(2, "lost"), record(3, amount=-1), record(None), record(4, "lost", -2), record(5, amount="x"), record(6)]
+MIXED = [
+    record(1),
+    record(2, "lost"),
+    record(3, amount=-1),
+    record(None),
+    record(4, "lost", -2),
+    record(5, amount="x"),
+    record(6),
+]
 
 
 def topic(lake: Lake, folder: Path, *append: dict[str, Any], name: str = "orders", **config: Any) -> Topic:
     suites = write(folder / "suites", name, append=[*append] or RULES)
     return lake.create_topic(
-        name, key="INT", value="status STRING, amount INT", config={"quality.suites": suites, "quality.on.failure": "quarantine", **config}
+        name,
+        key="INT",
+        value="status STRING, amount INT",
+        config={"quality.suites": suites, "quality.on.failure": "quarantine", **config},
     )
 
 
 def aside(found: Topic) -> list[tuple[Any, ...]]:
     listed = found.quarantined().collect()
-    return sorted(((row["key"], tuple(row["rules"]), row["reason"].split(":")[0], row["token"]) for row in listed), key=repr)
+    return sorted(
+        ((row["key"], tuple(row["rules"]), row["reason"].split(":")[0], row["token"]) for row in listed), key=repr
+    )
 
 
 def test_records_that_break_rules_are_put_aside_and_the_others_flow(lake: Lake, tmp_path: Path, clock: Clock) -> None:
@@ -55,13 +68,18 @@ def test_records_that_break_rules_are_put_aside_and_the_others_flow(lake: Lake, 
     between = "column_values_to_be_between(amount)"
     assert aside(orders) == sorted(
         [
-            (2, ("status_known",), "GATE_FAILED", "day-1"), (3, (between,), "GATE_FAILED", "day-1"),
+            (2, ("status_known",), "GATE_FAILED", "day-1"),
+            (3, (between,), "GATE_FAILED", "day-1"),
             (None, ("INVALID_RECORD",), "INVALID_RECORD", "day-1"),
-            (4, ("status_known", between), "GATE_FAILED", "day-1"), (5, ("INVALID_RECORD",), "INVALID_RECORD", "day-1"),
-        ], key=repr,
-    )  # fmt: skip
+            (4, ("status_known", between), "GATE_FAILED", "day-1"),
+            (5, ("INVALID_RECORD",), "INVALID_RECORD", "day-1"),
+        ],
+        key=repr,
+    )
     raw = [json.loads(row["raw"]) for row in orders.quarantined().filter("raw IS NOT NULL").collect()]
-    assert [one["key"] for one in raw] == [5], "a line that cannot be read is kept as it was; one that can be has its columns"
+    assert [one["key"] for one in raw] == [5], (
+        "a line that cannot be read is kept as it was; one that can be has its columns"
+    )
     before = versions(lake.root, "orders")
     again = orders.append(MIXED, token="day-1")
     assert (again.repeated, again.records, again.quarantined) == (True, 2, 5)
@@ -82,7 +100,9 @@ def test_records_that_break_rules_are_put_aside_and_the_others_flow(lake: Lake, 
     assert orders.status().last_verdict is not None and orders.status().last_verdict["outcome"] == "passed"
 
 
-def test_a_batch_is_refused_as_a_whole_where_that_is_configured_or_it_expects_offsets(lake: Lake, tmp_path: Path) -> None:
+def test_a_batch_is_refused_as_a_whole_where_that_is_configured_or_it_expects_offsets(
+    lake: Lake, tmp_path: Path
+) -> None:
     orders = topic(lake, tmp_path)
     orders.append(GOOD)
     before = versions(lake.root, "orders")
@@ -108,7 +128,9 @@ def test_a_batch_is_refused_as_a_whole_where_that_is_configured_or_it_expects_of
             orders.append(refused, token="day-2")
     # Of a file the rules are evaluated by the write alone, until that finds a record that breaks one.
     source = str(tmp_path / "orders.parquet")
-    frame = lake.spark.sql("SELECT id AS key, named_struct('status', if(id = 2, 'lost', 'new'), 'amount', 2000) AS value FROM range(4)")
+    frame = lake.spark.sql(
+        "SELECT id AS key, named_struct('status', if(id = 2, 'lost', 'new'), 'amount', 2000) AS value FROM range(4)"
+    )
     frame.coalesce(1).selectExpr("CAST(key AS INT) AS key", "value").write.parquet(source)
     with pytest.raises(GateFailed) as error:
         orders.append(source)
@@ -123,13 +145,18 @@ def test_a_batch_is_refused_as_a_whole_where_that_is_configured_or_it_expects_of
 def test_mostly_is_a_share_of_the_rows_that_a_rule_is_about(lake: Lake, tmp_path: Path) -> None:
     """Records without the value are not among them, as with Great Expectations; a NULL in a set is no member."""
     orders = topic(
-        lake, tmp_path, stock("expect_column_values_to_be_between", column="amount", min_value=0, mostly=0.9),
+        lake,
+        tmp_path,
+        stock("expect_column_values_to_be_between", column="amount", min_value=0, mostly=0.9),
         stock("expect_column_values_to_not_be_in_set", column="status", value_set=["lost", None]),
-    )  # fmt: skip
+    )
     with pytest.raises(GateFailed) as error:
         orders.append([*[record(number, amount=None) for number in range(8)], record(8), record(9, amount=-1)])
     assert "1 of 2 break it" in str(error.value)
-    assert orders.append([*[record(number) for number in range(9)], record(9, amount=-1), record(10, "lost")]).quarantined == 1
+    assert (
+        orders.append([*[record(number) for number in range(9)], record(9, amount=-1), record(10, "lost")]).quarantined
+        == 1
+    )
     assert orders.quarantined().select("rules").collect()[0]["rules"] == ["column_values_to_not_be_in_set(status)"]
 
 
@@ -137,11 +164,23 @@ def test_mostly_is_a_share_of_the_rows_that_a_rule_is_about(lake: Lake, tmp_path
 def test_rules_about_the_batch_as_a_whole_refuse_it(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """Counts, uniqueness, a query and the share put aside: nothing is appended and nothing put aside; an empty batch is no batch of one record."""
     orders = topic(
-        lake, tmp_path, *RULES, figure("few_aside", "quarantined_share", max_value=0.2), figure("some", "records", min_value=1),
-        {"type": "expect_groups_to_be_unique", "kwargs": {"columns": ["key"], "name": "keys_once"}, "description": "a key once"},
-        {"type": "expect_query_to_return_no_rows", "kwargs": {"name": "fresh", "query": FRESH}, "description": "not older than 2020"},
+        lake,
+        tmp_path,
+        *RULES,
+        figure("few_aside", "quarantined_share", max_value=0.2),
+        figure("some", "records", min_value=1),
+        {
+            "type": "expect_groups_to_be_unique",
+            "kwargs": {"columns": ["key"], "name": "keys_once"},
+            "description": "a key once",
+        },
+        {
+            "type": "expect_query_to_return_no_rows",
+            "kwargs": {"name": "fresh", "query": FRESH},
+            "description": "not older than 2020",
+        },
         stock("expect_table_row_count_to_be_between", max_value=4),
-    )  # fmt: skip
+    )
     before = versions(lake.root, "orders")
     for batch, rules in (
         (MIXED, ["few_aside"]),
@@ -173,10 +212,14 @@ def test_what_failed_and_passes_is_no_rule_that_is_broken(
         return stage(*given, **more)
 
     monkeypatch.setattr(staging, "staged", once)
-    assert (orders.append(GOOD).records, len(tries)) == (3, 1 + 1 + 5 + 1), "once more without rules, with each of the five, with all"
+    assert (orders.append(GOOD).records, len(tries)) == (3, 1 + 1 + 5 + 1), (
+        "once more without rules, with each of the five, with all"
+    )
     assert [one.outcome for one in orders.verdicts()] == ["passed"]
     tries.clear()
-    assert orders.append([*GOOD, record(None)]).quarantined == 1, "a record that is none is put aside, as where nothing failed"
+    assert orders.append([*GOOD, record(None)]).quarantined == 1, (
+        "a record that is none is put aside, as where nothing failed"
+    )
 
 
 BROKEN = [
@@ -186,22 +229,34 @@ BROKEN = [
     (rows("text", "amount >"), "GATE_BROKEN", "PARSE_SYNTAX_ERROR"),
     (rows("all", "count(*) > 0"), "GATE_BROKEN", "GROUP_BY"),
     (rows("others", "count(*) OVER (PARTITION BY key) = 1"), "GATE_BROKEN", "looks at other rows"),
-    (rows("fresh", "_timestamp >= NOW() - INTERVAL 30 SECONDS"), "GATE_BROKEN", "NOW gives another result at each evaluation"),
+    (
+        rows("fresh", "_timestamp >= NOW() - INTERVAL 30 SECONDS"),
+        "GATE_BROKEN",
+        "NOW gives another result at each evaluation",
+    ),
     (rows("past", "_timestamp < current_timestamp"), "GATE_BROKEN", "or check write _now"),
     (rows("coin", "rand (7) < 2"), "GATE_BROKEN", "rand gives another result"),
     (rows("seconds", "unix_timestamp( ) > 0"), "GATE_BROKEN", "unix_timestamp gives another result"),
     (
-        stock("expect_column_values_to_not_be_null", column="amount", row_condition="now() > _timestamp", condition_parser="spark"),
-        "GATE_BROKEN", "now gives another result",
+        stock(
+            "expect_column_values_to_not_be_null",
+            column="amount",
+            row_condition="now() > _timestamp",
+            condition_parser="spark",
+        ),
+        "GATE_BROKEN",
+        "now gives another result",
     ),
     (stock("expect_column_values_to_be_unique", column="sku"), "GATE_BROKEN", "no column `sku`"),
     (stock("expect_column_valeus_to_be_unique", column="key"), "INVALID_CONFIG", "expect_column_values_to_be_unique"),
     (stock("expect_column_values_to_be_unique", colunm="key"), "INVALID_CONFIG", "not understood"),
     (stock("expect_column_values_to_be_increasing", column="key"), "INVALID_CONFIG", "lag() over"),
-]  # fmt: skip
+]
 
 
-def test_a_rule_that_cannot_be_evaluated_is_broken_and_one_that_is_not_known_a_mistake(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+def test_a_rule_that_cannot_be_evaluated_is_broken_and_one_that_is_not_known_a_mistake(
+    lake: Lake, tmp_path: Path, clock: Clock
+) -> None:
     """Whatever its severity: nothing is written but the verdict. So is a suite's folder that is gone a mistake, not an open gate."""
     orders = topic(lake, tmp_path)
     before = versions(lake.root, "orders")
@@ -216,7 +271,10 @@ def test_a_rule_that_cannot_be_evaluated_is_broken_and_one_that_is_not_known_a_m
         else:
             assert f"{tmp_path}/suites/orders/append.json, expectation 2: " in str(refused.value)
     found = orders.verdicts()
-    assert ({one.outcome for one in found}, len(found)) == ({"broken"}, sum(name == "GATE_BROKEN" for _, name, _ in BROKEN))
+    assert ({one.outcome for one in found}, len(found)) == (
+        {"broken"},
+        sum(name == "GATE_BROKEN" for _, name, _ in BROKEN),
+    )
     shutil.rmtree(tmp_path / "suites")
     with pytest.raises(InvalidConfig, match="there is no such folder"):
         orders.append(GOOD)
@@ -225,10 +283,14 @@ def test_a_rule_that_cannot_be_evaluated_is_broken_and_one_that_is_not_known_a_m
 
 @pytest.mark.long
 @pytest.mark.parametrize("kept", [False, True])
-def test_a_batch_of_several_files_and_tasks_is_split_and_numbered_without_gaps(kept: bool, lake: Lake, tmp_path: Path) -> None:
+def test_a_batch_of_several_files_and_tasks_is_split_and_numbered_without_gaps(
+    kept: bool, lake: Lake, tmp_path: Path
+) -> None:
     """Files are read again by the write, a frame of unknown kind is kept: the order is the input's, and every place is known."""
     orders = topic(lake, tmp_path, rows("not_seventh", "key % 7 <> 3"))
-    frame = lake.spark.range(1, 1001, 1, 5).selectExpr("CAST(id AS INT) AS key", "'new' AS status", "CAST(id AS INT) AS amount")
+    frame = lake.spark.range(1, 1001, 1, 5).selectExpr(
+        "CAST(id AS INT) AS key", "'new' AS status", "CAST(id AS INT) AS amount"
+    )
     frame = frame.selectExpr("key", "named_struct('status', status, 'amount', amount) AS value")
     if kept:
         orders.append(frame.filter("rand() >= 0"))
@@ -243,7 +305,12 @@ def test_a_batch_of_several_files_and_tasks_is_split_and_numbered_without_gaps(k
     assert len({row["record"] for row in found}) == len(found)
     for row in found:
         # Within a file the order is that of the keys: who stood before is told by the record next to it in the log.
-        assert row["position"] == 0 or not 1 < row["key"] <= 1000 or held[row["position"] - 1] == row["key"] - 1 or not kept
+        assert (
+            row["position"] == 0
+            or not 1 < row["key"] <= 1000
+            or held[row["position"] - 1] == row["key"] - 1
+            or not kept
+        )
         assert row["position"] == row["record"] - sum(other["record"] < row["record"] for other in found)
     assert orders.verify().problems == []
 
@@ -282,7 +349,9 @@ def test_a_batch_that_is_written_stands_where_its_verdict_cannot_be_recorded(
 
 
 @pytest.mark.long
-def test_an_expectation_that_answers_nothing_but_whether_it_holds_is_judged_by_that(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+def test_an_expectation_that_answers_nothing_but_whether_it_holds_is_judged_by_that(
+    lake: Lake, tmp_path: Path, clock: Clock
+) -> None:
     orders = topic(lake, tmp_path, stock("expect_column_to_exist", column="key"))
     assert orders.append(GOOD).records == 3
     orders = topic(lake, tmp_path, stock("expect_column_to_exist", column="sku"), name="others")

@@ -38,7 +38,9 @@ def test_a_merge_beside_an_audit_changes_nothing_of_what_it_says(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It looks at the version that it found, whether the other one is there before the rows are read or before the rules are evaluated."""
-    topic = lake.create_topic("t", key="STRING", value="INT", config={"quality.suites": write(tmp_path / "suites", "t", table=TABLE)})
+    topic = lake.create_topic(
+        "t", key="STRING", value="INT", config={"quality.suites": write(tmp_path / "suites", "t", table=TABLE)}
+    )
     other = lake.topic("t")
 
     def merges(**values: int | None) -> Callable[[], None]:
@@ -88,17 +90,21 @@ def damage(topic: Topic, statement: str) -> None:
 
 
 @pytest.mark.long
-def test_a_row_that_somebody_else_wrote_into_the_table_fails_the_rule_that_it_breaks(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+def test_a_row_that_somebody_else_wrote_into_the_table_fails_the_rule_that_it_breaks(
+    lake: Lake, tmp_path: Path, clock: Clock
+) -> None:
     """Without a suite of the topic's too: lakelog's own rules of the table are audited always."""
     for name, statement, rules, keys in (
         ("moved", "UPDATE {silver} SET offset = -1 WHERE key = 'b'", {"position_present"}, set[str]()),
         ("emptied", "UPDATE {silver} SET value = NULL WHERE key = 'b'", {"tombstone_flag"}, set[str]()),
         (
-            "doubled", "INSERT INTO {silver} BY NAME SELECT * EXCEPT (offset), offset + 9 AS offset FROM {silver} WHERE key = 'b'",
-            {"one_row_per_key"}, {"b"},
+            "doubled",
+            "INSERT INTO {silver} BY NAME SELECT * EXCEPT (offset), offset + 9 AS offset FROM {silver} WHERE key = 'b'",
+            {"one_row_per_key"},
+            {"b"},
         ),
         ("shared", "UPDATE {silver} SET offset = 0 WHERE key IN ('a', 'b')", {"one_row_per_record"}, {"a", "b"}),
-    ):  # fmt: skip
+    ):
         topic = lake.create_topic(name, key="STRING", value="INT")
         topic.append(some(a=1, b=2, c=None))
         topic.merge()

@@ -26,7 +26,10 @@ def test_each_rule_of_the_default_suites_refuses_and_lets_pass(lake: Lake) -> No
     log = lake.create_topic("orders", key="STRING", value="STRING").log
     noon = datetime.datetime(2026, 5, 6, 12)
     good = [(0, 0, None, "a", "1", noon, False, []), (0, 1, None, "b", None, noon, True, [("h", b"")])]
-    bad = [(0, 1, None, "b", None, noon, False, [(None, b"")]), (0, -1, None, "a", "1", datetime.datetime(1970, 1, 1), False, None)]
+    bad = [
+        (0, 1, None, "b", None, noon, False, [(None, b"")]),
+        (0, -1, None, "a", "1", datetime.datetime(1970, 1, 1), False, None),
+    ]
     for rows, outcome in ((good, "passed"), (good + bad, "failed")):
         frame = conditions.flat_rows(log, lake.spark.createDataFrame(rows, DDL), 0)
         for door in DOORS:

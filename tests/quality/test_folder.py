@@ -53,17 +53,31 @@ def test_a_relative_folder_is_made_absolute_when_it_is_set(tmp_path: Path, monke
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", "/home/ann")
     for text, kept in (
-        ("expectations", f"{tmp_path}/expectations"), ("./expectations/", f"{tmp_path}/expectations"), ("../in", f"{tmp_path.parent}/in"),
-        (".", str(tmp_path)), ("~/suites", "/home/ann/suites"), (tmp_path / "a", f"{tmp_path}/a"), ("/in/suites", "/in/suites"),
-        ("s3://bucket/suites", "s3://bucket/suites"), ("file:/in/suites", "file:/in/suites"), ("dbfs:/in", "dbfs:/in"), ("", ""), (" ", " "),
-    ):  # fmt: skip
+        ("expectations", f"{tmp_path}/expectations"),
+        ("./expectations/", f"{tmp_path}/expectations"),
+        ("../in", f"{tmp_path.parent}/in"),
+        (".", str(tmp_path)),
+        ("~/suites", "/home/ann/suites"),
+        (tmp_path / "a", f"{tmp_path}/a"),
+        ("/in/suites", "/in/suites"),
+        ("s3://bucket/suites", "s3://bucket/suites"),
+        ("file:/in/suites", "file:/in/suites"),
+        ("dbfs:/in", "dbfs:/in"),
+        ("", ""),
+        (" ", " "),
+    ):
         for lake in (False, True):
             assert parse({"quality.suites": text}, lake=lake) == {"quality.suites": kept}
     after, stored = changed({"quality.suites": "expectations"}, {"quality.suites": "expectations"})
-    assert (after.text("quality.suites"), stored) == (f"{tmp_path}/expectations", {"quality.suites": f"{tmp_path}/expectations"})
+    assert (after.text("quality.suites"), stored) == (
+        f"{tmp_path}/expectations",
+        {"quality.suites": f"{tmp_path}/expectations"},
+    )
 
 
-def test_a_relative_folder_of_before_never_leaves_a_topic_without_its_gate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_relative_folder_of_before_never_leaves_a_topic_without_its_gate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A topic that was set to it keeps the text: from the folder where it lies it works as it did, elsewhere it says so."""
     write(tmp_path / "expectations", "orders", append=[rows("own", "true")])
     (tmp_path / "elsewhere" / "expectations" / "default").mkdir(parents=True)
@@ -72,7 +86,9 @@ def test_a_relative_folder_of_before_never_leaves_a_topic_without_its_gate(tmp_p
     assert folder.gating(log("expectations"), "merge") is None
     monkeypatch.chdir(tmp_path / "elsewhere")
     for door in ("append", "merge"):
-        with pytest.raises(InvalidConfig, match=f"{tmp_path}/elsewhere/expectations holds no suites of orders.* configure it again"):
+        with pytest.raises(
+            InvalidConfig, match=f"{tmp_path}/elsewhere/expectations holds no suites of orders.* configure it again"
+        ):
             folder.gating(log("expectations"), door)
     with pytest.raises(InvalidConfig, match="holds no suites of orders"):
         folder.auditing(log("expectations"))

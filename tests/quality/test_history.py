@@ -89,7 +89,9 @@ def appended(topic: Topic, records: list[Record], clock: Clock, folder: Path, st
     starts = list(range(0, len(records), size))
     for start in starts:
         path = folder / f"part-{start}.ndjson"
-        path.write_text("".join(json.dumps(record) + "\n" for record in records[start : start + size]), encoding="utf-8")
+        path.write_text(
+            "".join(json.dumps(record) + "\n" for record in records[start : start + size]), encoding="utf-8"
+        )
         clock.tick(1000)
         topic.append(str(path), token=path.name)
     return starts
@@ -98,8 +100,14 @@ def appended(topic: Topic, records: list[Record], clock: Clock, folder: Path, st
 @pytest.mark.parametrize(
     ("repository", "strategy"),
     [
-        *[pytest.param(*one, marks=pytest.mark.long) for one in (("requests", "offset"), ("requests", "timestamp"), ("kafka", "header"))],
-        *[pytest.param(*one, marks=pytest.mark.soak) for one in (("requests", "header"), ("kafka", "offset"), ("kafka", "timestamp"))],
+        *[
+            pytest.param(*one, marks=pytest.mark.long)
+            for one in (("requests", "offset"), ("requests", "timestamp"), ("kafka", "header"))
+        ],
+        *[
+            pytest.param(*one, marks=pytest.mark.soak)
+            for one in (("requests", "header"), ("kafka", "offset"), ("kafka", "timestamp"))
+        ],
     ],
 )
 def test_a_damaged_history_is_put_aside_and_comes_back_in_its_right_order(
@@ -146,17 +154,25 @@ def test_a_damaged_history_is_put_aside_and_comes_back_in_its_right_order(
         appended(plain, true, clock, tmp_path)
         plain.merge()
         mine, theirs = held(lake, topic), held(lake, plain)
-        assert (mine.count(), mine.exceptAll(theirs).count(), theirs.exceptAll(mine).count()) == (len({one["key"] for one in true}), 0, 0)
+        assert (mine.count(), mine.exceptAll(theirs).count(), theirs.exceptAll(mine).count()) == (
+            len({one["key"] for one in true}),
+            0,
+            0,
+        )
 
 
 def held(lake: Lake, topic: Topic) -> DataFrame:
     """All that a latest table says of each key, of its deletes too, but where in the log it stands."""
     said = "key, commit, blob, mode, _timestamp"
-    return lake.sql(f"SELECT {said}, false AS deleted FROM {topic.name} UNION ALL SELECT {said}, true FROM {topic.name}_deleted")
+    return lake.sql(
+        f"SELECT {said}, false AS deleted FROM {topic.name} UNION ALL SELECT {said}, true FROM {topic.name}_deleted"
+    )
 
 
 @pytest.mark.long
-def test_a_copy_of_a_record_is_a_new_record_and_a_rule_about_the_whole_refuses_it(lake: Lake, clock: Clock, tmp_path: Path) -> None:
+def test_a_copy_of_a_record_is_a_new_record_and_a_rule_about_the_whole_refuses_it(
+    lake: Lake, clock: Clock, tmp_path: Path
+) -> None:
     """No rule about single records sees it: the copy flows, and nothing of the latest table changes. Groups that must be unique refuse the batch."""
     records = _history("requests").records[:40]
     twice = [*records[:20], records[7], *records[20:], records[7]]
@@ -187,7 +203,10 @@ def tree(records: list[Record], strategy: str) -> dict[str, str]:
     """The live files of a history by plain Python."""
     best: dict[str, tuple[Any, Record]] = {}
     for place, record in enumerate(records):
-        rank = (record["timestamp"] if strategy == "timestamp" else record["headers"][-1][1] if strategy == "header" else 0, place)
+        rank = (
+            record["timestamp"] if strategy == "timestamp" else record["headers"][-1][1] if strategy == "header" else 0,
+            place,
+        )
         if record["key"] not in best or rank >= best[record["key"]][0]:
             best[record["key"]] = (rank, record)
     return {key: record["value"]["blob"] for key, (_, record) in best.items() if not record["tombstone"]}

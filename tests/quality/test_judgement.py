@@ -48,16 +48,29 @@ def test_a_broken_rule_stops_a_run_whatever_its_severity_and_a_warning_does_not(
 
 
 def test_the_refusal_names_rules_and_keys_and_exits_with_3() -> None:
-    finding = Finding("few_deletes", "expect_figure_to_be_between", "critical", "failed", "few", "deleted is 4", keys=["a", "b"])
+    finding = Finding(
+        "few_deletes", "expect_figure_to_be_between", "critical", "failed", "few", "deleted is 4", keys=["a", "b"]
+    )
     error = judgement.refusal(verdict(finding), what="the latest table is as it was", remedy="Do this.")
-    assert (error.name, error.exit_code, error.details["rules"], error.details["keys"]) == ("GATE_FAILED", 3, ["few_deletes"], ["a", "b"])
-    assert str(error) == "orders: the latest table is as it was: few_deletes (deleted is 4) failed. Keys: a, b. Do this."
+    assert (error.name, error.exit_code, error.details["rules"], error.details["keys"]) == (
+        "GATE_FAILED",
+        3,
+        ["few_deletes"],
+        ["a", "b"],
+    )
+    assert (
+        str(error) == "orders: the latest table is as it was: few_deletes (deleted is 4) failed. Keys: a, b. Do this."
+    )
     assert judgement.refusal(verdict(judgement.broken(check(), "no column")), what="", remedy="").name == "GATE_BROKEN"
 
 
 def test_a_page_shows_severities_outcomes_and_counts_and_needs_no_network() -> None:
-    bad = Finding("<b>", "expect_rows_to_satisfy", "critical", "failed", 'it\'s "so"', "5 of 9 break it", 9, 5, ["k<1>"])
-    text = pages.page("orders", [verdict(bad, judgement.of_rows(check("fine", "warning"), checked=9, failing=0, aside=False))])
+    bad = Finding(
+        "<b>", "expect_rows_to_satisfy", "critical", "failed", 'it\'s "so"', "5 of 9 break it", 9, 5, ["k<1>"]
+    )
+    text = pages.page(
+        "orders", [verdict(bad, judgement.of_rows(check("fine", "warning"), checked=9, failing=0, aside=False))]
+    )
     marks = [f"class='mark {word}'>{word}" for word in ("failed", "critical", "warning")]
     for told in (*marks, ">9<", ">5<", "&lt;b&gt;", "k&lt;1&gt;"):
         assert told in text

@@ -36,9 +36,13 @@ def gone(key: int) -> dict[str, Any]:
     return {"key": key, "tombstone": True}
 
 
-def test_a_merge_that_fails_leaves_silver_and_goes_on_after_the_fix_or_is_accepted(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+def test_a_merge_that_fails_leaves_silver_and_goes_on_after_the_fix_or_is_accepted(
+    lake: Lake, tmp_path: Path, clock: Clock
+) -> None:
     suites = write(tmp_path / "suites", "orders", merge=MERGE)
-    orders = lake.create_topic("orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites})
+    orders = lake.create_topic(
+        "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
+    )
     orders.append([record(number) for number in range(4)])
     assert orders.merge().run == orders.verdicts()[0].run
     orders.append([gone(0), gone(1), gone(2), record(9, "new")])
@@ -49,7 +53,12 @@ def test_a_merge_that_fails_leaves_silver_and_goes_on_after_the_fix_or_is_accept
     assert (error.value.details["rules"], error.value.details["keys"]) == (["few_deletes"], ["0", "1", "2"])
     assert versions(lake.root, "orders") == before
     failed = orders.verdicts(limit=1)[0]
-    assert (failed.run, failed.outcome, failed.from_offsets, failed.to_offsets) == (error.value.details["run"], "failed", {0: 4}, {0: 8})
+    assert (failed.run, failed.outcome, failed.from_offsets, failed.to_offsets) == (
+        error.value.details["run"],
+        "failed",
+        {0: 4},
+        {0: 8},
+    )
 
     # Corrected records, and the next merge goes on from where silver is.
     orders.append([record(1), record(2)])
@@ -90,29 +99,68 @@ def query(name: str, text: str) -> dict[str, Any]:
 
 # Of the table 0, 1, 2, 3 three are deleted, 3 loses its amount, 9 comes: what a suite says of that merge, and the keys that it names.
 FAILING: list[tuple[dict[str, Any], str, list[str]]] = [
-    (figure("few_lost", "drop_share", max_value=0.4), "few_lost (drop_share is 0.5, it must be at most 0.4) failed", ["0", "1", "2"]),
-    (figure("many_before", "live_before", min_value=5), "many_before (live_before is 4, it must be at least 5) failed", []),
-    (figure("many_after", "live_after", min_value=3, max_value=9), "live_after is 2, it must be at least 3 and at most 9", ["0", "1", "2"]),
+    (
+        figure("few_lost", "drop_share", max_value=0.4),
+        "few_lost (drop_share is 0.5, it must be at most 0.4) failed",
+        ["0", "1", "2"],
+    ),
+    (
+        figure("many_before", "live_before", min_value=5),
+        "many_before (live_before is 4, it must be at least 5) failed",
+        [],
+    ),
+    (
+        figure("many_after", "live_after", min_value=3, max_value=9),
+        "live_after is 2, it must be at least 3 and at most 9",
+        ["0", "1", "2"],
+    ),
     (figure("few_records", "records", max_value=4), "records is 5, it must be at most 4", []),
     (figure("few_new", "inserted", max_value=0), "inserted is 1, it must be at most 0", []),
-    (rows("amount_there", "_tombstone OR amount IS NOT NULL"), "amount_there (1 of 5 break it) failed. Keys: 3. ", ["3"]),
     (
-        stock("expect_column_values_to_not_be_null", column="amount", mostly=0.6, row_condition="NOT _tombstone", condition_parser="spark"),
-        "1 of 2 break it: 50.0000% satisfy it, 60.0000% must", ["3"],
+        rows("amount_there", "_tombstone OR amount IS NOT NULL"),
+        "amount_there (1 of 5 break it) failed. Keys: 3. ",
+        ["3"],
+    ),
+    (
+        stock(
+            "expect_column_values_to_not_be_null",
+            column="amount",
+            mostly=0.6,
+            row_condition="NOT _tombstone",
+            condition_parser="spark",
+        ),
+        "1 of 2 break it: 50.0000% satisfy it, 60.0000% must",
+        ["3"],
     ),
     (
         unique("status_once", "status"),
-        'status_once (2 groups have several rows: {"lakelog_rows":3}, {"status":"same","lakelog_rows":2})', ["0", "2", "3", "9"],
+        'status_once (2 groups have several rows: {"lakelog_rows":3}, {"status":"same","lakelog_rows":2})',
+        ["0", "2", "3", "9"],
     ),
-    (query("cheap", "SELECT _key, amount FROM {batch} WHERE amount > 10"), 'cheap (the query gives 1 rows: {"_key":9,"amount":50}) failed', ["9"]),
-    (query("cheap_sum", "SELECT sum(amount) FROM {batch} HAVING sum(amount) > 10"), "cheap_sum (the query gives 1 rows", []),
-    (stock("expect_column_max_to_be_between", column="amount", max_value=10), "column_max_to_be_between(amount) (50) failed", []),
-]  # fmt: skip
+    (
+        query("cheap", "SELECT _key, amount FROM {batch} WHERE amount > 10"),
+        'cheap (the query gives 1 rows: {"_key":9,"amount":50}) failed',
+        ["9"],
+    ),
+    (
+        query("cheap_sum", "SELECT sum(amount) FROM {batch} HAVING sum(amount) > 10"),
+        "cheap_sum (the query gives 1 rows",
+        [],
+    ),
+    (
+        stock("expect_column_max_to_be_between", column="amount", max_value=10),
+        "column_max_to_be_between(amount) (50) failed",
+        [],
+    ),
+]
 BROKEN = [
     (rows("raises", "CAST(status AS INT) > 0"), "CAST_INVALID_INPUT"),
     (query("query_raises", "SELECT * FROM {batch} WHERE CAST(status AS INT) > 0"), "CAST_INVALID_INPUT"),
     (rows("column", "statsu = 'new'"), "statsu"),
-    (stock("expect_column_max_to_be_between", column="sku", max_value=1), "there is no column `sku`; there are key, status, amount"),
+    (
+        stock("expect_column_max_to_be_between", column="sku", max_value=1),
+        "there is no column `sku`; there are key, status, amount",
+    ),
     (rows("others", "count(*) OVER (PARTITION BY status) = 1"), "it looks at other rows"),
 ]
 
@@ -122,7 +170,9 @@ def test_each_rule_that_fails_at_the_merge_door_leaves_silver_and_says_what_and_
     lake: Lake, tmp_path: Path, clock: Clock
 ) -> None:
     suites = write(tmp_path / "suites", "orders", merge=[])
-    orders = lake.create_topic("orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites})
+    orders = lake.create_topic(
+        "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
+    )
     orders.append([record(number) for number in range(4)])
     orders.merge()
     orders.append([gone(0), gone(1), gone(2), record(3, "same", None), record(9, "same", 50)])
@@ -136,7 +186,9 @@ def test_each_rule_that_fails_at_the_merge_door_leaves_silver_and_says_what_and_
         assert says in str(refused), str(refused)
         assert refused.details["keys"] == keys, says
         assert str(refused).startswith("orders: the latest table is as it was: ")
-        assert str(refused).endswith(f"Append corrected records and merge again, or accept it: merge(accept='{run}', reason=…).")
+        assert str(refused).endswith(
+            f"Append corrected records and merge again, or accept it: merge(accept='{run}', reason=…)."
+        )
         runs.append(run)
     for rule, says in BROKEN:
         # Whatever its severity, and whatever else fails.
@@ -207,7 +259,9 @@ def test_a_run_is_accepted_for_the_very_records_that_it_refused(
 ) -> None:
     """After a restore the same offsets are other records'."""
     suites = write(tmp_path / "suites", "orders", merge=MERGE)
-    orders = lake.create_topic("orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites})
+    orders = lake.create_topic(
+        "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
+    )
     orders.append([record(number) for number in range(4)])
     orders.snapshot("s")
     orders.append([gone(0), gone(1), gone(2)])
@@ -235,9 +289,13 @@ def test_a_run_is_accepted_for_the_very_records_that_it_refused(
     assert (done.records, done.run) == (6, None), "a merge that is written stands where its verdict cannot be recorded"
 
 
-def test_the_audit_runs_the_table_suite_at_a_version_and_is_shown_by_status(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+def test_the_audit_runs_the_table_suite_at_a_version_and_is_shown_by_status(
+    lake: Lake, tmp_path: Path, clock: Clock
+) -> None:
     suites = write(tmp_path / "suites", "orders", table=TABLE)
-    orders = lake.create_topic("orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites})
+    orders = lake.create_topic(
+        "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
+    )
     assert orders.status().last_verdict is None
     orders.append([record(1), record(2, "shipped"), gone(3)])
     orders.merge()
@@ -253,8 +311,10 @@ def test_the_audit_runs_the_table_suite_at_a_version_and_is_shown_by_status(lake
     bad = orders.check(page=str(tmp_path / "page.html"))
     assert (bad.outcome, bad.version) == ("failed", 2)
     assert {one.rule for one in bad.of("failed")} == {
-        "amount_positive", "column_values_to_be_in_set(status)", "column_values_to_be_between(amount)",
-    }  # fmt: skip
+        "amount_positive",
+        "column_values_to_be_in_set(status)",
+        "column_values_to_be_between(amount)",
+    }
     status = orders.status()
     assert status.last_verdict is not None
     assert (status.last_verdict["outcome"], status.last_verdict["version"], status.good_version) == ("failed", 2, 1)
@@ -267,4 +327,7 @@ def test_the_audit_runs_the_table_suite_at_a_version_and_is_shown_by_status(lake
     )
     clock.tick(1)
     broken = orders.check()
-    assert (broken.outcome, [one.rule for one in broken.of("broken")]) == ("broken", ["no_such", "column_max_to_be_between(sku)"])
+    assert (broken.outcome, [one.rule for one in broken.of("broken")]) == (
+        "broken",
+        ["no_such", "column_max_to_be_between(sku)"],
+    )

@@ -41,7 +41,10 @@ FOUND = {
 
 def common(**own: list[dict[str, Any]]) -> dict[str, Suite]:
     """The default suites: lakelog's, or a folder's own."""
-    texts = {door: json.dumps({"name": door, "expectations": own[door]}) if door in own else shipped(door)[1] for door in DOORS}
+    texts = {
+        door: json.dumps({"name": door, "expectations": own[door]}) if door in own else shipped(door)[1]
+        for door in DOORS
+    }
     return {door: suite("orders", door, [(f"default/{door}", text)]) for door, text in texts.items()}
 
 
@@ -78,7 +81,10 @@ def test_what_is_proposed_is_understood_and_says_what_the_table_shows() -> None:
 
 def test_of_an_empty_table_nothing_is_guessed_beyond_its_types() -> None:
     made = proposed(COLUMNS, {"rows": 0, "columns": {}})
-    assert [one["kwargs"]["name"] for one in made.documents["append"]["expectations"]] == ["key_present", "few_quarantined"]
+    assert [one["kwargs"]["name"] for one in made.documents["append"]["expectations"]] == [
+        "key_present",
+        "few_quarantined",
+    ]
     assert own_rules(made, "table") == ["key_present"]
 
 
@@ -92,7 +98,9 @@ def test_of_many_columns_the_most_useful_rules_are_written_and_the_others_named(
         assert (len(written), len(loaded(made)[one].row_checks)) == (58, 60), one
         assert {f"{name}_present" for name in columns} <= set(written), "a NULL is the commonest damage"
         assert "id_not_negative" in written, "the key's before those of values"
-        assert written == sorted(written, key=lambda name: list(columns).index(name.split("_")[0])), "in the order of the columns"
+        assert written == sorted(written, key=lambda name: list(columns).index(name.split("_")[0])), (
+            "in the order of the columns"
+        )
     assert set(made.left_out) == {f"{name}_{what}" for name in columns for what in ("present", "not_negative")} - set(
         own_rules(made, "append")
     )
@@ -116,7 +124,12 @@ def test_no_rule_has_the_name_of_one_of_the_default_suites() -> None:
     mine = [rows("id_present", "true"), rows("id_present_2", "true"), rows("few_quarantined", "true")]
     made = proposed(columns, found, append=mine)
     taken = {"name": "d", "expectations": mine}
-    names = [one.name for one in suite("orders", "append", [("d", json.dumps(taken)), ("o", json.dumps(made.documents["append"]))]).checks]
+    names = [
+        one.name
+        for one in suite(
+            "orders", "append", [("d", json.dumps(taken)), ("o", json.dumps(made.documents["append"]))]
+        ).checks
+    ]
     assert names[:3] == ["id_present", "id_present_2", "few_quarantined"]
     assert {"id_present_3", "few_quarantined_2"} <= set(names[3:])
 
@@ -147,27 +160,49 @@ def test_a_topic_keeps_the_suites_that_were_made_of_it(
     orders.merge()
     folder = tmp_path / "suites"
     made = orders.init_suites(str(folder))
-    assert sorted(made.files) == sorted(str(folder / who / f"{door}.json") for who in ("orders", "default") for door in DOORS)
+    assert sorted(made.files) == sorted(
+        str(folder / who / f"{door}.json") for who in ("orders", "default") for door in DOORS
+    )
     assert (made.kept, made.left_out, made.profile["rows"]) == ([], [], 11)
     written = json.loads((folder / "orders" / "append.json").read_text(encoding="utf-8"))["expectations"]
     assert {one["kwargs"]["name"] for one in written} == {
-        "key_present", "key_not_negative", "rows_present", "rows_not_negative", "position_present_2", "position_not_negative",
-        "status_present", "status_known", "digest_present", "digest_form", "word_present", "word_form", "note_not_empty", "few_quarantined",
-    }  # fmt: skip
+        "key_present",
+        "key_not_negative",
+        "rows_present",
+        "rows_not_negative",
+        "position_present_2",
+        "position_not_negative",
+        "status_present",
+        "status_known",
+        "digest_present",
+        "digest_form",
+        "word_present",
+        "word_form",
+        "note_not_empty",
+        "few_quarantined",
+    }
     orders.configure({"quality.suites": f"{folder}/"})
     clock.tick(1)
     assert orders.append(records).warnings == {}
     assert orders.merge().run is not None
     assert orders.check().ok
     for change, rule in (
-        ({"status": None}, "status_present"), ({"status": "lost"}, "status_known"), ({"digest": HEX.upper()}, "digest_form"),
-        ({"word": "ab"}, "word_form"), ({"rows": -1}, "rows_not_negative"), ({"note": ""}, "note_not_empty"),
+        ({"status": None}, "status_present"),
+        ({"status": "lost"}, "status_known"),
+        ({"digest": HEX.upper()}, "digest_form"),
+        ({"word": "ab"}, "word_form"),
+        ({"rows": -1}, "rows_not_negative"),
+        ({"note": ""}, "note_not_empty"),
         ({"position": None}, "position_present_2"),
-    ):  # fmt: skip
+    ):
         bad = order(1)
         with pytest.raises(GateFailed) as error:
             orders.append([order(2), {**bad, "value": {**bad["value"], **change}}])
-        assert (error.value.name, error.value.details["rules"], error.value.details["records"]) == ("GATE_FAILED", [rule], [1])
+        assert (error.value.name, error.value.details["rules"], error.value.details["records"]) == (
+            "GATE_FAILED",
+            [rule],
+            [1],
+        )
     (folder / "orders" / "append.json").write_text("mine", encoding="utf-8")
     (folder / "orders" / "merge.json").unlink()
     again = orders.init_suites()
@@ -179,7 +214,9 @@ def test_a_topic_keeps_the_suites_that_were_made_of_it(
 
     monkeypatch.setattr("lakelog.terminal.settings.Settings.open_lake", lambda self: lake)
     told = cli(["--root", lake.root, "check", "--init", "orders", "--folder", f"file:{tmp_path}/other"])
-    assert (told.code, told.out.splitlines()[0]) == (0, f"orders: wrote 6 files with suites to {tmp_path}/other"), told.err
+    assert (told.code, told.out.splitlines()[0]) == (0, f"orders: wrote 6 files with suites to {tmp_path}/other"), (
+        told.err
+    )
     assert (tmp_path / "other" / "orders" / "table.json").is_file() and not Path("file:").exists()
     wide = lake.create_topic("wide", key="INT", value=", ".join(f"f{number} INT" for number in range(40)))
     wide.append([{"key": 1, "value": {f"f{number}": number for number in range(40)}}])
@@ -199,7 +236,12 @@ def test_a_topic_called_default_gets_rules_of_its_own(lake: Lake, tmp_path: Path
     made = topic.init_suites(str(tmp_path / "suites"))
     assert len(made.files) == 3
     topic.configure({"quality.suites": str(tmp_path / "suites")})
-    assert {one.rule for one in topic.check().findings} >= {"one_row_per_key", "position_present", "position_present_2", "key_present"}
+    assert {one.rule for one in topic.check().findings} >= {
+        "one_row_per_key",
+        "position_present",
+        "position_present_2",
+        "key_present",
+    }
     other = lake.create_topic("other", key="INT", value="INT")
     folder = write(tmp_path / "wrong", "default", append=[{"type": "expect"}])
     with pytest.raises(InvalidConfig, match=r"default/append\.json, expectation 1: expect: the description is missing"):

@@ -37,7 +37,9 @@ def at(ms: int) -> datetime.datetime:
 
 
 @pytest.fixture
-def answer(lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], Answer]:
+def answer(
+    lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Callable[[str], Answer]:
     """The command line over the test's lake and clock."""
     monkeypatch.setattr("lakelog.terminal.settings.Settings.open_lake", lambda self: lake)
     monkeypatch.setenv("LAKELOG_ROOT", lake.root)
@@ -71,7 +73,9 @@ def test_records_are_listed_by_the_time_at_which_they_were_put_there(
         patched.setenv("TZ", "America/New_York")
         time.tzset()
         naive = at(second).replace(tzinfo=None)
-        assert keys(since=naive, until=naive + datetime.timedelta(milliseconds=1)) == ["day-1"], "one without a zone is in UTC"
+        assert keys(since=naive, until=naive + datetime.timedelta(milliseconds=1)) == ["day-1"], (
+            "one without a zone is in UTC"
+        )
     time.tzset()
 
     def told(bounds: str) -> list[str]:
@@ -84,7 +88,10 @@ def test_records_are_listed_by_the_time_at_which_they_were_put_there(
     assert told("--until 2023-11-15") == ["day-0"]
     assert told("--since 2033-01-01") == []
     for wrong in ("--since yesterday", "--until 5"):
-        assert (answer(f"quarantine list t {wrong}").code, "is no time like" in answer(f"quarantine list t {wrong}").err) == (2, True)
+        assert (
+            answer(f"quarantine list t {wrong}").code,
+            "is no time like" in answer(f"quarantine list t {wrong}").err,
+        ) == (2, True)
 
 
 @pytest.mark.long
@@ -117,8 +124,12 @@ def test_a_corrected_file_stands_in_the_place_of_the_chosen_records(
     assert (done.code, done.out) == (0, "t: requeued 1 record: offsets [4, 5) of partition 0\n"), done.err
     topic.merge()
     assert {row["key"]: (row["n"], row["text"]) for row in topic.latest().collect()} == {
-        "a": (1, "first"), "b": (2, "x"), "c": (3, "x"), "d": (4, "x"), "e": (5, "x"),
-    }  # fmt: skip
+        "a": (1, "first"),
+        "b": (2, "x"),
+        "c": (3, "x"),
+        "d": (4, "x"),
+        "e": (5, "x"),
+    }
     notes = [row["note"] for row in topic.quarantined(closed=True).select("note").collect()]
     assert sorted(notes) == sorted([f"corrected by {mended}"] * 3 + [f"corrected by {tmp_path / 'd.ndjson'}"])
 
@@ -142,12 +153,18 @@ def test_a_record_that_is_too_large_is_put_aside(lake: Lake, tmp_path: Path) -> 
     done = topic.append([record("a", 1), record("b", 2, "x" * 400), record("c", -3, "x" * 400), record("d", 4)])
     assert (done.records, done.quarantined) == (2, 2)
     found = {row["key"]: row for row in topic.quarantined().collect()}
-    assert {key: (row["rules"], row["reason"].split(":")[0], len(row["value"]["text"]), row["raw"]) for key, row in found.items()} == {
+    assert {
+        key: (row["rules"], row["reason"].split(":")[0], len(row["value"]["text"]), row["raw"])
+        for key, row in found.items()
+    } == {
         "b": (["MESSAGE_TOO_LARGE"], "MESSAGE_TOO_LARGE", 400, None),
         "c": (["MESSAGE_TOO_LARGE"], "MESSAGE_TOO_LARGE", 400, None),
     }
     assert topic.requeue(rule="MESSAGE_TOO_LARGE", fix={"text": "left(text, 10)", "n": "abs(n)"}).records == 2
     topic.merge()
     assert {row["key"]: (row["n"], len(row["text"])) for row in topic.latest().collect()} == {
-        "a": (1, 1), "b": (2, 10), "c": (3, 10), "d": (4, 1),
-    }  # fmt: skip
+        "a": (1, 1),
+        "b": (2, 10),
+        "c": (3, 10),
+        "d": (4, 1),
+    }

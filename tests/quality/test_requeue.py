@@ -17,7 +17,10 @@ from tests.quality.folders import rows, write
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
 
-RULES = [rows("status_known", "_tombstone OR status IN ('new', 'shipped')"), rows("amount_positive", "_tombstone OR amount > 0")]
+RULES = [
+    rows("status_known", "_tombstone OR status IN ('new', 'shipped')"),
+    rows("amount_positive", "_tombstone OR amount > 0"),
+]
 
 
 def record(key: int | None, status: str = "new", amount: int = 1) -> dict[str, Any]:
@@ -31,9 +34,18 @@ def topic(lake: Lake, folder: Path) -> Topic:
 
 
 @pytest.mark.long
-def test_requeued_records_are_mended_and_never_overwrite_newer_ones_unasked(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+def test_requeued_records_are_mended_and_never_overwrite_newer_ones_unasked(
+    lake: Lake, tmp_path: Path, clock: Clock
+) -> None:
     orders = topic(lake, tmp_path)
-    first = [record(1), record(1, "NEW", 2), record(2, "SHIPPED", 3), record(2, "new", 4), record(None, amount=5), record(3, amount=-6)]
+    first = [
+        record(1),
+        record(1, "NEW", 2),
+        record(2, "SHIPPED", 3),
+        record(2, "new", 4),
+        record(None, amount=5),
+        record(3, amount=-6),
+    ]
     assert orders.append(first).quarantined == 4
     orders.merge()
     with pytest.raises(InvalidRequest, match="Did you mean status"):
@@ -44,7 +56,9 @@ def test_requeued_records_are_mended_and_never_overwrite_newer_ones_unasked(lake
     assert orders.quarantined(key=9).count() + orders.quarantined(token="none").count() == 0
     with pytest.raises(Refused) as error:
         orders.requeue(rule="status_known", fix={"status": "lower(status)"})
-    assert (error.value.name, error.value.details["keys"]) == ("WOULD_OVERWRITE", ["2"]), "key 1 has no record behind the one put aside"
+    assert (error.value.name, error.value.details["keys"]) == ("WOULD_OVERWRITE", ["2"]), (
+        "key 1 has no record behind the one put aside"
+    )
     assert (orders.ends(), orders.quarantined().count()) == ({0: 2}, 4)
 
     done = orders.requeue(key=1, fix={"status": "lower(status)"})
@@ -61,8 +75,11 @@ def test_requeued_records_are_mended_and_never_overwrite_newer_ones_unasked(lake
     assert {row["key"]: row["amount"] for row in orders.latest().collect()} == {1: 2, 2: 3, 4: 5}
     left = orders.quarantined(closed=True).orderBy("offset", "closed_at").collect()
     assert sorted((row["outcome"], row["note"]) for row in left) == [
-        ("dropped", "ordered by nobody"), ("requeued", "corrected"), ("requeued", "status = lower(status)"), ("requeued", "status = lower(status)"),
-    ]  # fmt: skip
+        ("dropped", "ordered by nobody"),
+        ("requeued", "corrected"),
+        ("requeued", "status = lower(status)"),
+        ("requeued", "status = lower(status)"),
+    ]
     assert {(row["key"], row["value"], row["raw"]) for row in left} == {(None, None, None)}
     assert orders.quarantined().count() == 0
     assert orders.requeue().records == 0
@@ -123,7 +140,9 @@ def test_a_drop_leaves_what_a_requeue_has_in_hand(lake: Lake, tmp_path: Path, mo
 
     late(monkeypatch, quarantine, "close", requeues)
     assert orders.drop("never in the log").records == 1
-    assert (orders.requeue().records, orders.quarantined().count()) == (1, 0), "the requeue was cut off before its close"
+    assert (orders.requeue().records, orders.quarantined().count()) == (1, 0), (
+        "the requeue was cut off before its close"
+    )
     assert sorted(row["outcome"] for row in orders.quarantined(closed=True).collect()) == ["dropped", "requeued"]
     assert [(row["key"], row["offset"]) for row in orders.read().collect()] == [(3, 0), (1, 1)]
 
@@ -150,7 +169,9 @@ def test_in_several_partitions_newer_is_what_stands_behind_in_the_same_one(lake:
     # A fix brings records of several partitions to one key: they come in the order of the batch.
     words = [f"{number:03b}".translate({48: "a", 49: "A"}) for number in range(1, 8)]
     folder = write(tmp_path / "suites", "words", append=[rows("lower", "key = lower(key)")])
-    topic = lake.create_topic("words", key="STRING", value="INT", partitions=4, config={**config, "quality.suites": folder})
+    topic = lake.create_topic(
+        "words", key="STRING", value="INT", partitions=4, config={**config, "quality.suites": folder}
+    )
     assert topic.append([{"key": word, "value": number} for number, word in enumerate(words)]).quarantined == 7
     assert len({row["partition"] for row in topic.quarantined().select("partition").collect()}) > 1
     topic.requeue(fix={"key": "lower(key)"})
@@ -173,7 +194,8 @@ def test_what_could_not_be_read_never_comes_back_as_what_was_left_of_it(lake: La
     for fix in (None, {"value": "5"}, {"key": "coalesce(key, 'nut')", "_timestamp": "now()"}):
         for dry_run in (True, False):
             with pytest.raises(
-                InvalidRequest, match=r"3 of the chosen records could not be read, .* sets every column \(_tombstone, key, value\)"
+                InvalidRequest,
+                match=r"3 of the chosen records could not be read, .* sets every column \(_tombstone, key, value\)",
             ):
                 topic.requeue(rule="INVALID_RECORD", fix=fix, dry_run=dry_run)
     with pytest.raises(InvalidRequest, match="1 of the chosen records could not be read"):
@@ -184,13 +206,22 @@ def test_what_could_not_be_read_never_comes_back_as_what_was_left_of_it(lake: La
     for verb in (topic.requeue, lambda **more: topic.drop("known", **more)):
         with pytest.raises(InvalidRequest, match="Did you mean INVALID_RECORD"):
             verb(rule="INVALID_RECRD")
-    assert topic.requeue(rule="INVALID_RECORD", corrected=[{"key": "fig", "value": 2}, {"key": "new", "value": 1}]).records == 2
+    assert (
+        topic.requeue(rule="INVALID_RECORD", corrected=[{"key": "fig", "value": 2}, {"key": "new", "value": 1}]).records
+        == 2
+    )
     # One that could be read, and has no key, takes no more than that.
     assert topic.append([{"key": None, "value": 8}]).quarantined == 1
     assert [(row["value"], row["tombstone"]) for row in topic.quarantined().collect()] == [(8, False)]
     assert topic.requeue(rule="INVALID_RECORD", fix={"key": "'pear'"}).records == 1
     topic.merge()
-    assert {row["key"]: row["value"] for row in topic.latest().collect()} == {"kiwi": 6, "fig": 2, "nut": 3, "new": 1, "pear": 8}
+    assert {row["key"]: row["value"] for row in topic.latest().collect()} == {
+        "kiwi": 6,
+        "fig": 2,
+        "nut": 3,
+        "new": 1,
+        "pear": 8,
+    }
     assert topic.deleted().count() == 0
 
 
@@ -199,17 +230,22 @@ def test_a_fix_never_rounds_or_cuts_a_value(lake: Lake, tmp_path: Path) -> None:
     """What the expression gives must be one of its column's type; how it is rounded is the caller's to say."""
     suites = write(tmp_path / "suites", "prices", append=[rows("positive", "_tombstone OR price > 0")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
-    topic = lake.create_topic("prices", key="STRING", value="price DECIMAL(10,2), n INT, day DATE, rough DOUBLE", config=config)
+    topic = lake.create_topic(
+        "prices", key="STRING", value="price DECIMAL(10,2), n INT, day DATE, rough DOUBLE", config=config
+    )
     assert topic.append([{"key": "empty", "value": {"price": None, "n": None}}]).quarantined == 1
     write(tmp_path / "suites", "prices", append=[rows("any", "true")])
     assert topic.requeue(fix={"n": "n + 1"}).records == 1
     assert [row["tombstone"] for row in topic.read().collect()] == [False], "a fix makes no delete unasked"
     write(tmp_path / "suites", "prices", append=[rows("positive", "_tombstone OR price > 0")])
-    topic.append([{"key": key, "value": {"price": f"-{number}", "n": 3}} for key, number in (("a", "1.25"), ("b", "2.00"))])
+    topic.append(
+        [{"key": key, "value": {"price": f"-{number}", "n": 3}} for key, number in (("a", "1.25"), ("b", "2.00"))]
+    )
     for fix in ("abs(price) * 1.5", "'1.239'", "1.005D", "n / 7"):
         for dry_run in (True, False):
             with pytest.raises(
-                InvalidRequest, match=r"^fix: price would be [0-9.]+, which is no DECIMAL\(10,2\): it would be rounded or cut"
+                InvalidRequest,
+                match=r"^fix: price would be [0-9.]+, which is no DECIMAL\(10,2\): it would be rounded or cut",
             ):
                 topic.requeue(fix={"price": fix}, dry_run=dry_run)
     for column, fix, told in (
@@ -221,10 +257,19 @@ def test_a_fix_never_rounds_or_cuts_a_value(lake: Lake, tmp_path: Path) -> None:
     ):
         with pytest.raises(InvalidRequest, match=told):
             topic.requeue(fix={"price": "abs(price)", column: fix})
-    fix = {"price": "round(abs(price) * 1.5, 2)", "n": "price * 4", "day": "'2026-05-06'", "rough": "price / 3", "_partition": "0D"}
+    fix = {
+        "price": "round(abs(price) * 1.5, 2)",
+        "n": "price * 4",
+        "day": "'2026-05-06'",
+        "rough": "price / 3",
+        "_partition": "0D",
+    }
     assert topic.requeue(fix=fix).records == 2
     topic.merge()
-    found = {row["key"]: (str(row["price"]), row["n"], str(row["day"])) for row in topic.latest().filter("price > 0").collect()}
+    found = {
+        row["key"]: (str(row["price"]), row["n"], str(row["day"]))
+        for row in topic.latest().filter("price > 0").collect()
+    }
     assert found == {"a": ("1.88", -5, "2026-05-06"), "b": ("3.00", -8, "2026-05-06")}
 
 
@@ -242,11 +287,21 @@ def test_a_fix_names_every_column_that_a_topic_may_have(lake: Lake, tmp_path: Pa
 
 @pytest.mark.long
 def test_a_few_records_are_not_held_to_what_is_a_share_of_a_delivery(lake: Lake, tmp_path: Path) -> None:
-    note = {"type": "expect_column_values_to_not_be_null", "kwargs": {"column": "note", "mostly": 0.5}, "description": "note"}
-    suites = write(tmp_path / "suites", "t", append=[rows("positive", "_tombstone OR amount > 0"), {**note, "severity": "critical"}])
+    note = {
+        "type": "expect_column_values_to_not_be_null",
+        "kwargs": {"column": "note", "mostly": 0.5},
+        "description": "note",
+    }
+    suites = write(
+        tmp_path / "suites",
+        "t",
+        append=[rows("positive", "_tombstone OR amount > 0"), {**note, "severity": "critical"}],
+    )
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     orders = lake.create_topic("t", key="INT", value="amount INT, note STRING", config=config)
-    records = [{"key": key, "value": {"amount": 1, "note": "n"}} for key in range(3)] + [{"key": 9, "value": {"amount": -5, "note": None}}]
+    records = [{"key": key, "value": {"amount": 1, "note": "n"}} for key in range(3)] + [
+        {"key": 9, "value": {"amount": -5, "note": None}}
+    ]
     assert orders.append(records).quarantined == 1
     assert orders.requeue(rule="positive", fix={"amount": "abs(amount)"}).records == 1
     assert (orders.ends(), orders.quarantined().count()) == ({0: 4}, 0)

@@ -20,7 +20,9 @@ if TYPE_CHECKING:
 AMOUNT = rows("amount", "_tombstone OR amount > 0")
 
 
-def gated(lake: Lake, folder: Path, rule: dict[str, Any] = AMOUNT, value: str = "amount INT, at INT", **more: Any) -> Topic:
+def gated(
+    lake: Lake, folder: Path, rule: dict[str, Any] = AMOUNT, value: str = "amount INT, at INT", **more: Any
+) -> Topic:
     suites = write(folder / "suites", "t", append=[rule])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine", **more.pop("config", {})}
     return lake.create_topic("t", key="STRING", value=value, config=config, **more)
@@ -62,9 +64,24 @@ def test_of_a_log_that_was_restored_what_came_later_is_newer(lake: Lake, tmp_pat
 def test_under_versions_where_the_offset_still_decides(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """A delete without a version that came later; a record without one; an equal version. A greater version wins by itself."""
     topic = gated(lake, tmp_path, config={"compaction.strategy": "column", "compaction.strategy.column": "at"})
-    aside = [record("deleted", -1, 5), record("bare", -1), record("equal", -1, 5), record("late", -1, 5), record("early", -1, 5)]
+    aside = [
+        record("deleted", -1, 5),
+        record("bare", -1),
+        record("equal", -1, 5),
+        record("late", -1, 5),
+        record("early", -1, 5),
+    ]
     topic.append([*aside, record("risen", -1, 5), {"key": "wall", "partition": 7, "tombstone": True}])
-    topic.append([gone("deleted"), record("bare"), record("equal", 2, 5), record("late", 2, 4), record("early", 2, 6), gone("risen")])
+    topic.append(
+        [
+            gone("deleted"),
+            record("bare"),
+            record("equal", 2, 5),
+            record("late", 2, 4),
+            record("early", 2, 6),
+            gone("risen"),
+        ]
+    )
     topic.append([record("risen", 3, 1), record("wall", 4, 1)])
     topic.merge()
     asked = topic.requeue(dry_run=True, fix={**MENDED["fix"], "_partition": "0"})
@@ -91,7 +108,10 @@ def test_a_key_that_is_mended_takes_its_record_to_its_partition(lake: Lake, tmp_
     assert topic.requeue(key=" apple", fix={**fix, "note": "'mended'"}, overwrite=True).records == 1
     assert list(topic.requeue(fix=fix).offsets) == [elsewhere], "it was appended to a partition of its own"
     topic.merge()
-    assert {(row["key"], row["amount"], row["note"]) for row in topic.latest().collect()} == {("apple", 2, "mended"), ("plum", 1, None)}
+    assert {(row["key"], row["amount"], row["note"]) for row in topic.latest().collect()} == {
+        ("apple", 2, "mended"),
+        ("plum", 1, None),
+    }
 
 
 @pytest.mark.soak

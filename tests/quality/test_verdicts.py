@@ -17,18 +17,38 @@ if TYPE_CHECKING:
     from lakelog import Lake, Topic
 
 COLUMNS = [
-    "run", "uuid", "topic", "door", "version", "rule", "type", "severity", "outcome", "observed", "description", "checked", "failing", "keys",
-    "suite", "at", "details",
-]  # fmt: skip
+    "run",
+    "uuid",
+    "topic",
+    "door",
+    "version",
+    "rule",
+    "type",
+    "severity",
+    "outcome",
+    "observed",
+    "description",
+    "checked",
+    "failing",
+    "keys",
+    "suite",
+    "at",
+    "details",
+]
 RULES = [
-    rows("positive", "_tombstone OR value > 0"), rows("usual", "_tombstone OR value < 100", "warning"),
-    figure("few", "records", max_value=3), stock("expect_column_max_to_be_between", "warning", column="value", max_value=1000),
-]  # fmt: skip
+    rows("positive", "_tombstone OR value > 0"),
+    rows("usual", "_tombstone OR value < 100", "warning"),
+    figure("few", "records", max_value=3),
+    stock("expect_column_max_to_be_between", "warning", column="value", max_value=1000),
+]
 
 
 def gated(lake: Lake, folder: Path, *append: dict[str, Any], **config: Any) -> Topic:
     return lake.create_topic(
-        "t", key="STRING", value="INT", config={"quality.suites": write(folder / "suites", "t", append=[*append]), **config}
+        "t",
+        key="STRING",
+        value="INT",
+        config={"quality.suites": write(folder / "suites", "t", append=[*append]), **config},
     )
 
 
@@ -44,7 +64,10 @@ def test_the_table_has_a_row_for_each_rule_and_one_for_the_verdict(lake: Lake, t
     found = {row["rule"]: row.asDict() for row in table.collect()}
     assert len(found) == table.count()
     most = "column_max_to_be_between(value)"
-    assert {rule: (row["type"], row["severity"], row["outcome"], row["observed"], row["checked"], row["failing"]) for rule, row in found.items()} == {
+    assert {
+        rule: (row["type"], row["severity"], row["outcome"], row["observed"], row["checked"], row["failing"])
+        for rule, row in found.items()
+    } == {
         None: (None, None, "quarantined", None, 4, None),
         "header_names": ("expect_rows_to_satisfy", "warning", "passed", "", 4, 0),
         "timestamp_plausible": ("expect_rows_to_satisfy", "warning", "passed", "", 4, 0),
@@ -52,7 +75,7 @@ def test_the_table_has_a_row_for_each_rule_and_one_for_the_verdict(lake: Lake, t
         "usual": ("expect_rows_to_satisfy", "warning", "failed", "1 of 4 break it", 4, 1),
         "few": ("expect_figure_to_be_between", "critical", "passed", "records is 3", None, None),
         most: ("expect_column_max_to_be_between", "warning", "passed", "200", None, None),
-    }  # fmt: skip
+    }
     for row in found.values():
         assert (row["run"], row["uuid"], row["topic"], row["door"]) == (done.run, topic.log.uuid, "t", "append")
         assert (row["version"], row["at"].timestamp()) == (done.version, clock.now / 1000)
@@ -88,7 +111,9 @@ def test_the_digest_of_a_suite_is_that_of_its_files(lake: Lake, tmp_path: Path, 
 
 
 @pytest.mark.long
-def test_of_no_records_every_rule_about_rows_holds_and_of_a_column_there_is_no_maximum(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+def test_of_no_records_every_rule_about_rows_holds_and_of_a_column_there_is_no_maximum(
+    lake: Lake, tmp_path: Path, clock: Clock
+) -> None:
     """Nothing is written of an empty batch but its verdict. A stock expectation about a column that has no values fails, as Great Expectations says."""
     topic = gated(lake, tmp_path, RULES[0], stock("expect_column_values_to_not_be_null", column="value", mostly=0.9))
     topic.append(some(a=1))
@@ -112,10 +137,15 @@ def test_of_no_records_every_rule_about_rows_holds_and_of_a_column_there_is_no_m
 def test_an_expectation_about_a_type_is_about_the_batch_as_a_whole(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """Types are the topic's: no record alone can break it, none is put aside for it, and where it fails every batch is refused."""
     of_type = "expect_column_values_to_be_of_type"
-    topic = gated(lake, tmp_path, stock(of_type, column="value", type_="IntegerType"), **{"quality.on.failure": "quarantine"})
+    topic = gated(
+        lake, tmp_path, stock(of_type, column="value", type_="IntegerType"), **{"quality.on.failure": "quarantine"}
+    )
     assert topic.append(some(a=1)).records == 1
     name = "column_values_to_be_of_type(value)"
-    assert {one.rule: (one.outcome, one.observed) for one in topic.verdicts()[0].findings}[name] == ("passed", "IntegerType")
+    assert {one.rule: (one.outcome, one.observed) for one in topic.verdicts()[0].findings}[name] == (
+        "passed",
+        "IntegerType",
+    )
     before = versions(lake.root, "t")
     for kind in ("StringType", "LongType"):
         write(tmp_path / "suites", "t", append=[stock(of_type, column="value", type_=kind)])

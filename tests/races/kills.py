@@ -111,7 +111,13 @@ def files(folder: Path, sign: str) -> set[str]:
 
 
 def killed(
-    spark: SparkSession, folder: Path, operations: list[str], *, steps: str = "middle", sign: str = "", share: float = 0.5
+    spark: SparkSession,
+    folder: Path,
+    operations: list[str],
+    *,
+    steps: str = "middle",
+    sign: str = "",
+    share: float = 0.5,
 ) -> list[tuple[str, int, int]]:
     """Let a process stand at the steps of operations, let one run of each go on, and kill it; gives operation, step and steps of each run.
 
@@ -124,9 +130,11 @@ def killed(
         share: … in so large a share of the lakes in which a run goes on.
     """
     plan = {
-        "folder": str(folder / "copies"), "operations": operations, "steps": steps,
+        "folder": str(folder / "copies"),
+        "operations": operations,
+        "steps": steps,
         "templates": templates(spark, folder, {OPERATIONS[name].template for name in operations}),
-    }  # fmt: skip
+    }
     (folder / "copies").mkdir()
     victim = start(plan, module="tests.races.victim")
     try:
@@ -150,7 +158,10 @@ def killed(
 def gone_on(spark: SparkSession, folder: Path, run: tuple[str, int, int]) -> str | None:
     """Let another process go on where one was killed, by the same call or by another verb first; what is wrong then."""
     name, step, steps = run
-    operation, lake = OPERATIONS[name], Lake(spark, str(folder / "copies" / f"{name}-{step}" / "lake"), clock=lambda: NOON)
+    operation, lake = (
+        OPERATIONS[name],
+        Lake(spark, str(folder / "copies" / f"{name}-{step}" / "lake"), clock=lambda: NOON),
+    )
     # Standing before its first step it had not begun; of the one that went on nobody knows, if the first is where it stood.
     other_first = (step + len(name)) % 2 == 0 and not (step == GOING_ON and steps < 3)
     try:

@@ -31,19 +31,28 @@ def start(plan: dict[str, Any], *, module: str = "tests.races.worker", preload: 
     variables = environment(**({"LD_PRELOAD": preload} if preload else {}))
     return subprocess.Popen(
         [sys.executable, "-m", module, json.dumps(plan)],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=variables, cwd=REPOSITORY,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        env=variables,
+        cwd=REPOSITORY,
         start_new_session=True,
-    )  # fmt: skip
+    )
 
 
-def race(plans: list[dict[str, Any]], *, module: str = "tests.races.worker", preload: str = "") -> dict[str, list[dict[str, Any]]]:
+def race(
+    plans: list[dict[str, Any]], *, module: str = "tests.races.worker", preload: str = ""
+) -> dict[str, list[dict[str, Any]]]:
     """Run the plans at once, from the same moment on; returns every writer's lines. A writer that breaks fails the test."""
     writers = [(plan["name"], start(plan, module=module, preload=preload)) for plan in plans]
     try:
         for name, writer in writers:
             assert writer.stdout is not None
             first = writer.stdout.readline()
-            assert json.loads(first or "{}").get("ready") == name, f"{name} did not start: {writer.stderr.read() if writer.stderr else ''}"
+            assert json.loads(first or "{}").get("ready") == name, (
+                f"{name} did not start: {writer.stderr.read() if writer.stderr else ''}"
+            )
         for _, writer in writers:
             assert writer.stdin is not None
             writer.stdin.write("go\n")

@@ -19,10 +19,14 @@ pytestmark = pytest.mark.long
 def test_two_cleaners_at_once_leave_what_one_leaves(lake: Lake) -> None:
     """Whom the other one stopped says so, and says that it is worth another try."""
     segmented(lake)
-    lines = race([{"root": lake.root, "topic": "t", "name": f"c{index}", "mode": "clean", "count": 2} for index in range(2)])
+    lines = race(
+        [{"root": lake.root, "topic": "t", "name": f"c{index}", "mode": "clean", "count": 2} for index in range(2)]
+    )
     cleans = [line for told in lines.values() for line in told if "stopped" in line]
     assert {code for line in cleans for code in line["stopped"]} <= {Conflict.exit_code}
-    assert sum(line.get("cleaned", 0) for line in cleans) > 0 and not [line for told in lines.values() for line in told if "error" in line]
+    assert sum(line.get("cleaned", 0) for line in cleans) > 0 and not [
+        line for told in lines.values() for line in told if "error" in line
+    ]
     is_cleaned(OPERATIONS["clean"], lake, False, True)
 
 
@@ -39,10 +43,12 @@ def test_a_cleaner_beside_two_writers_and_a_merger_loses_nothing(lake: Lake) -> 
     lines = race(plans)
     assert [line for told in lines.values() for line in told if "error" in line] == []
     cleans = [line for line in lines["cleaner"] if "stopped" in line]
-    assert sum(line.get("cleaned", 0) for line in cleans) > 0 and {code for line in cleans for code in line["stopped"]} <= {
-        Conflict.exit_code
-    }
-    written = sorted((line["offsets"], name, line["append"]) for name, told in lines.items() for line in told if "append" in line)
+    assert sum(line.get("cleaned", 0) for line in cleans) > 0 and {
+        code for line in cleans for code in line["stopped"]
+    } <= {Conflict.exit_code}
+    written = sorted(
+        (line["offsets"], name, line["append"]) for name, told in lines.items() for line in told if "append" in line
+    )
     assert [offsets for offsets, _, _ in written] == [[3 * place, 3 * place + 3] for place in range(2 * appends)], (
         "each stands where it was told"
     )
@@ -53,10 +59,14 @@ def test_a_cleaner_beside_two_writers_and_a_merger_loses_nothing(lake: Lake) -> 
     wanted = {key.decode(): (offset, record.value.decode()) for (_, key), (offset, record) in model.latest().items()}
     topic.append([{"key": "end", "value": "active"}])
     topic.clean(force=True)
-    assert {row["key"]: (row["_offset"], row["value"]) for row in topic.latest().collect() if row["key"] != "end"} == wanted
+    assert {
+        row["key"]: (row["_offset"], row["value"]) for row in topic.latest().collect() if row["key"] != "end"
+    } == wanted
     active = log_end(topic.log).tails[0].active
     log = {row["offset"]: (row["key"], row["value"]) for row in topic.read().select("offset", "key", "value").collect()}
-    told = {offset: (one.key.decode(), one.value.decode()) for offset, one in enumerate(model.log[0])} | {6 * appends: ("end", "active")}
+    told = {offset: (one.key.decode(), one.value.decode()) for offset, one in enumerate(model.log[0])} | {
+        6 * appends: ("end", "active")
+    }
     winners = {offset for offset, _ in wanted.values()}
     assert log == {offset: one for offset, one in told.items() if offset in winners or offset >= active}
     assert topic.verify().problems == []

@@ -39,14 +39,26 @@ def slow_renames(folder: Path, seconds: float) -> str:
     (folder / "slow.c").write_text(SLOW_RENAMES)
     library = folder / "slow.so"
     subprocess.run(
-        [compiler, "-shared", "-fPIC", f"-DSLEEP={int(seconds * 1e6)}", "-o", str(library), str(folder / "slow.c"), "-ldl"], check=True
+        [
+            compiler,
+            "-shared",
+            "-fPIC",
+            f"-DSLEEP={int(seconds * 1e6)}",
+            "-o",
+            str(library),
+            str(folder / "slow.c"),
+            "-ldl",
+        ],
+        check=True,
     )
     return str(library)
 
 
 def attempts(lake: Lake, topic: Any) -> list[int]:
     """How often each append was tried before it was written, by the notes of the commits."""
-    notes = [json.loads(row["userMetadata"]) for row in tables.history(lake.spark, topic.bronze, 1000) if row["userMetadata"]]
+    notes = [
+        json.loads(row["userMetadata"]) for row in tables.history(lake.spark, topic.bronze, 1000) if row["userMetadata"]
+    ]
     return [found["attempts"] for found in notes if found.get("lakelog") == "append"]
 
 
@@ -65,12 +77,17 @@ def test_appends_of_several_processes_to_one_partition_queue_up(lake: Lake) -> N
     """None fails at another's commit and starts over: each is written at its first try."""
     writers, appends = 3, 5
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    plans = [{"root": lake.root, "topic": "t", "name": f"w{index}", "mode": "plain", "count": appends} for index in range(writers)]
+    plans = [
+        {"root": lake.root, "topic": "t", "name": f"w{index}", "mode": "plain", "count": appends}
+        for index in range(writers)
+    ]
     began = time.monotonic()
     lines = race(plans)
     seconds = time.monotonic() - began
     waits = [line["span"][1] - line["span"][0] for answers in lines.values() for line in answers if "append" in line]
-    print(f"{len(waits)} appends in {seconds:.0f} s with the start of Spark; {len(waits) / (sum(waits) / writers):.2f} commits/s")
+    print(
+        f"{len(waits)} appends in {seconds:.0f} s with the start of Spark; {len(waits) / (sum(waits) / writers):.2f} commits/s"
+    )
     assert len(waits) == writers * appends
     dense_and_once(topic, {0: writers * appends * 3})
     assert attempts(lake, topic) == [1] * (writers * appends)

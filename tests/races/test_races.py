@@ -39,7 +39,9 @@ def in_the_log(topic: Any) -> dict[int, list[tuple[int, str]]]:
 def dense_and_once(topic: Any, records: dict[int, int]) -> dict[int, list[str]]:
     """So many records in each partition, at the offsets from 0 on without a gap, none twice; gives the keys in their order."""
     found = in_the_log(topic)
-    assert {partition: len(rows) for partition, rows in found.items()} == records, "a record is lost, or there is one too many"
+    assert {partition: len(rows) for partition, rows in found.items()} == records, (
+        "a record is lost, or there is one too many"
+    )
     for partition, rows in found.items():
         assert [offset for offset, _ in rows] == list(range(len(rows))), partition
         assert len({key for _, key in rows}) == len(rows), partition
@@ -62,13 +64,19 @@ def acknowledged(lines: Lines, keys: dict[int, list[str]]) -> int:
 def contended(lines: Lines) -> int:
     """How many pairs of attempts of different writers, refused ones too, were under way at the same time."""
     spans = [(name, *line["span"]) for name, told in lines.items() for line in told if "span" in line]
-    return sum(one[0] != other[0] and one[1] < other[2] and other[1] < one[2] for one, other in itertools.combinations(spans, 2))
+    return sum(
+        one[0] != other[0] and one[1] < other[2] and other[1] < one[2]
+        for one, other in itertools.combinations(spans, 2)
+    )
 
 
 def conditional(lake: Lake, writers: int, appends: int) -> None:
     # 9 records of about 24 octets an append: every third append or so begins a new segment.
     topic = lake.create_topic("t", key="STRING", value="STRING", config={"segment.bytes": 150})
-    plans = [{"root": lake.root, "topic": "t", "name": f"w{index}", "mode": "conditional", "count": appends} for index in range(writers)]
+    plans = [
+        {"root": lake.root, "topic": "t", "name": f"w{index}", "mode": "conditional", "count": appends}
+        for index in range(writers)
+    ]
     lines = race(plans)
     wins = [line for told in lines.values() for line in told if "append" in line]
     starts = sorted(line["offsets"][0] for line in wins)
@@ -106,7 +114,9 @@ def appended(lake: Lake, name: str, count: int) -> list[dict[str, Any]]:
 
 
 @pytest.mark.long
-def test_without_the_lock_deltas_conflicts_let_one_writer_in_and_the_others_try_again(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_the_lock_deltas_conflicts_let_one_writer_in_and_the_others_try_again(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Where lakelog takes no lock (catalogs, object stores), the guard of each append and Delta's conflicts are all there is.
 
     Threads of one process, because Delta's log store for local disks looks first and renames then, which is one step within one Java
@@ -136,7 +146,9 @@ def test_without_the_lock_deltas_conflicts_let_one_writer_in_and_the_others_try_
 
     monkeypatch.setattr(guard, "_appended", at_once)
     monkeypatch.setattr(guard, "insert", counted)
-    lines = together({name: lambda name=name: appended(lake, name, appends) for name in [f"w{index}" for index in range(writers)]})
+    lines = together(
+        {name: lambda name=name: appended(lake, name, appends) for name in [f"w{index}" for index in range(writers)]}
+    )
     keys = dense_and_once(topic, {0: writers * appends * 3})
     assert acknowledged(lines, keys) == writers * appends
     assert conflicts, "Delta never had to say no"
@@ -150,11 +162,14 @@ def test_without_the_lock_deltas_conflicts_let_one_writer_in_and_the_others_try_
 def test_writers_of_different_partitions_never_disturb_each_other(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=4)
     plans = [
-        {"root": lake.root, "topic": "t", "name": f"w{index}", "mode": "conditional", "count": 6, "partition": index} for index in range(4)
+        {"root": lake.root, "topic": "t", "name": f"w{index}", "mode": "conditional", "count": 6, "partition": index}
+        for index in range(4)
     ]
     lines = race(plans)
     assert [line for told in lines.values() for line in told if "refused" in line] == []
-    assert [note["attempts"] for note in append_notes(Path(lake.root, "t", "bronze"))] == [1] * 24, "a conflict between partitions"
+    assert [note["attempts"] for note in append_notes(Path(lake.root, "t", "bronze"))] == [1] * 24, (
+        "a conflict between partitions"
+    )
     keys = dense_and_once(topic, dict.fromkeys(range(4), 18))
     assert acknowledged(lines, keys) == 24
     assert contended(lines) > 0, "the writers came one after the other: this was no race"
@@ -164,7 +179,12 @@ def test_writers_of_different_partitions_never_disturb_each_other(lake: Lake) ->
 @pytest.mark.parametrize("appends", [pytest.param(5, marks=pytest.mark.long), pytest.param(12, marks=pytest.mark.soak)])
 def test_unconditional_appends_of_six_processes_all_get_in_each_in_its_own_order(lake: Lake, appends: int) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    lines = race([{"root": lake.root, "topic": "t", "name": f"w{index}", "mode": "plain", "count": appends} for index in range(6)])
+    lines = race(
+        [
+            {"root": lake.root, "topic": "t", "name": f"w{index}", "mode": "plain", "count": appends}
+            for index in range(6)
+        ]
+    )
     assert all(len([line for line in told if "append" in line]) == appends for told in lines.values())
     keys = dense_and_once(topic, {0: 6 * appends * 3})
     assert acknowledged(lines, keys) == 6 * appends
@@ -220,9 +240,13 @@ def test_appends_get_in_while_optimize_merges_and_configuration_run(lake: Lake) 
 def test_two_merges_at_once_end_as_one(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([{"key": f"k{index % 5}", "value": str(index)} for index in range(50)])
-    lines = race([{"root": lake.root, "topic": "t", "name": f"m{index}", "mode": "merge", "count": 2} for index in range(2)])
+    lines = race(
+        [{"root": lake.root, "topic": "t", "name": f"m{index}", "mode": "merge", "count": 2} for index in range(2)]
+    )
     merged = [line["merged"] for told in lines.values() for line in told if "merged" in line]
-    assert sorted(answer["records"] for answer in merged) == [0, 0, 0, 50], "one of them merged all, the others found nothing to do"
+    assert sorted(answer["records"] for answer in merged) == [0, 0, 0, 50], (
+        "one of them merged all, the others found nothing to do"
+    )
     assert topic.status().counts["records"] == 50
     assert topic.verify().problems == []
 
@@ -236,7 +260,8 @@ def test_merges_of_any_size_beside_appends_to_all_partitions_never_stop(lake: La
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=3)
     common, merges = {"root": lake.root, "topic": "t"}, ("few", "all")
     plans: list[dict[str, Any]] = [
-        {**common, "name": f"w{index}", "mode": "plain", "count": 8, "partition": index, "pause": 1, "beside": merges} for index in range(3)
+        {**common, "name": f"w{index}", "mode": "plain", "count": 8, "partition": index, "pause": 1, "beside": merges}
+        for index in range(3)
     ]
     plans += [
         {**common, "name": "few", "mode": "merge", "count": 2, "moving": True, "max_records": 5},
@@ -282,7 +307,9 @@ def test_a_log_restored_by_hand_while_processes_write_is_damaged_until_it_is_rep
         lines = race(plans)
         restoring.result(60)
     errors = {name: line["error"] for name, told in lines.items() for line in told if "error" in line}
-    assert set(errors.values()) == {"DAMAGED"} and {"w0", "w1"} <= set(errors), "nobody noticed, or it came too late: no race"
+    assert set(errors.values()) == {"DAMAGED"} and {"w0", "w1"} <= set(errors), (
+        "nobody noticed, or it came too late: no race"
+    )
     with pytest.raises(Damaged, match="restored by hand"):
         topic.append([{"key": "late", "value": "x"}])
     repaired = topic.repair()

@@ -36,10 +36,22 @@ def append(topic, plan: dict, number: int) -> None:
         except LakelogError as error:
             if error.name != "EXPECTED_OFFSET_MISMATCH":
                 raise
-            say({"refused": number, "expected": error.expected, "actual": error.actual, "span": [began, time.monotonic()]})
+            say(
+                {
+                    "refused": number,
+                    "expected": error.expected,
+                    "actual": error.actual,
+                    "span": [began, time.monotonic()],
+                }
+            )
             expected = error.actual
         else:
-            told = {"append": number, "partition": partition, "offsets": appended.offsets[partition], "expected": expected}
+            told = {
+                "append": number,
+                "partition": partition,
+                "offsets": appended.offsets[partition],
+                "expected": expected,
+            }
             return say({**told, "span": [began, time.monotonic()]})
 
 

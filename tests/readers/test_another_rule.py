@@ -25,12 +25,16 @@ def test_readers_and_exports_begin_with_what_the_present_rule_made(lake: Lake, t
     def refused(remedy: str, *verbs: Callable[[], Any]) -> None:
         before = versions(lake.root, "t")
         for verb in verbs:
-            with pytest.raises(Refused, match=rf"made under the rule offset, the topic now says header.*{remedy}") as error:
+            with pytest.raises(
+                Refused, match=rf"made under the rule offset, the topic now says header.*{remedy}"
+            ) as error:
                 verb()
             assert error.value.name == "RULE_CHANGED"
         assert (versions(lake.root, "t"), out.exists()) == (before, False)
 
-    of_snapshots = [lambda at=at: topic.bootstrap(at) for at in ("s", early)] + [lambda at=at: topic.export(out, at) for at in ("s", early)]
+    of_snapshots = [lambda at=at: topic.bootstrap(at) for at in ("s", early)] + [
+        lambda at=at: topic.export(out, at) for at in ("s", early)
+    ]
     refused("merge with rebuild", topic.bootstrap, lambda: topic.export(out))
     refused("under the present rule", *of_snapshots)
     topic.merge(rebuild=True)

@@ -25,7 +25,13 @@ def test_who_can_read_on_now_and_could_not_any_more_holds_the_log() -> None:
     starts = new_starts(states, target)
     assert starts == {0: 5, 1: 3}, "a start beyond the snapshot's end stays"
 
-    readers = [reader("behind", 4, 3), reader("there", 5, 3), reader("ahead", 9, 9), reader("too late", 1, 2), reader("at the start", 0, 3)]
+    readers = [
+        reader("behind", 4, 3),
+        reader("there", 5, 3),
+        reader("ahead", 9, 9),
+        reader("too late", 1, 2),
+        reader("at the start", 0, 3),
+    ]
     kept = [
         SnapshotPlace(0, {0: 4, 1: 3}, "old", 1, "0@4,3"),
         SnapshotPlace(0, {0: 5, 1: 3}, "new", 2),
@@ -34,8 +40,10 @@ def test_who_can_read_on_now_and_could_not_any_more_holds_the_log() -> None:
     found = blockers(states, {0: 9, 1: 9}, starts, Held([], kept, readers), versioned=False)
 
     assert [text.split(" is ")[0] for text in found] == [
-        "the group behind", "the group at the start", "the snapshot old (epoch 0, end offsets 0: 4, 1: 3)",
-    ]  # fmt: skip
+        "the group behind",
+        "the group at the start",
+        "the snapshot old (epoch 0, end offsets 0: 4, 1: 3)",
+    ]
 
 
 def test_a_reader_that_a_restore_cut_off_holds_the_log_from_where_it_goes_back_to() -> None:
@@ -54,8 +62,10 @@ def test_a_reader_that_a_restore_cut_off_holds_the_log_from_where_it_goes_back_t
     assert [behind in one for one in found(3)] == [True]
     assert found(5) == found(3)
     assert (found(6)[0], [before in one for one in found(6)], [behind in one for one in found(6)]) == (
-        ahead, [False, True, False], [False, False, True],
-    )  # fmt: skip
+        ahead,
+        [False, True, False],
+        [False, False, True],
+    )
     moved = {0: state(epochs=((0, 0), (1, 5)), start=6)}
     assert blockers(moved, {0: 9}, {0: 9}, Held([], [], readers), versioned=False) == [], (
         "the log has left what it would go back to: it loads a snapshot anyway"

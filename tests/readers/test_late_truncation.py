@@ -20,7 +20,9 @@ LONG = "12345678901234"
 
 @pytest.mark.long
 @pytest.mark.parametrize("segment_bytes", [14, 1_000_000], ids=["whole segments", "a part of the active segment"])
-def test_what_was_appended_to_a_log_begun_anew_stays(lake: Lake, monkeypatch: pytest.MonkeyPatch, segment_bytes: int) -> None:
+def test_what_was_appended_to_a_log_begun_anew_stays(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch, segment_bytes: int
+) -> None:
     """The restore begins the log anew below the truncation's start: at offsets, and in a segment, that the truncation was to remove."""
     topic = orders(lake, 1, **{"segment.bytes": segment_bytes})
     put(topic, (0, "a", LONG))

@@ -29,8 +29,10 @@ stands = functools.partial(stands_under, versioned=False)
 
 def state(
     *, epochs: tuple[tuple[int, int], ...] = ((0, 0),), start: int = 0, deletes_from: int = 0, records_from: int = 0
-) -> PartitionState:  # fmt: skip
-    return PartitionState(0, 5, "b", epochs[-1][0], epochs, 0, start, start, max(start, deletes_from), records_from=records_from)
+) -> PartitionState:
+    return PartitionState(
+        0, 5, "b", epochs[-1][0], epochs, 0, start, start, max(start, deletes_from), records_from=records_from
+    )
 
 
 def test_a_reader_below_what_a_repair_found_missing_loads_a_snapshot_wherever_it_is() -> None:
@@ -79,11 +81,19 @@ def test_a_reader_that_read_what_was_cut_away_goes_back_and_no_further() -> None
     assert stands(state(epochs=((1, 0),)), 3, 2, 0) == Answer(DIVERGING, 0, 1), "the log was restored to nothing"
 
 
-def test_a_reader_below_the_start_or_an_expired_delete_loads_a_snapshot_and_one_at_the_very_beginning_does_not() -> None:
+def test_a_reader_below_the_start_or_an_expired_delete_loads_a_snapshot_and_one_at_the_very_beginning_does_not() -> (
+    None
+):
     cut, expired = state(start=5), state(deletes_from=5)
 
     assert [stands(cut, 9, offset, 0).answer for offset in (0, 4, 5, 9)] == [SNAPSHOT, SNAPSHOT, VALID, VALID]
-    assert [stands(expired, 9, offset, 0).answer for offset in (0, 1, 4, 5, 9)] == [VALID, SNAPSHOT, SNAPSHOT, VALID, VALID]
+    assert [stands(expired, 9, offset, 0).answer for offset in (0, 1, 4, 5, 9)] == [
+        VALID,
+        SNAPSHOT,
+        SNAPSHOT,
+        VALID,
+        VALID,
+    ]
     assert fetch(expired, 9, 0, 0, lambda: []) == Answer(VALID), "by the letter of KIP-630"
 
 
@@ -91,8 +101,14 @@ def test_where_versions_are_compared_a_reader_at_the_very_beginning_is_not_told_
     """A record that came later and is older than the delete is still there, as if it were the latest of its key."""
     expired, emptied = state(deletes_from=5), state(epochs=((1, 0),), deletes_from=5)
 
-    assert [stands_under(expired, 9, offset, 0, versioned=True).answer for offset in (0, 4, 5)] == [SNAPSHOT, SNAPSHOT, VALID]
-    assert stands_under(emptied, 9, 2, 0, versioned=True) == Answer(SNAPSHOT), "where it would go back to does not tell it either"
+    assert [stands_under(expired, 9, offset, 0, versioned=True).answer for offset in (0, 4, 5)] == [
+        SNAPSHOT,
+        SNAPSHOT,
+        VALID,
+    ]
+    assert stands_under(emptied, 9, 2, 0, versioned=True) == Answer(SNAPSHOT), (
+        "where it would go back to does not tell it either"
+    )
     assert stands_under(state(), 9, 0, 0, versioned=True) == Answer(VALID)
 
 
@@ -100,7 +116,11 @@ def test_a_snapshot_will_do_from_whose_end_the_log_tells_everything() -> None:
     states = {0: state(epochs=((0, 0), (1, 4)), start=2), 1: state(epochs=((0, 0), (1, 3)), deletes_from=2)}
     ends = {0: 8, 1: 6}
     good = [SnapshotPlace(0, {0: 2, 1: 2}), SnapshotPlace(0, {0: 4, 1: 3}), SnapshotPlace(1, {0: 8, 1: 3})]
-    below, expired, cut_away = SnapshotPlace(0, {0: 1, 1: 2}), SnapshotPlace(0, {0: 4, 1: 1}), SnapshotPlace(0, {0: 5, 1: 3})
+    below, expired, cut_away = (
+        SnapshotPlace(0, {0: 1, 1: 2}),
+        SnapshotPlace(0, {0: 4, 1: 1}),
+        SnapshotPlace(0, {0: 5, 1: 3}),
+    )
 
     assert usable(states, ends, [good[2], below, cut_away, good[0], expired, good[1]]) == good
     assert on_history(states, ends, below) and not on_history(states, ends, cut_away)
@@ -124,7 +144,9 @@ def test_who_read_an_epoch_that_a_restore_forward_took_away_loads_a_snapshot() -
     assert usable({0: log}, {0: 3}, [SnapshotPlace(0, {0: 2})]) == [SnapshotPlace(0, {0: 2})]
     assert not on_history({0: log}, {0: 3}, SnapshotPlace(1, {0: 2}))
     assert [stands(log, 3, offset, 0).answer for offset in (1, 2, 3)] == [SNAPSHOT, VALID, DIVERGING]
-    assert [stands(log, 3, offset, 1).answer for offset in (1, 2, 3)] == [SNAPSHOT] * 3, "it has read another record than the snapshot's"
+    assert [stands(log, 3, offset, 1).answer for offset in (1, 2, 3)] == [SNAPSHOT] * 3, (
+        "it has read another record than the snapshot's"
+    )
     assert [fetch(log, 3, offset, 1, lambda: []).answer for offset in (2, 3)] == [SNAPSHOT] * 2
     assert stands(log, 3, 3, 2) == Answer(VALID)
     # The snapshot's last record is of epoch 1, which the log that is left never had; it was taken in epoch 3, which got no records here.
@@ -146,4 +168,6 @@ def test_batches_are_bounded_and_every_partition_has_its_turn() -> None:
         assert sum(taken.values()) == min(most, sum(ends[index] - start for index, start in starts.items()))
         assert all(0 <= size <= ends[index] - starts[index] for index, size in taken.items())
         cut = [taken[index] for index in taken if found[index] < ends[index]]
-        assert max(taken.values()) <= (min(cut) + 1 if cut else max(taken.values())), "no partition gets less than another took"
+        assert max(taken.values()) <= (min(cut) + 1 if cut else max(taken.values())), (
+            "no partition gets less than another took"
+        )

@@ -51,7 +51,9 @@ def test_a_reader_reads_on_and_polls_an_unchanged_log_without_a_spark_job(lake: 
     first = topic.read(since=begin)
     assert first.moved and first.next.offsets == {0: 2, 1: 1}
     put(topic, (1, "c", "1"))
-    assert seen(first.records) == [(0, 0, "a", "1"), (0, 1, "a", None), (1, 0, "b", "1")], "bounded by the end at the start of the read"
+    assert seen(first.records) == [(0, 0, "a", "1"), (0, 1, "a", None), (1, 0, "b", "1")], (
+        "bounded by the end at the start of the read"
+    )
     second = topic.read(since=Position.from_json(first.next.to_json()))
     assert (seen(second.records), second.next.offsets) == ([(1, 1, "c", "1")], {0: 2, 1: 2})
 
@@ -93,7 +95,10 @@ def test_batches_are_bounded_and_come_to_an_end(lake: Lake) -> None:
             put(topic, (1, "late", "x"))
     assert sizes == [3, 3, 2]
     assert sorted(found) == sorted([*[(n % 2, n // 2, f"k{n}", str(n)) for n in range(7)], (1, 3, "late", "x")])
-    assert [batch.next.offsets for batch in topic.follow(Position({0: 3, 1: 1}, 0), max_records=2)] == [{0: 4, 1: 2}, {0: 4, 1: 4}]
+    assert [batch.next.offsets for batch in topic.follow(Position({0: 3, 1: 1}, 0), max_records=2)] == [
+        {0: 4, 1: 2},
+        {0: 4, 1: 4},
+    ]
 
 
 def test_offset_for_a_time_is_the_first_record_at_or_after_it(lake: Lake, clock: Clock) -> None:
@@ -131,9 +136,11 @@ def test_what_is_no_position_of_this_topic_is_refused(lake: Lake) -> None:
     topic = orders(lake)
     put(topic, (0, "a", "1"))
     for wrong, says in (
-        (Position({0: 0}, 0), "every partition"), (Position({0: 0, 1: 0, 2: 0}, 0), "every partition"),
-        (Position({0: 0, 1: 0}, 1), "epoch 1"), (Position({0: 0, 1: 0}, 0, "another"), "another topic"),
-    ):  # fmt: skip
+        (Position({0: 0}, 0), "every partition"),
+        (Position({0: 0, 1: 0, 2: 0}, 0), "every partition"),
+        (Position({0: 0, 1: 0}, 1), "epoch 1"),
+        (Position({0: 0, 1: 0}, 0, "another"), "another topic"),
+    ):
         for call in (lambda wrong=wrong: topic.read(since=wrong), lambda wrong=wrong: topic.commit("g", wrong)):
             with pytest.raises(InvalidRequest, match=says):
                 call()
@@ -145,7 +152,9 @@ def test_what_is_no_position_of_this_topic_is_refused(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_a_log_changed_by_hand_and_repaired_sends_readers_back_to_where_it_parted(lake: Lake, spark: SparkSession) -> None:
+def test_a_log_changed_by_hand_and_repaired_sends_readers_back_to_where_it_parted(
+    lake: Lake, spark: SparkSession
+) -> None:
     topic = orders(lake, 1)
     put(topic, (0, "a", "1"))
     before = topic.position()
@@ -163,11 +172,18 @@ def test_a_log_changed_by_hand_and_repaired_sends_readers_back_to_where_it_parte
     assert topic.validate(beyond).answer == "DIVERGING" and topic.validate(beyond).position == back
     assert [row[2] for row in seen(topic.read(since=back).records)] == ["d", "e", "f"]
     assert [row[2] for row in seen(topic.read(since=before).records)] == ["d", "e", "f"], "who had read no more goes on"
-    assert topic.fetch(0, 3, 0).to_dict() == {**topic.fetch(0, 3, 0).to_dict(), "answer": "DIVERGING", "offset": 1, "epoch": 0}
+    assert topic.fetch(0, 3, 0).to_dict() == {
+        **topic.fetch(0, 3, 0).to_dict(),
+        "answer": "DIVERGING",
+        "offset": 1,
+        "epoch": 0,
+    }
 
 
 @pytest.mark.long
-def test_a_reader_from_the_start_is_told_to_bootstrap_where_a_late_record_lies_behind_an_expired_delete(lake: Lake, clock: Clock) -> None:
+def test_a_reader_from_the_start_is_told_to_bootstrap_where_a_late_record_lies_behind_an_expired_delete(
+    lake: Lake, clock: Clock
+) -> None:
     """Alone in the log it looks like the latest of its key: that it lost, only the latest table tells."""
     topic = orders(lake, 1, **{"compaction.strategy": "timestamp", "delete.retention.ms": 0})
     put(topic, (0, "a", None), timestamp=20)
@@ -180,8 +196,14 @@ def test_a_reader_from_the_start_is_told_to_bootstrap_where_a_late_record_lies_b
         clock.tick(1)
     put(topic, (0, "a", "late"), timestamp=5)
     assert topic.merge().late_after_delete == 1
-    for call in (lambda: topic.read(since=start), lambda: next(iter(topic.follow(start))), lambda: topic.commit("g", start)):
-        with pytest.raises(OffsetOutOfRange, match=r"deletes below 1 have left it: one may have been missed\. Bootstrap"):
+    for call in (
+        lambda: topic.read(since=start),
+        lambda: next(iter(topic.follow(start))),
+        lambda: topic.commit("g", start),
+    ):
+        with pytest.raises(
+            OffsetOutOfRange, match=r"deletes below 1 have left it: one may have been missed\. Bootstrap"
+        ):
             call()
     begin = topic.bootstrap()
     assert [row["key"] for row in begin.latest.collect()] == ["b"]

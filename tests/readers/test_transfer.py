@@ -24,7 +24,16 @@ def as_it_is(topic: Topic) -> tuple[object, ...]:
     settings = [(one["name"], one["value"]) for one in topic.describe().config]
     start = topic.bootstrap("s").position
     tail = topics.log(topic.read(since=start).records)
-    return topics.silver(topic), tail, start.offsets, topic.ends(), topic.status().epoch, str(topic.rule), settings, topic.describe().value
+    return (
+        topics.silver(topic),
+        tail,
+        start.offsets,
+        topic.ends(),
+        topic.status().epoch,
+        str(topic.rule),
+        settings,
+        topic.describe().value,
+    )
 
 
 @pytest.mark.long
@@ -79,17 +88,28 @@ def test_a_later_epoch_and_log_start_are_the_same_in_an_import(lake: Lake, tmp_p
     imported = Lake(lake.spark, str(tmp_path / "two"), clock=lake.clock).import_topic(tmp_path / "out")
 
     states = [{index: tail.state for index, tail in log_end(one.log).tails.items()} for one in (topic, imported)]
-    assert [{index: state.epochs for index, state in one.items()} for one in states] == [{0: ((0, 0), (1, 3)), 1: ((1, 0),)}] * 2
+    assert [{index: state.epochs for index, state in one.items()} for one in states] == [
+        {0: ((0, 0), (1, 3)), 1: ((1, 0),)}
+    ] * 2
     assert [(one.status().epoch, one.start().offsets[0]) for one in (topic, imported)] == [(1, 1), (1, 3)]
     for offset, epoch, answer, back in (
-        (3, 0, "VALID", None), (4, 0, "DIVERGING", 3), (5, 0, "DIVERGING", 3), (4, 1, "VALID", None), (5, 1, "VALID", None),
-    ):  # fmt: skip
+        (3, 0, "VALID", None),
+        (4, 0, "DIVERGING", 3),
+        (5, 0, "DIVERGING", 3),
+        (4, 1, "VALID", None),
+        (5, 1, "VALID", None),
+    ):
         for one in (topic, imported):
             found = one.validate(Position({0: offset, 1: 0}, epoch))
-            assert (found.answer, found.position and found.position.offsets[0]) == (answer, back), f"{one.root}: {offset} of epoch {epoch}"
+            assert (found.answer, found.position and found.position.offsets[0]) == (answer, back), (
+                f"{one.root}: {offset} of epoch {epoch}"
+            )
     for one in (topic, imported):
         read = one.read(since=Position({0: 3, 1: 0}, 0))
-        assert [(row["offset"], row["key"], row["epoch"]) for row in read.records.collect()] == [(3, "d", 1), (4, "a", 1)]
+        assert [(row["offset"], row["key"], row["epoch"]) for row in read.records.collect()] == [
+            (3, "d", 1),
+            (4, "a", 1),
+        ]
         with pytest.raises(FencedEpoch):
             one.append([{"key": "z", "value": "1"}], epoch=0)
         one.merge()
@@ -108,9 +128,10 @@ def test_an_export_that_is_not_whole_is_not_imported(spark: SparkSession, tmp_pa
     octets = file.read_bytes()
 
     for wrong, says in (
-        (lambda: file.write_bytes(octets[:-9] + b"x" + octets[-8:]), "was changed"), (file.unlink, "is missing"),
+        (lambda: file.write_bytes(octets[:-9] + b"x" + octets[-8:]), "was changed"),
+        (file.unlink, "is missing"),
         (lambda: file.with_name("more.parquet").write_bytes(octets), "is not the export's"),
-    ):  # fmt: skip
+    ):
         wrong()
         with pytest.raises(Damaged, match=says):
             lake.import_topic(tmp_path / "out", name="again")
@@ -156,7 +177,9 @@ def test_a_log_that_was_cleaned_beyond_the_exported_snapshot_is_whole_in_an_impo
 
 
 @pytest.mark.long
-def test_a_deleted_key_whose_tombstone_is_gone_stays_deleted_in_an_import(lake: Lake, clock: Clock, tmp_path: Path) -> None:
+def test_a_deleted_key_whose_tombstone_is_gone_stays_deleted_in_an_import(
+    lake: Lake, clock: Clock, tmp_path: Path
+) -> None:
     """What silver remembers of it is in the export; one of before that has no such column, and can be imported too."""
     topic = without_tombstone(lake)
     exported = topic.export(tmp_path / "out")

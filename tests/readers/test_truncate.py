@@ -39,7 +39,13 @@ def test_the_log_is_cut_off_below_a_snapshot_and_everything_goes_on(lake: Lake, 
     assert files(topic) >= {(0, 0), (0, 2), (0, 4)}
 
     dry = topic.truncate("good", dry_run=True)
-    assert (dry.dry_run, dry.from_offsets, dry.to_offsets, dry.records, dry.blockers) == (True, {0: 0, 1: 0}, {0: 6, 1: 3}, 9, [])
+    assert (dry.dry_run, dry.from_offsets, dry.to_offsets, dry.records, dry.blockers) == (
+        True,
+        {0: 0, 1: 0},
+        {0: 6, 1: 3},
+        9,
+        [],
+    )
     assert dry.octets > 0 and dry.segments >= 3
     assert topic.start().offsets == {0: 0, 1: 0}
     done = topic.truncate("good")
@@ -125,8 +131,9 @@ def test_a_registered_reader_holds_the_log_until_it_moves_on_or_expires(lake: La
     assert versions(lake.root, topic.name) == before
 
     assert [(one.group, one.records, one.offsets, one.expired) for one in topic.lag().groups] == [
-        ("slow", 1, {0: 1}, False), ("fast", 0, {0: 0}, False),
-    ]  # fmt: skip
+        ("slow", 1, {0: 1}, False),
+        ("fast", 0, {0: 0}, False),
+    ]
     clock.tick(1000)
     assert [one.expired for one in topic.lag().groups] == [True, True]
     topic.commit("slow", Position({0: 1}, 0))
@@ -150,7 +157,9 @@ def test_a_kept_snapshot_holds_the_log_until_its_keep_ends(lake: Lake, clock: Cl
     before = versions(lake.root, topic.name)
 
     planned = topic.truncate("new", dry_run=True)
-    assert planned.blockers == ["the snapshot old (epoch 0, end offsets 0: 1) is kept, and needs the log from offset 1 of partition 0 on"]
+    assert planned.blockers == [
+        "the snapshot old (epoch 0, end offsets 0: 1) is kept, and needs the log from offset 1 of partition 0 on"
+    ]
     assert (planned.records, planned.to_offsets) == (2, {0: 2})
     with pytest.raises(Refused, match="the snapshot old ") as refused:
         topic.truncate("new")
@@ -191,7 +200,11 @@ def test_a_log_that_no_snapshot_covers_is_not_cut_off_further(lake: Lake) -> Non
 
     topic.configure({"cleanup.policy": "compact,delete"})
     found = topic.verify()
-    assert (found.problems, found.keys) == ([], 0) and found.unproved is not None and "starts at offset 2" in found.unproved
+    assert (
+        (found.problems, found.keys) == ([], 0)
+        and found.unproved is not None
+        and "starts at offset 2" in found.unproved
+    )
     assert topic.truncate("low").records == 0, "it has nothing below that snapshot"
     topic.configure({"cleanup.policy": None})
     topic.snapshot("healed")

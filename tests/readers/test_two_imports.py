@@ -78,7 +78,9 @@ def test_the_second_import_waits_for_the_first(lake: Lake, exported: Path, monke
 
 
 @pytest.mark.soak
-def test_whoever_makes_the_log_brings_its_latest_table_back(lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_whoever_makes_the_log_brings_its_latest_table_back(
+    lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The other one has replaced it and is cut off. (A thread may hold a lock repeatedly: here nothing keeps the two apart.)"""
     create, calls = load.bronze.create, []
 
@@ -99,7 +101,9 @@ def test_whoever_makes_the_log_brings_its_latest_table_back(lake: Lake, exported
 
 @pytest.mark.soak
 @pytest.mark.parametrize("end", ["it brings the topic's back", "it is cut off"])
-def test_a_late_import_does_not_keep_the_latest_table(lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch, end: str) -> None:
+def test_a_late_import_does_not_keep_the_latest_table(
+    lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch, end: str
+) -> None:
     """It has looked before there was a log, and replaces the latest table when the topic was made, and has gone on."""
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
         patch.setattr(load.bronze, "create", cut_off)
@@ -124,7 +128,9 @@ def test_a_late_import_does_not_keep_the_latest_table(lake: Lake, exported: Path
 
 
 @pytest.mark.soak
-def test_the_one_that_loses_leaves_the_other_one_as_it_is(lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_one_that_loses_leaves_the_other_one_as_it_is(
+    lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     late(monkeypatch, load.bronze, "create", lambda: another(lake).import_topic(exported, name="i"))
     with pytest.raises(Conflict):
         lake.import_topic(exported, name="i")
@@ -147,7 +153,10 @@ def test_an_imported_latest_table_that_is_lost_is_never_made_anew_empty(
     shutil.rmtree(silver)
     if lost == "another's":
         shutil.copytree(Path(lake.root, "t", "silver"), silver)
-    for verb in (lambda: lake.import_topic(exported, name="i"), lambda: lake.create_topic("i", key="STRING", value="STRING")):
+    for verb in (
+        lambda: lake.import_topic(exported, name="i"),
+        lambda: lake.create_topic("i", key="STRING", value="STRING"),
+    ):
         with pytest.raises(Damaged, match="Delete the topic .*, then import the export again"):
             verb()
         assert silver.exists() == (lost == "another's")
@@ -156,7 +165,9 @@ def test_an_imported_latest_table_that_is_lost_is_never_made_anew_empty(
 
 
 @pytest.mark.soak
-def test_a_topic_off_the_list_whose_latest_table_is_gone_can_be_repaired(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_topic_off_the_list_whose_latest_table_is_gone_can_be_repaired(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Also where the log's records were removed: that it held them, its end says."""
     monkeypatch.setattr(table_properties, "PATIENCE", 0.1)
     topic = lake.create_topic("t", key="STRING", value="STRING")

@@ -47,7 +47,9 @@ def test_sources_lie_beside_the_file_whatever_file_it_is_a_link_to(tmp_path: Pat
     assert found == [f"directory {tmp_path}/project/in"] * 4
 
 
-def test_append_from_a_directory(lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_append_from_a_directory(
+    lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     lake.create_topic("orders", key="STRING", value="STRING")
     write(tmp_path / "in", "a.ndjson", "a1", "a2")
@@ -66,7 +68,9 @@ def test_append_from_a_directory(lake: Lake, cli: Callable[..., Answer], tmp_pat
     write(tmp_path / "in", "b.ndjson", "b1")
     said = json.loads(cli("append orders --from ./in/ --json").out)
     assert [one["batches"][0]["names"] for one in said["sources"]] == [["b.ndjson"]]
-    (tmp_path / "lakelog.toml").write_text('root = "./lake"\n[[topics.orders.sources]]\ndirectory = "in"\nname = "shop"\n')
+    (tmp_path / "lakelog.toml").write_text(
+        'root = "./lake"\n[[topics.orders.sources]]\ndirectory = "in"\nname = "shop"\n'
+    )
     write(tmp_path / "in", "b.ndjson", "b2")
     assert json.loads(cli("append orders --from in --json").out)["sources"][0]["files"] == 2
     write(tmp_path / "in", "b.ndjson", "b3")

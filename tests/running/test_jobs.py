@@ -13,7 +13,9 @@ from lakelog.running import steps
 from tests.sources.test_sources import write
 
 
-def test_the_jobs_take_what_is_new(lake: Lake, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_jobs_take_what_is_new(
+    lake: Lake, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     lake.create_topic("orders", key="STRING", value="STRING")
     toml = tmp_path / "lakelog.toml"
     toml.write_text('root = "./lake"\n')

@@ -40,12 +40,19 @@ def of(**said: Any) -> KafkaSource:
 
 def test_settings() -> None:
     source = of(
-        name="shop", mirror=True, decode={"value": "avro:7=v7.avsc;9=/schemas/v9.avsc", "key": "json"}, starting_offsets={"1": 5},
+        name="shop",
+        mirror=True,
+        decode={"value": "avro:7=v7.avsc;9=/schemas/v9.avsc", "key": "json"},
+        starting_offsets={"1": 5},
         options={"kafka.security.protocol": "SASL_SSL", "kafka": {"sasl": {"jaas.config": "env:JAAS"}}},
-    )  # fmt: skip
+    )
     assert source.decode == {"value": "avro:7=/etc/lakelog/v7.avsc;9=/schemas/v9.avsc", "key": "json"}
     assert source.options == {"kafka.security.protocol": "SASL_SSL", "kafka.sasl.jaas.config": "env:JAAS"}
-    assert (source.identity, str(source), source.starting_offsets) == ("kafka shop", "kafka://broker:9092/orders", {1: 5})
+    assert (source.identity, str(source), source.starting_offsets) == (
+        "kafka shop",
+        "kafka://broker:9092/orders",
+        {1: 5},
+    )
     assert stated_decoding("key=json,value=avro:a.avsc", Path("/here")) == {"key": "json", "value": "avro:/here/a.avsc"}
     assert of_name("kafka://broker:9092/orders", [source], "/") == (source,)
     assert of_name("kafka://a:1,b:2/orders", [source], "/") == (KafkaSource("orders", "a:1,b:2"),)
@@ -87,14 +94,20 @@ def test_a_source_without_servers_and_an_address_that_is_none() -> None:
 def test_secrets_are_found_by_reference_and_told_to_nobody(tmp_path: Path) -> None:
     file = tmp_path / "jaas"
     file.write_text('Module required username="shop" password="s3cr\'t";\n')
-    options = {"kafka.sasl.jaas.config": f"file:{file}", "kafka.ssl.key.password": "env:KEY", "kafka.client.id": "lakelog"}
+    options = {
+        "kafka.sasl.jaas.config": f"file:{file}",
+        "kafka.ssl.key.password": "env:KEY",
+        "kafka.client.id": "lakelog",
+    }
     found = secrets.resolved(options, "sources", {"KEY": "opensesame"})
     assert found.options["kafka.ssl.key.password"] == "opensesame" and found.options["kafka.client.id"] == "lakelog"
     connection = Connection("broker:9092", "orders", found.options, found.secrets)
     assert connection.settings()[kafka.ISOLATION] == "read_committed"
     told = [repr(found), repr(connection), str(connection)]
     error = kafka.translated("KafkaException: bad password s3cr't or opensesame, user shop", connection)
-    assert isinstance(error, InvalidConfig) and not any("s3cr't" in one or "opensesame" in one for one in [*told, str(error)])
+    assert isinstance(error, InvalidConfig) and not any(
+        "s3cr't" in one or "opensesame" in one for one in [*told, str(error)]
+    )
     with pytest.raises(InvalidConfig, match="KEY, which is not set"):
         secrets.resolved(options, "sources", {})
     with pytest.raises(InvalidConfig, match="cannot be read: No such file"):
@@ -119,7 +132,10 @@ def test_a_foreign_error_is_raised_without_its_secrets() -> None:
     [
         ("[KAFKA_DATA_LOSS.COULD_NOT_READ_OFFSET_RANGE] Some data may have been lost", kafka.Lost),
         ("Failed to find the data source: kafka. Make sure", NotReady),
-        ("org.apache.kafka.common.errors.UnknownTopicOrPartitionException: This server does not host this topic-partition.", NotFound),
+        (
+            "org.apache.kafka.common.errors.UnknownTopicOrPartitionException: This server does not host this topic-partition.",
+            NotFound,
+        ),
         ("org.apache.kafka.common.errors.SaslAuthenticationException: Authentication failed", InvalidConfig),
         ("org.apache.kafka.common.errors.TimeoutException: Timed out waiting for a node assignment.", Conflict),
         ("org.apache.kafka.common.config.ConfigException: No resolvable bootstrap urls given", InvalidConfig),
@@ -150,8 +166,12 @@ def test_a_partition_that_was_added_begins_at_0() -> None:
     """Of it the source may have removed messages already; where it is read from 0 that is found, and named."""
     assert offsets.beginnings([1, 3], {0: 5, 2: 7}, {}) == {1: 0, 3: 0}
     assert offsets.beginnings([1, 3], {0: 5, 2: 7}, {3: 40}) == {1: 0, 3: 40}, "a restore took back its first messages"
-    assert offsets.beginnings([0, 1], {}, {0: 9}) == {0: 9, 1: 0}, "a restore took back the first messages of all that there was"
-    assert offsets.beginnings([0, 1], {}, {}) == {}, "nothing was taken yet: what the source removed before is not missed"
+    assert offsets.beginnings([0, 1], {}, {0: 9}) == {0: 9, 1: 0}, (
+        "a restore took back the first messages of all that there was"
+    )
+    assert offsets.beginnings([0, 1], {}, {}) == {}, (
+        "nothing was taken yet: what the source removed before is not missed"
+    )
 
 
 @pytest.mark.parametrize(("taken", "starts"), [({}, {0: 40, 1: 40}), ({"0": 90}, {0: 90, 1: 0})])
@@ -181,7 +201,9 @@ def test_the_ledger_names_a_step_by_what_it_follows_on() -> None:
     assert first.more == {"from": {"0": 3, "1": 0}, "to": {"0": 12, "1": 4}}
     begun = offsets.entry({}, offsets.start({0: 3, 1: 0}))
     assert (begun.name, begun.more) == ("start", {"from": {"0": 3, "1": 0}, "to": {"0": 3, "1": 0}})
-    assert other.more == {"from": {"1": 0}, "to": {"0": 12, "1": 4}}, "where a partition was begun is said once, by the step that begins it"
+    assert other.more == {"from": {"1": 0}, "to": {"0": 12, "1": 4}}, (
+        "where a partition was begun is said once, by the step that begins it"
+    )
     entries = {one.name: one for one in (first, other, Entry("x", 0, "", more={"to": {"0": 20}}))}
     assert (offsets.taken(entries), offsets.taken({})) == ({0: 20, 1: 4}, {})
 
@@ -195,7 +217,9 @@ def test_refusals_name_what_is_gone() -> None:
     with pytest.raises(Refused, match=r"there is no partition 1, up to 0 was taken") as refused:
         offsets.require_not_replaced("orders", SOURCE, {0: 9, 1: 0}, {0: 9})
     assert refused.value.actual == {1: 0}
-    with pytest.raises(InvalidConfig, match=r"starting_offsets 0 = 50 lies beyond the end of .*, whose partition 0 ends at 6"):
+    with pytest.raises(
+        InvalidConfig, match=r"starting_offsets 0 = 50 lies beyond the end of .*, whose partition 0 ends at 6"
+    ):
         offsets.require_starts("orders", SOURCE, {0: 50}, {0: 6})
     offsets.require_starts("orders", SOURCE, {0: 6, 1: 0}, {0: 6, 1: 3})
     error = offsets.lost("orders", SOURCE, {1: (120, 300)})
@@ -214,7 +238,15 @@ def test_mirrored_offsets_leave_holes_and_move_without_records() -> None:
     assert (piece.start, piece.end, piece.records, piece.holes, piece.octets) == (5, 20, 4, 11, 150)
     piece = Mirrored("kafka orders", {0: (5, 9)}).pieces({0: tail(5)}, {}, **limits)[0]
     assert (piece.end, piece.records, piece.holes, piece.first_ms, piece.segment) == (9, 0, 4, 1000, 0)
-    assert piece.row(3) == {"type": "batch", "after": 3, "octets": 100, "first": 1000, "largest": 0, "records": 0, "holes": 4}
+    assert piece.row(3) == {
+        "type": "batch",
+        "after": 3,
+        "octets": 100,
+        "first": 1000,
+        "largest": 0,
+        "records": 0,
+        "holes": 4,
+    }
     with pytest.raises(ExpectedOffsetMismatch, match="ends at 7, what was read of its source begins at 5"):
         Mirrored("kafka orders", {0: (5, 9)}).pieces({0: tail(7)}, {}, **limits)
     assert Mirrored("s", {0: (5, 9)}).token == Mirrored("s", {0: (5, 30)}).token != Mirrored("s", {0: (6, 9)}).token
@@ -234,13 +266,16 @@ def test_a_mirror_has_one_writer() -> None:
 
 
 SCHEMA = {
-    "type": "record", "name": "Order",
+    "type": "record",
+    "name": "Order",
     "fields": [
-        {"name": "id", "type": "long"}, {"name": "amount", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}},
-        {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}}, {"name": "raw", "type": ["null", "bytes"], "default": None},
+        {"name": "id", "type": "long"},
+        {"name": "amount", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}},
+        {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}},
+        {"name": "raw", "type": ["null", "bytes"], "default": None},
         {"name": "share", "type": "double"},
     ],
-}  # fmt: skip
+}
 
 
 def encoded(value: dict[str, Any], schema: dict[str, Any] = SCHEMA) -> bytes:
@@ -254,18 +289,27 @@ def encoded(value: dict[str, Any], schema: dict[str, Any] = SCHEMA) -> bytes:
 def test_avro_is_read_to_its_last_octet_by_the_schema_it_was_written_with(tmp_path: Path) -> None:
     (tmp_path / "v7.avsc").write_text(json.dumps(SCHEMA))
     (tmp_path / "broken.avsc").write_text('{"type": "recrod"}')
-    octets = encoded({"id": 1, "amount": Decimal("12.50"), "at": 1_700_000_000_123, "raw": b"\xff", "share": float("inf")})
+    octets = encoded(
+        {"id": 1, "amount": Decimal("12.50"), "at": 1_700_000_000_123, "raw": b"\xff", "share": float("inf")}
+    )
     plain, by_id = avro.schemas(f"{tmp_path}/v7.avsc", "decode"), avro.schemas(f"7={tmp_path}/v7.avsc", "decode")
     text, problem = avro.decoded(octets, plain)
     assert problem is None and json.loads(str(text)) == {
-        "id": 1, "amount": "12.50", "at": "2023-11-14T22:13:20.123000+00:00", "raw": {"hex": "ff"}, "share": "Infinity",
-    }  # fmt: skip
+        "id": 1,
+        "amount": "12.50",
+        "at": "2023-11-14T22:13:20.123000+00:00",
+        "raw": {"hex": "ff"},
+        "share": "Infinity",
+    }
     assert avro.decoded(b"\0\0\0\0\x07" + octets, by_id) == (text, None)
     assert avro.decoded(None, plain) == (None, None)
     for wrong, known, says in (
-        (octets + b"\0", plain, "1 octets behind"), (octets[:-3], plain, "cannot be read by its Avro schema"), (octets, by_id, "no wire header"),
-        (b"\0\0\0\0\x09" + octets, by_id, "schema 9, of which there is no file: known are 7"), (b"", by_id, "no wire header"),
-    ):  # fmt: skip
+        (octets + b"\0", plain, "1 octets behind"),
+        (octets[:-3], plain, "cannot be read by its Avro schema"),
+        (octets, by_id, "no wire header"),
+        (b"\0\0\0\0\x09" + octets, by_id, "schema 9, of which there is no file: known are 7"),
+        (b"", by_id, "no wire header"),
+    ):
         text, problem = avro.decoded(wrong, known)
         assert text is None and says in str(problem), (says, problem)
     for file, says in (("none.avsc", "No such file"), ("broken.avsc", "is no Avro schema")):

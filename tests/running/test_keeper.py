@@ -65,10 +65,15 @@ def test_a_lease_is_not_prolonged_where_another_run_took_the_next_or_the_step_ha
     for number, topic in ((3, "orders"), (4, "orders"), (9, "other")):
         native.append(lease.table_of(str(root)), arrow(Lease(topic, number, "x", Holder.here(), NOW, NOW + 200).row()))
     assert len(keep(root, mine, seconds=0.5)) == 3
-    assert len(keep(root, Lease("other", 9, "r", Holder.here(), NOW, NOW + 200), rate=10 * lease.THERE_MS, seconds=0.5)) == 3
+    assert (
+        len(keep(root, Lease("other", 9, "r", Holder.here(), NOW, NOW + 200), rate=10 * lease.THERE_MS, seconds=0.5))
+        == 3
+    )
 
 
-def test_nothing_is_written_here_where_spark_has_its_paths_elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nothing_is_written_here_where_spark_has_its_paths_elsewhere(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A lake of the same path on this machine is another one."""
     root = runs.make(tmp_path / "lake")
     monkeypatch.setattr(keeper, "on_this_disk", lambda spark, location: None)
@@ -79,7 +84,9 @@ def test_a_refusal_says_what_is_known_of_the_other_run() -> None:
     other = Lease("orders", 3, "r", Holder("here", 12), NOW, NOW + 1000)
     assert "until 2027-01-15 08:00:01 UTC if it does not prolong it" in str(lease.under_way(other, NOW, waited=False))
     over = str(lease.under_way(other, NOW + 1000, waited=True))
-    assert "prolonged it until 2027-01-15 08:00:01 UTC, and its process is still there" in over and over.endswith("If it hangs, end it.")
+    assert "prolonged it until 2027-01-15 08:00:01 UTC, and its process is still there" in over and over.endswith(
+        "If it hangs, end it."
+    )
 
 
 @pytest.mark.long

@@ -31,7 +31,11 @@ CYCLES, EVERY = 30, 5.0
 def test_three_nights_and_their_page(lake: Lake, clock: Clock, cli: Callable[..., Answer], tmp_path: Path) -> None:
     """Both lanes tell the same; the command line writes it without Java."""
     topic = lake.create_topic(
-        "orders", key="STRING", value="STRING", partitions=2, config={"segment.ms": DAY, "max.snapshot.interval.ms": 2 * DAY}
+        "orders",
+        key="STRING",
+        value="STRING",
+        partitions=2,
+        config={"segment.ms": DAY, "max.snapshot.interval.ms": 2 * DAY},
     )
     source = DirectorySource(str(tmp_path / "in"))
     for night in range(3):
@@ -51,9 +55,9 @@ def test_three_nights_and_their_page(lake: Lake, clock: Clock, cli: Callable[...
     assert {one.name: one.kept for one in shown.snapshots} == {shown.snapshots[0].name: False, "friday": True}
     assert [(one.group, one.behind, one.holds) for one in shown.readers] == [("billing", 27, True)]
     for table, points in shown.growth.items():
-        assert len(points) > 3 and points[-1][1] == (SparkReader(lake.spark).octets(topic.bronze if table == "bronze" else topic.silver)), (
-            table
-        )
+        assert len(points) > 3 and points[-1][1] == (
+            SparkReader(lake.spark).octets(topic.bronze if table == "bronze" else topic.silver)
+        ), table
 
     page = tmp_path / "status.html"
     answer = cli(f"--root {lake.root} status --html {page} --engine native")
@@ -71,7 +75,9 @@ def test_thirty_cycles_of_a_timer(lake: Lake, cli: Callable[..., Answer], tmp_pa
     config = {"max.snapshot.interval.ms": 60_000, "segment.bytes": 4000, "min.cleanable.dirty.ratio": 0.3}
     topic = lake.create_topic("orders", key="STRING", value="STRING", partitions=2, config=config)
     toml = tmp_path / "lakelog.toml"
-    toml.write_text('root = "./lake"\n[session]\nmaster = "local[2]"\nmemory = "1g"\n[topics.orders]\nsources = ["./in"]\n')
+    toml.write_text(
+        'root = "./lake"\n[session]\nmaster = "local[2]"\nmemory = "1g"\n[topics.orders]\nsources = ["./in"]\n'
+    )
     (tmp_path / "in").mkdir()
     over, written, dice = threading.Event(), dict[str, int](), random.Random(7)
 
@@ -93,8 +99,21 @@ def test_thirty_cycles_of_a_timer(lake: Lake, cli: Callable[..., Answer], tmp_pa
                 over.set()
                 delivering.join()
             begun, report = time.monotonic(), tmp_path / f"run-{cycle}.json"
-            command = [sys.executable, "-m", "lakelog.cli.main", "run", "orders", "--config", str(toml), "--json", "--quiet", "--report", str(report),
-                       "--metrics-file", str(tmp_path / "orders.prom")]  # fmt: skip
+            command = [
+                sys.executable,
+                "-m",
+                "lakelog.cli.main",
+                "run",
+                "orders",
+                "--config",
+                str(toml),
+                "--json",
+                "--quiet",
+                "--report",
+                str(report),
+                "--metrics-file",
+                str(tmp_path / "orders.prom"),
+            ]
             done = subprocess.run(command, env=environment(), capture_output=True, text=True, check=False)
             assert done.returncode == 0, done.stderr
             assert len(done.stdout.splitlines()) == 1 and json.loads(done.stdout) == json.loads(report.read_text())
@@ -104,7 +123,11 @@ def test_thirty_cycles_of_a_timer(lake: Lake, cli: Callable[..., Answer], tmp_pa
         over.set()
         delivering.join()
     taken = [
-        name for one in reports for source in one["steps"][0]["report"]["sources"] for batch in source["batches"] for name in batch["names"]
+        name
+        for one in reports
+        for source in one["steps"][0]["report"]["sources"]
+        for batch in source["batches"]
+        for name in batch["names"]
     ]
     assert taken == sorted(written), "each file once, in the order of names"
     assert sum(one["counts"].get("appended", 0) for one in reports) == sum(written.values())

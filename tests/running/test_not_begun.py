@@ -39,7 +39,12 @@ def test_an_unknown_topic(root: Path, cli: Callable[..., Answer], tmp_path: Path
     answer = cli(f"--root {root} run nothing --json --report {report} --metrics-file {figures}")
     said = json.loads(answer.out)
     assert (answer.code, said["outcome"], said["exit_code"], said["recorded"]) == (5, "failed", 5, True)
-    assert (said["error"]["error"], said["steps"], said["root"], said["topic"]) == ("UNKNOWN_TOPIC", [], str(root), "nothing")
+    assert (said["error"]["error"], said["steps"], said["root"], said["topic"]) == (
+        "UNKNOWN_TOPIC",
+        [],
+        str(root),
+        "nothing",
+    )
     assert json.loads(report.read_text()) == said
     assert f'lakelog_run_exit_code{{root="{root}",topic="nothing"}} 5\n' in figures.read_text()
     assert [(row["run_id"], row["verb"], row["topic"], row["error"]) for row in rows(root)] == [
@@ -59,7 +64,13 @@ def test_an_unknown_topic(root: Path, cli: Callable[..., Answer], tmp_path: Path
     ],
 )
 def test_a_wrong_configuration(
-    root: Path, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, toml: str, more: str, name: str
+    root: Path,
+    cli: Callable[..., Answer],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    toml: str,
+    more: str,
+    name: str,
 ) -> None:
     monkeypatch.chdir(tmp_path)
     (tmp_path / "lakelog.toml").write_text(toml)
@@ -75,7 +86,16 @@ def test_a_wrong_configuration(
 def test_a_job_whose_report_cannot_be_written(root: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     figures, toml = tmp_path / "run.prom", tmp_path / "lakelog.toml"
     toml.write_text('root = "./lake"')
-    given = ["--config", str(toml), "--topic", "orders", "--report", "/nowhere/at/all.json", "--metrics-file", str(figures)]
+    given = [
+        "--config",
+        str(toml),
+        "--topic",
+        "orders",
+        "--report",
+        "/nowhere/at/all.json",
+        "--metrics-file",
+        str(figures),
+    ]
     assert run.main(given) == 2
     said = json.loads(capsys.readouterr().out)
     assert (said["outcome"], said["error"]["error"], said["recorded"]) == ("failed", "INVALID_REQUEST", True)
@@ -146,7 +166,12 @@ def test_a_wrong_configuration_keeps_the_figures_of_the_lake(
 
 def test_a_job_that_finds_no_lake_reports(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "lakelog.toml").write_text("rot = 1")
-    assert run.main(["--topic", "orders", "--config", str(tmp_path / "lakelog.toml"), "--report", str(tmp_path / "run.json")]) == 2
+    assert (
+        run.main(
+            ["--topic", "orders", "--config", str(tmp_path / "lakelog.toml"), "--report", str(tmp_path / "run.json")]
+        )
+        == 2
+    )
     said = json.loads(capsys.readouterr().out)
     assert (said["outcome"], said["error"]["error"]) == ("failed", "INVALID_CONFIG")
     assert json.loads((tmp_path / "run.json").read_text()) == said
@@ -174,7 +199,9 @@ def test_a_process_that_the_system_hides_is_not_gone(monkeypatch: pytest.MonkeyP
 def test_nobody_waits_for_a_lease_of_a_clock_that_is_far_ahead() -> None:
     elsewhere, now = Holder("elsewhere", 1, "another machine", "1"), 1_800_000_000_000
     assert Lease("t", 1, "r", elsewhere, now - 1000, now + LEASE_MS - 1000).is_live(now)
-    assert Lease("t", 1, "r", elsewhere, now + 60_000, now + 60_000 + LEASE_MS).is_live(now), "a clock that is a minute ahead"
+    assert Lease("t", 1, "r", elsewhere, now + 60_000, now + 60_000 + LEASE_MS).is_live(now), (
+        "a clock that is a minute ahead"
+    )
     assert not Lease("t", 1, "r", elsewhere, now + 86_400_000, now + 86_400_000 + LEASE_MS).is_live(now)
 
 
@@ -186,7 +213,9 @@ def test_a_lease_outlives_its_time_while_its_process_is_there() -> None:
     def is_live(held_by: Holder, over: int) -> bool:
         return Lease("t", 1, "r", held_by, now - LEASE_MS - over, now - over).is_live(now)
 
-    assert is_live(beside, 60_000) and not is_live(beside, 86_400_000), "nobody waits for a process that hangs for a day"
+    assert is_live(beside, 60_000) and not is_live(beside, 86_400_000), (
+        "nobody waits for a process that hangs for a day"
+    )
     assert not is_live(Holder("elsewhere", parent, "another machine", beside.started), 60_000)
     assert not is_live(Holder(here.host, parent, here.machine, "1"), 60_000)
     assert not is_live(here, 60_000), "this process is here for other reasons than a run that it began"

@@ -55,8 +55,14 @@ def start(what: str, entry: str, *arguments: str) -> subprocess.Popen[str]:
     """A run as a process in a group of its own, its Java with it."""
     return subprocess.Popen(
         [sys.executable, "-c", f"{what}\nimport sys\n{entry}\nsys.exit(main(sys.argv[1:]))", *arguments],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=environment(), cwd=REPOSITORY, start_new_session=True,
-    )  # fmt: skip
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        env=environment(),
+        cwd=REPOSITORY,
+        start_new_session=True,
+    )
 
 
 def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
@@ -70,7 +76,9 @@ def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
 @pytest.fixture
 def place(tmp_path: Path) -> dict[str, Any]:
     toml = tmp_path / "lakelog.toml"
-    toml.write_text('root = "./lake"\n[session]\nmaster = "local[2]"\nmemory = "1g"\n[topics.orders]\nsources = ["./in"]\n')
+    toml.write_text(
+        'root = "./lake"\n[session]\nmaster = "local[2]"\nmemory = "1g"\n[topics.orders]\nsources = ["./in"]\n'
+    )
     return {"in": tmp_path / "in", "toml": str(toml), "report": tmp_path / "run.json", "prom": tmp_path / "run.prom"}
 
 
@@ -92,12 +100,26 @@ def test_killed_between_the_commit_and_the_report(lake: Lake, place: dict[str, A
 def test_terminated_within_a_step(lake: Lake, place: dict[str, Any]) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     write(place["in"], "a.ndjson", *[f"a{number}" for number in range(1000)])
-    arguments = ["--topic", "orders", "--config", place["toml"], "--report", str(place["report"]), "--metrics-file", str(place["prom"])]
+    arguments = [
+        "--topic",
+        "orders",
+        "--config",
+        place["toml"],
+        "--report",
+        str(place["report"]),
+        "--metrics-file",
+        str(place["prom"]),
+    ]
     code, out, err = ended(start(TERMINATED, JOB, *arguments))
 
     assert code == 143, (out, err)
     said = json.loads(out)
-    assert (said["outcome"], said["exit_code"], said["error"]["error"], said["recorded"]) == ("interrupted", 143, "INTERRUPTED", True)
+    assert (said["outcome"], said["exit_code"], said["error"]["error"], said["recorded"]) == (
+        "interrupted",
+        143,
+        "INTERRUPTED",
+        True,
+    )
     assert [(one["step"], one["outcome"]) for one in said["steps"]] == [("append", "done"), ("merge", "interrupted")]
     assert json.loads(place["report"].read_text()) == said
     assert 'topic="orders"} 143\n' in place["prom"].read_text()

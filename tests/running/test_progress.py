@@ -32,9 +32,13 @@ COLOUR = re.compile(r"\x1b\[(?:\d+;)*(?:3[0-79]|38;[\d;]+|9[0-7])(?:;\d+)*m")
 def on_a_terminal(code: str, *arguments: str, **environment: str) -> str:
     """What a process prints, stdout and stderr, on a terminal of 100 columns."""
     ours, theirs = pty.openpty()
-    known = {name: text for name, text in os.environ.items() if name not in ("NO_COLOR", "FORCE_COLOR", "TTY_COMPATIBLE")}
+    known = {
+        name: text for name, text in os.environ.items() if name not in ("NO_COLOR", "FORCE_COLOR", "TTY_COMPATIBLE")
+    }
     settings = {**known, "PYTHONPATH": str(REPOSITORY), "TERM": "xterm-256color", "COLUMNS": "100", **environment}
-    process = subprocess.Popen([sys.executable, "-c", code, *arguments], stdin=theirs, stdout=theirs, stderr=theirs, env=settings)
+    process = subprocess.Popen(
+        [sys.executable, "-c", code, *arguments], stdin=theirs, stdout=theirs, stderr=theirs, env=settings
+    )
     os.close(theirs)
     shown = b""
     while True:
@@ -61,7 +65,9 @@ def test_a_bar_on_a_terminal() -> None:
 
 
 def test_no_bar_elsewhere() -> None:
-    found = subprocess.run([sys.executable, "-c", APPENDING], cwd=REPOSITORY, capture_output=True, text=True, check=True)
+    found = subprocess.run(
+        [sys.executable, "-c", APPENDING], cwd=REPOSITORY, capture_output=True, text=True, check=True
+    )
     assert (found.stdout, found.stderr) == ("orders: append: done\n", "")
 
 
@@ -69,21 +75,31 @@ def test_no_bar_elsewhere() -> None:
 def test_a_run_shows_its_steps(lake: Lake, tmp_path: Path) -> None:
     lake.create_topic("orders", key="STRING", value="STRING")
     toml = tmp_path / "lakelog.toml"
-    toml.write_text('root = "./lake"\n[session]\nmaster = "local[2]"\nmemory = "1g"\n[topics.orders]\nsources = ["./in"]\n')
+    toml.write_text(
+        'root = "./lake"\n[session]\nmaster = "local[2]"\nmemory = "1g"\n[topics.orders]\nsources = ["./in"]\n'
+    )
     write(tmp_path / "in", "a.ndjson", "a")
     code = f"import sys\n{COMMAND}\nsys.exit(main(sys.argv[1:]))"
     shown = on_a_terminal(code, "run", "orders", "--config", str(toml))
     for text in ("starting Spark", "orders: appending", "1 of 1 files", "orders: merging", "orders: checking"):
         assert text in shown, text
     steps = [
-        line for line in re.sub(r"\x1b\[[?\d;]*[A-Za-z]", "", shown).replace("\r", "\n").splitlines() if re.match(r"orders: \w+: ", line)
+        line
+        for line in re.sub(r"\x1b\[[?\d;]*[A-Za-z]", "", shown).replace("\r", "\n").splitlines()
+        if re.match(r"orders: \w+: ", line)
     ]
     assert [line.split(":")[1].strip() for line in steps] == ["append", "merge", "snapshot", "clean", "check"]
 
     write(tmp_path / "in", "b.ndjson", "b")
     ran, out, err = ended(start("", COMMAND, "run", "orders", "--config", str(toml), "--json"))
     assert ran == 0 and json.loads(out)["counts"]["files"] == 1
-    assert [line.split(":")[1].strip() for line in err.splitlines()] == ["append", "merge", "snapshot", "clean", "check"]
+    assert [line.split(":")[1].strip() for line in err.splitlines()] == [
+        "append",
+        "merge",
+        "snapshot",
+        "clean",
+        "check",
+    ]
     ran, out, err = ended(start("", COMMAND, "run", "orders", "--config", str(toml), "--quiet"))
     assert (ran, out, err) == (0, "", "")
 
@@ -104,7 +120,12 @@ for step in ("append", "merge"):
 """
     settings = {**os.environ, "PYTHONPATH": str(REPOSITORY)}
     process = subprocess.Popen(
-        [sys.executable, "-c", code], stdin=subprocess.PIPE, stdout=theirs, stderr=subprocess.PIPE, text=True, env=settings
+        [sys.executable, "-c", code],
+        stdin=subprocess.PIPE,
+        stdout=theirs,
+        stderr=subprocess.PIPE,
+        text=True,
+        env=settings,
     )
     os.close(theirs)
     os.close(ours)

@@ -21,15 +21,26 @@ from lakelog.sources.configured import DirectorySource
 from tests.conftest import NOON, Clock
 from tests.sources.test_sources import DAY, write
 
-SUITE = {"name": "orders.table", "expectations": [
-    {"type": "expect_rows_to_satisfy", "kwargs": {"name": "value_x", "expression": "_tombstone OR value = 'x'"}, "description": "only x"},
-]}  # fmt: skip
+SUITE = {
+    "name": "orders.table",
+    "expectations": [
+        {
+            "type": "expect_rows_to_satisfy",
+            "kwargs": {"name": "value_x", "expression": "_tombstone OR value = 'x'"},
+            "description": "only x",
+        }
+    ],
+}
 
 
 def rows(lake: Lake) -> list[dict[str, Any]]:
     """The runs of a lake; their leases lie in the same table."""
     return [
-        row.asDict() for row in tables.read(lake.spark, runs.table_of(lake.root)).filter("verb = 'run'").orderBy("started_at").collect()
+        row.asDict()
+        for row in tables.read(lake.spark, runs.table_of(lake.root))
+        .filter("verb = 'run'")
+        .orderBy("started_at")
+        .collect()
     ]
 
 
@@ -41,7 +52,12 @@ def outcomes(made: Run) -> dict[str, str]:
 def test_runs_over_several_nights(lake: Lake, clock: Clock, tmp_path: Path) -> None:
     suites = tmp_path / "expectations" / "orders"
     suites.mkdir(parents=True)
-    config = {"segment.ms": DAY, "max.snapshot.interval.ms": DAY, "max.compaction.lag.ms": 3 * DAY, "min.cleanable.dirty.ratio": 1}
+    config = {
+        "segment.ms": DAY,
+        "max.snapshot.interval.ms": DAY,
+        "max.compaction.lag.ms": 3 * DAY,
+        "min.cleanable.dirty.ratio": 1,
+    }
     topic = lake.create_topic("orders", key="STRING", value="STRING", config=config)
     source = DirectorySource(str(tmp_path / "in"))
     files = {"report": tmp_path / "run.json", "metrics": tmp_path / "lakelog.prom"}
@@ -50,7 +66,13 @@ def test_runs_over_several_nights(lake: Lake, clock: Clock, tmp_path: Path) -> N
     first = run(lake, "orders", [source], **files)  # type: ignore[arg-type]
 
     assert (first.outcome, first.exit_code, first.error, first.recorded) == ("done", 0, None, True)
-    assert outcomes(first) == {"append": "done", "merge": "done", "snapshot": "done", "clean": "nothing", "check": "skipped"}
+    assert outcomes(first) == {
+        "append": "done",
+        "merge": "done",
+        "snapshot": "done",
+        "clean": "nothing",
+        "check": "skipped",
+    }
     assert first.counts == {"files": 1, "appended": 2, "merged": 2, "inserted": 2, "snapshots": 1}
     assert (first.before["ends"], first.after["ends"], first.after["merged"]) == ({"0": 0}, {"0": 2}, {"0": 2})
     assert first.after["bronze"] == topic.status().bronze_version and first.after["silver"] == 1
@@ -62,7 +84,13 @@ def test_runs_over_several_nights(lake: Lake, clock: Clock, tmp_path: Path) -> N
 
     # Again: nothing to do. Days later the log is overdue.
     again = run(lake, "orders", [source])
-    assert outcomes(again) == {"append": "nothing", "merge": "nothing", "snapshot": "nothing", "clean": "nothing", "check": "skipped"}
+    assert outcomes(again) == {
+        "append": "nothing",
+        "merge": "nothing",
+        "snapshot": "nothing",
+        "clean": "nothing",
+        "check": "skipped",
+    }
     assert (again.configuration, again.counts) == (first.configuration, {})
     assert [again.before[name] for name in ("ends", "silver")] == [again.after[name] for name in ("ends", "silver")]
     clock.tick(5 * DAY)
@@ -81,7 +109,9 @@ def test_runs_over_several_nights(lake: Lake, clock: Clock, tmp_path: Path) -> N
     assert refused.configuration != first.configuration
     text = (tmp_path / "lakelog.prom").read_text()
     assert f'lakelog_run_exit_code{{root="{lake.root}",topic="orders"}} 3\n' in text
-    assert f'last_success_timestamp_seconds{{root="{lake.root}",topic="orders"}} {(NOON + 2 * DAY) / 1000:.15g}\n' in text
+    assert (
+        f'last_success_timestamp_seconds{{root="{lake.root}",topic="orders"}} {(NOON + 2 * DAY) / 1000:.15g}\n' in text
+    )
 
     # A refusal of a source stops everything behind it.
     write(tmp_path / "in", "1.ndjson", "changed")
@@ -92,7 +122,11 @@ def test_runs_over_several_nights(lake: Lake, clock: Clock, tmp_path: Path) -> N
     (tmp_path / "in" / "4.ndjson").write_text("{")
     write(tmp_path / "in", "1.ndjson", "a", "b")
     stopped = run(lake, "orders", [DirectorySource(str(tmp_path / "other")), source])
-    assert (outcomes(stopped), stopped.exit_code, stopped.counts) == ({"append": "failed"}, 2, {"files": 1, "appended": 1})
+    assert (outcomes(stopped), stopped.exit_code, stopped.counts) == (
+        {"append": "failed"},
+        2,
+        {"files": 1, "appended": 1},
+    )
     assert topic.latest().filter("key = 'd'").count() == 0
     missing = run(lake, "nothing")
     assert (missing.exit_code, missing.steps, missing.recorded) == (5, [], True)
@@ -106,7 +140,9 @@ def test_runs_over_several_nights(lake: Lake, clock: Clock, tmp_path: Path) -> N
     assert {**said, "recorded": True} == refused.to_dict()
 
 
-@pytest.mark.parametrize(("broken", "name", "rules"), [("passed", "GATE_FAILED", ["positive"]), ("broken", "GATE_BROKEN", ["usual"])])
+@pytest.mark.parametrize(
+    ("broken", "name", "rules"), [("passed", "GATE_FAILED", ["positive"]), ("broken", "GATE_BROKEN", ["usual"])]
+)
 def test_the_error_of_an_audit_names_the_rules_that_stop_it(
     broken: str, name: str, rules: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -118,7 +154,9 @@ def test_the_error_of_an_audit_names_the_rules_that_stop_it(
         Finding("usual", "expect_rows_to_satisfy", "warning", broken, "", "no such column"),
         Finding("small", "expect_rows_to_satisfy", "warning", "failed", "", "2 of 2 break it"),
     ]
-    said = Verdict("f" * 32, "orders", "table", judgement.outcome(found), found, "d" * 64, datetime.datetime(2026, 5, 6), 7)
+    said = Verdict(
+        "f" * 32, "orders", "table", judgement.outcome(found), found, "d" * 64, datetime.datetime(2026, 5, 6), 7
+    )
     monkeypatch.setattr(steps.folder, "gating", lambda log, door: door)
     topic: Any = SimpleNamespace(name="orders", log=None, check=lambda: said)
     made = steps.check(steps.Work(topic, []), lambda done, of: None)
@@ -128,7 +166,9 @@ def test_the_error_of_an_audit_names_the_rules_that_stop_it(
     assert (made.report, rules[0] in str(made.error)) == (said.to_dict(), True)
 
 
-def test_a_row_that_cannot_be_written_hides_nothing(lake: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_row_that_cannot_be_written_hides_nothing(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     lake.create_topic("orders", key="STRING", value="STRING")
 
     def broken(*given: object) -> None:
@@ -203,7 +243,9 @@ def test_one_run_of_a_topic_at_a_time(lake: Lake, clock: Clock, monkeypatch: pyt
     clock.tick(lease.LEASE_MS)
     assert run(lake, "orders").lease == 4
     here = lease.Holder.here()
-    monkeypatch.setattr(lease.Holder, "here", classmethod(lambda kind: kind(here.host, here.pid, here.machine, "another start")))
+    monkeypatch.setattr(
+        lease.Holder, "here", classmethod(lambda kind: kind(here.host, here.pid, here.machine, "another start"))
+    )
     lost = lease.acquire(lake, "orders", "killed")
     monkeypatch.undo()
     with pytest.raises(Conflict) as elsewhere:
@@ -237,7 +279,9 @@ def test_a_snapshot_that_was_due_and_failed_and_a_damaged_clean(
     from lakelog.cleaning import dropping
     from lakelog.snapshots import registry, take
 
-    topic = lake.create_topic("orders", key="STRING", value="STRING", config={"max.snapshot.interval.ms": DAY, "segment.ms": DAY})
+    topic = lake.create_topic(
+        "orders", key="STRING", value="STRING", config={"max.snapshot.interval.ms": DAY, "segment.ms": DAY}
+    )
     topic.append([{"key": "a", "value": "1"}, {"key": "a", "value": "2"}])
     clock.tick(2 * DAY)
 
@@ -268,7 +312,9 @@ def test_a_snapshot_that_was_due_and_failed_and_a_damaged_clean(
     assert take.overdue(topic.log, now=clock.now + 2 * DAY) is None
 
 
-def test_a_signal_after_the_last_step_changes_nothing(lake: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_signal_after_the_last_step_changes_nothing(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     import os
     import signal
 

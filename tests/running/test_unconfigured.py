@@ -33,11 +33,16 @@ def test_what_was_looked_for_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyP
     toml.write_text('root = "./lake"\n[topics.oders]\nsources = ["./in"]\n[topics.empty]\n')
     settings = load(environment={})
     mistyped = settings.lookup("orders")
-    assert (mistyped.file, mistyped.missing) == (str(toml), f"{toml} was read, and has no [topics.orders]. Did you mean oders?")
+    assert (mistyped.file, mistyped.missing) == (
+        str(toml),
+        f"{toml} was read, and has no [topics.orders]. Did you mean oders?",
+    )
     assert [settings.lookup(name).missing for name in ("oders", "empty")] == [None, None], "that there are none is said"
 
     lake: Any = SimpleNamespace(topics=lambda: ["empty", "orders"])
-    assert settings.unknown_topics(lake) == [f"{toml}: there is no topic oders in {tmp_path}/lake. Did you mean orders?"]
+    assert settings.unknown_topics(lake) == [
+        f"{toml}: there is no topic oders in {tmp_path}/lake. Did you mean orders?"
+    ]
 
     def missing() -> list[str]:
         raise NotFound("not a lake")
@@ -51,7 +56,8 @@ def test_what_was_taken_before_is_named() -> None:
     unconfigured.refuse("orders", [], "no lakelog.toml was found in /x or above.")
     taken = ["directory /in", "kafka a", "kafka b", "kafka c"]
     with pytest.raises(
-        InvalidConfig, match=r"directory /in, kafka a, kafka b and 1 more\. no lakelog\.toml was found in /x or above\. "
+        InvalidConfig,
+        match=r"directory /in, kafka a, kafka b and 1 more\. no lakelog\.toml was found in /x or above\. ",
     ) as refused:
         unconfigured.refuse("orders", taken, "no lakelog.toml was found in /x or above.")
     assert refused.value.details["taken"] == taken
@@ -66,7 +72,9 @@ def test_what_was_taken_before_is_named() -> None:
         ([], None, None),
     ],
 )
-def test_the_first_step_asks_the_log(monkeypatch: pytest.MonkeyPatch, known: list[str], mirror: str | None, named: str | None) -> None:
+def test_the_first_step_asks_the_log(
+    monkeypatch: pytest.MonkeyPatch, known: list[str], mirror: str | None, named: str | None
+) -> None:
     tail = SimpleNamespace(state=SimpleNamespace(mirror=mirror))
     monkeypatch.setattr(unconfigured, "log_end", lambda log: SimpleNamespace(tails={0: tail}))
     monkeypatch.setattr(ledger, "sources", lambda log: known)
@@ -86,7 +94,11 @@ def test_the_first_step_asks_the_log(monkeypatch: pytest.MonkeyPatch, known: lis
 
 @pytest.mark.long
 def test_a_run_without_the_sources_of_before_is_refused(
-    lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    lake: Lake,
+    cli: Callable[..., Answer],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     lake.create_topic("orders", key="STRING", value="STRING")
     toml, elsewhere = tmp_path / "lakelog.toml", tmp_path / "elsewhere"
@@ -101,7 +113,11 @@ def test_a_run_without_the_sources_of_before_is_refused(
     toml.write_text('root = "./lake"\n[topics.oders]\nsources = ["./in"]\n')
     answer = cli("run orders --json --quiet")
     said = json.loads(answer.out)
-    assert (answer.code, said["error"]["error"], [one["outcome"] for one in said["steps"]]) == (2, "INVALID_CONFIG", ["failed"])
+    assert (answer.code, said["error"]["error"], [one["outcome"] for one in said["steps"]]) == (
+        2,
+        "INVALID_CONFIG",
+        ["failed"],
+    )
     for part in (f"directory {tmp_path}/in", f"{toml} was read", "Did you mean oders?", "sources = []"):
         assert part in said["error"]["message"], part
     assert f"Warning: {toml}: there is no topic oders in {lake.root}. Did you mean orders?" in answer.err

@@ -31,7 +31,10 @@ def test_a_latest_table_from_before_the_log_begins_is_damaged(lake: Lake) -> Non
     put(orders, d="1")
     lake.spark.sql(f"RESTORE TABLE {orders.silver.sql()} TO VERSION AS OF {early}").collect()
     before = versions(lake.root, "t")
-    with pytest.raises(Damaged, match=r"silver holds partition 0 up to offset 1, but the log begins from offset 3 on.*Restore the topic"):
+    with pytest.raises(
+        Damaged,
+        match=r"silver holds partition 0 up to offset 1, but the log begins from offset 3 on.*Restore the topic",
+    ):
         orders.merge()
     assert versions(lake.root, "t") == before
     orders.restore("s", log="keep")
@@ -55,7 +58,12 @@ def test_a_snapshot_whose_table_was_lost_is_not_taken_for_another_state(lake: La
         orders.merge()
     before = versions(lake.root, "t")
     shown = lambda: lake.sql("SELECT * FROM t", at="good").collect()  # noqa: E731
-    for verb in (lambda: orders.latest("good").collect(), shown, lambda: orders.restore("good"), lambda: orders.truncate("good")):
+    for verb in (
+        lambda: orders.latest("good").collect(),
+        shown,
+        lambda: orders.restore("good"),
+        lambda: orders.truncate("good"),
+    ):
         with pytest.raises(NotFound, match="the snapshot good is lost") as error:
             verb()
         assert error.value.name == "SNAPSHOT_NOT_FOUND"
@@ -105,7 +113,9 @@ def test_an_epoch_is_never_given_a_second_time(lake: Lake, how: str) -> None:
     lake.spark.sql(f"RESTORE TABLE {orders.bronze.sql()} TO VERSION AS OF {version}").collect()
     assert (orders.repair() if how == "repair" else orders.restore("later")).epoch == 2
     put(orders, y="of epoch 2")
-    assert orders.validate(there).answer == "SNAPSHOT", "what it read at offset 1 is another record than the log has there"
+    assert orders.validate(there).answer == "SNAPSHOT", (
+        "what it read at offset 1 is another record than the log has there"
+    )
     with pytest.raises(FencedEpoch):
         orders.append([{"key": "z", "value": "1"}], epoch=1)
 

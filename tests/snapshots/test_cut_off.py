@@ -76,7 +76,9 @@ def template(spark: SparkSession, folder: Path, name: str) -> Path:
     return folder / "template"
 
 
-def gone_on(spark: SparkSession, folder: Path, name: str, step: int, other_first: bool, patch: pytest.MonkeyPatch) -> str | None:
+def gone_on(
+    spark: SparkSession, folder: Path, name: str, step: int, other_first: bool, patch: pytest.MonkeyPatch
+) -> str | None:
     """Cut an operation off before a step, go on by the same call or by another verb first, and tell what is wrong then."""
     copy = shutil.copytree(folder / "template", folder / str(step))
     run(Lake(spark, str(copy), clock=lambda: NOON), name, step, patch)

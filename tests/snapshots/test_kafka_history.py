@@ -14,7 +14,9 @@ if TYPE_CHECKING:
     from lakelog import Lake
 
 
-@pytest.mark.parametrize("repository", [pytest.param("kafka", marks=pytest.mark.long), pytest.param("requests", marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    "repository", [pytest.param("kafka", marks=pytest.mark.long), pytest.param("requests", marks=pytest.mark.soak)]
+)
 def test_a_snapshot_at_each_point_of_a_history_is_gits_tree(repository: str, lake: Lake, tmp_path: Path) -> None:
     history = _history(repository)
     topic = lake.create_topic("history", **TYPES)
@@ -45,7 +47,9 @@ def test_a_snapshot_at_each_point_of_a_history_is_gits_tree(repository: str, lak
     wanted |= {key: ("removed", blob, None) for key, blob in first.items() if key not in last}
     wanted |= {key: ("changed", blob, last[key]) for key, blob in first.items() if last.get(key, blob) != blob}
     assert blobs == wanted
-    assert {both[0] for key, both in shown.items() if key not in blobs} <= {"changed"}, "another commit or mode, the same content"
+    assert {both[0] for key, both in shown.items() if key not in blobs} <= {"changed"}, (
+        "another commit or mode, the same content"
+    )
 
     topic.restore("point-1", log="keep")
     assert _trees(topic)[0] == first

@@ -34,7 +34,9 @@ if TYPE_CHECKING:
 
 def data_files(topic: Topic) -> set[str]:
     """Silver's data files, live and old."""
-    return {str(path.name) for path in Path(topic.silver.path or "").rglob("*.parquet") if "_delta_log" not in path.parts}
+    return {
+        str(path.name) for path in Path(topic.silver.path or "").rglob("*.parquet") if "_delta_log" not in path.parts
+    }
 
 
 def aged(lake: Lake, clock: Clock, days: int, *, checkpoints: bool = False) -> Lake:
@@ -52,11 +54,15 @@ def aged(lake: Lake, clock: Clock, days: int, *, checkpoints: bool = False) -> L
             seen = path.stat().st_mtime - days * 86_400
             if path.suffix == ".json" and path.parent.name == "_delta_log":
                 text = re.sub(
-                    r'"deletionTimestamp":(\d+)', lambda found: f'"deletionTimestamp":{int(found[1]) - days * DAY}', path.read_text()
+                    r'"deletionTimestamp":(\d+)',
+                    lambda found: f'"deletionTimestamp":{int(found[1]) - days * DAY}',
+                    path.read_text(),
                 )
                 path.write_text(text)
             os.utime(path, (seen, seen))
-        assert checkpoints or not any(name.endswith(".checkpoint.parquet") for name in names), "removals stand in checkpoints too"
+        assert checkpoints or not any(name.endswith(".checkpoint.parquet") for name in names), (
+            "removals stand in checkpoints too"
+        )
     return Lake(lake.spark, str(later), clock=clock)
 
 
@@ -64,7 +70,9 @@ def live_files(topic: Topic, first: int) -> set[str]:
     """The data files that silver's versions from ``first`` on are made of."""
     last = version_of(Path(topic.silver.path or ""))
     return {
-        Path(uri).name for version in range(first, last + 1) for uri in DeltaTable(topic.silver.path or "", version=version).file_uris()
+        Path(uri).name
+        for version in range(first, last + 1)
+        for uri in DeltaTable(topic.silver.path or "", version=version).file_uris()
     }
 
 
@@ -91,10 +99,14 @@ def test_removed_files_are_needed_for_as_long_as_a_version_is_old_and_is_kept_on
     assert needed() == needed(entry(3, now + 60 * DAY, copy="snapshot_1")) == 0
     assert needed(entry(3, now + 60 * DAY - SLACK_MS)) == 90 * DAY, "in whole days, and time for a restore to end"
     assert needed(entry(3, now + 60 * DAY - SLACK_MS + 1)) == needed(entry(3, now + 60 * DAY)) == 91 * DAY
-    assert needed(entry(3, now - 20 * DAY)) == needed(entry(3, None)) == 31 * DAY, "its time is over, and nobody has removed it"
+    assert needed(entry(3, now - 20 * DAY)) == needed(entry(3, None)) == 31 * DAY, (
+        "its time is over, and nobody has removed it"
+    )
     assert needed(entry(9, now + 60 * DAY)) == 61 * DAY, "a version that is made just now has no age"
     assert (
-        needed(entry(4, now + 60 * DAY), entry(3, now + 9 * DAY)) == 66 * DAY == needed(entry(3, now + 9 * DAY), entry(4, now + 60 * DAY))
+        needed(entry(4, now + 60 * DAY), entry(3, now + 9 * DAY))
+        == 66 * DAY
+        == needed(entry(3, now + 9 * DAY), entry(4, now + 60 * DAY))
     )
     assert needed(entry(3, now + silver.AGES_MS)) == silver.AGES_MS
 
@@ -151,7 +163,9 @@ def test_what_is_kept_outlives_vacuum_and_what_is_not_is_gone(lake: Lake, clock:
     before, newest = data_files(orders), version_of(Path(orders.silver.path or ""))
     done = orders.maintain()
     assert sorted(done.expired) == ["0@2,0", "brief"]
-    assert sorted(done.promoted) == ["0@4,0", "kept"], "what outlives the retention gets a table of its own; the newest stays in any case"
+    assert sorted(done.promoted) == ["0@4,0", "kept"], (
+        "what outlives the retention gets a table of its own; the newest stays in any case"
+    )
     assert data_files(orders) == live_files(orders, newest), "of silver itself nothing older than its retention is left"
     assert not before <= data_files(orders)
     assert retentions(orders) == ["interval 86400 seconds"] * 2
@@ -180,11 +194,15 @@ def test_what_is_kept_outlives_vacuum_and_what_is_not_is_gone(lake: Lake, clock:
     orders.delete_snapshot("kept")
     assert len(copies()) == 2
     done = orders.maintain()
-    assert (done.expired, len(done.dropped), copies()) == (["0@4,0"], 2, []), "that one is old, and not on the history since the restore"
+    assert (done.expired, len(done.dropped), copies()) == (["0@4,0"], 2, []), (
+        "that one is old, and not on the history since the restore"
+    )
 
 
 @pytest.mark.long
-def test_a_restore_to_a_state_of_a_shorter_retention_loses_no_commit_that_a_kept_snapshot_needs(lake: Lake, clock: Clock) -> None:
+def test_a_restore_to_a_state_of_a_shorter_retention_loses_no_commit_that_a_kept_snapshot_needs(
+    lake: Lake, clock: Clock
+) -> None:
     """Delta removes the commits before an old checkpoint when it writes another one, by the retention that the table has then."""
     orders = topic(lake, **{"snapshot.retention.ms": DAY})
     put(orders, a="1")
@@ -229,7 +247,9 @@ def test_where_rows_are_written_anew_columns_and_types_are_those_that_the_topic_
 
 
 @pytest.mark.soak
-def test_a_restore_rewrites_no_rows_where_nothing_that_is_kept_is_older_than_the_retention_of_the_state(lake: Lake) -> None:
+def test_a_restore_rewrites_no_rows_where_nothing_that_is_kept_is_older_than_the_retention_of_the_state(
+    lake: Lake,
+) -> None:
     orders = topic(lake)
     put(orders, a="1")
     orders.snapshot("kept", keep="90 days")
@@ -286,11 +306,20 @@ def test_the_retention_that_a_version_had_is_what_the_history_says_or_none() -> 
         ("SOMETHING NEW", {}),
         ("OPTIMIZE", {}),
     ]
-    history = [Row(version=version, operation=one, operationParameters=said) for version, (one, said) in enumerate(told)][::-1]
+    history = [
+        Row(version=version, operation=one, operationParameters=said) for version, (one, said) in enumerate(told)
+    ][::-1]
     now = json.loads(stated(7)["properties"])
     days = [silver.retention_at(history, version, now) // DAY for version in range(len(told))]
     assert days == [1, 1, 91, 91, 1, 2, 0, 3, 0, 5, 7, 7], "of what nobody knows only the present is known"
     later = history[:-5]
-    assert [silver.retention_at(later, version, now) // DAY for version in (4, 5, 11)] == [0, 2, 7], "what is before is not told any more"
+    assert [silver.retention_at(later, version, now) // DAY for version in (4, 5, 11)] == [0, 2, 7], (
+        "what is before is not told any more"
+    )
     restored = [Row(version=12, operation="RESTORE", operationParameters={"version": "4"}), *later]
-    assert silver.retention_at([Row(version=13, operation="SET TBLPROPERTIES", operationParameters=stated(8)), *restored], 12, now) == 0
+    assert (
+        silver.retention_at(
+            [Row(version=13, operation="SET TBLPROPERTIES", operationParameters=stated(8)), *restored], 12, now
+        )
+        == 0
+    )

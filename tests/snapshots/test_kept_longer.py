@@ -22,7 +22,9 @@ def extended(lake: Lake, version: int | None, keep: str = "90 days") -> datetime
 
 
 @pytest.mark.long
-def test_a_snapshot_that_was_kept_longer_meanwhile_does_not_expire(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_snapshot_that_was_kept_longer_meanwhile_does_not_expire(
+    lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
     orders = topic(lake)
     put(orders, a="1")
     good = orders.snapshot("good", keep="1 minute")

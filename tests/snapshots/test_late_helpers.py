@@ -17,7 +17,9 @@ if TYPE_CHECKING:
 
 
 @pytest.mark.soak
-def test_records_appended_after_the_restore_are_not_copied_into_the_quarantine(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_records_appended_after_the_restore_are_not_copied_into_the_quarantine(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     orders = topic(lake)
     put(orders, a="1")
     orders.snapshot("s")

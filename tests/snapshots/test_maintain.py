@@ -33,10 +33,19 @@ def test_runs_of_many_nights_are_written_together_and_tell_the_same(lake: Lake) 
     for night in range(RUNS):
         time = datetime.datetime(2026, 1, 1, tzinfo=datetime.timezone.utc) + datetime.timedelta(days=night)
         row = {
-            "started_at": time, "ended_at": time, "run_id": f"run{night}", "verb": "run", "topic": "t", "error": None,
+            "started_at": time,
+            "ended_at": time,
+            "run_id": f"run{night}",
+            "verb": "run",
+            "topic": "t",
+            "error": None,
             "report": json.dumps({"night": night}),
-        }  # fmt: skip
-        write_deltalake(path, pyarrow.Table.from_pylist([row], schema=pyarrow.schema(DeltaTable(path).schema().to_arrow())), mode="append")
+        }
+        write_deltalake(
+            path,
+            pyarrow.Table.from_pylist([row], schema=pyarrow.schema(DeltaTable(path).schema().to_arrow())),
+            mode="append",
+        )
     before = sorted(DeltaTable(path).to_pyarrow_table().to_pylist(), key=str)
     assert len(before) == RUNS
 

@@ -31,7 +31,10 @@ def with_later(lake: Lake) -> Topic:
 def test_readers_go_back_to_a_hole_unless_a_snapshot_holds_what_is_missing(lake: Lake) -> None:
     orders = with_later(lake)
     behind = replace(orders.position(), offsets={0: 3, 1: 0})
-    for offset, more, keys, answer in ((3, "e", "abcde", ("VALID", None)), (6, "fg", "abcdef", ("DIVERGING", {0: 6, 1: 0}))):
+    for offset, more, keys, answer in (
+        (3, "e", "abcde", ("VALID", None)),
+        (6, "fg", "abcdef", ("DIVERGING", {0: 6, 1: 0})),
+    ):
         for key in more:
             put(orders, **{key: "1"})
         orders.merge()
@@ -39,7 +42,10 @@ def test_readers_go_back_to_a_hole_unless_a_snapshot_holds_what_is_missing(lake:
         delete(orders, f"offset = {offset} AND control IS NULL")
         assert any("snapshot later" in done for done in orders.repair().done)
         found = orders.validate(reader)
-        assert (live(orders), found.answer, found.position and found.position.offsets) == (dict.fromkeys(keys, "1"), *answer)
+        assert (live(orders), found.answer, found.position and found.position.offsets) == (
+            dict.fromkeys(keys, "1"),
+            *answer,
+        )
         assert orders.validate(behind).snapshot == "later", "the log does not give it d any more"
         assert (orders.verify().problems, orders.repair().done) == ([], [])
 
@@ -58,7 +64,9 @@ def test_an_operation_that_is_open_is_finished_on_a_log_that_lacks_what_a_snapsh
 
 
 @pytest.mark.soak
-def test_readers_at_the_beginning_of_a_partition_that_was_never_cut_load_the_snapshot_that_holds_what_is_missing(lake: Lake) -> None:
+def test_readers_at_the_beginning_of_a_partition_that_was_never_cut_load_the_snapshot_that_holds_what_is_missing(
+    lake: Lake,
+) -> None:
     orders = truncated(lake)
     orders.append([{"key": key, "value": "1", "partition": 1} for key in "pq"])
     orders.snapshot("later")
@@ -66,7 +74,9 @@ def test_readers_at_the_beginning_of_a_partition_that_was_never_cut_load_the_sna
     orders.merge()
     reader = replace(orders.position(), offsets={0: 3, 1: 0})
     assert orders.validate(reader).answer == "VALID"
-    lake.spark.sql(f"DELETE FROM {orders.bronze.sql()} WHERE partition = 1 AND offset = 0 AND control IS NULL").collect()
+    lake.spark.sql(
+        f"DELETE FROM {orders.bronze.sql()} WHERE partition = 1 AND offset = 0 AND control IS NULL"
+    ).collect()
     orders.repair()
     assert (orders.validate(reader).answer, orders.validate(reader).snapshot) == ("SNAPSHOT", "later")
     with pytest.raises(OffsetOutOfRange, match="records below 2 are missing from it"):
@@ -127,7 +137,9 @@ def test_a_restore_ends_what_was_deleted_by_hand(lake: Lake, where: str, to: int
     orders.merge()
     found.append(newest_version(lake.spark, orders.silver))
     delete(orders, where)
-    with pytest.raises(LogIncomplete, match="Restore the topic to a snapshot or an earlier version of silver, with the log truncated"):
+    with pytest.raises(
+        LogIncomplete, match="Restore the topic to a snapshot or an earlier version of silver, with the log truncated"
+    ):
         orders.repair()
     with pytest.raises(Damaged, match="another writer changed the log"):
         orders.restore(found[to], log="keep")
@@ -178,7 +190,10 @@ def test_what_is_missing_below_what_was_cleaned_is_known_by_the_latest_table(lak
     whole.merge()
     for offset in (1, 2):
         delete(whole, f"offset = {offset} AND control IS NULL")
-        assert f"records are missing from offset {offset} of partition 0 on: the latest table is without them" in whole.repair().done
+        assert (
+            f"records are missing from offset {offset} of partition 0 on: the latest table is without them"
+            in whole.repair().done
+        )
     assert (live(whole), whole.verify().problems) == (dict.fromkeys("ad", "1"), [])
 
 
@@ -193,7 +208,10 @@ def test_an_operation_that_is_open_is_finished_on_a_log_that_lacks_what_only_the
     back(orders, intent_of(orders))
     delete(orders, "offset = 3 AND control IS NULL")
     assert "records are missing from partition 0; the latest table was left as it is" in orders.repair().done
-    assert (live(orders), [orders.validate(reader).answer for reader in readers]) == (dict.fromkeys("abcde", "1"), ["VALID", "SNAPSHOT"])
+    assert (live(orders), [orders.validate(reader).answer for reader in readers]) == (
+        dict.fromkeys("abcde", "1"),
+        ["VALID", "SNAPSHOT"],
+    )
     put(orders, g="1")
     assert (orders.merge().inserted, orders.repair().problems) == (1, [])
 
@@ -204,7 +222,9 @@ def test_a_log_whose_state_was_deleted_by_hand_is_brought_back_by_a_restore_of_i
     version = version_of(orders)
     delete(orders, "offset < 1")
     for verb in (orders.repair, lambda: orders.restore("s"), lambda: put(orders, z="1")):
-        with pytest.raises(Damaged, match=f"another writer changed the log: version {version + 1} .*RESTORE to version {version}"):
+        with pytest.raises(
+            Damaged, match=f"another writer changed the log: version {version + 1} .*RESTORE to version {version}"
+        ):
             verb()
     back(orders, version)
     assert (orders.repair().problems, live(orders)) == ([], dict.fromkeys("abc", "1"))

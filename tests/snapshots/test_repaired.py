@@ -52,7 +52,11 @@ def version_of(orders: Topic) -> int:
 
 def intent_of(orders: Topic, kind: str = "intent") -> int:
     """The version of the newest commit that began an operation."""
-    return next(int(row["version"]) for row in tables.history(orders.spark, orders.bronze, 1000) if noted(row).get("lakelog") == kind)
+    return next(
+        int(row["version"])
+        for row in tables.history(orders.spark, orders.bronze, 1000)
+        if noted(row).get("lakelog") == kind
+    )
 
 
 @made_once
@@ -125,7 +129,9 @@ def test_a_repair_says_what_it_cannot_keep(lake: Lake, clock: Clock) -> None:
 
 
 @pytest.mark.long
-def test_a_truncated_log_that_was_restored_by_hand_is_repaired_from_a_snapshot(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_truncated_log_that_was_restored_by_hand_is_repaired_from_a_snapshot(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     orders = truncated(lake)
     put(orders, d="1")
     version = version_of(orders)
@@ -137,7 +143,8 @@ def test_a_truncated_log_that_was_restored_by_hand_is_repaired_from_a_snapshot(l
     repaired = orders.repair()
     assert (repaired.epoch, repaired.ends) == (1, {0: 4, 1: 0})
     assert (
-        repaired.done[-1] == "the latest table was brought back to the snapshot s, and the 2 offsets of the log behind it were merged again"
+        repaired.done[-1]
+        == "the latest table was brought back to the snapshot s, and the 2 offsets of the log behind it were merged again"
     )
     assert (live(orders), orders.verify().problems) == (dict.fromkeys("abcd", "1"), [])
     assert (put(orders, f="1"), orders.merge().inserted, orders.repair().done) == (None, 1, [])
@@ -192,7 +199,9 @@ def test_a_log_that_was_restored_into_a_truncation_begins_a_new_epoch_before_tha
         "the operation truncate, which was begun, was finished",
     ]
     put(orders, e="1")
-    assert orders.validate(reader).answer == "DIVERGING", "what it read at offset 3 is another record than the log has there"
+    assert orders.validate(reader).answer == "DIVERGING", (
+        "what it read at offset 3 is another record than the log has there"
+    )
     orders.merge()
     assert (live(orders), orders.status().intent, orders.verify().problems) == (dict.fromkeys("abce", "1"), None, [])
     assert orders.repair().done == []
@@ -244,7 +253,11 @@ def restore_cut_off(orders: Topic, monkeypatch: pytest.MonkeyPatch, to: str, **h
 
     def files(name: str) -> set[str]:
         version = orders.describe_snapshot(name).version
-        return set(orders.spark.sql(f"SELECT * FROM {orders.silver.sql()} VERSION AS OF {version}").filter("bucket >= 0").inputFiles())
+        return set(
+            orders.spark.sql(f"SELECT * FROM {orders.silver.sql()} VERSION AS OF {version}")
+            .filter("bucket >= 0")
+            .inputFiles()
+        )
 
     gone = files(to) - (files("s") if to != "s" else set())
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
@@ -257,7 +270,9 @@ def restore_cut_off(orders: Topic, monkeypatch: pytest.MonkeyPatch, to: str, **h
 
 @pytest.mark.long
 @pytest.mark.parametrize(("how", "keys"), [("truncate", "ab"), ("keep", "abc")])
-def test_a_restore_whose_snapshot_is_gone_is_given_up(lake: Lake, monkeypatch: pytest.MonkeyPatch, how: str, keys: str) -> None:
+def test_a_restore_whose_snapshot_is_gone_is_given_up(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch, how: str, keys: str
+) -> None:
     orders = topic(lake)
     put(orders, a="1", b="1")
     orders.snapshot("s")
@@ -269,7 +284,10 @@ def test_a_restore_whose_snapshot_is_gone_is_given_up(lake: Lake, monkeypatch: p
             verb()
     repaired = orders.repair()
     assert repaired.epoch == (1 if how == "truncate" else 0)
-    assert repaired.done == ["the restore that was begun was given up: the log stays as it is", "the latest table was computed anew"]
+    assert repaired.done == [
+        "the restore that was begun was given up: the log stays as it is",
+        "the latest table was computed anew",
+    ]
     assert (sorted(live(orders)), orders.status().intent, orders.verify().problems) == (sorted(keys), None, [])
     put(orders, x="1")
     assert orders.merge().inserted == 1

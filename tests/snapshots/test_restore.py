@@ -22,14 +22,21 @@ if TYPE_CHECKING:
 def aside(topic: Topic) -> list[tuple[Any, ...]]:
     """What the quarantine holds: (partition, offset, epoch, key, value, tombstone, reason)."""
     rows = topic.quarantined().orderBy("epoch", "partition", "offset").collect()
-    return [tuple(row[name] for name in ("partition", "offset", "epoch", "key", "value", "tombstone", "reason")) for row in rows]
+    return [
+        tuple(row[name] for name in ("partition", "offset", "epoch", "key", "value", "tombstone", "reason"))
+        for row in rows
+    ]
 
 
 def test_a_restore_cuts_the_log_and_keeps_what_leaves_it(lake: Lake) -> None:
     orders = topic(lake)
-    orders.append([{"key": "a", "value": "1", "partition": 0}, {"key": "b", "value": "1", "partition": 1}], token="first")
+    orders.append(
+        [{"key": "a", "value": "1", "partition": 0}, {"key": "b", "value": "1", "partition": 1}], token="first"
+    )
     good = orders.snapshot("good", keep="90 days")
-    orders.append([{"key": "a", "value": "2", "partition": 0}, {"key": "b", "value": None, "partition": 1}], token="second")
+    orders.append(
+        [{"key": "a", "value": "2", "partition": 0}, {"key": "b", "value": None, "partition": 1}], token="second"
+    )
     orders.snapshot()
     orders.append([{"key": "c", "value": "1", "partition": 1}])
     silver = orders.status().silver_version
@@ -47,19 +54,27 @@ def test_a_restore_cuts_the_log_and_keeps_what_leaves_it(lake: Lake) -> None:
     assert live(orders) == live(orders, "good") == {"a": "1", "b": "1"}
     assert (orders.ends(), orders.status().epoch, orders.status().unmerged_records) == ({0: 1, 1: 1}, 1, 0)
     assert aside(orders) == [
-        (0, 1, 0, "a", "2", False, "RESTORED"), (1, 1, 0, "b", None, True, "RESTORED"), (1, 2, 0, "c", "1", False, "RESTORED"),
-    ]  # fmt: skip
+        (0, 1, 0, "a", "2", False, "RESTORED"),
+        (1, 1, 0, "b", None, True, "RESTORED"),
+        (1, 2, 0, "c", "1", False, "RESTORED"),
+    ]
     assert orders.verify().problems == []
     assert live(orders, silver) == {"a": "2"}, "other versions stay readable"
     assert [one.id for one in orders.snapshots()] == ["0@1,1", "0@2,2"]
     stored = table_properties.read(lake.spark, orders.silver) or {}
-    assert stored["delta.deletedFileRetentionDuration"] == f"interval {91 * DAY // 1000} seconds", "RESTORE had set it back"
+    assert stored["delta.deletedFileRetentionDuration"] == f"interval {91 * DAY // 1000} seconds", (
+        "RESTORE had set it back"
+    )
 
     with pytest.raises(FencedEpoch):
         orders.append([{"key": "x", "value": "1"}], epoch=0)
     # A token of records that are in the log is known, one of records that left it is not.
-    assert orders.append([{"key": "a", "value": "1", "partition": 0}, {"key": "b", "value": "1", "partition": 1}], token="first").repeated
-    again = orders.append([{"key": "a", "value": "2", "partition": 0}, {"key": "b", "value": None, "partition": 1}], token="second")
+    assert orders.append(
+        [{"key": "a", "value": "1", "partition": 0}, {"key": "b", "value": "1", "partition": 1}], token="first"
+    ).repeated
+    again = orders.append(
+        [{"key": "a", "value": "2", "partition": 0}, {"key": "b", "value": None, "partition": 1}], token="second"
+    )
     assert (again.repeated, again.offsets) == (False, {0: (1, 2), 1: (1, 2)})
     assert orders.merge(max_records=1).records in (1, 2)
     orders.merge()
@@ -124,7 +139,10 @@ def test_keep_rewinds_the_table_and_the_next_merge_replays_the_log(lake: Lake) -
     back = orders.restore("late")
     assert (back.replay, back.replay_records) == ({}, 0)
     assert (back.anew, back.ends, back.epoch) == ([0], {0: 5, 1: 0}, 2)
-    assert (live(orders), [part.log_start_offset for part in orders.status().partitions]) == ({"b": "2", "c": "1"}, [5, 0])
+    assert (live(orders), [part.log_start_offset for part in orders.status().partitions]) == (
+        {"b": "2", "c": "1"},
+        [5, 0],
+    )
     put(orders, e="1")
     orders.merge()
     assert live(orders) == {"b": "2", "c": "1", "e": "1"}
@@ -140,7 +158,9 @@ def test_what_cannot_be_restored_is_refused_and_nothing_is_written(lake: Lake) -
     orders.merge()
     orders.configure({"compaction.strategy": "offset"})
     before = versions(lake.root, "t")
-    with pytest.raises(Refused, match=r"made under the rule timestamp, the topic now says offset: .* Configure the topic") as changed:
+    with pytest.raises(
+        Refused, match=r"made under the rule timestamp, the topic now says offset: .* Configure the topic"
+    ) as changed:
         orders.restore("s")
     assert changed.value.name == "RULE_CHANGED"
     for to in ("nosuch", 77, "2001-01-01"):
@@ -219,7 +239,9 @@ def test_whoever_writes_next_finishes_a_restore_and_a_merge_that_knew_the_table_
     known = progress(orders.log)
     version = versions(lake.root, "t")["bronze"] - 1
     put(other, b="1")
-    late, _ = upsert.merge(orders.log, known, {0: LogPlace(2, 0, "x"), 1: LogPlace(0, 0, None)}, bronze_version=version, now=0)
+    late, _ = upsert.merge(
+        orders.log, known, {0: LogPlace(2, 0, "x"), 1: LogPlace(0, 0, None)}, bronze_version=version, now=0
+    )
     assert late is None, "its gate does not find the control rows that it read"
     other.merge()
     assert (live(other), other.status().epoch, other.ends()) == ({"a": "1", "b": "1"}, 1, {0: 2, 1: 0})

@@ -29,7 +29,11 @@ DAY = 86_400_000
 def topic(lake: Lake, **config: Any) -> Topic:
     """A topic of two partitions with texts as keys and values."""
     return lake.create_topic(
-        "t", key="STRING", value="STRING", partitions=2, config={name.replace("_", "."): v for name, v in config.items()}
+        "t",
+        key="STRING",
+        value="STRING",
+        partitions=2,
+        config={name.replace("_", "."): v for name, v in config.items()},
     )
 
 
@@ -55,20 +59,43 @@ def test_a_snapshot_is_a_state_that_can_be_named_read_compared_and_deleted(lake:
     second = orders.snapshot()
     assert (second.id, second.name, second.kept_until) == ("0@6,0", None, None), "a snapshot merges first"
     assert [one.id for one in orders.snapshots()] == [first.id, second.id]
-    assert live(orders, "first") == live(orders, first) == live(orders, first.id) == live(orders, first.version) == {"a": "1", "b": "1"}
-    assert {row["key"]: row["value"] for row in lake.sql("SELECT * FROM t", at="first").collect()} == {"a": "1", "b": "1"}
+    assert (
+        live(orders, "first")
+        == live(orders, first)
+        == live(orders, first.id)
+        == live(orders, first.version)
+        == {"a": "1", "b": "1"}
+    )
+    assert {row["key"]: row["value"] for row in lake.sql("SELECT * FROM t", at="first").collect()} == {
+        "a": "1",
+        "b": "1",
+    }
     shown = {row["key"]: (row["change"], row["before"], row["after"]) for row in orders.diff("first", second).collect()}
-    assert shown == {"a": ("changed", "1", "2"), "b": ("removed", "1", None), "c": ("added", None, "1"), "d": ("added", None, "1")}
+    assert shown == {
+        "a": ("changed", "1", "2"),
+        "b": ("removed", "1", None),
+        "c": ("added", None, "1"),
+        "d": ("added", None, "1"),
+    }
     put(orders, d="1")
     orders.merge()
     assert orders.diff(second).collect() == [], "the same value again is no change"
     assert versions(lake.root, "t")["silver"] > before["silver"]
     # Again, and nothing is created; a second name is one more name of the same state.
     before = versions(lake.root, "t")
-    assert orders.snapshot("third").id == orders.snapshot("third").id == orders.snapshot("fourth").id == orders.snapshot().id == "0@7,0"
+    assert (
+        orders.snapshot("third").id
+        == orders.snapshot("third").id
+        == orders.snapshot("fourth").id
+        == orders.snapshot().id
+        == "0@7,0"
+    )
     assert [(one.id, one.name) for one in orders.snapshots()] == [
-        ("0@2,0", "first"), ("0@6,0", None), ("0@7,0", "fourth"), ("0@7,0", "third")
-    ]  # fmt: skip
+        ("0@2,0", "first"),
+        ("0@6,0", None),
+        ("0@7,0", "fourth"),
+        ("0@7,0", "third"),
+    ]
     assert versions(lake.root, "t") == before
     assert (orders.describe_snapshot("earliest").name, orders.describe_snapshot("latest").name) == ("first", "third")
     found = orders.latest_snapshot()
@@ -76,7 +103,9 @@ def test_a_snapshot_is_a_state_that_can_be_named_read_compared_and_deleted(lake:
     assert orders.delete_snapshot("first", dry_run=True).name == "first"
     assert live(orders, "first") == {"a": "1", "b": "1"}
     orders.delete_snapshot("first")
-    with pytest.raises(NotFound, match=r"no snapshot first\. Snapshots: 0@6,0, fourth, third\. A version .* a time like 2026-") as missing:
+    with pytest.raises(
+        NotFound, match=r"no snapshot first\. Snapshots: 0@6,0, fourth, third\. A version .* a time like 2026-"
+    ) as missing:
         orders.latest("first")
     assert missing.value.name == "SNAPSHOT_NOT_FOUND"
     with pytest.raises(NotFound, match=r"no snapshot first\. Snapshots: 0@6,0, fourth, third\.$"):
@@ -141,7 +170,10 @@ def test_points_in_time_are_versions_and_times(lake: Lake) -> None:
 
     def changes(before: Any, after: Any) -> dict[str, tuple[Any, ...]]:
         rows = orders.diff(before, after).collect()
-        return {row["key"]: tuple(row[name] for name in ("change", "before", "after", "before_offset", "after_offset")) for row in rows}
+        return {
+            row["key"]: tuple(row[name] for name in ("change", "before", "after", "before_offset", "after_offset"))
+            for row in rows
+        }
 
     assert changes(first, second) == {"a": ("changed", "1", "2", 0, 1), "b": ("added", None, "1", None, 2)}
     assert changes(later, at) == {"a": ("changed", "2", "1", 1, 0), "b": ("removed", "1", None, 2, None)}
@@ -157,7 +189,13 @@ def test_points_in_time_are_versions_and_times(lake: Lake) -> None:
     early = orders.snapshot("early", at=at)
     assert (early.id, early.version, early.created, live(orders, "early")) == ("0@1,0", first, True, {"a": "1"})
     done = orders.restore(later)
-    assert (done.to, done.version, done.ends, done.leaving, done.later) == ("0@3,0", second, {0: 3, 1: 0}, {0: (3, 5)}, [])
+    assert (done.to, done.version, done.ends, done.leaving, done.later) == (
+        "0@3,0",
+        second,
+        {0: 3, 1: 0},
+        {0: (3, 5)},
+        [],
+    )
     assert (live(orders), orders.ends(), orders.verify().problems) == ({"a": "2", "b": "1"}, {0: 3, 1: 0}, [])
 
 
@@ -198,7 +236,9 @@ def test_of_writers_of_one_name_one_wins(lake: Lake) -> None:
     answers: list[bool] = []
 
     def write(number: int) -> None:
-        raced = registry.Entry("t", orders.uuid, "race", entry.id, number, 0, entry.rule, entry.created, entry.kept_until, note=str(number))
+        raced = registry.Entry(
+            "t", orders.uuid, "race", entry.id, number, 0, entry.rule, entry.created, entry.kept_until, note=str(number)
+        )
         answers.append(registry.add(another(lake.spark), lake.root, raced))
 
     threads = [threading.Thread(target=write, args=(number,)) for number in range(4)]
@@ -234,7 +274,9 @@ def test_every_topic_under_one_name(lake: Lake) -> None:
 
 @pytest.mark.long
 def test_merges_take_snapshots_by_octets_and_by_time(lake: Lake, clock: Clock) -> None:
-    orders = topic(lake, **{"max.record.bytes.between.snapshots": 20, "max.snapshot.interval.ms": 1000, "segment.bytes": 14})
+    orders = topic(
+        lake, **{"max.record.bytes.between.snapshots": 20, "max.snapshot.interval.ms": 1000, "segment.bytes": 14}
+    )
     put(orders, aa="12345678")  # 10 octets, and each append begins a segment
     assert orders.merge().snapshot is None
     put(orders, ab="12345678")
@@ -252,7 +294,10 @@ def test_merges_take_snapshots_by_octets_and_by_time(lake: Lake, clock: Clock) -
 def test_after_a_rebuild_the_same_end_offsets_are_a_new_snapshot(lake: Lake) -> None:
     orders = topic(lake, **{"compaction.strategy": "timestamp"})
     orders.append(
-        [{"key": "a", "value": "new", "timestamp": 2000, "partition": 0}, {"key": "a", "value": "old", "timestamp": 1000, "partition": 0}]
+        [
+            {"key": "a", "value": "new", "timestamp": 2000, "partition": 0},
+            {"key": "a", "value": "old", "timestamp": 1000, "partition": 0},
+        ]
     )
     orders.snapshot("kept", keep="9 days")
     assert live(orders, "kept") == {"a": "new"}
@@ -267,7 +312,12 @@ def test_after_a_rebuild_the_same_end_offsets_are_a_new_snapshot(lake: Lake) -> 
 @pytest.mark.soak
 def test_after_a_restore_took_a_change_of_the_rule_back_the_same_end_offsets_are_a_new_snapshot(lake: Lake) -> None:
     orders = topic(lake, **{"compaction.strategy": "timestamp"})
-    orders.append([{"key": "a", "value": name, "timestamp": time, "partition": 0} for name, time in (("new", 2000), ("old", 1000))])
+    orders.append(
+        [
+            {"key": "a", "value": name, "timestamp": time, "partition": 0}
+            for name, time in (("new", 2000), ("old", 1000))
+        ]
+    )
     orders.snapshot("before", keep="9 days")
     put(orders, b="1")
     for strategy in ("offset", "timestamp"):
@@ -279,11 +329,15 @@ def test_after_a_restore_took_a_change_of_the_rule_back_the_same_end_offsets_are
     orders.restore("before", log="keep")
     again = orders.snapshot()
     assert (again.id, again.created, again.rule) == (between.id, True, "timestamp")
-    assert live(orders, again) == live(orders, "between") == {"a": "new", "b": "1"}, "of the same end offsets there is one state"
+    assert live(orders, again) == live(orders, "between") == {"a": "new", "b": "1"}, (
+        "of the same end offsets there is one state"
+    )
     assert not orders.snapshot().created
     old = orders.snapshot("by-version", at=between.version)
     assert (old.id, old.created) == (again.id, False)
-    assert live(orders, again) == live(orders, "between") == {"a": "new", "b": "1"}, "an older one takes no newer one's place"
+    assert live(orders, again) == live(orders, "between") == {"a": "new", "b": "1"}, (
+        "an older one takes no newer one's place"
+    )
 
 
 @pytest.mark.long

@@ -29,7 +29,10 @@ class CutOff(BaseException):
 
 def mirror(lake: Lake, folder: Path, patch: pytest.MonkeyPatch, ends: dict[int, int]) -> tuple[Topic, KafkaSource]:
     """A topic that puts aside, and a source in the broker's place that ends there."""
-    config = {"quality.suites": write(folder, "m", append=[rows("positive", "value > 0")]), "quality.on.failure": "quarantine"}
+    config = {
+        "quality.suites": write(folder, "m", append=[rows("positive", "value > 0")]),
+        "quality.on.failure": "quarantine",
+    }
 
     def records(_: Any, __: Any, span: dict[int, tuple[int, int]]) -> Any:
         read = [one for one in MESSAGES if one[2] in span and span[one[2]][0] <= one[3] < span[one[2]][1]]

@@ -91,7 +91,9 @@ def test_files_that_a_restore_takes_back_keep_their_order(
 
 
 @pytest.mark.parametrize("terms", [{"epoch": 0}, pytest.param({"expected_offset": {0: 2}}, marks=pytest.mark.long)])
-def test_an_append_is_refused_whenever_the_log_was_restored(lake: Lake, monkeypatch: pytest.MonkeyPatch, terms: dict[str, Any]) -> None:
+def test_an_append_is_refused_whenever_the_log_was_restored(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch, terms: dict[str, Any]
+) -> None:
     """Between the look at the log's end and the write, too: without an epoch it is of the one that the log had when the call began."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])

@@ -45,7 +45,9 @@ def inbox(tmp_path: Path) -> Path:
 
 
 def test_a_file_is_taken_once_for_good(lake: Lake, clock: Clock, inbox: Path) -> None:
-    topic = lake.create_topic("orders", key="STRING", value="STRING", config={"producer.id.expiration.ms": 1000, "segment.ms": DAY})
+    topic = lake.create_topic(
+        "orders", key="STRING", value="STRING", config={"producer.id.expiration.ms": 1000, "segment.ms": DAY}
+    )
     source = DirectorySource(str(inbox))
     write(inbox, "b.ndjson", "b1", "b2")
     write(inbox, "a.ndjson", "a1")
@@ -60,7 +62,14 @@ def test_a_file_is_taken_once_for_good(lake: Lake, clock: Clock, inbox: Path) ->
 
     assert (first.files, first.records, first.known, first.offsets) == (2, 3, 0, {0: (0, 3)})
     assert names(first) == [["a.ndjson", "b.ndjson"]]
-    assert first.passed_over == [".e.ndjson", "_d.ndjson", "c.ndjson.tmp", "empty.ndjson", "f.ndjson.part", "h.ndjson._COPYING_"]
+    assert first.passed_over == [
+        ".e.ndjson",
+        "_d.ndjson",
+        "c.ndjson.tmp",
+        "empty.ndjson",
+        "f.ndjson.part",
+        "h.ndjson._COPYING_",
+    ]
     assert first.octets == sum((inbox / name).stat().st_size for name in ("a.ndjson", "b.ndjson"))
 
     # Tokens are long forgotten, and the log was cleaned and cut off.
@@ -86,7 +95,10 @@ def test_a_file_is_taken_once_for_good(lake: Lake, clock: Clock, inbox: Path) ->
 def test_a_file_whose_rest_cannot_be_read_is_not_taken_where_records_are_put_aside(lake: Lake, inbox: Path) -> None:
     suites = suite(inbox.parent / "suites", "orders", append=[rows("any", "true")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
-    topic, source = lake.create_topic("orders", key="STRING", value="STRING", config=config), DirectorySource(str(inbox))
+    topic, source = (
+        lake.create_topic("orders", key="STRING", value="STRING", config=config),
+        DirectorySource(str(inbox)),
+    )
     (inbox / "a.csv").write_text("key,value\na1,x\na2,x,y\n")
     (inbox / "b.csv").write_text('key,value\nb1,"x" y\nb2,x\n')
     with pytest.raises(InvalidRecords, match=r"b\.csv, line 2: is not CSV.*mend the file, or leave it out") as wrong:
@@ -204,7 +216,10 @@ def test_a_restore_to_a_newer_snapshot_brings_the_ledger_back(lake: Lake, clock:
 def test_names_of_every_kind_and_links(lake: Lake, inbox: Path) -> None:
     """Spark takes some of these for patterns, or shows them otherwise than they are written."""
     topic = lake.create_topic("orders", key="STRING", value="STRING")
-    plain, odd = ["a.ndjson", "b.ndjson"], ["a b.ndjson", "a?.ndjson", "[a].ndjson", "{a,b}.ndjson", "100%.ndjson", "c d/[e]/*.ndjson"]
+    plain, odd = (
+        ["a.ndjson", "b.ndjson"],
+        ["a b.ndjson", "a?.ndjson", "[a].ndjson", "{a,b}.ndjson", "100%.ndjson", "c d/[e]/*.ndjson"],
+    )
     for name in (*plain, *odd):
         write(inbox, name, name)
     (inbox / "c d" / "loop").symlink_to(inbox)
@@ -242,7 +257,16 @@ def test_what_goes_into_one_append(lake: Lake, inbox: Path, monkeypatch: pytest.
     assert names(done[0]) == [["1.ndjson", "2.ndjson"], ["3.ndjson"], ["4.csv", "5.csv"], ["6.csv"]]
     assert told[:4] == [(2, 6), (3, 6), (5, 6), (6, 6)]
     assert names(done[2]) == [["deep/8.ndjson"]]
-    assert [row["key"] for row in topic.read().orderBy("offset").collect()] == ["1.ndjson", "2.ndjson", "3.ndjson", "d", "e", "f", "g", "h"]
+    assert [row["key"] for row in topic.read().orderBy("offset").collect()] == [
+        "1.ndjson",
+        "2.ndjson",
+        "3.ndjson",
+        "d",
+        "e",
+        "f",
+        "g",
+        "h",
+    ]
     with pytest.raises(NotFound, match="there is no such directory"):
         append_from(topic, [DirectorySource(str(inbox / "nowhere"))])
 
@@ -280,7 +304,9 @@ def test_two_at_once_take_each_file_once(lake: Lake, inbox: Path, monkeypatch: p
 
 
 @pytest.mark.long
-def test_a_directory_is_the_same_however_its_path_is_written(lake: Lake, inbox: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_directory_is_the_same_however_its_path_is_written(
+    lake: Lake, inbox: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     write(inbox, "a.ndjson", "a")
     ways = [DirectorySource(f"{scheme}{inbox}") for scheme in ("file://", "file:", "")]

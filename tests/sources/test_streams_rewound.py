@@ -11,7 +11,12 @@ from lakelog.sources import streaming
 
 
 def entry(number: int, *, epoch: int = 0) -> dict[str, Any]:
-    return {"name": f"batch {number}", "more": {"number": number}, "offsets": {"0": [number, number + 1]}, "lives": [[epoch, epoch + 1]]}
+    return {
+        "name": f"batch {number}",
+        "more": {"number": number},
+        "offsets": {"0": [number, number + 1]},
+        "lives": [[epoch, epoch + 1]],
+    }
 
 
 def test_batches_before_one_that_are_not_in_the_log_again() -> None:
@@ -24,7 +29,9 @@ def test_batches_before_one_that_are_not_in_the_log_again() -> None:
 
 
 @pytest.mark.long
-def test_a_query_that_goes_on_behind_what_a_restore_took_back_is_refused(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_query_that_goes_on_behind_what_a_restore_took_back_is_refused(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
     # As the appender opens it.
     topic = Lake(lake.spark, lake.root).create_topic("orders", key="STRING", value="STRING")
     monkeypatch.setattr(streaming, "query_of", lambda spark, checkpoint: "q")
@@ -43,7 +50,9 @@ def test_a_query_that_goes_on_behind_what_a_restore_took_back_is_refused(lake: L
     send(2, "d")
     topic.merge()
     topic.restore("before")
-    with pytest.raises(Refused, match=r"appended as batch 1, 2 out of the log; the query goes on at batch 3") as refused:
+    with pytest.raises(
+        Refused, match=r"appended as batch 1, 2 out of the log; the query goes on at batch 3"
+    ) as refused:
         send(3, "e")
     assert (refused.value.name, refused.value.expected, refused.value.actual) == ("STREAM_REWOUND", [1, 2], 3)
     assert keys() == ["a"]

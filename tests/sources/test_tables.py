@@ -63,7 +63,9 @@ def test_rows_are_taken_version_by_version(lake: Lake, spark: SparkSession, tmp_
     spark.sql(f"DELETE FROM delta.`{table}` WHERE key = 'a'")
     add(spark, table, "g")
     end = topic.ends()
-    with pytest.raises(Refused, match=r"changed otherwise than by appends: version 8 .*DELETE.* starting_version = 9") as refused:
+    with pytest.raises(
+        Refused, match=r"changed otherwise than by appends: version 8 .*DELETE.* starting_version = 9"
+    ) as refused:
         append_from(topic, [source])
     assert (refused.value.name, refused.value.details["version"], topic.ends()) == ("SOURCE_REWRITTEN", 8, end)
     assert append_from(topic, [TableSource(table, name="anew", starting_version=9)])[0].records == 1
@@ -74,7 +76,10 @@ def test_rows_are_taken_version_by_version(lake: Lake, spark: SparkSession, tmp_
     add(spark, table, "i")
     with pytest.raises(Refused, match="it was made anew") as refused:
         append_from(topic, [source])
-    assert (refused.value.name, append_from(topic, [TableSource(table, name="third")])[0].records) == ("SOURCE_REPLACED", 1)
+    assert (refused.value.name, append_from(topic, [TableSource(table, name="third")])[0].records) == (
+        "SOURCE_REPLACED",
+        1,
+    )
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,12 @@ from tests.races.operations.tables import goes_on_beside, is_created, is_deleted
 OPERATIONS = {
     operation.name: operation
     for operation in (
-        Operation("expected", "sound", lambda lake: lake.topic("t").append(records(MORE), expected_offset=ENDS), is_appended_once),
+        Operation(
+            "expected",
+            "sound",
+            lambda lake: lake.topic("t").append(records(MORE), expected_offset=ENDS),
+            is_appended_once,
+        ),
         Operation("token", "sound", lambda lake: lake.topic("t").append(records(MORE), token="more"), is_appended_once),
         Operation("plain", "sound", lambda lake: lake.topic("t").append(records(MORE)), is_appended_once),
         Operation("bulk", "sound", bulk, is_appended_once),
@@ -43,4 +48,4 @@ OPERATIONS = {
         Operation("import", "exported", imported, is_imported),
         Operation("upgrade", "old", lambda lake: lake.upgrade(), is_upgraded),
     )
-}  # fmt: skip
+}

@@ -49,7 +49,10 @@ def is_appended_once(operation: Operation, lake: Lake, other_first: bool, begun:
 
 def kept_aside(topic: Topic) -> list[tuple[Any, ...]]:
     """(partition, key, v, rules) of what is in quarantine."""
-    return sorted((row["partition"], bytes(row["key"]), row["value"]["v"], row["rules"][0]) for row in topic.quarantined().collect())
+    return sorted(
+        (row["partition"], bytes(row["key"]), row["value"]["v"], row["rules"][0])
+        for row in topic.quarantined().collect()
+    )
 
 
 def is_put_aside_once(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:

@@ -7,7 +7,20 @@ from lakelog.log.tail import log_end
 from tests.conftest import NOON
 from tests.laws import topics
 from tests.oracle import Model, Record, Rule
-from tests.races.operations.state import KIND, LATER, MERGED, MORE, WAITING, Operation, appended, holds, latest, model, records, wanted
+from tests.races.operations.state import (
+    KIND,
+    LATER,
+    MERGED,
+    MORE,
+    WAITING,
+    Operation,
+    appended,
+    holds,
+    latest,
+    model,
+    records,
+    wanted,
+)
 from tests.strategies import Kind
 
 DAY, PLAIN = 86_400_000, Kind("timestamp", Rule("timestamp"), {"compaction.strategy": "timestamp"})
@@ -27,7 +40,13 @@ LATE = {0: [Record(b"a", b"late", EARLIER + 4)], 1: [Record(b"a", b"late", EARLI
 def expiring(lake: Lake) -> None:
     """The template ``expiring``, made ten days earlier: its deletes have their horizon, its first segments are too old, its last ones idle."""
     times = {"segment.ms": DAY, "retention.ms": 12 * DAY, "delete.retention.ms": 0}
-    config = {**PLAIN.config, **times, "cleanup.policy": "compact,delete", "segment.bytes": 14, "min.cleanable.dirty.ratio": 0}
+    config = {
+        **PLAIN.config,
+        **times,
+        "cleanup.policy": "compact,delete",
+        "segment.bytes": 14,
+        "min.cleanable.dirty.ratio": 0,
+    }
     topic = lake.create_topic("t", partitions=2, config=config)
     for batch in (OLD, *DONE):
         topic.append(topics.batch(batch, PLAIN))
@@ -52,7 +71,9 @@ def is_expired(operation: Operation, lake: Lake, other_first: bool, begun: bool)
     assert topic.ends() == {index: len(log) for index, log in model.log.items()}
     assert topic.start().offsets == {0: 1, 1: 1}
     rows = {(row["partition"], row["offset"]) for row in topic.read().select("partition", "offset").collect()}
-    assert rows == {(index, row[0]) for (index, key), row in wanted.items() if key != b"old" and (index, key) not in expired}
+    assert rows == {
+        (index, row[0]) for (index, key), row in wanted.items() if key != b"old" and (index, key) not in expired
+    }
     version = topic.status().bronze_version
     done = operation.call(lake)
     assert (done.records, done.expired, done.stamped, topic.status().bronze_version) == (0, 0, 0, version)

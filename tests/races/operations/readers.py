@@ -6,7 +6,19 @@ from pathlib import Path
 from typing import Any
 
 from lakelog import InvalidRequest, Lake, Position
-from tests.races.operations.state import ENDS, LATER, MERGED, MORE, WAITING, Operation, appended, holds, latest, reads_on, wanted
+from tests.races.operations.state import (
+    ENDS,
+    LATER,
+    MERGED,
+    MORE,
+    WAITING,
+    Operation,
+    appended,
+    holds,
+    latest,
+    reads_on,
+    wanted,
+)
 
 
 def is_committed(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:

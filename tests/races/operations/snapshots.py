@@ -28,7 +28,9 @@ from tests.races.operations.state import (
 
 def named(lake: Lake) -> None:
     """The topic of the templates with a snapshot ``s`` at its first batch, older than silver's retention."""
-    topic = lake.create_topic("t", value=KIND.value, partitions=2, config={**KIND.config, "snapshot.retention.ms": 1000})
+    topic = lake.create_topic(
+        "t", value=KIND.value, partitions=2, config={**KIND.config, "snapshot.retention.ms": 1000}
+    )
     topic.append(records(MERGED))
     topic.snapshot("s", keep="60 days")
     topic.append(records(WAITING))
@@ -38,7 +40,9 @@ def named(lake: Lake) -> None:
 def at_snapshot(topic: Topic) -> None:
     """The snapshot ``s`` holds what the first batch makes."""
     rows = topic.latest("s").collect()
-    wanted = {(key[0], key[1], *record.value) for key, (_, record) in model((MERGED,)).latest().items() if not record.deletes}
+    wanted = {
+        (key[0], key[1], *record.value) for key, (_, record) in model((MERGED,)).latest().items() if not record.deletes
+    }
     assert {(row["_partition"], bytes(row["key"]), row["v"], row["w"]) for row in rows} == wanted
 
 
@@ -46,7 +50,10 @@ def kept_snapshots(topic: Topic, *batches: Batch) -> list[str | None]:
     """Names of the snapshots that can be seen: each is whole, and silver's retention covers its keep, which was raised before."""
     seen = topic.snapshots()
     held = table_properties.read(topic.spark, topic.silver) or {}
-    days = {int(held[name].split()[1]) // 86_400 for name in ("delta.logRetentionDuration", "delta.deletedFileRetentionDuration")}
+    days = {
+        int(held[name].split()[1]) // 86_400
+        for name in ("delta.logRetentionDuration", "delta.deletedFileRetentionDuration")
+    }
     for one in seen:
         assert (one.form, one.kept_until) == ("version", as_datetime(NOON + KEEP_DAYS * 86_400_000))
         assert min(days) >= KEEP_DAYS
@@ -86,9 +93,15 @@ def is_truncated(operation: Operation, lake: Lake, other_first: bool, begun: boo
     operation.call(lake)
     holds(topic, MERGED)
     at_snapshot(topic)
-    aside = [(row["partition"], row["offset"], row["epoch"], bytes(row["key"])) for row in topic.quarantined().collect()]
+    aside = [
+        (row["partition"], row["offset"], row["epoch"], bytes(row["key"])) for row in topic.quarantined().collect()
+    ]
     assert len(aside) == len(set(aside))
-    left = {(index, len(MERGED[index]) + place, 0, one.key) for index, batch in WAITING.items() for place, one in enumerate(batch)}
+    left = {
+        (index, len(MERGED[index]) + place, 0, one.key)
+        for index, batch in WAITING.items()
+        for place, one in enumerate(batch)
+    }
     assert {row for row in aside if row[2] == 0} >= left
     appended(topic, MORE)
     holds(topic, MERGED, MORE)
@@ -100,7 +113,9 @@ def is_rewound(operation: Operation, lake: Lake, other_first: bool, begun: bool)
     topic, batches = lake.topic("t"), [MERGED, WAITING]
     if other_first:
         topic.append(records(LATER))
-        assert latest(topic) == wanted(*([MERGED] if begun else batches)), "silver is rewound before anything is appended"
+        assert latest(topic) == wanted(*([MERGED] if begun else batches)), (
+            "silver is rewound before anything is appended"
+        )
         batches.append(LATER)
         topic.merge()
         holds(topic, *batches)

@@ -13,9 +13,11 @@ from tests.oracle import Model, Record, Rule
 from tests.strategies import NOON, Kind
 
 KIND = Kind(
-    "column", Rule("column", columns=(0, 1), barriers=True), {"compaction.strategy": "column", "compaction.strategy.column": "v, w"},
+    "column",
+    Rule("column", columns=(0, 1), barriers=True),
+    {"compaction.strategy": "column", "compaction.strategy.column": "v, w"},
     value="v INT, w STRING",
-)  # fmt: skip
+)
 WIDER = "v BIGINT, w STRING, x INT"
 SETTINGS = {"segment.bytes": 1000, "snapshot.retention.ms": 3_600_000, "segment.ms": None}
 # Of the snapshot that is cut off; longer than silver's retention.
@@ -37,7 +39,11 @@ ENDS = {0: 6, 1: 3}
 FLOWS = _batch([(b"h", (7, "a")), (b"a", (8, "b"))], [(b"i", (9, "c"))])
 ASIDE = _batch([(b"y", (100, "d")), (b"z", (101, "e"))], [(b"z", (102, "f"))])
 MENDED = _batch([(b"y", (0, "d")), (b"z", (1, "e"))], [(b"z", (2, "f"))])
-LOW = {"type": "expect_rows_to_satisfy", "kwargs": {"name": "low", "expression": "_tombstone OR v < 100"}, "description": "v is below 100"}
+LOW = {
+    "type": "expect_rows_to_satisfy",
+    "kwargs": {"name": "low", "expression": "_tombstone OR v < 100"},
+    "description": "v is below 100",
+}
 
 
 def records(batch: Batch) -> list[dict[str, Any]]:

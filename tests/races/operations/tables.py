@@ -21,7 +21,9 @@ def goes_on_beside(operation: Operation, lake: Lake, other_first: bool, begun: b
     if operation.name == "types":
         assert lake.topic("t").types.value.simpleString() == "struct<v:bigint,w:string,x:int>"
     if operation.name == "settings":
-        shown = {setting["name"]: (setting["value"], setting["origin"]) for setting in lake.topic("t").describe().config}
+        shown = {
+            setting["name"]: (setting["value"], setting["origin"]) for setting in lake.topic("t").describe().config
+        }
         assert {shown[name] for name in SETTINGS} == {(1000, "topic"), (3_600_000, "topic"), (604_800_000, "default")}
 
 
@@ -79,7 +81,11 @@ def is_upgraded(operation: Operation, lake: Lake, other_first: bool, begun: bool
     del begun
     topic = lake.topic("orders")
     before = sorted(topic.latest().collect())
-    order = {"key": {"order_id": 99, "region": "eu"}, "value": {"status": "new", "updated_at": "2026-02-01T00:00:00Z"}, "partition": 0}
+    order = {
+        "key": {"order_id": 99, "region": "eu"},
+        "value": {"status": "new", "updated_at": "2026-02-01T00:00:00Z"},
+        "partition": 0,
+    }
     written = 0
     if other_first:
         try:
