@@ -1,4 +1,4 @@
-"""Which epochs of a topic there ever were, when its log may have forgotten some: a RESTORE by hand takes state rows away."""
+"""Find the highest epoch a topic has used, even after a manual RESTORE removed state rows from its log."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from lakelog.snapshots import registry
 
 
 def greatest(log: TopicLog, end: LogEnd) -> int:
-    """The greatest epoch that log, latest table, snapshots, erasures or any commit on the log know of: the next one must be above it.
+    """Return the highest epoch in the log, its commit history, the latest table, the snapshots and the erasures.
 
-    Cost: the log's whole history is listed; two small Spark jobs over the lake's tables, one over silver's control rows.
+    Cost: lists the log's full history and runs three small Spark jobs.
     """
-    known = [end.epoch, noted_epoch(tables.history(log.spark, log.table, WHOLE_HISTORY))]
-    known += [one.id.epoch for one in registry.entries(log.spark, log.root, log.uuid)]
-    known += [one.epoch for one in erased.entries(log.spark, log.root, log.uuid)]
-    # A latest table of which nothing can be read knows of none.
+    epochs = [end.epoch, noted_epoch(tables.history(log.spark, log.table, WHOLE_HISTORY))]
+    epochs += [entry.id.epoch for entry in registry.entries(log.spark, log.root, log.uuid)]
+    epochs += [entry.epoch for entry in erased.entries(log.spark, log.root, log.uuid)]
+    # An unreadable latest table contributes no epochs.
     with contextlib.suppress(Damaged, NotFound):
-        known += [mark.epoch for mark in stored(log.spark, log.silver).marks.values()]
-    return max(known)
+        epochs += [mark.epoch for mark in stored(log.spark, log.silver).marks.values()]
+    return max(epochs)

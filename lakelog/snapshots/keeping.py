@@ -1,8 +1,8 @@
-"""Kept means kept: how long silver's versions must stay readable for the snapshots that are versions of it.
+"""Keep silver's Delta retention long enough for the snapshots that are stored as versions of it.
 
-Delta knows no pins: what removed files are kept for is one duration for the whole table, counted from when they were removed. So it must be as
-long as the oldest kept snapshot is old, and as its keep goes on. It is raised before a snapshot is registered, set again after a RESTORE, and
-looked at before every VACUUM.
+Delta cannot pin a version. It retains removed files for one table-wide duration, counted from their removal, so that
+duration must cover each snapshot's age plus its remaining lifetime. It is extended before a snapshot is registered,
+reapplied after a RESTORE and checked before every VACUUM.
 """
 
 from __future__ import annotations
@@ -18,91 +18,82 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import registry
 from lakelog.snapshots.registry import Entry
 
-# Beyond what is needed: a restore that begins at the last moment has to end.
+# Extra time for a restore that starts just before its snapshot expires.
 SLACK_MS = 3_600_000
 DAY_MS = 86_400_000
 
 
-def needed_ms(ages: dict[int, int], held: Sequence[Entry], *, now: int) -> int:
-    """For how long removed files must be kept so that these snapshots stay readable: each version's age plus what is left of its keep.
+def needed_ms(ages: dict[int, int], entries: Sequence[Entry], *, now: int) -> int:
+    """Return the retention the snapshots need: the largest sum of a version's age and its remaining lifetime.
 
     Args:
-        ages: version of silver to its age in milliseconds, by Delta's clock.
-        held: entries; copies need nothing.
+        ages: the age of each silver version in milliseconds, by Delta's clock.
+        entries: the snapshots. Those stored as separate tables are ignored.
         now: the time in milliseconds.
     """
-    spans = [ages.get(one.version, 0) + max((one.kept_until or now) - now, 0) for one in held if one.copy is None]
-    # In whole days, so that the same snapshots need the same.
+    spans = [
+        ages.get(entry.version, 0) + max((entry.kept_until or now) - now, 0) for entry in entries if entry.copy is None
+    ]
+    # Round up to full days so that the result is stable between calls.
     return max((min(-(-(span + SLACK_MS) // DAY_MS) * DAY_MS, silver.AGES_MS) for span in spans), default=0)
 
 
 def kept_ms(log: TopicLog, *, now: int, more: Sequence[Entry] = ()) -> int:
-    """`needed_ms` of all snapshots of a topic that are versions of silver, and of ``more``.
+    """Return the retention that the topic's registered snapshots and ``more`` need.
 
-    Those whose time is over too, as long as `expire_snapshots` has not removed them: the newest stays however old it is.
+    Expired snapshots count until `expire_snapshots` removes them, because the newest one is kept regardless of age.
 
-    Cost: the registry; where there are any, silver's history.
+    Cost: reads the registry and, if there are snapshots, silver's history.
     """
-    held = [one for one in [*registry.entries(log.spark, log.root, log.uuid), *more] if one.copy is None]
-    return needed_ms(past.ages(log.spark, log.silver), held, now=now) if held else 0
+    entries = [entry for entry in [*registry.entries(log.spark, log.root, log.uuid), *more] if entry.copy is None]
+    return needed_ms(past.ages(log.spark, log.silver), entries, now=now) if entries else 0
 
 
 def raise_for(log: TopicLog, more: Sequence[Entry], *, now: int) -> bool:
-    """Raise silver's retention, where it is shorter than the snapshots and ``more`` need. Returns whether it was.
-
-    Cost: as `kept_ms`, then at most one commit.
-    """
+    """Extend silver's retention to cover the registered snapshots and ``more``. Return whether it changed."""
     return silver.follow(log.spark, log.silver, log.config, kept_ms(log, now=now, more=more), raising=True)
 
 
 def follow(log: TopicLog, config: TopicConfig, *, now: int) -> None:
-    """Give silver the properties that follow from a configuration and from the snapshots that are kept. Cost: as `raise_for`."""
+    """Set silver's table properties from ``config`` and the registered snapshots, in at most one commit."""
     silver.follow(log.spark, log.silver, config, kept_ms(log, now=now))
 
 
 def loses_nothing(log: TopicLog, version: int, *, now: int) -> bool:
-    """Whether a RESTORE of silver to a version leaves every version that is kept: Delta goes by the retention of that one while it is carried out.
+    """Return whether a RESTORE of silver to ``version`` preserves every version that must be retained.
 
-    So it does where that retention is as long as what is needed, or longer than all that is kept now is old: it is set again right after.
+    A RESTORE brings back that version's retention, and Delta applies it until lakelog resets it right afterwards.
+    This is safe if the old retention is at least the required one, or exceeds the age of everything retained now.
 
-    Args:
-        log: the topic's log.
-        version: of silver.
-        now: the time in milliseconds.
-
-    Cost: the registry, and silver's history.
+    Cost: reads the registry and silver's history.
     """
-    # The properties first: who changes them meanwhile is in the history.
-    stored = table_properties.read(log.spark, log.silver) or {}
+    # Read the properties first, so that a concurrent change to them appears in the history.
+    properties = table_properties.read(log.spark, log.silver) or {}
     commits = past.commits(log.spark, log.silver)
-    brought = silver.retention_at(commits, version, stored)
-    held = [one for one in registry.entries(log.spark, log.root, log.uuid) if one.copy is None]
+    restored_retention = silver.retention_at(commits, version, properties)
+    entries = [entry for entry in registry.entries(log.spark, log.root, log.uuid) if entry.copy is None]
     ages = {int(row["version"]): int(row["age"]) for row in commits}
-    if brought >= silver.retention(log.config, needed_ms(ages, held, now=now)):
+    if restored_retention >= silver.retention(log.config, needed_ms(ages, entries, now=now)):
         return True
     oldest = max(ages.values())
-    return brought >= DAY_MS + max(
-        [min(oldest, silver.retention(log.config)), *(ages.get(one.version, oldest) for one in held)]
+    return restored_retention >= DAY_MS + max(
+        [min(oldest, silver.retention(log.config)), *(ages.get(entry.version, oldest) for entry in entries)]
     )
 
 
 def require_longer(log: TopicLog, after: TopicConfig, *, now: int) -> None:
-    """Refuse a lower ``snapshot.retention.ms`` than a kept name needs.
-
-    Raises:
-        InvalidConfig: naming the snapshot and until when it is kept; nothing was changed.
-    """
+    """Raise `InvalidConfig` if ``after`` lowers ``snapshot.retention.ms`` below what a named snapshot needs."""
     if silver.retention(after) >= silver.retention(log.config):
         return
     ages = None
-    for one in registry.entries(log.spark, log.root, log.uuid):
-        if one.name is None or one.copy is not None or one.kept_until is None or one.kept_until <= now:
+    for entry in registry.entries(log.spark, log.root, log.uuid):
+        if entry.name is None or entry.copy is not None or entry.kept_until is None or entry.kept_until <= now:
             continue
         ages = past.ages(log.spark, log.silver) if ages is None else ages
-        if needed_ms(ages, [one], now=now) - DAY_MS > silver.retention(after):
+        if needed_ms(ages, [entry], now=now) - DAY_MS > silver.retention(after):
             raise InvalidConfig(
-                f"snapshot.retention.ms={after.number('snapshot.retention.ms')}: the snapshot {one.name} is kept until"
-                f" {as_datetime(one.kept_until).isoformat()}, longer than that. Nothing was changed. Delete that snapshot, or run maintain, which"
-                " gives one that is old a table of its own.",
+                f"snapshot.retention.ms={after.number('snapshot.retention.ms')} is too short: snapshot {entry.name} is"
+                f" kept until {as_datetime(entry.kept_until).isoformat()}. Nothing was changed. Delete that snapshot,"
+                " or run maintain, which copies old snapshots to separate tables.",
                 setting="snapshot.retention.ms",
             )

@@ -1,7 +1,7 @@
-"""A topic's tables kept in shape: small files written together, snapshots whose time is over removed, old files vacuumed, never past a kept snapshot.
+"""Table maintenance: compact small files and vacuum old ones without breaking a retained snapshot.
 
-A snapshot that lives on beyond ``snapshot.retention.ms`` would keep every file that was removed since; it is copied into a table of its own, and
-silver's retention may go back to what is configured.
+A snapshot that outlives ``snapshot.retention.ms`` would force silver to retain every file removed since. It is
+promoted (copied to a separate table) so that silver's retention can return to the configured value.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 COPY, COPY_NAME = "snapshot_", re.compile("snapshot_[0-9a-f]{12}")
-# The lake's own tables, to which every run, verdict and position adds a small file; written together where there are many.
+# The lake's system tables. Every run, verdict and offset commit adds a small file to one of them.
 OF_LAKE = ("runs", "snapshots", "verdicts", "positions", "erased", "exports")
 MANY_FILES = 32
-# For how long a copy that nobody entered is left alone where no lock arbitrates.
+# Grace period for an unregistered copy on storage without locks.
 FRESH_MS = 3_600_000
 ATTEMPTS = 20
 
 
 def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int) -> Maintained:
-    """Everything but the expiry of snapshots, which comes before it; each part passes over what is done. See `SnapshotVerbs.maintain`."""
+    """Run the steps of `Topic.maintain` that follow snapshot expiry. Each step is idempotent."""
     compacted = {"bronze": _optimized_log(log, end), "silver": _optimized_silver(log)}
     promoted = promote(log, now=now)
     keeping.follow(log, log.config, now=now)
@@ -54,12 +54,12 @@ def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int) ->
 
 
 def _note(end: LogEnd) -> str:
-    """The note of a commit on bronze that changes no record."""
+    """Build the metadata for a bronze commit that changes no records."""
     return note("maintain", checked=end.version, ends=end.ends())
 
 
 def _optimized_log(log: TopicLog, end: LogEnd) -> tuple[int, int]:
-    """Bronze's closed segments: nobody appends to them."""
+    """Compact the files of bronze's closed segments, which receive no appends."""
     closed = [
         f"(partition = {index} AND segment >= 0 AND segment < {tail.active})"
         for index, tail in sorted(end.tails.items())
@@ -69,13 +69,16 @@ def _optimized_log(log: TopicLog, end: LogEnd) -> tuple[int, int]:
 
 
 def _optimized_silver(log: TopicLog) -> tuple[int, int]:
-    """The rows, without the progress, which every merge writes anew; a table that lost its partitioning (someone overwrote it) as a whole."""
-    parted = tables.partition_columns(log.spark, log.silver) == ("bucket",)
-    return past.optimize(log.spark, log.silver, "bucket >= 0" if parted else None)
+    """Compact silver's files, except for the control rows, which every merge rewrites.
+
+    If an external overwrite removed the partitioning, compact the entire table.
+    """
+    is_partitioned = tables.partition_columns(log.spark, log.silver) == ("bucket",)
+    return past.optimize(log.spark, log.silver, "bucket >= 0" if is_partitioned else None)
 
 
 def _compacted_lake(log: TopicLog) -> dict[str, tuple[int, int]]:
-    """Write the files of the lake's own tables together, and vacuum those tables. One that others write meanwhile is left to the next time."""
+    """Compact and vacuum the system tables that have many files. Skip a table after a commit conflict."""
     compacted = {}
     for name in OF_LAKE:
         table = TableRef.of(log.root, "_lakelog", name)
@@ -89,74 +92,74 @@ def _compacted_lake(log: TopicLog) -> dict[str, tuple[int, int]]:
             past.vacuum(log.spark, table)
         except Conflict as error:
             logging.getLogger("lakelog").warning(
-                "%s: %s is written by others, its files are left to the next time: %s", log.name, table, error
+                "%s: skipped compacting %s because of a concurrent write: %s", log.name, table, error
             )
     return compacted
 
 
 def promote(log: TopicLog, *, now: int) -> list[str]:
-    """Copy the snapshots that have outlived ``snapshot.retention.ms`` into tables of their own. Returns their names, or ids.
-
-    Cost: the copy is as large as the snapshot.
-    """
-    here = [one for one in registry.entries(log.spark, log.root, log.uuid) if one.copy is None]
-    if not here:
+    """Copy snapshots older than ``snapshot.retention.ms`` to separate tables. Return their names or ids."""
+    entries = [entry for entry in registry.entries(log.spark, log.root, log.uuid) if entry.copy is None]
+    if not entries:
         return []
-    ages, retention, done = past.ages(log.spark, log.silver), silver.retention(log.config), []
-    for one in here:
-        if ages.get(one.version, 0) <= retention:
+    ages, retention, promoted = past.ages(log.spark, log.silver), silver.retention(log.config), []
+    for entry in entries:
+        if ages.get(entry.version, 0) <= retention:
             continue
-        # A copy that was cut off before a key was erased is not taken for this one.
-        text = f"{one.uuid} {one.id.text} {one.version} {len(erased.entries(log.spark, log.root, log.uuid)) or ''}".rstrip()
+        # The name depends on the number of erasures, so a leftover copy from before an erasure is never reused.
+        erasure_count = len(erased.entries(log.spark, log.root, log.uuid))
+        identity = f"{entry.uuid} {entry.id.text} {entry.version} {erasure_count or ''}".rstrip()
         try:
-            if own_table(log, one, copy_name(text)):
-                done.append(one.name or one.id.text)
+            if own_table(log, entry, copy_name(identity)):
+                promoted.append(entry.name or entry.id.text)
         except NotFound as error:
             logging.getLogger("lakelog").warning("%s", error)
-    return done
+    return promoted
 
 
 def leave_out_erased(log: TopicLog, name: str | None) -> None:
-    """Copy a snapshot that was named just now, of a version from before a key was erased, into a table of its own without that key.
+    """If a newly named snapshot contains erased keys, copy it to a separate table without them.
 
-    Cost: none where the topic has no erasures; else the keys of the version are read, and it is copied where it holds an erased one.
+    Cost: scans the snapshot's keys only if the topic has erasures.
     """
-    gone = erased.entries(log.spark, log.root, log.uuid)
-    if name is None or not gone:
+    erasures = erased.entries(log.spark, log.root, log.uuid)
+    if name is None or not erasures:
         return
-    for one in registry.entries(log.spark, log.root, log.uuid):
-        if one.name == name and one.copy is None:
-            rows = past.pinned(log.spark, log.silver, one.version).filter("bucket >= 0")
+    for entry in registry.entries(log.spark, log.root, log.uuid):
+        if entry.name == name and entry.copy is None:
+            rows = past.pinned(log.spark, log.silver, entry.version).filter("bucket >= 0")
             with tables.door(log.silver):
-                if rows.count() > erased.without(rows, log.uuid, gone).count():
-                    own_table(log, one, copy_name(f"{one.uuid} {one.id.text} {one.version} {len(gone)}"))
+                if rows.count() > erased.without(rows, log.uuid, erasures).count():
+                    own_table(log, entry, copy_name(f"{entry.uuid} {entry.id.text} {entry.version} {len(erasures)}"))
 
 
 def copy_name(text: str) -> str:
-    """The name of the table for a copy, from what tells that copy from every other one."""
+    """Derive the table name of a snapshot copy from text that uniquely identifies it."""
     return f"{COPY}{hashlib.sha256(text.encode()).hexdigest()[:12]}"
 
 
-def own_table(log: TopicLog, one: Entry, name: str) -> bool:
-    """Copy a snapshot into a table of its own, and enter that in the registry. Returns False where the snapshot was changed or deleted meanwhile.
+def own_table(log: TopicLog, entry: Entry, name: str) -> bool:
+    """Copy a snapshot to a separate table and register it. Return False if it was changed or deleted concurrently.
 
-    A `drop_copy` that looked at the registry before the entry removes the table: so it is looked for once more after it, when such a one is done.
+    A concurrent `drop_copy` that read the registry earlier may still remove the table. After registering, check under
+    the lock that the table exists, and copy it again if not.
 
     Raises:
         NotFound: the snapshot cannot be read.
-        Conflict: the copy was removed again and again.
+        Conflict: the copy was removed on every attempt.
     """
     table = TableRef.of(log.root, log.name, name)
-    _copy(log, one, table)
-    if not registry.copied(log.spark, log.root, one, name):
+    _copy(log, entry, table)
+    if not registry.copied(log.spark, log.root, entry, name):
         return False
     for _ in range(ATTEMPTS):
         with held(log.spark, table):
             if _is_there(log, table):
                 return True
-        _copy(log, one, table)
+        _copy(log, entry, table)
     raise Conflict(
-        f"{log.name}: others removed the copy of the snapshot {one.name or one.id.text} again and again. Try again."
+        f"{log.name}: another process removed the copy of snapshot {entry.name or entry.id.text} {ATTEMPTS} times."
+        " Try again."
     )
 
 
@@ -164,11 +167,11 @@ def _is_there(log: TopicLog, table: TableRef) -> bool:
     return (table_properties.read(log.spark, table) or {}).get(IDENTITY) == log.uuid
 
 
-def _copy(log: TopicLog, one: Entry, table: TableRef) -> None:
-    """Copy a snapshot into a table, in one commit, without keys that were erased since; one that is there already is whole."""
+def _copy(log: TopicLog, entry: Entry, table: TableRef) -> None:
+    """Copy a snapshot without its erased keys. This takes one commit, so an existing copy is complete."""
     if _is_there(log, table):
         return
-    rows = point.stored(log, point.of(log, one))
+    rows = point.stored(log, point.of(log, entry))
     rows = erased.without(rows, log.uuid, erased.entries(log.spark, log.root, log.uuid))
     try:
         tables.create(rows, table, partitioned_by=("bucket",), properties=silver.table_settings(log))
@@ -177,19 +180,17 @@ def _copy(log: TopicLog, one: Entry, table: TableRef) -> None:
 
 
 def copies(spark: SparkSession, root: str, topic: str, uuid: str) -> dict[str, TableRef]:
-    """The copies of a topic's snapshots (``snapshot_…``) by name, whether the registry knows them or not.
+    """List a topic's snapshot copies (``snapshot_…``) by name, whether or not they are registered.
 
-    In a catalog tables of others may have such names, and so may the view of another topic: only those with the topic's identity are its copies, and
-    those that cannot be read may be.
-
-    Cost: the names in the topic's folder, or those in the schema and a look at the properties of each table with such a name.
+    In a catalog, an unrelated table or another topic's view can have a matching name. There, only tables that carry
+    the topic's identity or cannot be read are included, at the cost of one properties read per matching table.
     """
     if "/" in root:
         names = [name for name in filesystem.names_in(spark, f"{root}/{topic}") if name.startswith(COPY)]
         return {name: TableRef.of(root, topic, name) for name in names}
     names = [name.removeprefix(f"{topic}_") for name in tables.names(spark, root, f"{topic}_{COPY}")]
-    found = {name: TableRef.of(root, topic, name) for name in names if COPY_NAME.fullmatch(name)}
-    return {name: table for name, table in found.items() if _may_be_of(spark, table, uuid)}
+    candidates = {name: TableRef.of(root, topic, name) for name in names if COPY_NAME.fullmatch(name)}
+    return {name: table for name, table in candidates.items() if _may_be_of(spark, table, uuid)}
 
 
 def _may_be_of(spark: SparkSession, table: TableRef, uuid: str) -> bool:
@@ -200,30 +201,30 @@ def _may_be_of(spark: SparkSession, table: TableRef, uuid: str) -> bool:
 
 
 def drop_unneeded(log: TopicLog) -> list[str]:
-    """Remove copies that no snapshot needs any more. Returns their names. One of unknown age, as it cannot be read, is left with a warning."""
-    # The copies before the registry: what is entered while this goes on is in it.
-    found = copies(log.spark, log.root, log.name, log.uuid)
-    needed = {one.copy for one in registry.entries(log.spark, log.root, log.uuid)}
+    """Drop unused snapshot copies and return their names. Warn about and keep a copy whose age cannot be read."""
+    # List the copies first, so that the registry read includes any that are registered in between.
+    existing = copies(log.spark, log.root, log.name, log.uuid)
+    needed = {entry.copy for entry in registry.entries(log.spark, log.root, log.uuid)}
     dropped = []
-    for name in found:
+    for name in existing:
         try:
             if name not in needed and drop_copy(log, name):
                 dropped.append(name)
         except Damaged as error:
-            logging.getLogger("lakelog").warning("%s: a copy that no snapshot needs is left: %s", log.name, error)
+            logging.getLogger("lakelog").warning("%s: could not drop an unused snapshot copy: %s", log.name, error)
     return dropped
 
 
 def drop_copy(log: TopicLog, name: str) -> bool:
-    """Remove a copy with its files, if no snapshot needs it. Returns whether it did.
+    """Drop a copy and its files unless a snapshot uses it. Return whether it was dropped.
 
-    Where nothing arbitrates between two processes (no `lock`: in a catalog, on an object store), a copy of the last hour stays, and one that is no
-    table yet: somebody may be about to enter it (`own_table`).
+    Catalogs and object stores have no lock. There, keep a copy that is incomplete or less than an hour old, because
+    `own_table` may be about to register it.
     """
     table = TableRef.of(log.root, log.name, name)
     try:
         with held(log.spark, table), tables.door(table):
-            if name in {one.copy for one in registry.entries(log.spark, log.root, log.uuid)}:
+            if name in {entry.copy for entry in registry.entries(log.spark, log.root, log.uuid)}:
                 return False
             if lock_file(log.spark, table) is None and min(past.ages(log.spark, table).values()) < FRESH_MS:
                 return False

@@ -1,4 +1,4 @@
-"""What a restore would do, and whether it may: decided from silver's control rows at the target and the log's state, before anything is written."""
+"""Plan and validate a restore from the target's control rows and the log state. Nothing here writes."""
 
 from __future__ import annotations
 
@@ -23,13 +23,14 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.results import Restored
 from lakelog.snapshots import point, registry
 from lakelog.snapshots.point import Place, Point
+from lakelog.text import choose_hint
 
 TRUNCATE, KEEP = "truncate", "keep"
 
 
 @dataclass(frozen=True)
 class Target:
-    """The state to be restored: where it is, what its control rows say."""
+    """The state to restore: its location and its merge progress."""
 
     place: Place
     version: int
@@ -37,29 +38,29 @@ class Target:
 
     @property
     def id(self) -> SnapshotId:
-        """Its end offsets and epoch."""
+        """The end offsets and epoch."""
         return self.state.snapshot_id
 
     @property
     def text(self) -> str:
-        """Its name, or its id."""
+        """The snapshot name, or the id if there is no name."""
         entry = self.place.entry
         return entry.name if entry is not None and entry.name is not None else self.id.text
 
 
 def target_of(log: TopicLog, to: Point) -> Target:
-    """The state that a caller wants back, and proof that it can be read.
+    """Resolve the target of a restore and check that it is readable.
 
     Raises:
-        NotFound: there is no such snapshot, or it cannot be read any more (SNAPSHOT_NOT_FOUND).
-        Refused: it was made under another rule (RULE_CHANGED).
-        Damaged: it is another topic's.
+        NotFound: the snapshot does not exist or is no longer readable (SNAPSHOT_NOT_FOUND).
+        Refused: it was built with a different ordering rule (RULE_CHANGED).
+        Damaged: it belongs to another topic.
 
     Cost: two small Spark jobs over silver's control rows.
     """
     place = point.find(log, to)
     if place.version is None:
-        raise InvalidRequest("Restore to what? Name a snapshot, a version of silver, or a time.")
+        raise InvalidRequest("Restore needs a target. Specify a snapshot, a version of the latest table, or a time.")
     try:
         if place.copy is not None:
             state = stored_progress(log.spark, place.copy)
@@ -76,9 +77,9 @@ def target_of(log: TopicLog, to: Point) -> Target:
         )
     if state.rule != log.rule:
         raise Refused(
-            f"{log.name}: that state was made under the rule {state.rule}, the topic now says {log.rule}: later merges would not fit it. Nothing"
-            f" was changed. Configure the topic to the rule {state.rule} first, restore, and then change the rule again with a rebuild; or choose"
-            " a snapshot that was made under the present rule.",
+            f"{log.name}: the restore target was built with the ordering rule {state.rule}, but the topic now uses"
+            f" {log.rule}. Nothing was changed. Choose a snapshot taken under the current rule, or configure the"
+            f" topic to use {state.rule}, restore, and then change the rule back with a rebuild.",
             name="RULE_CHANGED",
             expected=str(log.rule),
             actual=str(state.rule),
@@ -87,52 +88,55 @@ def target_of(log: TopicLog, to: Point) -> Target:
 
 
 def control_of(log: TopicLog, rows: Any) -> Progress:
-    """What the control rows of a state of silver say."""
+    """Read the merge progress from the control rows in ``rows``."""
     return from_control_rows(log.silver, control_rows_of(rows, log.silver), remedy="Choose another version.")
 
 
 def cuts(log: TopicLog, target: Target, end: LogEnd, *, damaged: bool) -> dict[int, Cut]:
-    """What `truncate` does to each partition (SEMANTICS 99, Q19).
+    """Plan how a truncating restore changes each partition.
+
+    The log is truncated at the snapshot's end offset. A partition that does not contain the snapshot's records is
+    emptied and restarts at that offset, like a Kafka replica that loads a snapshot.
 
     Args:
         log: the topic's log.
-        target: the state to be restored.
-        end: the log's end.
-        damaged: the log was restored by hand: nothing is known of it but its rows.
+        target: the state to restore.
+        end: the current log end.
+        damaged: the log was restored manually, so only its rows can be trusted.
 
-    Cost: nothing where nothing was ever removed from the log; else the snapshot's offsets and the log's are compared.
+    Cost: joins the snapshot's offsets with the log's, but only if records may have been removed from the log.
     """
-    found, doubtful = {}, []
+    truncations, to_check = {}, []
     for index, mark in sorted(target.state.marks.items()):
         stop, tail = mark.offset + 1, end.tails[index]
         shared = common_end(tail.state.epochs, mark.epoch, stop, forgotten=tail.state.forgotten)
-        anew = shared < stop or stop < tail.state.start or stop > tail.end
-        found[index] = (
-            Cut(min(shared, stop), 0, stop, stop) if anew else Cut(stop, stop, min(tail.state.start, stop), stop)
+        restart = shared < stop or stop < tail.state.start or stop > tail.end
+        truncations[index] = (
+            Cut(min(shared, stop), 0, stop, stop) if restart else Cut(stop, stop, min(tail.state.start, stop), stop)
         )
-        if not anew and stop > tail.state.start and (damaged or tail.state.cleaned > tail.state.start):
-            doubtful.append(index)
-    for index in lacking(log, target, end, doubtful):
-        found[index] = Cut(found[index].leave, 0, found[index].end, found[index].end)
-    return found
+        if not restart and stop > tail.state.start and (damaged or tail.state.cleaned > tail.state.start):
+            to_check.append(index)
+    for index in lacking(log, target, end, to_check):
+        truncations[index] = Cut(truncations[index].leave, 0, truncations[index].end, truncations[index].end)
+    return truncations
 
 
 def lacking(log: TopicLog, target: Target, end: LogEnd, partitions: Sequence[int]) -> list[int]:
-    """Those of some partitions whose log lacks a row of the snapshot that it should hold, at or above its start."""
+    """Return the ``partitions`` whose log is missing a record of the snapshot at or above the log start offset."""
     from pyspark.sql import functions as F
 
     if not partitions:
         return []
     start = looked_up([end.tails[index].state.start for index in range(log.partitions)], F.col("partition"))
-    wanted = silver.without_control(log, point.stored(log, target.place)).filter(
+    snapshot_rows = silver.without_control(log, point.stored(log, target.place)).filter(
         F.col("partition").isin(list(partitions)) & (F.col("offset") >= start)
     )
-    wanted = erased.without(wanted, log.uuid, erased.entries(log.spark, log.root, log.uuid))
-    held = bronze.records(log).select("partition", "offset")
+    snapshot_rows = erased.without(snapshot_rows, log.uuid, erased.entries(log.spark, log.root, log.uuid))
+    log_offsets = bronze.records(log).select("partition", "offset")
     with tables.door(log.table):
         rows = (
-            wanted.select("partition", "offset")
-            .join(held, ["partition", "offset"], "left_anti")
+            snapshot_rows.select("partition", "offset")
+            .join(log_offsets, ["partition", "offset"], "left_anti")
             .select("partition")
             .distinct()
             .collect()
@@ -141,35 +145,37 @@ def lacking(log: TopicLog, target: Target, end: LogEnd, partitions: Sequence[int
 
 
 def require_replay(log: TopicLog, target: Target, end: LogEnd) -> None:
-    """Refuse `keep` where the log cannot give, from the snapshot on, what the latest table was made of.
+    """Check that the log can be replayed on top of the snapshot, as ``log="keep"`` requires.
 
     Raises:
-        OffsetOutOfRange: the log starts above the snapshot's end.
-        LogIncomplete: a delete beyond the snapshot has left the log: the replay would bring back what it deleted. Or the log's records below the
-            snapshot's end are not the snapshot's: a restore took those away, or a repair found them missing.
+        OffsetOutOfRange: the log starts after the snapshot's end.
+        LogIncomplete: records or deletes after the snapshot were removed from the log, or a restore or repair made
+            the log diverge from the snapshot.
     """
+    option = choose_hint("log='truncate'", "--log truncate")
     for index, mark in sorted(target.state.marks.items()):
         stop, tail = mark.offset + 1, end.tails[index]
         if tail.state.start > stop:
             raise OffsetOutOfRange(
-                f"{log.name}: log=keep replays partition {index} from offset {stop} on, but its log begins at {tail.state.start}. Nothing was"
-                " changed. Restore with log=truncate, or choose a later snapshot.",
+                f"{log.name}: cannot replay partition {index} from offset {stop}: its log starts at"
+                f" {tail.state.start}. Nothing was changed. Restore with {option}, or choose a later snapshot.",
                 offset=stop,
                 start=tail.state.start,
                 end=tail.end,
             )
         if tail.state.records_from > stop:
             raise LogIncomplete(
-                f"{log.name}: {tail.state.gone}: the log cannot be replayed from offset {stop} on. Nothing was changed. Restore with log=truncate, or"
-                " choose a later snapshot.",
+                f"{log.name}: {tail.state.gone}, so the log cannot be replayed from offset {stop}. Nothing was"
+                f" changed. Restore with {option}, or choose a later snapshot.",
                 expected=stop,
                 actual=tail.state.records_from,
                 partition=index,
             )
         if tail.state.deletes_from > stop:
             raise LogIncomplete(
-                f"{log.name}: deletes of partition {index} between offset {stop} and {tail.state.deletes_from} have left the log: what they deleted"
-                " would come back. Nothing was changed. Restore with log=truncate, or choose a later snapshot.",
+                f"{log.name}: deletes between offsets {stop} and {tail.state.deletes_from} of partition {index} were"
+                " removed from the log, so a replay would bring back deleted keys. Nothing was changed. Restore with"
+                f" {option}, or choose a later snapshot.",
                 expected=stop,
                 actual=tail.state.deletes_from,
                 partition=index,
@@ -177,8 +183,8 @@ def require_replay(log: TopicLog, target: Target, end: LogEnd) -> None:
         shared = min(common_end(tail.state.epochs, mark.epoch, stop, forgotten=tail.state.forgotten), tail.end)
         if shared < stop:
             raise LogIncomplete(
-                f"{log.name}: the log of partition {index} has other records than the snapshot from offset {shared} on, or none: a restore or a"
-                " repair began another history there. Nothing was changed. Restore with log=truncate.",
+                f"{log.name}: the log of partition {index} diverges from the snapshot at offset {shared} because of"
+                f" an earlier restore or repair. Nothing was changed. Restore with {option}.",
                 expected=stop,
                 actual=shared,
                 partition=index,
@@ -186,99 +192,116 @@ def require_replay(log: TopicLog, target: Target, end: LogEnd) -> None:
 
 
 def is_there_already(log: TopicLog, target: Target, end: LogEnd) -> bool:
-    """Whether the topic is as a restore to this state left it, and nothing was appended since."""
+    """Return whether the topic was already restored to ``target`` and nothing has been appended since."""
     try:
         state = progress(log)
     except Damaged:
         return False
-    places = [{index: (mark.offset, mark.epoch) for index, mark in one.marks.items()} for one in (state, target.state)]
-    return state.restore is not None and places[0] == places[1] and state.next == end.ends()
+    positions = [
+        {index: (mark.offset, mark.epoch) for index, mark in candidate.marks.items()}
+        for candidate in (state, target.state)
+    ]
+    return state.restore is not None and positions[0] == positions[1] and state.next == end.ends()
 
 
 def report(
     log: TopicLog,
     target: Target,
-    found: Mapping[int, Cut],
+    truncations: Mapping[int, Cut],
     end: LogEnd,
-    reached: Mapping[str, Mapping[int, int]],
+    group_offsets: Mapping[str, Mapping[int, int]],
     *,
     mode: str,
 ) -> Restored:
-    """What a restore does to a topic, as it is answered; what would be counted over all rows is left out (`counted`).
+    """Build the result of a restore, without the row counts that `counted` adds.
 
     Args:
         log: the topic's log.
-        target: the state to be restored.
-        found: what becomes of each partition's log.
-        end: the log's end before it.
-        reached: group of readers to the offsets it has committed.
+        target: the state to restore.
+        truncations: the planned truncation of each partition.
+        end: the log end before the restore.
+        group_offsets: the committed offsets of each consumer group.
         mode: ``truncate`` or ``keep``.
     """
-    here = target.id
+    target_id = target.id
     later = [
-        one.name or one.id.text
-        for one in registry.listed(registry.entries(log.spark, log.root, log.uuid))
-        if one.id.epoch > here.epoch or any(one.id.ends[index] > stop for index, stop in here.ends.items())
+        entry.name or entry.id.text
+        for entry in registry.listed(registry.entries(log.spark, log.root, log.uuid))
+        if entry.id.epoch > target_id.epoch
+        or any(entry.id.ends[index] > stop for index, stop in target_id.ends.items())
     ]
-    anew = [index for index, cut in sorted(found.items()) if cut.anew]
-    ends = dict(sorted(here.ends.items())) if mode == TRUNCATE else end.ends()
+    restarted = [index for index, cut in sorted(truncations.items()) if cut.anew]
+    ends = dict(sorted(target_id.ends.items())) if mode == TRUNCATE else end.ends()
     epoch = end.epoch + 1 if mode == TRUNCATE else end.epoch
     fenced = sorted(
         group
-        for group, offsets in reached.items()
-        if any(offsets.get(index, 0) > cut.leave for index, cut in found.items())
+        for group, offsets in group_offsets.items()
+        if any(offsets.get(index, 0) > cut.leave for index, cut in truncations.items())
     )
     return Restored(
-        log.name, target.text, here.text, target.version, mode, epoch, ends, spans(found, end), anew, later, fenced
+        log.name,
+        target.text,
+        target_id.text,
+        target.version,
+        mode,
+        epoch,
+        ends,
+        spans(truncations, end),
+        restarted,
+        later,
+        fenced,
     )
 
 
-def with_replay(log: TopicLog, target: Target, end: LogEnd, done: Restored) -> Restored:
-    """The report of a restore that keeps the log, with what the next merge folds again.
+def with_replay(log: TopicLog, target: Target, end: LogEnd, result: Restored) -> Restored:
+    """Add the offset ranges and the number of records that the next merge will replay.
 
-    Cost: one small Spark job over the log's files beyond the snapshot; none where nothing is.
+    Cost: one small Spark job, if the log has records after the snapshot.
     """
     starts, ends = target.state.next, end.ends()
     replay = {index: (first, ends[index]) for index, first in sorted(starts.items()) if ends[index] > first}
     if not replay:
-        return done
+        return result
     with tables.door(log.table):
         records = bronze.between(log, starts, ends, end.version).count()
-    return dataclasses.replace(done, replay=replay, replay_records=records)
+    return dataclasses.replace(result, replay=replay, replay_records=records)
 
 
-def counted(log: TopicLog, target: Target, found: Mapping[int, Cut], done: Restored) -> Restored:
-    """The report with what a dry run counts. Cost: two reads of silver and a join by key; the records that leave the log are counted."""
+def counted(log: TopicLog, target: Target, truncations: Mapping[int, Cut], result: Restored) -> Restored:
+    """Add the key and record counts of a dry run.
+
+    Cost: two reads of silver, a join by key, and a count of the records to truncate.
+    """
     from pyspark.sql import functions as F
 
     changes = point.compared(log, target.place, Place(None))
-    kinds = [F.count_if(F.col("change") == name).alias(name) for name in ("added", "changed", "removed")]
+    counts = [F.count_if(F.col("change") == name).alias(name) for name in ("added", "changed", "removed")]
     with tables.door(log.silver):
-        # From the latest table to the snapshot: what was added since will be removed.
-        keys = changes.agg(*kinds).collect()[0]
-        leave = {index: cut.leave for index, cut in found.items()}
-        first = looked_up([leave.get(index, 0) for index in range(log.partitions)], F.col("partition"))
-        rows = bronze.records(log).filter(F.col("partition").isin(sorted(leave)) & (F.col("offset") >= first))
-        records = rows.count() if done.leaving else 0
+        # A restore reverses the diff: keys added since the snapshot will be removed.
+        keys = changes.agg(*counts).collect()[0]
+        truncate_from = {index: cut.leave for index, cut in truncations.items()}
+        first = looked_up([truncate_from.get(index, 0) for index in range(log.partitions)], F.col("partition"))
+        rows = bronze.records(log).filter(F.col("partition").isin(sorted(truncate_from)) & (F.col("offset") >= first))
+        records = rows.count() if result.leaving else 0
     return dataclasses.replace(
-        done, dry_run=True, records=records, added=keys["removed"], changed=keys["changed"], removed=keys["added"]
+        result, dry_run=True, records=records, added=keys["removed"], changed=keys["changed"], removed=keys["added"]
     )
 
 
 def copy_name(place: Place) -> str | None:
-    """The name of the copy that a state is read from; None for a version of silver."""
+    """Return the name of the snapshot copy, or None for a version of silver."""
     return place.entry.copy if place.entry is not None else None
 
 
 def copy_table(log: TopicLog, name: str | None) -> TableRef | None:
-    """A copy by its name."""
+    """Return the table of the named snapshot copy, if any."""
     return None if name is None else TableRef.of(log.root, log.name, name)
 
 
-def spans(found: Mapping[int, Cut], end: LogEnd) -> dict[int, tuple[int, int]]:
-    """Partition to [first offset, log end) of what leaves the log; partitions that lose nothing are left out."""
+def spans(truncations: Mapping[int, Cut], end: LogEnd) -> dict[int, tuple[int, int]]:
+    """Return the [first, end) offset range to truncate for each partition that loses records."""
     return {
         index: (cut.leave, end.tails[index].end)
-        for index, cut in sorted(found.items())
+        for index, cut in sorted(truncations.items())
         if cut.leave < end.tails[index].end
     }

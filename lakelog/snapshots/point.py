@@ -1,4 +1,4 @@
-"""What a caller means by a point of a topic's past: a snapshot's name or id, a version of silver, or a time; and what silver held there."""
+"""Time travel: resolve a snapshot name or id, a silver version or a time, and read silver as of that point."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.results import Snapshot
 from lakelog.snapshots import registry
 from lakelog.snapshots.registry import Entry
+from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -34,7 +35,10 @@ Point = Snapshot | At
 
 @dataclass(frozen=True)
 class Place:
-    """Where a state of silver is: a version of it (None: as it is), or a copy; ``entry`` where a registered snapshot was named."""
+    """The location of a silver state: a version (None for the current one) or a snapshot copy.
+
+    ``entry`` is set if the state was looked up as a registered snapshot.
+    """
 
     version: int | None
     copy: TableRef | None = None
@@ -42,13 +46,13 @@ class Place:
 
 
 def find(log: TopicLog, point: Point) -> Place:
-    """Where the state is that a caller means.
+    """Resolve a point to the location of its state.
 
     Raises:
-        NotFound: there is no such snapshot, or silver's history does not go back so far (SNAPSHOT_NOT_FOUND).
-        InvalidRequest: text that is no version, no time, no name and no id.
+        NotFound: there is no such snapshot, or silver's history does not go back that far (SNAPSHOT_NOT_FOUND).
+        InvalidRequest: the text is not a version, time, name or id.
 
-    Cost: for a name one small Spark job over the registry, for a time one that opens silver's commit files, for a version none.
+    Cost: one small Spark job for a name or a time; none for a version.
     """
     if isinstance(point, Snapshot):
         point = point.name or point.id
@@ -64,37 +68,33 @@ def find(log: TopicLog, point: Point) -> Place:
 
 
 def place_of(entry: Entry) -> SnapshotPlace:
-    """A registered snapshot as readers need to know it."""
+    """Convert a registry entry to the form used to validate reader positions."""
     return SnapshotPlace(entry.id.epoch, entry.id.ends, entry.name, entry.version, entry.id.text)
 
 
 def named(log: TopicLog, text: str, *, any_point: bool = False) -> Entry:
-    """The snapshot of a name or an id, or the ``latest`` or ``earliest`` one; ``any_point`` as `registry.named`.
-
-    Raises:
-        NotFound: there is none; lists what there is.
-    """
+    """Read the registry and look up a snapshot. See `registry.named`."""
     return registry.named(log.name, registry.entries(log.spark, log.root, log.uuid), text, any_point=any_point)
 
 
 def same(log: TopicLog, snapshot: Snapshot) -> Entry:
-    """The very entry that was answered as a snapshot.
+    """Return the registry entry of exactly this snapshot, ignoring a newer one with the same name.
 
     Raises:
-        NotFound: it was deleted since (SNAPSHOT_NOT_FOUND).
+        NotFound: it has been deleted (SNAPSHOT_NOT_FOUND).
     """
     wanted = (snapshot.name, snapshot.id, snapshot.created_at)
-    for one in registry.entries(log.spark, log.root, log.uuid):
-        if (one.name, one.id.text, as_datetime(one.created)) == wanted:
-            return one
+    for entry in registry.entries(log.spark, log.root, log.uuid):
+        if (entry.name, entry.id.text, as_datetime(entry.created)) == wanted:
+            return entry
     raise NotFound(
-        f"{log.name}: the snapshot {snapshot.name or snapshot.id} was deleted meanwhile. Nothing was changed.",
+        f"{log.name}: snapshot {snapshot.name or snapshot.id} has already been deleted. Nothing was changed.",
         name="SNAPSHOT_NOT_FOUND",
     )
 
 
 def stored(log: TopicLog, place: Place) -> DataFrame:
-    """Silver as it was, all rows and columns, control rows too."""
+    """Read a silver state as stored, including control rows and internal columns."""
     if place.copy is not None:
         return tables.read(log.spark, place.copy)
     if place.entry is not None and place.version is not None:
@@ -105,15 +105,15 @@ def stored(log: TopicLog, place: Place) -> DataFrame:
 
 
 def of(log: TopicLog, entry: Entry) -> Place:
-    """Where the state of a registered snapshot is."""
+    """Return the location of a registered snapshot."""
     return Place(entry.version, entry.table(log.root), entry)
 
 
 def _require_same(log: TopicLog, entry: Entry, rows: DataFrame) -> None:
-    """Refuse a version of silver that is not the snapshot: a latest table that was lost and computed anew counts its versions from 0 again.
+    """Check that a silver version still holds the snapshot. A recreated table numbers its versions from 0 again.
 
     Raises:
-        NotFound: its control rows do not say the snapshot's end offsets (SNAPSHOT_NOT_FOUND).
+        NotFound: the control rows do not match the snapshot's end offsets (SNAPSHOT_NOT_FOUND).
 
     Cost: one small Spark job over one small file.
     """
@@ -121,17 +121,12 @@ def _require_same(log: TopicLog, entry: Entry, rows: DataFrame) -> None:
 
 
 def require_files(log: TopicLog, rows: DataFrame, version: int) -> None:
-    """Refuse a version of silver whose files were removed, where they can be looked for.
-
-    Args:
-        log: the topic.
-        rows: silver's at that version.
-        version: for the message.
+    """Check that the data files of ``rows``, silver at ``version``, still exist. Only local tables are checked.
 
     Raises:
-        NotFound: a file is not there (SNAPSHOT_NOT_FOUND).
+        NotFound: a file is missing (SNAPSHOT_NOT_FOUND).
 
-    Cost: Delta's list of the version's files, and a look at each.
+    Cost: lists the version's files and checks each one.
     """
     if log.silver.path is None or on_this_disk(log.spark, log.silver.path) is None:
         return
@@ -143,38 +138,40 @@ def require_files(log: TopicLog, rows: DataFrame, version: int) -> None:
 
 @contextlib.contextmanager
 def reading(logs: Callable[[str], Iterable[TopicLog]], points: Sequence[Point], table: object) -> Iterator[None]:
-    """`tables.door` around what is read of silver at some points: a file that is missing is no damage where only older versions need it.
+    """Translate read errors like `tables.door`, but do not treat a vacuumed old version as damage.
 
     Args:
-        logs: opens the topics that a file which is missing, given by its path, may belong to.
-        points: the points.
-        table: for the messages.
+        logs: given the path of a missing file, opens the topics it may belong to.
+        points: the points being read.
+        table: the table to name in error messages.
 
     Raises:
-        NotFound: in place of `Damaged`: files of an older version were removed (SNAPSHOT_NOT_FOUND).
+        NotFound: a file that only an older version needs is missing (SNAPSHOT_NOT_FOUND).
 
-    Cost: none; where a file is missing, Delta's lists of the versions' files, and a look into that file where the newest version has it too.
+    Cost: only after an error, lists the versions' files and reads the affected one if the current version has it too.
     """
     try:
         with tables.door(table):
             yield
     except Damaged as error:
-        lost = lost_file(error.__cause__)
-        if lost is None:
+        missing_path = lost_file(error.__cause__)
+        if missing_path is None:
             raise
-        for log in logs(lost):
+        for log in logs(missing_path):
             version = None
-            # A topic of which nothing can be said is not that of the file.
+            # If the topic cannot be inspected, assume that the file belongs to another one.
             with contextlib.suppress(LakelogError):
-                version = _older_with(log, points, lost)
+                version = _older_with(log, points, missing_path)
             if version is not None:
                 raise files_removed(log.silver, version) from error
         raise
 
 
-def _older_with(log: TopicLog, points: Sequence[Point], lost: str) -> int | None:
-    """The older version of silver, of those at some points, that needs a file, or a deletion vector of it, without which the newest version can be
-    read; None where there is none."""
+def _older_with(log: TopicLog, points: Sequence[Point], missing_path: str) -> int | None:
+    """Return the old version among ``points`` that needs a missing file or deletion vector.
+
+    Return None if there is none, or if the current version is affected too.
+    """
     newest = tables.newest_version(log.spark, log.silver)
     for point in points:
         try:
@@ -184,85 +181,78 @@ def _older_with(log: TopicLog, points: Sequence[Point], lost: str) -> int | None
         if place.copy is not None or place.version is None or place.version >= newest:
             continue
         with tables.door(log.silver):
-            needs = lost in _files(past.pinned(log.spark, log.silver, place.version))
-        if needs:
-            return place.version if _is_read_without(log, lost) else None
+            uses_file = missing_path in _files(past.pinned(log.spark, log.silver, place.version))
+        if uses_file:
+            return place.version if _is_read_without(log, missing_path) else None
     return None
 
 
 def _files(rows: DataFrame) -> set[str]:
-    """The files of a version by their paths, as `lost_file` gives one."""
+    """Return the paths of a version's files, in the format of `lost_file`."""
     return {unquote(shown(address)) for address in past.files(rows)}
 
 
-def _is_read_without(log: TopicLog, lost: str) -> bool:
-    """Whether the newest version of silver can be read where something of a file is missing: it has the file no more, or another deletion vector."""
+def _is_read_without(log: TopicLog, missing_path: str) -> bool:
+    """Return whether the current version is unaffected: it does not use the file, or uses another deletion vector."""
     from pyspark.sql import functions as F
 
     with tables.door(log.silver):
         rows = tables.read(log.spark, log.silver)
-        if lost not in _files(rows):
+        if missing_path not in _files(rows):
             return True
     with contextlib.suppress(Damaged), tables.door(log.silver):
-        rows.filter(F.col("_metadata.file_name") == os.path.basename(lost)).agg(F.max(F.xxhash64("key"))).collect()
+        rows.filter(F.col("_metadata.file_name") == os.path.basename(missing_path)).agg(
+            F.max(F.xxhash64("key"))
+        ).collect()
         return True
     return False
 
 
 def holds(log: TopicLog, entry: Entry, condition: str) -> bool:
-    """Whether a snapshot has rows for which a condition of SQL holds.
+    """Return whether any row of a snapshot matches a SQL condition.
 
-    One that is lost has none: its version of silver is no more, or is that of a latest table made anew, and nobody can read anything from it.
+    A lost snapshot (its version expired, or the latest table was recreated) has no readable rows, so none match.
 
     Raises:
-        Damaged: naming the snapshot: a file of it is missing or broken.
+        Damaged: one of the snapshot's files is missing or corrupt.
     """
     try:
-        held = stored(log, of(log, entry))
+        snapshot_rows = stored(log, of(log, entry))
     except NotFound:
         return False
     with naming(log, entry):
-        return not held.filter(condition).isEmpty()
+        return not snapshot_rows.filter(condition).isEmpty()
 
 
 def require_whole(log: TopicLog, entry: Entry) -> None:
-    """Refuse a snapshot that cannot be copied.
-
-    Raises:
-        Damaged: as `holds`.
-
-    Cost: all of its rows and columns are read once.
-    """
+    """Scan the entire snapshot, and raise `Damaged` if one of its files is missing or corrupt."""
     with naming(log, entry):
         stored(log, of(log, entry)).write.format("noop").mode("overwrite").save()
 
 
 @contextlib.contextmanager
 def naming(log: TopicLog, entry: Entry) -> Iterator[None]:
-    """Errors about files of a snapshot name it, with the remedy.
-
-    Raises:
-        Damaged: in their place.
-    """
+    """Re-raise read errors as `Damaged`, adding the snapshot's name and the fix."""
     try:
         with tables.door(log.silver):
             yield
     except (Damaged, NotFound) as error:
         name = entry.name or entry.id.text
+        delete = choose_hint("delete_snapshot()", f"`lakelog snapshot delete {log.name} {name}`")
         raise Damaged(
-            f"{log.name}: the snapshot {name} cannot be read as a whole. Bring its files back, or delete it (delete_snapshot), then try again."
-            f" The error: {error}",
+            f"{log.name}: snapshot {name} has missing or corrupt files. Recover the files or delete the snapshot"
+            f" with {delete}, then try again. Cause: {error}",
             snapshot=name,
         ) from error
 
 
-def require_same(topic: str, entry: Entry, held: Sequence[Mapping[str, Any]]) -> None:
-    """Refuse the control rows of a version of silver that are not the snapshot's; as `_require_same`."""
-    ends = {row["partition"]: row["offset"] + 1 for row in held}
-    if ends != dict(entry.id.ends) or max((row["epoch"] for row in held), default=None) != entry.id.epoch:
+def require_same(topic: str, entry: Entry, control_rows: Sequence[Mapping[str, Any]]) -> None:
+    """Raise `NotFound` unless the control rows match the snapshot's end offsets and epoch."""
+    ends = {row["partition"]: row["offset"] + 1 for row in control_rows}
+    if ends != dict(entry.id.ends) or max((row["epoch"] for row in control_rows), default=None) != entry.id.epoch:
         raise NotFound(
-            f"{topic}: the snapshot {entry.name or entry.id.text} is lost: silver's version {entry.version} holds another state. The latest table"
-            " was made anew since, and counts its versions from 0 again. Delete the snapshot, and take a new one.",
+            f"{topic}: the snapshot {entry.name or entry.id.text} is lost: the latest table was recreated, so its"
+            f" version {entry.version} now holds different data. Delete the snapshot and take a new one.",
             name="SNAPSHOT_NOT_FOUND",
             expected=entry.id.text,
             version=entry.version,
@@ -270,42 +260,44 @@ def require_same(topic: str, entry: Entry, held: Sequence[Mapping[str, Any]]) ->
 
 
 def rows(log: TopicLog, point: Point) -> DataFrame:
-    """Silver's rows as they were, without control rows, values in the types that the topic has now."""
+    """Read silver as of ``point``, without control rows and with values in the topic's current types."""
     return silver.without_control(log, stored(log, find(log, point)))
 
 
 def rows_to_read_on(log: TopicLog, point: Point) -> DataFrame:
-    """`rows`, with the versions of deleted keys whose tombstones have expired, as tombstones without value and headers: a late record loses to them."""
+    """Read silver as of ``point`` for a reader that will continue from the log.
+
+    Deleted keys whose tombstones have expired appear as tombstones without value or headers, so that a late record
+    cannot bring them back.
+    """
     return silver.with_remembered(log, stored(log, find(log, point))).drop("control")
 
 
 def diff(log: TopicLog, before: Point, after: Point) -> DataFrame:
-    """The live rows that differ between two points: a row per (partition, key) that was added, changed or removed.
-
-    Columns: ``partition``, ``key``, ``change`` (added, changed, removed), ``before`` and ``after`` (the values; NULL where there was no row),
-    ``before_offset`` and ``after_offset``. A key whose record was replaced by one with an equal value did not change.
-
-    Cost: two reads of silver and one join by key.
-    """
+    """Return one row per key that was added, changed or removed between two points. See `Topic.diff`."""
     return compared(log, find(log, before), find(log, after))
 
 
 def compared(log: TopicLog, before: Place, after: Place) -> DataFrame:
-    """`diff` of two places."""
+    """Compute `diff` for two resolved locations."""
     from pyspark.sql import functions as F
 
-    def side(place: Place, name: str) -> DataFrame:
+    def read_side(place: Place, name: str) -> DataFrame:
         live = silver.without_control(log, stored(log, place)).filter(~F.col("tombstone"))
         text = F.to_json(F.struct("value"), erased.JSON).alias(f"{name}_text")
-        kept = [F.col("value").alias(name), F.col("offset").alias(f"{name}_offset"), text]
-        return live.select(F.col("partition").alias(f"{name}_partition"), F.col("key").alias(f"{name}_key"), *kept)
+        value_columns = [F.col("value").alias(name), F.col("offset").alias(f"{name}_offset"), text]
+        return live.select(
+            F.col("partition").alias(f"{name}_partition"), F.col("key").alias(f"{name}_key"), *value_columns
+        )
 
-    old, new = side(before, "before"), side(after, "after")
-    same = (F.col("before_partition") == F.col("after_partition")) & F.col("before_key").eqNullSafe(F.col("after_key"))
-    joined = old.join(new, same, "full")
+    old, new = read_side(before, "before"), read_side(after, "after")
+    same_key = (F.col("before_partition") == F.col("after_partition")) & F.col("before_key").eqNullSafe(
+        F.col("after_key")
+    )
+    joined = old.join(new, same_key, "full")
     added, removed = F.col("before_offset").isNull(), F.col("after_offset").isNull()
     changed = F.col("before_text") != F.col("after_text")
     place = [F.coalesce(f"after_{name}", f"before_{name}").alias(name) for name in ("partition", "key")]
-    kind = F.when(added, "added").when(removed, "removed").otherwise("changed").alias("change")
-    shown = ["before", "after", "before_offset", "after_offset"]
-    return joined.filter(added | removed | changed).select(*place, kind, *shown)
+    change = F.when(added, "added").when(removed, "removed").otherwise("changed").alias("change")
+    output_columns = ["before", "after", "before_offset", "after_offset"]
+    return joined.filter(added | removed | changed).select(*place, change, *output_columns)

@@ -1,7 +1,7 @@
-"""The registry: a lake's table of snapshots, ``_lakelog/snapshots`` (in a catalog ``lakelog_snapshots``).
+"""The snapshot registry: the table ``_lakelog/snapshots`` (``lakelog_snapshots`` in a catalog).
 
-A row per name, and one per snapshot that was taken without a name. It is written after the state that it names is there, in one commit, so a
-snapshot can be seen only when it is complete. A MERGE by (topic's identity, key) decides between two writers: one of them inserts.
+It has one row per snapshot name and one per unnamed snapshot. A row is committed after the state it refers to, so a
+visible snapshot is always complete. Writes MERGE on (topic UUID, key), so only one of two concurrent writers inserts.
 """
 
 from __future__ import annotations
@@ -27,23 +27,24 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 COLUMNS = (
-    "uuid STRING, key STRING, topic STRING, name STRING, id STRING, epoch INT, ends STRING, version BIGINT, generation BIGINT, rule STRING,"
-    " created_at TIMESTAMP, kept_until TIMESTAMP, note STRING, form STRING, copy STRING, automatic BOOLEAN"
+    "uuid STRING, key STRING, topic STRING, name STRING, id STRING, epoch INT, ends STRING, version BIGINT,"
+    " generation BIGINT, rule STRING, created_at TIMESTAMP, kept_until TIMESTAMP, note STRING, form STRING,"
+    " copy STRING, automatic BOOLEAN"
 )
-# What an entry is made of, but for its times.
+# The columns of an entry, except for its timestamps.
 READ = ("topic", "uuid", "name", "epoch", "ends", "version", "generation", "rule", "note", "copy", "automatic")
-# Where its state is.
+# The columns that locate a snapshot's data.
 STATE = ("version", "generation", "rule", "form", "copy")
-# Of two snapshots of one name, deleted and taken again, they are the same one.
+# Distinguishes a snapshot from one that was created under the same name after a delete.
 SAME = "t.created_at = s.created_at"
 
 
 @dataclass(frozen=True)
 class Entry:
-    """A row: a topic's snapshot under one name, or without one.
+    """A registry row: one snapshot of a topic, with or without a name.
 
-    ``topic`` and ``uuid``: whose it is. ``version``: silver's. ``generation``: silver's (`Progress.generation`). ``copy``: the name of the
-    table that it was copied to (``snapshot_…``), None where it is a version of silver. Times are milliseconds.
+    ``version`` and ``generation`` (`Progress.generation`) refer to silver. ``copy`` names the separate table that
+    holds the snapshot (``snapshot_…``), or is None for a version of silver. Times are in milliseconds.
     """
 
     topic: str
@@ -61,23 +62,23 @@ class Entry:
 
     @property
     def key(self) -> str:
-        """What the row is found by among those of its topic."""
+        """The row's unique key within its topic."""
         return f"name {self.name}" if self.name is not None else f"id {self.id.text}"
 
     @property
     def kept(self) -> Kept:
-        """The row as retention sees it."""
+        """The fields that snapshot expiry needs."""
         return Kept(self.key, self.id, self.created, self.kept_until)
 
     def table(self, root: str) -> TableRef | None:
-        """The table of its own; None where it is a version of silver."""
+        """Return the snapshot's separate table, or None if it is a version of silver."""
         return None if self.copy is None else TableRef.of(root, self.topic, self.copy)
 
     def result(self, root: str, *, created: bool = False) -> Snapshot:
-        """The row as it is answered."""
+        """Convert the entry to the public result type."""
         from lakelog.model.ordering import OrderingRule
 
-        own = self.table(root)
+        copy_table = self.table(root)
         return Snapshot(
             self.topic,
             self.id.text,
@@ -89,21 +90,21 @@ class Entry:
             None if self.kept_until is None else as_datetime(self.kept_until),
             self.note,
             str(OrderingRule.from_json(self.rule)),
-            "version" if own is None else "table",
-            None if own is None else str(own),
+            "version" if copy_table is None else "table",
+            None if copy_table is None else str(copy_table),
             self.automatic,
             created,
         )
 
     @classmethod
     def of(cls, row: Mapping[str, Any]) -> Entry:
-        """An entry from a row's `READ`, with ``created`` and ``kept_until`` in milliseconds."""
+        """Build an entry from the `READ` columns plus ``created`` and ``kept_until`` in milliseconds."""
         ends = {int(index): end for index, end in json.loads(row["ends"]).items()}
         values = {name: row[name] for name in READ if name not in ("epoch", "ends")}
         return cls(id=SnapshotId(row["epoch"], ends), created=row["created"], kept_until=row["kept_until"], **values)
 
     def row(self) -> tuple[Any, ...]:
-        """The row in the table's columns."""
+        """Return the values in the table's column order."""
         ends = json.dumps({str(index): end for index, end in sorted(self.id.ends.items())})
         times = [None if ms is None else as_datetime(ms) for ms in (self.created, self.kept_until)]
         return (
@@ -126,14 +127,14 @@ class Entry:
 
 
 def table_of(root: str) -> TableRef:
-    """Where a lake's registry is."""
+    """Return the lake's registry table."""
     return TableRef.of(root, "_lakelog", "snapshots")
 
 
 def entries(spark: SparkSession, root: str, uuid: str | None = None) -> list[Entry]:
-    """The snapshots of a topic, or of all topics, lowest epoch first, then lowest end offsets; none where there is no registry yet.
+    """List the snapshots of one topic or of all topics, sorted by epoch and end offsets.
 
-    Cost: at most one small Spark job; no look at the topic's tables.
+    Cost: one small Spark job if the registry exists. The topic's tables are not read.
     """
     from pyspark.sql import functions as F
 
@@ -142,75 +143,76 @@ def entries(spark: SparkSession, root: str, uuid: str | None = None) -> list[Ent
         return []
     if uuid is not None:
         rows = rows.filter(F.col("uuid") == uuid)
-    shown = rows.select(
+    selected = rows.select(
         *READ, F.unix_millis("created_at").alias("created"), F.unix_millis("kept_until").alias("kept_until")
     )
     with tables.door(table_of(root)), interpreted(spark):
-        found = shown.collect()
-    return in_order(Entry.of(row.asDict()) for row in found)
+        collected = selected.collect()
+    return in_order(Entry.of(row.asDict()) for row in collected)
 
 
-def in_order(found: Iterable[Entry]) -> list[Entry]:
-    """Entries by topic, lowest epoch first, then lowest end offsets."""
-    return sorted(found, key=lambda one: (one.topic, one.id.order, one.name or ""))
+def in_order(unsorted: Iterable[Entry]) -> list[Entry]:
+    """Sort entries by topic, epoch and end offsets."""
+    return sorted(unsorted, key=lambda entry: (entry.topic, entry.id.order, entry.name or ""))
 
 
-def listed(held: Sequence[Entry]) -> list[Entry]:
-    """Entries as they are shown: those without a name are left out where the same snapshot has one."""
-    named = {(one.uuid, one.id.text) for one in held if one.name is not None}
-    return [one for one in held if one.name is not None or (one.uuid, one.id.text) not in named]
+def listed(candidates: Sequence[Entry]) -> list[Entry]:
+    """Drop the unnamed entries of snapshots that also have a name."""
+    named_ids = {(entry.uuid, entry.id.text) for entry in candidates if entry.name is not None}
+    return [entry for entry in candidates if entry.name is not None or (entry.uuid, entry.id.text) not in named_ids]
 
 
-def named(topic: str, held: Sequence[Entry], text: str, *, any_point: bool = False) -> Entry:
-    """Of a topic's entries that of a name or an id, or the ``latest`` or ``earliest`` one.
+def named(topic: str, candidates: Sequence[Entry], text: str, *, any_point: bool = False) -> Entry:
+    """Find an entry by name or id, or the ``latest`` or ``earliest`` one.
 
     Args:
-        topic: its name.
-        held: its entries.
+        topic: the topic name.
+        candidates: the topic's entries.
         text: the name or id.
-        any_point: a version or a time would do as well; the error tells so.
+        any_point: mention in the error that a version or a time is also accepted.
 
     Raises:
-        NotFound: there is none; lists what there is.
+        NotFound: there is no such snapshot.
     """
     check_text("snapshot", text)
-    shown = listed(held)
-    wanted = {"latest": shown[-1:], "earliest": shown[:1]}.get(text.lower())
-    found = [one for one in shown if text in (one.name, one.id.text)] if wanted is None else wanted
-    if found:
-        return found[0]
-    names = [one.name or one.id.text for one in shown]
-    others = f" A version of the latest table is possible too, or a time like {TIME}." if any_point else ""
+    visible = listed(candidates)
+    by_alias = {"latest": visible[-1:], "earliest": visible[:1]}.get(text.lower())
+    matches = [entry for entry in visible if text in (entry.name, entry.id.text)] if by_alias is None else by_alias
+    if matches:
+        return matches[0]
+    names = [entry.name or entry.id.text for entry in visible]
+    hint = f" You can also specify a version of the latest table, or a time like {TIME}." if any_point else ""
     raise NotFound(
-        f"{topic}: there is no snapshot {text}.{did_you_mean(text, names)} Snapshots: {', '.join(names) or 'none'}.{others}",
+        f"{topic}: there is no snapshot {text}.{did_you_mean(text, names)}"
+        f" Snapshots: {', '.join(names) or 'none'}.{hint}",
         name="SNAPSHOT_NOT_FOUND",
         existing=names,
     )
 
 
 def add(spark: SparkSession, root: str, entry: Entry) -> bool:
-    """Write an entry if there is none of its key. Returns whether it was written: of several writers one is told so.
+    """Insert an entry unless its key exists. Return whether this call inserted it.
 
     Raises:
-        Conflict: writers of other snapshots were first again and again.
+        Conflict: every attempt conflicted with another write to the registry.
 
-    Cost: one small MERGE; the first one of a lake makes the table.
+    Cost: one small MERGE. The first call creates the table.
     """
     return _merged(spark, root, [entry], "WHEN NOT MATCHED THEN INSERT *")
 
 
 def change(spark: SparkSession, root: str, *changed: Entry, when: str, columns: Sequence[str] = ()) -> bool:
-    """Give entries that are there other ``columns``, and the later of two ends of their keep; what others write meanwhile in the rest stays.
+    """Update existing entries, preserving concurrent changes to other columns. ``kept_until`` can only increase.
 
     Args:
         spark: the session.
-        root: the lake.
-        changed: the entries.
-        when: a condition on the row that is there (``t``) and the new one (``s``); others stay, as those do that were deleted meanwhile.
-        columns: those to be written.
+        root: the lake root.
+        changed: the new values. Entries that were deleted concurrently are skipped.
+        when: a SQL condition on the stored row (``t``) and the new row (``s``).
+        columns: the columns to update.
 
     Returns:
-        Whether any was written. Cost and errors as `add`.
+        Whether any row was updated.
     """
     if not changed:
         return False
@@ -221,51 +223,51 @@ def change(spark: SparkSession, root: str, *changed: Entry, when: str, columns: 
 
 
 def keep_longer(spark: SparkSession, root: str, entry: Entry) -> bool:
-    """Keep an entry that is there until its ``kept_until``. Returns False where it was deleted, or kept as long, meanwhile."""
+    """Extend an entry's ``kept_until``. Return False if it was deleted, or extended as far, concurrently."""
     return change(spark, root, entry, when="t.kept_until < s.kept_until")
 
 
 def put_in_place(spark: SparkSession, root: str, *changed: Entry) -> bool:
-    """Put a state of a silver that was computed anew, or brought back since, in the place of an older one's. Returns False where none was older."""
-    other, older = (
+    """Point entries at a rebuilt or restored silver state. Return False if none referred to an older state."""
+    differs, older = (
         "(t.generation <> s.generation OR t.rule <> s.rule)",
         "(t.generation < s.generation OR t.version < s.version)",
     )
-    return change(spark, root, *changed, when=f"{other} AND {older}", columns=STATE)
+    return change(spark, root, *changed, when=f"{differs} AND {older}", columns=STATE)
 
 
 def copied(spark: SparkSession, root: str, before: Entry, name: str) -> bool:
-    """Say that an entry's state is in a table of its own. Returns False where it is no longer where it was ``before``."""
-    held = "NULL" if before.copy is None else literal(before.copy)
-    same = f"t.version = s.version AND t.generation = s.generation AND t.copy <=> {held}"
-    return change(spark, root, replace(before, copy=name), when=same, columns=("form", "copy"))
+    """Record that a snapshot was copied to the table ``name``. Return False if it has moved since ``before``."""
+    previous_copy = "NULL" if before.copy is None else literal(before.copy)
+    unchanged = f"t.version = s.version AND t.generation = s.generation AND t.copy <=> {previous_copy}"
+    return change(spark, root, replace(before, copy=name), when=unchanged, columns=("form", "copy"))
 
 
-def remove(spark: SparkSession, root: str, gone: Sequence[Entry], *, as_known: bool = False) -> None:
-    """Take entries out; those that are not there are passed over, ``as_known`` also those whose keep was extended. Cost and errors as `add`."""
-    if gone:
+def remove(spark: SparkSession, root: str, to_delete: Sequence[Entry], *, as_known: bool = False) -> None:
+    """Delete entries if they exist. With ``as_known``, skip those whose ``kept_until`` has changed."""
+    if to_delete:
         _merged(
             spark,
             root,
-            gone,
+            to_delete,
             f"WHEN MATCHED AND {SAME}{' AND t.kept_until <=> s.kept_until' if as_known else ''} THEN DELETE",
         )
 
 
 def forget(spark: SparkSession, root: str, uuid: str) -> None:
-    """Take all entries of a topic out that is being deleted."""
+    """Delete all entries of a topic."""
     remove(spark, root, entries(spark, root, uuid))
 
 
 def kept_longer(entry: Entry, kept_until: int | None) -> Entry:
-    """The entry with the later of two ends of its keep."""
+    """Return the entry with the later of the two expiry times."""
     later = max(entry.kept_until or 0, kept_until or 0)
     return replace(entry, kept_until=later if entry.name is not None else None)
 
 
 def _merged(spark: SparkSession, root: str, changed: Sequence[Entry], clauses: str) -> bool:
     return _stored(root).merge(
-        spark, [one.row() for one in changed], on="t.uuid = s.uuid AND t.key = s.key", clauses=clauses
+        spark, [entry.row() for entry in changed], on="t.uuid = s.uuid AND t.key = s.key", clauses=clauses
     )
 
 

@@ -1,11 +1,16 @@
-"""A restore: silver as it was at a snapshot, and the log cut to it (``truncate``) or left to be replayed (``keep``); all or nothing.
+"""Restore silver to a snapshot atomically, and either truncate the log to match or keep it for replay.
 
-The intent is written first: appends under way conflict with it, later ones are refused, and whoever writes next finishes what was cut off. Then:
-quarantine (requeues that were cut off are closed first), bronze, silver (without the keys that were erased since), silver's properties and columns,
-the fence in silver's control rows, close. Each step passes over its finished result.
+The intent is committed first. Appends in progress conflict with it, later ones are rejected, and the next writer
+finishes an interrupted restore. The remaining steps are idempotent:
 
-Silver is brought back by a RESTORE, which reads and writes no rows. Where that would remove commits that a kept snapshot needs, since the state had a
-shorter retention (`keeping.loses_nothing`), its rows are written anew instead, in one commit, as those of a snapshot with a table of its own are.
+1. Close interrupted requeues and quarantine the records to truncate.
+2. Truncate bronze.
+3. Restore silver, remove keys erased since, and reapply the current properties and columns.
+4. Write the fence to silver's control rows and close the intent.
+
+Silver is normally restored with Delta RESTORE, which copies no rows. The rows are rewritten in one commit instead if
+the snapshot is a separate table, or if the target version's shorter retention would expire commits that a snapshot
+needs (`keeping.loses_nothing`).
 """
 
 from __future__ import annotations
@@ -28,15 +33,17 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine, requeue
 from lakelog.snapshots import epochs, keeping
 from lakelog.snapshots.plan import KEEP, Target, control_of, copy_name, copy_table
+from lakelog.text import choose_hint
 
 ATTEMPTS = 20
 
 
 @dataclass(frozen=True)
 class Order:
-    """What an intent says of a restore: where the state is, what becomes of each partition's log, the new epoch (None: the log is kept).
+    """The plan stored in a restore's intent: the target's location, each partition's truncation and the new epoch.
 
-    ``last``: partition to the epoch of the state's last record; ``taken``: the epoch of the state.
+    ``epoch`` is None if the log is kept. ``last`` maps each partition to the epoch of the target's last record.
+    ``taken`` is the epoch of the target itself.
     """
 
     version: int
@@ -49,16 +56,21 @@ class Order:
 
     @classmethod
     def of(cls, intent: Intent) -> Order:
-        """The order that an intent holds."""
-        said = intent.arguments
-        cuts = {int(index): Cut(*numbers) for index, numbers in said["cuts"].items()}
-        batches = {int(index): batch for index, batch in said["batches"].items()}
-        last = {int(index): epoch for index, epoch in said.get("last", {}).items()}
-        return cls(said["version"], said["copy"], cuts, batches, said["epoch"], last, said.get("taken", 0))
+        """Parse the plan from an intent."""
+        arguments = intent.arguments
+        cuts = {int(index): Cut(*numbers) for index, numbers in arguments["cuts"].items()}
+        batches = {int(index): batch for index, batch in arguments["batches"].items()}
+        last = {int(index): epoch for index, epoch in arguments.get("last", {}).items()}
+        return cls(
+            arguments["version"], arguments["copy"], cuts, batches, arguments["epoch"], last, arguments.get("taken", 0)
+        )
 
     def to_arguments(self) -> dict[str, Any]:
-        """The order as an intent holds it."""
-        cuts = {str(index): [one.leave, one.drop, one.start, one.end] for index, one in sorted(self.cuts.items())}
+        """Serialize the plan as intent arguments."""
+        cuts = {
+            str(index): [truncation.leave, truncation.drop, truncation.start, truncation.end]
+            for index, truncation in sorted(self.cuts.items())
+        }
         batches = {str(index): batch for index, batch in sorted(self.batches.items())}
         last = {str(index): epoch for index, epoch in sorted(self.last.items())}
         return {
@@ -73,7 +85,7 @@ class Order:
 
 
 def order_of(target: Target, cuts: Mapping[int, Cut], epoch: int | None) -> Order:
-    """The order to restore a state: with ``cuts`` and a new epoch, or without either where the log is kept."""
+    """Build a restore plan. To keep the log, pass no ``cuts`` and no ``epoch``."""
     last = {index: mark.epoch for index, mark in target.state.marks.items()}
     return Order(target.version, copy_name(target.place), cuts, target.state.batches, epoch, last, target.id.epoch)
 
@@ -89,20 +101,19 @@ def begin(
     now: int,
     more: Lost = (),
 ) -> Intent | None:
-    """Write the intent into every partition of the log. Returns None when the log changed meanwhile, then nothing was written.
+    """Commit the intent to every partition. If the log changed concurrently, write nothing and return None.
 
     Args:
         log: the topic's log.
-        target: the state to be restored.
-        cuts: what becomes of each partition's log; none for ``keep``.
-        end: the log's end that all this was decided on.
+        target: the state to restore.
+        cuts: the truncation of each partition; empty for ``keep``.
+        end: the log end that the plan is based on.
         mode: ``truncate`` or ``keep``.
-        damaged: the log was restored, or records of it deleted, by hand; this ends that: appends get their batch rows back, and what is missing
-            counts as removed.
+        damaged: also repair a manual RESTORE or DELETE: rewrite lost batch rows and mark missing records as removed.
         now: the time in milliseconds.
-        more: batch rows that are written again with it.
+        more: batch rows to rewrite in the same commit.
 
-    Cost: where it is ``damaged`` two passes over the log's offsets; a small file per partition.
+    Cost: one small file per partition, plus two scans of the log's offsets if ``damaged``.
     """
     epoch = None if mode == KEEP else 1 + (epochs.greatest(log, end) if damaged else end.epoch)
     intent = Intent(RESTORE, uuid.uuid4().hex, order_of(target, cuts, epoch).to_arguments())
@@ -110,7 +121,7 @@ def begin(
     if damaged:
         missing, more = inspection.missing(log), batch_rows.lost(log, {})
         for index, tail in end.tails.items():
-            # What a RESTORE by hand took away, or brought back, somebody may have read otherwise.
+            # After a manual RESTORE, readers may have seen different records at any of these offsets.
             states[index] = replace(states[index], forgotten=tail.end)
             if index in missing:
                 states[index] = replace(states[index], cleaned=tail.end, deletes_from=tail.end)
@@ -119,134 +130,149 @@ def begin(
 
 
 def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
-    """Finish a restore that was begun; several processes may do so at once.
+    """Finish a pending restore. Several processes can run this concurrently.
 
     Raises:
-        Damaged: silver cannot be brought back, since files of the snapshot were removed; the remedy is named.
-        Conflict: other writers were first again and again.
+        Damaged: the snapshot's files were removed.
+        Conflict: every attempt hit a commit conflict.
     """
-    order = Order.of(intent)
-    if order.epoch is not None and end.epoch < order.epoch:
-        # Their records are quarantined as RESTORED: what they were made of is not to be requeued once more.
+    plan = Order.of(intent)
+    if plan.epoch is not None and end.epoch < plan.epoch:
+        # The requeued records are about to be quarantined as RESTORED. Their originals must not be requeued again.
         requeue.close_appended(log, now=now)
-        leave = {index: one.leave for index, one in order.cuts.items() if one.leave < end.tails[index].end}
-        quarantine.put(log, leave, before=order.epoch, source=f"restore {intent.id}", now=now)
-        _cut(log, order, intent, end, now=now)
-    state.close(log, intent, now=now, known=_bring_back(log, order, intent, end, now=now))
+        truncate_from = {
+            index: truncation.leave
+            for index, truncation in plan.cuts.items()
+            if truncation.leave < end.tails[index].end
+        }
+        quarantine.put(log, truncate_from, before=plan.epoch, source=f"restore {intent.id}", now=now)
+        _cut(log, plan, intent, end, now=now)
+    state.close(log, intent, now=now, known=_bring_back(log, plan, intent, end, now=now))
 
 
-def _cut(log: TopicLog, order: Order, intent: Intent, known: LogEnd, *, now: int) -> None:
-    """Bronze: what lies beyond goes, a new epoch begins at the end, in a segment of its own."""
-    assert order.epoch is not None
+def _cut(log: TopicLog, plan: Order, intent: Intent, known: LogEnd, *, now: int) -> None:
+    """Truncate bronze and start the new epoch in a new segment."""
+    assert plan.epoch is not None
     for _ in range(ATTEMPTS):
         end = log_end(log, known=known)
-        if end.intent is None or end.intent.id != intent.id or end.epoch >= order.epoch:
+        if end.intent is None or end.intent.id != intent.id or end.epoch >= plan.epoch:
             return
         identity, states, ends = uuid.uuid4().hex, {}, []
-        for index, one in sorted(order.cuts.items()):
+        for index, truncation in sorted(plan.cuts.items()):
             before = end.tails[index].state
-            # A mirror whose source began above the snapshot's end begins at that end: it holds nothing below.
-            kept = {
-                name: min(getattr(before, name), one.end)
+            # A mirror whose source started after the snapshot's end now starts at that end, with nothing before it.
+            clamped = {
+                name: min(getattr(before, name), truncation.end)
                 for name in ("cleaned", "deletes_from", "records_from", "origin")
             }
-            if one.anew and index in order.last:
+            if truncation.anew and index in plan.last:
                 states[index] = before.begun_anew(
                     identity,
-                    one.end,
-                    number=order.epoch,
-                    last=order.last[index],
-                    taken=order.taken,
+                    truncation.end,
+                    number=plan.epoch,
+                    last=plan.last[index],
+                    taken=plan.taken,
                     intent=intent,
-                    **kept,
+                    **clamped,
                 )
             else:
                 states[index] = before.next_epoch(
-                    identity, one.end, number=order.epoch, intent=intent, start=one.start, **kept
+                    identity, truncation.end, number=plan.epoch, intent=intent, start=truncation.start, **clamped
                 )
-            if one.end > one.start:
-                batch = order.batches.get(index, intent.id)
-                ends.append(batch_rows.row(index, one.end, one.end - 1, before.epoch_at(one.end - 1), 0, batch))
-        if cut(log, end, states, order.cuts, ends, order.last, now=now):
+            if truncation.end > truncation.start:
+                batch = plan.batches.get(index, intent.id)
+                ends.append(
+                    batch_rows.row(
+                        index, truncation.end, truncation.end - 1, before.epoch_at(truncation.end - 1), 0, batch
+                    )
+                )
+        if cut(log, end, states, plan.cuts, ends, plan.last, now=now):
             return
     raise Conflict(
-        f"{log.name}: other writers kept the log from being cut. Try again: any writing command goes on with the restore."
+        f"{log.name}: restore could not truncate the log after {ATTEMPTS} commit conflicts. Try again; the next"
+        " write will resume the restore."
     )
 
 
-def _bring_back(log: TopicLog, order: Order, intent: Intent, known: LogEnd, *, now: int) -> LogEnd:
-    """Silver: as it was, with the properties and columns that the topic has now, and fenced. Gives the log's end as it was seen last."""
+def _bring_back(log: TopicLog, plan: Order, intent: Intent, known: LogEnd, *, now: int) -> LogEnd:
+    """Restore and fence silver, keeping the current properties and columns. Return the last log end that was read."""
     for _ in range(ATTEMPTS):
-        # Silver before the intent: while that is open, nobody has gone on from a finished restore, so all that comes after one is of a later version.
+        # Read silver's version before the intent. If the intent is still open, every write that follows the
+        # finished restore has a later version.
         version = _version(log)
         end = log_end(log, known=known)
         if _restored(log) == intent.id or end.intent is None or end.intent.id != intent.id:
             return end
         try:
-            wanted = _wanted(log, order)
-            anew = order.copy is None and not keeping.loses_nothing(log, order.version, now=now)
-            # Rows that are written anew stand under the retention that silver has; that of a state where a RESTORE was cut off.
-            if anew and keeping.raise_for(log, [], now=now):
+            target_progress = _wanted(log, plan)
+            rewrite = plan.copy is None and not keeping.loses_nothing(log, plan.version, now=now)
+            # A rewrite keeps silver's current retention, which an interrupted RESTORE may have shortened.
+            if rewrite and keeping.raise_for(log, [], now=now):
                 continue
-            if not stands(log, version, _overwrite(log, order, anew=anew), now=now):
+            if not stands(log, version, _overwrite(log, plan, anew=rewrite), now=now):
                 continue
             erased.sweep(log.spark, log.silver, log.uuid, erased.entries(log.spark, log.root, log.uuid))
             properties = {
                 **silver.table_settings(log),
                 **silver.delta_properties(log.config, keeping.kept_ms(log, now=now)),
             }
-            held = table_properties.read(log.spark, log.silver) or {}
-            if any(held.get(name) != text for name, text in properties.items()):
+            current = table_properties.read(log.spark, log.silver) or {}
+            if any(current.get(name) != text for name, text in properties.items()):
                 table_properties.change(log.spark, log.silver, properties)
             evolution.reconcile(log, tables.read(log.spark, log.silver).schema)
-            # A merge that knew silver as it now is may have come in between: it is undone by the next round.
-            if upsert.write_progress(log, wanted, wanted.restored(intent.id), now=now):
+            # A merge based on the restored state may have committed in between. The next attempt undoes it.
+            if upsert.write_progress(log, target_progress, target_progress.restored(intent.id), now=now):
                 return end
         except Conflict as error:
             if error.name != Conflict.name:
                 raise
         except (NotFound, Damaged) as error:
+            repair = choose_hint("repair()", f"`lakelog verify {log.name} --repair`")
             raise Damaged(
-                f"{log.name}: a restore was begun, and silver's version {order.version} cannot be brought back, its files were removed: {error} Run"
-                " verify with repair: it gives that restore up, and computes the latest table anew.",
-                version=order.version,
+                f"{log.name}: cannot finish the pending restore because files of version {plan.version} of the"
+                f" latest table were removed: {error} Run {repair} to abandon the restore and rebuild the table.",
+                version=plan.version,
             ) from error
     raise Conflict(
-        f"{log.name}: other writers kept silver from being restored. Try again: any writing command goes on with it."
+        f"{log.name}: could not restore the latest table after {ATTEMPTS} commit conflicts. Try again; the next"
+        " write will resume the restore."
     )
 
 
 def _version(log: TopicLog) -> int:
-    """Silver's version; -1 where it is gone."""
+    """Return silver's current version, or -1 if the table is missing."""
     try:
         return tables.newest_version(log.spark, log.silver)
     except NotFound:
         return -1
 
 
-def stands(log: TopicLog, before: int, made: int | None, *, now: int) -> bool:
-    """Whether the commit that brought silver back follows the version that was looked at. Else it is taken back: another came first.
+def stands(log: TopicLog, before: int, committed: int | None, *, now: int) -> bool:
+    """Return True if the restore commit directly follows version ``before``. Otherwise roll it back and return False.
 
-    Delta has no condition for a RESTORE. What came first may be a merge after the restore, which somebody else has finished. So may what comes
-    before this one is taken back: then that is taken back in turn, until nothing stood between.
+    Delta has no conditional RESTORE, so the commit may have overwritten a merge made after another process finished
+    the same restore. The rollback can race in the same way, so it repeats until no commit intervenes.
     """
-    own: list[int] = []
-    while made is not None and made != before + 1:
-        own.append(made)
-        before, made = made, _back_to(log, made - 1, anew=not keeping.loses_nothing(log, made - 1, now=now))
-    if not own:
+    own_versions: list[int] = []
+    while committed is not None and committed != before + 1:
+        own_versions.append(committed)
+        before, committed = (
+            committed,
+            _back_to(log, committed - 1, anew=not keeping.loses_nothing(log, committed - 1, now=now)),
+        )
+    if not own_versions:
         return True
-    settle(log, [*own, made], now=now)
+    settle(log, [*own_versions, committed], now=now)
     return False
 
 
 def settle(log: TopicLog, restores: Sequence[int | None], *, now: int) -> None:
-    """Write silver's control rows anew, as they are, after RESTOREs of lakelog's: nobody takes these for RESTOREs by hand.
+    """Rewrite silver's control rows unchanged, so that lakelog's ``restores`` are not mistaken for manual ones.
 
-    Unless the state that is there again was brought back by hand.
+    A state that itself came from a manual RESTORE stays marked as such.
     """
-    held = progress(log, from_rows=True, passing_over=[version for version in restores if version is not None])
-    upsert.write_progress(log, held, held, now=now)
+    current = progress(log, from_rows=True, passing_over=[version for version in restores if version is not None])
+    upsert.write_progress(log, current, current, now=now)
 
 
 def _restored(log: TopicLog) -> str | None:
@@ -256,21 +282,21 @@ def _restored(log: TopicLog) -> str | None:
         return None
 
 
-def _wanted(log: TopicLog, order: Order) -> Progress:
-    """What the control rows of the state say."""
-    copy = copy_table(log, order.copy)
+def _wanted(log: TopicLog, plan: Order) -> Progress:
+    """Read the merge progress of the restore target."""
+    copy = copy_table(log, plan.copy)
     return (
         stored(log.spark, copy)
         if copy is not None
-        else control_of(log, past.pinned(log.spark, log.silver, order.version))
+        else control_of(log, past.pinned(log.spark, log.silver, plan.version))
     )
 
 
-def _overwrite(log: TopicLog, order: Order, *, anew: bool) -> int | None:
-    """Silver as the state was, as `_back_to` where that is a version of it; the version of the commit."""
-    copy = copy_table(log, order.copy)
+def _overwrite(log: TopicLog, plan: Order, *, anew: bool) -> int | None:
+    """Replace silver's contents with the target version or snapshot copy. Return the commit version."""
+    copy = copy_table(log, plan.copy)
     if copy is None:
-        return _back_to(log, order.version, anew=anew)
+        return _back_to(log, plan.version, anew=anew)
     rows = tables.read(log.spark, copy)
     try:
         return tables.overwrite(rows, log.silver, partitioned_by=("bucket",))
@@ -279,7 +305,7 @@ def _overwrite(log: TopicLog, order: Order, *, anew: bool) -> int | None:
 
 
 def _back_to(log: TopicLog, version: int, *, anew: bool) -> int | None:
-    """Silver as it was at a version, by a RESTORE, or ``anew``: its rows are read and written once. The version of the commit, as `past.restore`."""
+    """Revert silver to ``version`` with RESTORE, or by rewriting its rows. Return the commit version."""
     if anew:
         return past.rewrite(log.spark, log.silver, version, partitioned_by=("bucket",))
     return past.restore(log.spark, log.silver, version)

@@ -1,4 +1,4 @@
-"""How a snapshot is taken: a state of silver, known by its control rows alone, entered in the registry."""
+"""Take a snapshot: identify a silver state by its control rows and add it to the registry."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 ATTEMPTS = 20
-# So many are no count of rebuilds: where the count was lost with silver, a generation is a time.
+# No topic is rebuilt this often. A larger jump means that silver was lost and its generation was set to a timestamp.
 MANY_GENERATIONS = 1_000_000
 
 
@@ -41,31 +41,32 @@ def take(
     automatic: bool = False,
     earlier: bool = False,
 ) -> Snapshot:
-    """Enter a state of silver in the registry.
+    """Register a silver state as a snapshot.
 
     Args:
         log: the topic's log.
-        state: what silver's control rows say at ``version``.
-        version: silver's.
-        end: the log's end.
-        name: None for a snapshot that retention may remove.
-        keep: for how long the name is kept, in milliseconds; None for ``snapshot.retention.ms``.
-        note: a text for people.
+        state: the merge progress at ``version``.
+        version: the silver version.
+        end: the current log end.
+        name: the snapshot name, or None for a snapshot that retention may remove.
+        keep: how long to keep the name, in milliseconds. Defaults to ``snapshot.retention.ms``.
+        note: a free-text description.
         now: the time in milliseconds.
-        automatic: a merge took it.
-        earlier: ``version`` is a past one: whether its files are all there is looked at.
+        automatic: whether a merge triggered the snapshot.
+        earlier: ``version`` is a past version, so check that its files still exist.
 
-    Gives: the snapshot. Where one with the same end offsets and epoch is there, that one (``created`` False), under the name asked for;
-    where it was made before silver was computed anew, this one takes its place. Where the log begins above an end offset nothing is created.
+    Returns:
+        The snapshot. An existing one with the same end offsets and epoch is returned under the requested name with
+        ``created=False``, or replaced if silver was rebuilt since. Nothing is created below the log start offset.
 
     Raises:
-        InvalidRequest: the name is none.
-        Refused: the name is another snapshot's (SNAPSHOT_EXISTS), or the log begins above the state that is to be named.
-        NotFound: files of the ``earlier`` version were removed.
-        Conflict: others changed the registry again and again.
+        InvalidRequest: the name is invalid.
+        Refused: the name is in use (SNAPSHOT_EXISTS), or the state to name is below the log start offset.
+        NotFound: files of the past version were removed.
+        Conflict: the registry changed on every attempt.
 
-    Cost: the registry is read and written (a small file); for a name, silver's history is read, and a commit on silver where its retention must
-    be raised. Nothing depends on the number of keys.
+    Cost: one registry read and write, whatever the number of keys. A name also needs silver's history, and a commit
+    on silver if its retention must be extended.
     """
     if name is not None:
         check_name(name)
@@ -74,58 +75,64 @@ def take(
     if below:
         return _below(log, entry, end, below[0])
     for _ in range(ATTEMPTS):
-        held = registry.entries(log.spark, log.root, log.uuid)
-        same = [one for one in held if one.id.text == entry.id.text]
-        mine = next((one for one in held if one.name == name), None) if name is not None else next(iter(same), None)
-        if mine is not None and mine.id.text != entry.id.text:
-            raise _exists(mine, entry.id)
-        if mine is not None:
-            found = _again(log, mine, entry, now=now, earlier=earlier)
-            if found is not None:
-                return found
+        entries = registry.entries(log.spark, log.root, log.uuid)
+        same_id = [other for other in entries if other.id.text == entry.id.text]
+        existing = (
+            next((other for other in entries if other.name == name), None)
+            if name is not None
+            else next(iter(same_id), None)
+        )
+        if existing is not None and existing.id.text != entry.id.text:
+            raise _exists(existing, entry.id)
+        if existing is not None:
+            snapshot = _again(log, existing, entry, now=now, earlier=earlier)
+            if snapshot is not None:
+                return snapshot
             continue
         if earlier:
             point.require_files(log, past.pinned(log.spark, log.silver, version), version)
         if name is not None:
             keeping.raise_for(log, [entry], now=now)
         if registry.add(log.spark, log.root, entry):
-            older = [one for one in same if _is_older(one, entry, earlier=earlier)]
-            registry.put_in_place(log.spark, log.root, *[_replaced(one, entry) for one in older])
-            return entry.result(log.root, created=not same or bool(older))
+            older = [other for other in same_id if _is_older(other, entry, earlier=earlier)]
+            registry.put_in_place(log.spark, log.root, *[_replaced(other, entry) for other in older])
+            return entry.result(log.root, created=not same_id or bool(older))
     raise Conflict(
-        f"{log.name}: the registry changed {ATTEMPTS} times while the snapshot was taken. Nothing was created; try again."
+        f"{log.name}: could not register the snapshot after {ATTEMPTS} commit conflicts. Nothing was created."
+        " Try again."
     )
 
 
 def require_free(log: TopicLog, name: str, end: Callable[[], LogEnd]) -> None:
-    """Refuse a name before the merge whose result it is for, where another snapshot than that of the log's end has it.
+    """Check before merging that ``name`` is unused, or already names the state that the merge will produce.
 
     Args:
         log: the topic's log.
-        name: the wanted name, after `check_name`.
-        end: a look at the log's end, no older than the call: who took the name before it took it for no later state.
+        name: a name that has passed `check_name`.
+        end: reads the log end. It is called after the registry read, so no registered snapshot is ahead of it.
 
     Raises:
-        Refused: the name is another snapshot's (SNAPSHOT_EXISTS).
-        Damaged: as `progress`, and as the merge would.
+        Refused: another snapshot has the name (SNAPSHOT_EXISTS).
+        Damaged: the merge progress cannot be read.
 
-    Cost: one small Spark job over the registry; where it has the name, a look at the log's end and at how far silver is.
+    Cost: one registry read. If the name exists, also reads the log end and the merge progress.
     """
-    held = next((one for one in registry.entries(log.spark, log.root, log.uuid) if one.name == name), None)
-    if held is None:
+    existing = next((entry for entry in registry.entries(log.spark, log.root, log.uuid) if entry.name == name), None)
+    if existing is None:
         return
-    asked = progress(log).after(places(end()), {}).snapshot_id
-    if held.id.text != asked.text:
-        raise _exists(held, asked)
+    requested = progress(log).after(places(end()), {}).snapshot_id
+    if existing.id.text != requested.text:
+        raise _exists(existing, requested)
 
 
-def _exists(held: Entry, asked: SnapshotId) -> Refused:
+def _exists(existing: Entry, requested: SnapshotId) -> Refused:
     return Refused(
-        f"{held.topic}: the name {held.name} is taken by the snapshot {held.id.text} of {as_datetime(held.created).isoformat()}."
-        " Nothing was created. Choose another name, or delete that one first.",
+        f"{existing.topic}: the name {existing.name} is taken by the snapshot {existing.id.text}, created at"
+        f" {as_datetime(existing.created).isoformat()}. Nothing was created. Choose another name, or delete that"
+        " snapshot first.",
         name="SNAPSHOT_EXISTS",
-        expected=asked.text,
-        actual=held.id.text,
+        expected=requested.text,
+        actual=existing.id.text,
     )
 
 
@@ -160,11 +167,12 @@ def _entry(
 
 
 def _below(log: TopicLog, entry: Entry, end: LogEnd, partition: int) -> Snapshot:
-    """The answer where the log begins above the state (SEMANTICS 86); a name that would silently not exist is refused."""
+    """Handle a state below the log start offset: create nothing, as Kafka does, but raise if a name was requested."""
     if entry.name is not None:
         raise Refused(
-            f"{log.name}: the log of partition {partition} begins at offset {end.starts()[partition]}, above the state that ends at"
-            f" {entry.id.ends[partition]}: it can no longer be named. Nothing was created. Name the present state.",
+            f"{log.name}: cannot snapshot a state that ends at offset {entry.id.ends[partition]} of partition"
+            f" {partition}, because the log now starts at offset {end.starts()[partition]}. Nothing was created."
+            " Take a snapshot of the current state instead.",
             name="SNAPSHOT_BELOW_LOG_START",
             expected=entry.id.ends[partition],
             actual=end.starts()[partition],
@@ -172,49 +180,49 @@ def _below(log: TopicLog, entry: Entry, end: LogEnd, partition: int) -> Snapshot
     return entry.result(log.root)
 
 
-def _is_older(one: Entry, new: Entry, *, earlier: bool) -> bool:
-    """Whether an entry of the same end offsets was made before silver was computed anew, or before a restore took that back.
+def _is_older(existing: Entry, new: Entry, *, earlier: bool) -> bool:
+    """Return whether an entry with the same end offsets predates a rebuild of silver, or a restore that undid one.
 
-    Versions tell, unless silver was lost in between and they began at 0 again. A restore takes generations back too: of an ``earlier`` state they
-    say nothing but that.
+    The versions decide, unless silver was recreated and they restarted at 0. A restore also rewinds the generation,
+    so for an ``earlier`` state the generation is only used to detect a recreated table.
     """
-    if (new.generation, new.rule) == (one.generation, one.rule):
+    if (new.generation, new.rule) == (existing.generation, existing.rule):
         return False
-    return new.version > one.version or new.generation - one.generation > (MANY_GENERATIONS if earlier else 0)
+    return new.version > existing.version or new.generation - existing.generation > (MANY_GENERATIONS if earlier else 0)
 
 
-def _replaced(one: Entry, new: Entry) -> Entry:
-    """The entry in the place of one that was made before silver was computed anew: its name, its keep and its note stay."""
-    return replace(one, version=new.version, generation=new.generation, rule=new.rule, copy=None)
+def _replaced(existing: Entry, new: Entry) -> Entry:
+    """Point an entry at the rebuilt state, keeping its name, expiry time and note."""
+    return replace(existing, version=new.version, generation=new.generation, rule=new.rule, copy=None)
 
 
-def _again(log: TopicLog, mine: Entry, asked: Entry, *, now: int, earlier: bool) -> Snapshot | None:
-    """The snapshot that is there already; kept as long as either call asked, and replaced where silver was computed anew since.
+def _again(log: TopicLog, existing: Entry, requested: Entry, *, now: int, earlier: bool) -> Snapshot | None:
+    """Reuse an existing snapshot: keep the later expiry time, and repoint it if silver was rebuilt.
 
-    None where the registry changed meanwhile: it may have been deleted.
+    Return None if the entry was changed or deleted concurrently.
     """
-    older = _is_older(mine, asked, earlier=earlier)
-    after = registry.kept_longer(_replaced(mine, asked) if older else mine, asked.kept_until)
-    if after != mine:
-        keeping.raise_for(log, [after], now=now)
+    older = _is_older(existing, requested, earlier=earlier)
+    updated = registry.kept_longer(_replaced(existing, requested) if older else existing, requested.kept_until)
+    if updated != existing:
+        keeping.raise_for(log, [updated], now=now)
         write = registry.put_in_place if older else registry.keep_longer
-        if not write(log.spark, log.root, after):
+        if not write(log.spark, log.root, updated):
             return None
-    return after.result(log.root, created=older)
+    return updated.result(log.root, created=older)
 
 
 def automatically(log: TopicLog, merged: Merged, end: LogEnd, *, now: int) -> Merged:
-    """Take a snapshot at the end of a merge where one is due (SEMANTICS 90). Returns the merge with the snapshot's id, if one was taken.
+    """Take a snapshot after a merge if enough time or log bytes have accumulated, and add its id to the result.
 
-    A failure is told in the answer (``snapshot_error``) and the log of the process, and is no failure of the merge.
+    A failure is logged and reported in ``snapshot_error``. It does not fail the merge.
 
-    Cost: nothing where both settings are 0; else the registry, and the control rows of the log since the last snapshot.
+    Cost: none if automatic snapshots are off. Otherwise reads the registry and the log's recent control rows.
     """
     if merged.version is None or not takes_any(log):
         return merged
     try:
-        taken = _where_due(log, merged.version, end, merged_at=now, now=now)
-        return merged if taken is None else replace(merged, snapshot=taken.id)
+        snapshot = _where_due(log, merged.version, end, merged_at=now, now=now)
+        return merged if snapshot is None else replace(merged, snapshot=snapshot.id)
     except LakelogError as error:
         logging.getLogger("lakelog").warning("%s: no snapshot was taken after the merge: %s", log.name, error)
         return replace(
@@ -223,15 +231,11 @@ def automatically(log: TopicLog, merged: Merged, end: LogEnd, *, now: int) -> Me
 
 
 def overdue(log: TopicLog, *, now: int) -> Snapshot | None:
-    """Take the snapshot that was due after the last merge and was not taken: it could not be, or the process ended before.
+    """Take the snapshot that was due at the last merge, if it failed, was interrupted or has been deleted.
 
-    Gives: the snapshot; None where none was due at the time of that merge, however long ago it was. One that was due and was deleted since is
-    taken again.
+    Return None if none was due at the time of that merge, however long ago it was. Errors of `take` propagate.
 
-    Raises:
-        What `take` names.
-
-    Cost: as of `automatically`; silver's history is asked for its version, and its control rows for the time.
+    Cost: that of `automatically`, plus a read of silver's version and control rows.
     """
     if not takes_any(log):
         return None
@@ -243,7 +247,7 @@ def overdue(log: TopicLog, *, now: int) -> Snapshot | None:
 
 
 def takes_any(log: TopicLog) -> bool:
-    """Whether the topic is configured to take snapshots by itself."""
+    """Return whether automatic snapshots are enabled."""
     return bool(
         log.config.number("max.snapshot.interval.ms") or log.config.number("max.record.bytes.between.snapshots")
     )
@@ -252,8 +256,8 @@ def takes_any(log: TopicLog) -> bool:
 def _where_due(
     log: TopicLog, version: int, end: LogEnd, *, merged_at: int, now: int, moved: bool = True
 ) -> Snapshot | None:
-    """The snapshot of silver at a version, where one was due when it was merged; without ``moved`` none at the end offsets of the last one."""
-    interval, octets = (
+    """Snapshot ``version`` if one was due at ``merged_at``. Unless ``moved``, skip it if no offset has advanced."""
+    interval, max_bytes = (
         log.config.number("max.snapshot.interval.ms"),
         log.config.number("max.record.bytes.between.snapshots"),
     )
@@ -263,27 +267,27 @@ def _where_due(
     if not moved and state.next == before:
         return None
     since = last.created if last is not None else extent.created_at(log)
-    held = extent.octets_between(log, before, state.next) if octets else 0
-    if not is_due(since_ms=merged_at - since, octets=held, interval_ms=interval, most_octets=octets):
+    new_bytes = extent.octets_between(log, before, state.next) if max_bytes else 0
+    if not is_due(since_ms=merged_at - since, octets=new_bytes, interval_ms=interval, most_octets=max_bytes):
         return None
     return take(log, state, version, end, name=None, keep=None, note=None, now=now, automatic=True)
 
 
-def newest(held: Sequence[Entry], end: LogEnd) -> Entry | None:
-    """The newest snapshot on the log's present history: the greatest id among those whose records the log once gave as they are."""
+def newest(entries: Sequence[Entry], end: LogEnd) -> Entry | None:
+    """Return the snapshot with the highest id among those that the log has not diverged from."""
     states = {index: tail.state for index, tail in end.tails.items()}
-    here = [
-        one
-        for one in held
+    candidates = [
+        entry
+        for entry in entries
         if all(
-            is_on(states[index].epochs, one.id.epoch, stop, forgotten=states[index].forgotten)
-            for index, stop in one.id.ends.items()
+            is_on(states[index].epochs, entry.id.epoch, stop, forgotten=states[index].forgotten)
+            for index, stop in entry.id.ends.items()
         )
     ]
-    return max(here, key=lambda one: (one.id.order, one.created), default=None)
+    return max(candidates, key=lambda entry: (entry.id.order, entry.created), default=None)
 
 
 def at_version(log: TopicLog, version: int) -> Progress:
-    """What silver's control rows said at a version. Cost: two small Spark jobs over one small file."""
+    """Read the merge progress at a silver version, in two small Spark jobs."""
     with tables.door(log.silver):
         return stored(log.spark, log.silver, version)

@@ -1,4 +1,4 @@
-"""The verbs of a topic on its snapshots; `lakelog.topic.Topic` has them all."""
+"""The snapshot, restore and maintenance methods of `Topic`."""
 
 from __future__ import annotations
 
@@ -27,11 +27,10 @@ if TYPE_CHECKING:
 
 LOGGER = logging.getLogger("lakelog")
 ATTEMPTS = 10
-# So many commits are looked at for other writers.
 
 
 class SnapshotVerbs:
-    """What `Topic` does with snapshots."""
+    """Snapshot methods of `Topic`."""
 
     name: str
     clock: Callable[[], int]
@@ -39,7 +38,7 @@ class SnapshotVerbs:
     if TYPE_CHECKING:
 
         @property
-        def log(self) -> TopicLog: ...  # noqa: D102 - Topic has them
+        def log(self) -> TopicLog: ...  # noqa: D102 - defined by Topic
         def refresh(self) -> None: ...  # noqa: D102
         def merge(self) -> Merged: ...  # noqa: D102
         def _ready(self, *, pin: bool = False) -> LogEnd: ...
@@ -48,35 +47,43 @@ class SnapshotVerbs:
     def snapshot(
         self, name: str | None = None, *, keep: Keep = None, note: str | None = None, at: Point = None
     ) -> Snapshot:
-        """Merge, then make the merged state a snapshot: it can be queried (``latest(at=…)``), compared (`diff`) and restored.
+        """Merge, then take a snapshot of the latest table that can be queried, compared and restored.
 
-        Writers go on meanwhile; the snapshot ends on whole commits. Its id are the end offsets of all partitions and the epoch. Where one of
-        that id is there nothing is created, and it is answered, under the name that is asked for.
+        Writers are not blocked, and the snapshot ends on a commit boundary. Its id consists of the end offsets of all
+        partitions and the epoch, as in KIP-630. If a snapshot with that id exists, it is returned under the requested
+        name.
 
         Args:
-            name: letters, digits, ``.``, ``_`` and ``-``, beginning with a letter. Without one, retention may remove the snapshot
-                (``snapshot.retention.ms``, ``snapshot.retention.count``); the newest always stays.
-            keep: until when the name is kept, from now: ``90 days``, ``12 hours``, ``2 weeks``, ``forever``, a timedelta or milliseconds;
-                ``snapshot.retention.ms`` where it is not given. Until then it can be read and restored, whatever Delta's retention is.
-            note: a text for people.
-            at: do not merge, but take this earlier state: a version of silver or a time.
+            name: a letter followed by letters, digits, ``.``, ``_`` or ``-``. Unnamed snapshots expire according to
+                ``snapshot.retention.ms`` and ``snapshot.retention.count``. The newest snapshot never expires.
+            keep: how long to keep a named snapshot, regardless of Delta's retention: ``90 days``, ``12 hours``,
+                ``2 weeks``, ``forever``, a timedelta or milliseconds. Defaults to ``snapshot.retention.ms``.
+            note: a free-text description.
+            at: a version of the latest table, or a time. Snapshot that state instead of merging.
+
+        Returns:
+            The snapshot. ``created`` is False if it already existed.
 
         Raises:
-            InvalidRequest: the name or the keep is none; nothing was merged.
-            Refused: the name is another snapshot's (SNAPSHOT_EXISTS), or the log begins above the state (SNAPSHOT_BELOW_LOG_START).
-            NotFound: silver has no such version any more, or files of it were removed.
-            Damaged: that version is the latest table of another log.
-            What `merge` raises; then there is no snapshot.
+            InvalidRequest: ``name`` or ``keep`` is invalid. Nothing was merged.
+            Refused: the name is in use (SNAPSHOT_EXISTS), or the state is below the log start offset
+                (SNAPSHOT_BELOW_LOG_START).
+            NotFound: the version has expired, or its files were removed.
+            Damaged: the version belongs to another topic.
+            LakelogError: `merge` failed. No snapshot was taken.
 
-        Cost: a merge, one small Spark job over silver's control rows, for a name one over the registry before the merge, and a small commit on
-        the registry; it does not grow with the number of keys. A keep beyond silver's retention is one commit on silver more. (KIP-630;
-        SEMANTICS 82-88)
+        Example:
+            topic.snapshot("before-backfill", keep="90 days")
+            topic.latest(at="before-backfill").show()
+
+        Cost: a merge, a few metadata reads and one small commit, whatever the number of keys. If ``keep`` exceeds the
+        latest table's retention, one more commit extends it.
         """
-        kept = keep_ms(keep)
+        lifetime_ms = keep_ms(keep)
         if name is not None:
             check_name(name)
         if at is None and name is not None:
-            self._ready()  # the log of a topic that was made anew is another one
+            self._ready()  # Reloads self.log if the topic was recreated.
             take.require_free(self.log, name, self._ready)
         for attempt in range(ATTEMPTS):
             if at is None:
@@ -91,66 +98,79 @@ class SnapshotVerbs:
                 version = state.version if version is None else version
                 if state.uuid != self.log.uuid:
                     raise Damaged(
-                        f"{self.name}: version {version} of {self.log.silver} is the latest table of another log. Nothing was created. Name a"
-                        " later version, or none: then the present state is taken.",
+                        f"{self.name}: version {version} of {self.log.silver} is the latest table of another log."
+                        " Nothing was created. Specify a later version, or omit it to snapshot the current state.",
                         expected=self.log.uuid,
                         actual=state.uuid,
                     )
             if version is not None and state.uuid == self.log.uuid:
                 break
         else:
-            raise Conflict(
-                f"{self.name}: other merges kept the snapshot from being taken. Nothing was created; try again."
-            )
+            raise Conflict(f"{self.name}: concurrent merges prevented the snapshot. Nothing was created. Try again.")
         earlier = at is not None
-        taken = take.take(
-            self.log, state, version, end, name=name, keep=kept, note=note, now=self.clock(), earlier=earlier
+        result = take.take(
+            self.log, state, version, end, name=name, keep=lifetime_ms, note=note, now=self.clock(), earlier=earlier
         )
         maintain.leave_out_erased(self.log, name)
-        LOGGER.info("%s: snapshot %s %s", self.name, taken.name or taken.id, "taken" if taken.created else "was there")
-        return taken
+        LOGGER.info(
+            "%s: snapshot %s %s", self.name, result.name or result.id, "taken" if result.created else "already exists"
+        )
+        return result
 
     def snapshots(self) -> list[Snapshot]:
-        """The topic's snapshots, lowest epoch first, then lowest end offsets. Cost: one small Spark job over the lake's registry."""
+        """List the topic's snapshots, sorted by epoch and then by end offsets.
+
+        Cost: one read of the snapshot registry.
+        """
         self.refresh()
-        held = registry.listed(registry.entries(self.log.spark, self.log.root, self.log.uuid))
-        return [one.result(self.log.root) for one in held]
+        entries = registry.listed(registry.entries(self.log.spark, self.log.root, self.log.uuid))
+        return [entry.result(self.log.root) for entry in entries]
 
     def latest_snapshot(self) -> Snapshot | None:
-        """The newest snapshot on the log's present history; None where there is none. Cost: as `snapshots`, and the log's end."""
-        held = registry.listed(registry.entries(self.log.spark, self.log.root, self.log.uuid))
-        found = take.newest(held, log_end(self.log)) if held else None
-        return None if found is None else found.result(self.log.root)
+        """Return the newest snapshot that the log has not diverged from, or None if there is none.
+
+        Cost: reads the snapshot registry and the log end.
+        """
+        entries = registry.listed(registry.entries(self.log.spark, self.log.root, self.log.uuid))
+        newest = take.newest(entries, log_end(self.log)) if entries else None
+        return None if newest is None else newest.result(self.log.root)
 
     def describe_snapshot(self, name: str) -> Snapshot:
-        """One snapshot, by its name or id, or ``latest`` or ``earliest`` in the order of the list. Cost: as `snapshots`.
+        """Return one snapshot.
+
+        Args:
+            name: a snapshot name or id, or ``latest`` or ``earliest`` for the last or first of `snapshots`.
 
         Raises:
-            NotFound: there is none (SNAPSHOT_NOT_FOUND); lists what there is.
+            NotFound: there is no such snapshot (SNAPSHOT_NOT_FOUND).
+
+        Cost: one read of the snapshot registry.
         """
         self.refresh()
         return point.named(self.log, name).result(self.log.root)
 
     def delete_snapshot(self, name: str | Snapshot, *, dry_run: bool = False) -> SnapshotDeleted:
-        """Delete a snapshot by its name or id; the state stays readable as a version of silver for as long as Delta keeps that.
+        """Delete a snapshot. Its version of the latest table stays readable for as long as Delta retains it.
 
         Args:
-            name: its name or id, or ``latest`` or ``earliest``; or what `describe_snapshot` answered: then that one alone. Of the same end offsets
-                or name there may be another one since.
-            dry_run: say what would be deleted, and change nothing.
+            name: a snapshot name or id, ``latest`` or ``earliest``. Pass a `Snapshot` to delete exactly that one, and
+                never a newer snapshot with the same name or end offsets.
+            dry_run: report what would be deleted without changing anything.
+
+        Returns:
+            The deleted snapshot. ``warning`` is set if no other snapshot covers the records removed from the log.
+            `Topic.verify` then cannot recompute the latest table until a new snapshot is taken.
 
         Raises:
-            NotFound: there is none (SNAPSHOT_NOT_FOUND); lists what there is.
+            NotFound: there is no such snapshot (SNAPSHOT_NOT_FOUND).
 
-        Gives: what was deleted, with a ``warning`` where no other snapshot holds what the log no longer does: then nobody can recompute the latest
-        table (`Topic.verify`) until the next snapshot is taken.
-
-        Cost: a look at the registry, a small commit on it; a copy's files go with the next `maintain`.
+        Cost: a registry read and one small commit. If the snapshot is a separate table, the next `maintain` drops it.
         """
         self.refresh()
         entry = point.same(self.log, name) if isinstance(name, Snapshot) else point.named(self.log, name)
         end = log_end(self.log)
-        # A restore that was cut off may need it; an erasure needs none, and cannot be finished while it has to copy one that cannot be read.
+        # Finish a pending restore first, since it may need this snapshot. Do not finish a pending erasure: it may be
+        # blocked by the unreadable snapshot that is being deleted.
         if not dry_run and (end.intent is None or end.intent.operation != ERASE):
             end = self._ready()
         warning = self._stands_on(entry, end)
@@ -159,79 +179,101 @@ class SnapshotVerbs:
         return SnapshotDeleted(self.name, entry.id.text, entry.name, dry_run, warning)
 
     def expire_snapshots(self, *, dry_run: bool = False) -> list[SnapshotDeleted]:
-        """Delete the snapshots whose time is over: names whose keep has ended, others by ``snapshot.retention.ms`` and ``.count``.
+        """Delete expired snapshots.
 
-        The newest on the log's present history always stays. The log start does not move. (SEMANTICS 91)
+        Named snapshots expire when their ``keep`` period ends, others according to ``snapshot.retention.ms`` and
+        ``snapshot.retention.count``. The `latest_snapshot` is always kept. The log start offset does not move.
 
-        Cost: as `latest_snapshot`, then a small commit on the registry where any goes.
+        Args:
+            dry_run: report what would be deleted without changing anything.
+
+        Returns:
+            The deleted snapshots.
+
+        Cost: that of `latest_snapshot`, plus one small commit if any snapshot has expired.
         """
         self.refresh()
-        held = registry.entries(self.log.spark, self.log.root, self.log.uuid)
-        if not held:
+        entries = registry.entries(self.log.spark, self.log.root, self.log.uuid)
+        if not entries:
             return []
-        config, newest = self.log.config, take.newest(held, log_end(self.log))
+        config, newest = self.log.config, take.newest(entries, log_end(self.log))
         keys = expired(
-            [one.kept for one in held],
+            [entry.kept for entry in entries],
             newest.key if newest else None,
             now=self.clock(),
             retention_ms=config.number("snapshot.retention.ms"),
             count=config.number("snapshot.retention.count"),
         )
-        gone = [one for one in held if one.key in keys]
-        if gone and not dry_run:
-            registry.remove(self.log.spark, self.log.root, gone, as_known=True)
-            # What was kept longer meanwhile, by another caller, stays.
-            stays = {(one.key, one.created) for one in registry.entries(self.log.spark, self.log.root, self.log.uuid)}
-            gone = [one for one in gone if (one.key, one.created) not in stays]
-        return [SnapshotDeleted(self.name, one.id.text, one.name, dry_run) for one in gone]
+        deleted = [entry for entry in entries if entry.key in keys]
+        if deleted and not dry_run:
+            registry.remove(self.log.spark, self.log.root, deleted, as_known=True)
+            # A snapshot that was extended concurrently has not been deleted.
+            remaining = {
+                (entry.key, entry.created) for entry in registry.entries(self.log.spark, self.log.root, self.log.uuid)
+            }
+            deleted = [entry for entry in deleted if (entry.key, entry.created) not in remaining]
+        return [SnapshotDeleted(self.name, entry.id.text, entry.name, dry_run) for entry in deleted]
 
     def _stands_on(self, entry: Entry, end: LogEnd) -> str | None:
-        """What to say where records are gone from the log, and this snapshot alone holds them."""
+        """Return a warning if this is the only snapshot that covers records removed from the log."""
         states = {index: tail.state for index, tail in end.tails.items()}
-        gone = next((one.gone for one in states.values() if one.lacks), None)
-        if gone is None:
+        removal = next((other.gone for other in states.values() if other.lacks), None)
+        if removal is None:
             return None
-        held = registry.entries(self.log.spark, self.log.root, self.log.uuid)
-        others = [point.place_of(one) for one in held if one.key != entry.key]
+        entries = registry.entries(self.log.spark, self.log.root, self.log.uuid)
+        others = [point.place_of(other) for other in entries if other.key != entry.key]
         if positions.covering(states, end.ends(), others) or not positions.covering(
             states, end.ends(), [point.place_of(entry)]
         ):
             return None
         return (
-            f"{gone}, and no other snapshot holds them: verify cannot recompute the latest table, nor repair compute it anew, until the next one is"
-            " taken"
+            f"{removal}, and no other snapshot holds them: verify and repair cannot recompute the latest table until"
+            " you take a new snapshot"
         )
 
     def maintain(self) -> Maintained:
-        """Keep the topic's tables in shape; again, and little is done. Writers and readers go on meanwhile.
+        """Expire snapshots, compact small files and vacuum the topic's tables. Readers and writers are not blocked.
 
-        Snapshots whose time is over are removed (`expire_snapshots`). Small files of closed segments and of silver are written together. Snapshots
-        that have outlived ``snapshot.retention.ms`` get tables of their own. Then old files are vacuumed, with the retention that the kept
-        snapshots need, whatever it was before: never past one. The lake's own tables (``_lakelog/runs`` and so on) get a small file from every run,
-        verdict and registered position; where they have many, those are written together too, whichever topic is maintained.
+        Files are compacted in closed log segments and in the latest table. Snapshots that outlive
+        ``snapshot.retention.ms`` are copied to separate tables. VACUUM never removes a file that a snapshot needs,
+        even if the table's retention was changed. The lake's system tables (``_lakelog/runs`` and others) are also
+        compacted once they have many files. Work that is already done is skipped.
+
+        Returns:
+            What was compacted, expired, copied, dropped and vacuumed.
 
         Raises:
-            Conflict: another writer touched the same files; what was done stands, the next call goes on.
+            Conflict: another writer changed the same files. Completed steps are kept; call again to continue.
 
-        Cost: files smaller than Delta's target are written once; all files of the tables are listed; a copy is as large as its snapshot.
+        Cost: rewrites files below Delta's target size, lists all files, and writes each snapshot copy in full.
         """
         end = self._ready()
-        gone = [one.name or one.id for one in self.expire_snapshots()]
-        done = maintain.maintain(self.log, end, gone, now=self.clock())
-        LOGGER.info("%s: maintained, expired %s, promoted %s", self.name, done.expired, done.promoted)
-        return done
+        expired_names = [snapshot.name or snapshot.id for snapshot in self.expire_snapshots()]
+        result = maintain.maintain(self.log, end, expired_names, now=self.clock())
+        LOGGER.info("%s: maintained, expired %s, promoted %s", self.name, result.expired, result.promoted)
+        return result
 
     def diff(self, before: Point, after: Point = None) -> DataFrame:
-        """The keys that were added, changed or removed between two points: snapshots, versions of silver, times; ``after`` None is now.
+        """Return the keys that were added, changed or removed between two points.
 
-        Columns: ``partition``, ``key``, ``change``, ``before`` and ``after`` (the values, NULL where there was no row), ``before_offset``,
-        ``after_offset``. In no order. A key whose record was replaced by one with an equal value did not change.
+        A key that was rewritten with an equal value does not count as changed.
+
+        Args:
+            before: a snapshot, a version of the latest table, or a time.
+            after: the point to compare with. Defaults to the current state.
+
+        Returns:
+            An unordered DataFrame with the columns ``partition``, ``key``, ``change`` (added, changed or removed),
+            ``before`` and ``after`` (the values, NULL if the key was absent), ``before_offset`` and ``after_offset``.
 
         Raises:
-            NotFound: one of the points cannot be read any more (SNAPSHOT_NOT_FOUND). That its files are no more is seen when rows are asked for,
-                within `reading` of both points.
+            NotFound: a point is no longer readable (SNAPSHOT_NOT_FOUND). Missing files are only detected when the
+                DataFrame is evaluated; evaluate it inside `reading` to get this error.
 
-        Cost: two reads of silver and one join by key, when rows are asked for.
+        Example:
+            topic.diff("before-backfill").groupBy("change").count().show()
+
+        Cost: two reads of the latest table and one join by key, when the DataFrame is evaluated.
         """
         self.refresh()
         return point.diff(self.log, before, after)
@@ -239,36 +281,44 @@ class SnapshotVerbs:
     def restore(
         self, to: Point, *, log: str = plan.TRUNCATE, dry_run: bool = False, unless_there: bool = False
     ) -> Restored:
-        """Bring the latest table back to a snapshot, a version of silver or a time; all or nothing.
+        """Restore the latest table to a snapshot, version or time.
 
-        ``truncate``: the records beyond it leave the log and are kept in quarantine (reason RESTORED), the log ends where the snapshot does, and
-        a new epoch begins, which fences writers and readers of the old one. A partition whose log no longer holds every row of the snapshot
-        starts anew there. ``keep``: only the latest table is rewound; the next merge replays the log. Configuration and types are not rewound,
-        other snapshots stay. Tokens of records that leave the log are forgotten: their batches may be appended again.
+        With ``log="truncate"``, later records move from the log to quarantine (reason RESTORED), and a new epoch
+        fences the writers and readers of the old one. The tokens of those records are released, so their batches can
+        be appended again. A partition whose log no longer contains every row of the snapshot is emptied and restarts
+        at the snapshot's end offset. With ``log="keep"``, only the latest table is rewound, and the next merge replays
+        the log. Configuration, types and other snapshots are never changed.
 
-        An intent is written first. Cut off anywhere, the next writing verb of anybody finishes it; reading verbs tell of it in `status`.
+        The restore is atomic. If it is interrupted, `status` shows it as pending and the next write finishes it.
 
         Args:
-            to: the snapshot's name or id, or what `snapshot` answered; a version of silver; a time.
+            to: a `Snapshot`, a snapshot name or id, a version of the latest table, or a time.
             log: ``truncate`` or ``keep``.
-            dry_run: tell what it would do, and change nothing.
-            unless_there: do nothing where the topic is as a restore to it left it, and nothing was appended since (``repeated``).
+            dry_run: report what would change without changing anything.
+            unless_there: do nothing, and set ``repeated`` in the result, if the topic was already restored to this
+                target and nothing has been appended since.
+
+        Returns:
+            The resulting epoch and end offsets, the ranges truncated or left to replay, and the fenced groups.
 
         Raises:
-            NotFound: there is no such snapshot, or its files are no more (SNAPSHOT_NOT_FOUND).
-            Refused: it was made under another ordering rule (RULE_CHANGED); the remedy is named.
-            OffsetOutOfRange: ``keep``, and the log starts above the snapshot's end.
-            LogIncomplete: ``keep``, and deletes beyond the snapshot have left the log, or the log's records are not those it was made of.
-            Damaged: another writer changed the log. A RESTORE or a DELETE by hand is ended by ``truncate``, not by ``keep``.
-            Conflict: other writers were first again and again.
-            After any of them nothing was changed.
+            NotFound: the snapshot does not exist, or its files were removed (SNAPSHOT_NOT_FOUND).
+            Refused: the snapshot was built with a different ordering rule (RULE_CHANGED).
+            OffsetOutOfRange: with ``keep``, the log starts after the snapshot's end.
+            LogIncomplete: with ``keep``, later deletes were removed from the log, or it diverges from the snapshot.
+            Damaged: the log was modified outside lakelog. Only ``truncate`` recovers from a manual RESTORE or DELETE.
+            Conflict: every attempt hit a commit conflict. The message states whether the restore is pending.
 
-        Cost: lists of files and control rows; the records that leave the log are copied, those to be replayed are counted. It does not grow with
-        the number of keys, unless the log was cleaned (then offsets are compared), the snapshot is a copy, or silver had a shorter retention at that
-        version than what is kept now needs (then its rows are written anew). A dry run compares the two states key by key. (SEMANTICS 99, 102, Q19)
+        Example:
+            topic.restore("before-backfill", dry_run=True)
+            topic.restore("before-backfill")
+
+        Cost: reads metadata, copies the truncated records and counts those to replay. It grows with the number of keys
+        only if the log was cleaned (offsets are compared), the snapshot is a separate table or its version had too
+        short a retention (rows are rewritten), or in a dry run (keys are compared).
         """
         if log not in (plan.TRUNCATE, plan.KEEP):
-            raise InvalidRequest(f"log={log!r}: it is truncate or keep. Nothing was changed.")
+            raise InvalidRequest(f"log must be truncate or keep, not {log!r}. Nothing was changed.")
         for _ in range(ATTEMPTS):
             end, damaged = self._restorable(log, dry_run=dry_run)
             target = plan.target_of(self.log, to)
@@ -288,11 +338,12 @@ class SnapshotVerbs:
                 LOGGER.info("%s: restored to %s, log %s", self.name, report.to, log)
                 return replace(report, epoch=intent.arguments["epoch"] or report.epoch)
         raise Conflict(
-            f"{self.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later."
+            f"{self.name}: could not start the restore after {ATTEMPTS} commit conflicts. Nothing was changed."
+            " Try again later."
         )
 
     def _restorable(self, log: str, *, dry_run: bool) -> tuple[LogEnd, bool]:
-        """The log's end, and whether it was restored, or records of it deleted, by hand, which a truncating restore ends: it begins a new epoch."""
+        """Return the log end, and whether the log has damage that a truncating restore repairs."""
         try:
             if not dry_run:
                 return self._ready(pin=True), False
@@ -300,12 +351,12 @@ class SnapshotVerbs:
             end = log_end(self.log, pin=True)
         except Damaged as error:
             foreign = foreign_commits(since_repair(tables.history(self.log.spark, self.log.table, WHOLE_HISTORY)))
-            # Records that were deleted are told by the rows; what else was written has no place in the log.
+            # A manual DELETE can be reconstructed from the remaining rows. Other external writes cannot.
             if log == plan.KEEP or any(row["operation"].upper() != "DELETE" for row in foreign):
                 raise
             self.refresh()
             end = true_end(self.log, error)
-            # A restore that cannot be finished, since its snapshot is gone, gives way to this one.
+            # This restore may replace a pending one whose snapshot is gone, but no other operation.
             if end.intent is not None and end.intent.operation != RESTORE:
                 raise
             return end, True
