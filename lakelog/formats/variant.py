@@ -1,4 +1,4 @@
-"""A JSON value (a VARIANT) as a value of a declared type, strictly: nothing is rounded, cut or guessed; and what is wrong where it is none."""
+"""Strict conversion of JSON values (VARIANT columns) to declared types. Nothing is rounded, truncated or guessed."""
 
 from __future__ import annotations
 
@@ -12,25 +12,34 @@ if TYPE_CHECKING:
     from pyspark.sql import Column
     from pyspark.sql.types import DataType, StructType
 
-# Octets in hexadecimal: two digits each.
+# Bytes in hexadecimal, two digits each.
 HEX = r"\A([0-9A-Fa-f]{2})*\z"
 
 
-def from_variant(json: Column, kind: DataType, where: str, *, zoned: bool) -> tuple[Column, Column]:
-    """A JSON value (a VARIANT column) as a declared type, strictly: nothing is rounded, cut or guessed.
+def from_variant(
+    json: Column, data_type: DataType, where: str, *, zoned: bool, ignore_unknown: bool = False
+) -> tuple[Column, Column]:
+    """Convert a VARIANT column to a declared type.
 
     Args:
-        json: the value.
-        kind: the type.
-        where: what messages call it.
-        zoned: the session would read times without a zone in a zone of its own.
+        json: The VARIANT column.
+        data_type: The declared type.
+        where: The name of the value in error messages.
+        zoned: Whether the session time zone differs from UTC.
+        ignore_unknown: Drop undeclared fields, at any depth, instead of reporting them.
 
     Returns:
-        (the value, NULL for null; a problem as text, NULL when the value fits).
+        The converted value, and an error message that is NULL for valid values.
     """
     from pyspark.sql import functions as F
 
-    return _value(json, kind, zoned), _problem(json, kind, F.lit(where))
+    remedy = None if ignore_unknown else "" if where == "key" else describe_unknown_field_remedy()
+    return _value(json, data_type, zoned), _problem(json, data_type, F.lit(where), remedy)
+
+
+def describe_unknown_field_remedy() -> str:
+    """Return the advice that follows the name of an undeclared value field."""
+    return "; set the topic's unknown.columns=add to add it, or unknown.columns=ignore to drop it"
 
 
 def _absent(json: Column) -> Column:
@@ -39,159 +48,183 @@ def _absent(json: Column) -> Column:
     return json.isNull() | (F.schema_of_variant(json) == "VOID")
 
 
-def _value(json: Column, kind: DataType, zoned: bool) -> Column:
-    """The value of a JSON value with no problem: Spark's own conversion, but for octets written in hexadecimal, times where it reads them in
-    another zone than UTC (``zoned``), and null where any value may stand (VARIANT): a null is none, there as elsewhere."""
+def _value(json: Column, data_type: DataType, zoned: bool) -> Column:
+    """Convert a valid JSON value.
+
+    Spark's own conversion is used, with three exceptions: hexadecimal bytes, timestamps in a session that is not in
+    UTC, and a JSON null in a VARIANT field, which becomes SQL NULL as it does for other types.
+    """
     from pyspark.sql import functions as F
     from pyspark.sql.types import ArrayType, MapType, StructType
 
-    if kind.simpleString() == "variant":
+    if data_type.simpleString() == "variant":
         return F.when(~F.is_variant_null(json), json)
-    whole = F.try_variant_get(json, "$", ddl(kind))
-    if not _holds_own(kind, zoned):
-        return whole
-    if isinstance(kind, StructType):
+    converted = F.try_variant_get(json, "$", ddl(data_type))
+    if not _holds_own(data_type, zoned):
+        return converted
+    if isinstance(data_type, StructType):
         fields = F.try_variant_get(json, "$", "map<string,variant>")
         values = [
             _value(F.try_element_at(fields, F.lit(field.name)), field.dataType, zoned)
             if _holds_own(field.dataType, zoned)
-            else whole.getField(field.name)
-            for field in kind.fields
+            else converted.getField(field.name)
+            for field in data_type.fields
         ]
         return F.when(
             fields.isNotNull(),
-            F.struct(*[value.alias(field.name) for value, field in zip(values, kind.fields, strict=True)]),
+            F.struct(*[value.alias(field.name) for value, field in zip(values, data_type.fields, strict=True)]),
         )
-    if isinstance(kind, ArrayType):
+    if isinstance(data_type, ArrayType):
         return F.transform(
-            F.try_variant_get(json, "$", "array<variant>"), lambda one: _value(one, kind.elementType, zoned)
+            F.try_variant_get(json, "$", "array<variant>"),
+            lambda element: _value(element, data_type.elementType, zoned),
         )
-    if isinstance(kind, MapType):
+    if isinstance(data_type, MapType):
         return F.transform_values(
-            F.try_variant_get(json, "$", "map<string,variant>"), lambda _, one: _value(one, kind.valueType, zoned)
+            F.try_variant_get(json, "$", "map<string,variant>"),
+            lambda _, element: _value(element, data_type.valueType, zoned),
         )
-    if kind.simpleString() == "timestamp":
+    if data_type.simpleString() == "timestamp":
         return instant_of(F.try_variant_get(json, "$", "string"))
-    return F.when(F.schema_of_variant(json) == "STRING", whole).otherwise(
+    return F.when(F.schema_of_variant(json) == "STRING", converted).otherwise(
         F.unhex(F.try_variant_get(json, "$.hex", "string"))
     )
 
 
-def _holds_own(kind: DataType, zoned: bool) -> bool:
-    """Whether there is a BINARY, a VARIANT, or where times are ``zoned`` a TIMESTAMP, in a type, other than in a map whose keys are no text."""
+def _holds_own(data_type: DataType, zoned: bool) -> bool:
+    """Check whether a type contains one of the exceptions of `_value`, ignoring maps with non-string keys."""
     from pyspark.sql.types import ArrayType, BinaryType, MapType, StructType, TimestampType, VariantType
 
-    if isinstance(kind, StructType):
-        return any(_holds_own(field.dataType, zoned) for field in kind.fields)
-    if isinstance(kind, ArrayType):
-        return _holds_own(kind.elementType, zoned)
-    if isinstance(kind, MapType):
-        return kind.keyType.simpleString() == "string" and _holds_own(kind.valueType, zoned)
-    return isinstance(kind, (BinaryType, VariantType)) or (zoned and isinstance(kind, TimestampType))
+    if isinstance(data_type, StructType):
+        return any(_holds_own(field.dataType, zoned) for field in data_type.fields)
+    if isinstance(data_type, ArrayType):
+        return _holds_own(data_type.elementType, zoned)
+    if isinstance(data_type, MapType):
+        return data_type.keyType.simpleString() == "string" and _holds_own(data_type.valueType, zoned)
+    return isinstance(data_type, (BinaryType, VariantType)) or (zoned and isinstance(data_type, TimestampType))
 
 
-def _problem(json: Column, kind: DataType, where: Column) -> Column:
-    """Why a JSON value is not of a declared type; NULL when it is. ``where`` names it."""
+def _problem(json: Column, data_type: DataType, where: Column, remedy: str | None) -> Column:
+    """Build the error message for a value that does not match its type, or NULL if it matches.
+
+    ``remedy`` ends the message for an unknown field. If it is None, unknown fields are allowed.
+    """
     from pyspark.sql import functions as F
     from pyspark.sql.types import ArrayType, DecimalType, MapType, StructType
 
-    tag, name = F.schema_of_variant(json), kind.simpleString()
+    tag, name = F.schema_of_variant(json), data_type.simpleString()
 
-    def wrong(fits: Column, more: Column | None = None) -> Column:
-        says = F.concat(
+    def report_unless(fits: Column, hint: Column | None = None) -> Column:
+        message = F.concat(
             where,
             F.lit(f" should be {name} but is "),
             F.lower(F.substring(tag, 1, 60)),
-            F.lit("") if more is None else more,
+            F.lit("") if hint is None else hint,
         )
-        return F.when(~_absent(json) & ~F.coalesce(fits, F.lit(False)), says)
+        return F.when(~_absent(json) & ~F.coalesce(fits, F.lit(False)), message)
 
     if name == "variant":
         return F.lit(None).cast("string")
-    if isinstance(kind, StructType):
-        return F.coalesce(wrong(tag.startswith("OBJECT")), _fields_problem(json, kind, where))
-    if isinstance(kind, ArrayType):
-        elements, inside = F.try_variant_get(json, "$", "array<variant>"), kind.elementType
-    elif isinstance(kind, MapType) and kind.keyType.simpleString() == "string":
+    if isinstance(data_type, StructType):
+        return F.coalesce(report_unless(tag.startswith("OBJECT")), _fields_problem(json, data_type, where, remedy))
+    if isinstance(data_type, ArrayType):
+        elements, element_type = F.try_variant_get(json, "$", "array<variant>"), data_type.elementType
+    elif isinstance(data_type, MapType) and data_type.keyType.simpleString() == "string":
         elements_by_name = F.try_variant_get(json, "$", "map<string,variant>")
-        elements, inside = F.map_values(elements_by_name), kind.valueType
-    elif isinstance(kind, DecimalType):
+        elements, element_type = F.map_values(elements_by_name), data_type.valueType
+    elif isinstance(data_type, DecimalType):
         text = F.try_variant_get(json, "$", "string")
         rounded = (
-            (tag.startswith("DECIMAL") | (tag == "STRING")) & spells(text, name) & has_more_places(text, kind.scale)
+            (tag.startswith("DECIMAL") | (tag == "STRING"))
+            & spells(text, name)
+            & has_more_places(text, data_type.scale)
         )
-        return wrong(_fits(json, tag, kind), F.when(rounded, ": it has more decimal places than that").otherwise(""))
+        return report_unless(
+            _fits(json, tag, data_type), F.when(rounded, ": it has more decimal places than that").otherwise("")
+        )
     elif name == "timestamp":
         guessed = abbreviates_zone(F.try_variant_get(json, "$", "string"))
-        return wrong(_fits(json, tag, kind), F.when(guessed, NO_ZONE).otherwise(""))
+        return report_unless(_fits(json, tag, data_type), F.when(guessed, NO_ZONE).otherwise(""))
     else:
-        return wrong(_fits(json, tag, kind))
-    problems = F.transform(elements, lambda one: _problem(one, inside, F.concat(where, F.lit("[]"))))
-    return F.coalesce(wrong(elements.isNotNull()), _first_of(problems))
+        return report_unless(_fits(json, tag, data_type))
+    problems = F.transform(
+        elements, lambda element: _problem(element, element_type, F.concat(where, F.lit("[]")), remedy)
+    )
+    return F.coalesce(report_unless(elements.isNotNull()), _first_of(problems))
 
 
 def _first_of(problems: Column) -> Column:
-    """The first element that is not NULL."""
+    """Return the first non-NULL element of an array."""
     from pyspark.sql import functions as F
 
     return F.try_element_at(F.array_compact(problems), F.lit(1))
 
 
-def _fields_problem(json: Column, kind: StructType, where: Column) -> Column:
-    """What is wrong with the fields of a JSON object: one expression for each field, or for each type where a type has many fields."""
+def _fields_problem(json: Column, data_type: StructType, where: Column, remedy: str | None) -> Column:
+    """Validate an object's fields, with one expression per field, or one per type that many fields share."""
     from pyspark.sql import functions as F
 
     fields = F.try_variant_get(json, "$", "map<string,variant>")
-    unknown = F.array_except(F.map_keys(fields), _texts(kind.names))
-    problems = [F.when(F.size(unknown) > 0, F.concat(where, F.lit(" has an unknown field "), F.element_at(unknown, 1)))]
+    problems = []
+    if remedy is not None:
+        unknown = F.array_except(F.map_keys(fields), _texts(data_type.names))
+        message = F.concat(where, F.lit(" has an unknown field "), F.element_at(unknown, 1), F.lit(remedy))
+        problems.append(F.when(F.size(unknown) > 0, message))
     by_type: dict[str, list[str]] = {}
-    for field in kind.fields:
+    for field in data_type.fields:
         by_type.setdefault(field.dataType.simpleString(), []).append(field.name)
     for names in by_type.values():
-        inside = kind[names[0]].dataType
+        field_type = data_type[names[0]].dataType
         if len(names) > MANY:
-            problems.append(_problem_of_many(fields, names if len(by_type) > 1 else None, inside, where))
+            covers_all = len(by_type) == 1 and remedy is not None
+            problems.append(_problem_of_many(fields, None if covers_all else names, field_type, where, remedy))
             continue
         for name in names:
-            problems.append(_problem(F.try_element_at(fields, F.lit(name)), inside, F.concat(where, F.lit(f".{name}"))))
-    return F.coalesce(*problems)
+            path = F.concat(where, F.lit(f".{name}"))
+            problems.append(_problem(F.try_element_at(fields, F.lit(name)), field_type, path, remedy))
+    return F.coalesce(*problems, F.lit(None).cast("string"))
 
 
 def _texts(texts: Sequence[str]) -> Column:
-    """Some texts as an array, in one literal: each of thousands would be a call to Java."""
+    """Build a string array from a single literal, to avoid one JVM call per element."""
     from pyspark.sql import functions as F
 
     return F.split(F.lit("\n".join(texts)), "\n")
 
 
-def _problem_of_many(fields: Column, names: list[str] | None, kind: DataType, where: Column) -> Column:
-    """The first problem of the fields of those names (None: of all), which have one type."""
+def _problem_of_many(
+    fields: Column, names: list[str] | None, data_type: DataType, where: Column, remedy: str | None
+) -> Column:
+    """Return the first error among the named fields (all fields if None), which share one type."""
     from pyspark.sql import functions as F
 
-    some = F.map_entries(fields)
+    entries = F.map_entries(fields)
     if names is not None:
-        some = F.filter(some, lambda entry: F.array_contains(_texts(names), entry["key"]))
+        entries = F.filter(entries, lambda entry: F.array_contains(_texts(names), entry["key"]))
     return _first_of(
-        F.transform(some, lambda entry: _problem(entry["value"], kind, F.concat(where, F.lit("."), entry["key"])))
+        F.transform(
+            entries,
+            lambda entry: _problem(entry["value"], data_type, F.concat(where, F.lit("."), entry["key"]), remedy),
+        )
     )
 
 
-def _fits(json: Column, tag: Column, kind: DataType) -> Column:
-    """Whether a JSON value that is neither null nor nested is of a type, with nothing lost."""
+def _fits(json: Column, tag: Column, data_type: DataType) -> Column:
+    """Check whether a non-null JSON scalar converts to a type without loss."""
     from pyspark.sql import functions as F
     from pyspark.sql.types import DecimalType
 
-    name = kind.simpleString()
+    name = data_type.simpleString()
     if name == "binary":
         hexed = F.try_variant_get(json, "$.hex", "string")
         return (tag == "STRING") | ((tag == "OBJECT<hex: STRING>") & hexed.rlike(HEX))
-    value = F.try_variant_get(json, "$", ddl(kind))
+    value = F.try_variant_get(json, "$", ddl(data_type))
     fits = value.isNotNull()
     if name in ("tinyint", "smallint", "int", "bigint"):
         return fits & (tag == "BIGINT")
-    if isinstance(kind, DecimalType):
+    if isinstance(data_type, DecimalType):
         text = F.try_variant_get(json, "$", "string")
-        exact = spells(text, name) & ~has_more_places(text, kind.scale)
+        exact = spells(text, name) & ~has_more_places(text, data_type.scale)
         return fits & ((tag == "BIGINT") | ((tag.startswith("DECIMAL") | (tag == "STRING")) & exact))
     if name in ("double", "float"):
         number = (tag.startswith("DECIMAL") | tag.isin("BIGINT", "DOUBLE")) & is_finite(value)
@@ -206,7 +239,10 @@ def _fits(json: Column, tag: Column, kind: DataType) -> Column:
 
 
 def headers_from_variant(json: Column) -> tuple[Column, Column]:
-    """``[[name, value], …]`` as headers: integers become 8 octets big-endian, text UTF-8, ``{"hex": …}`` octets, null stays null."""
+    """Convert ``[[name, value], …]`` to record headers, and return them with an error column.
+
+    Integers become 8 big-endian bytes, strings UTF-8, and ``{"hex": …}`` the given bytes. Null stays null.
+    """
     from pyspark.sql import functions as F
 
     absent = json.isNull() | (F.schema_of_variant(json) == "VOID")
