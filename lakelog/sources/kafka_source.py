@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from lakelog.errors import InvalidConfig
+from lakelog.formats.credentials import require_references
 from lakelog.formats.decoding import form
-from lakelog.sources.secrets import require_references
 
 URI = re.compile(r"kafka://([^/?#]+)/([A-Za-z0-9._-]+)")
 # What the source says itself.
