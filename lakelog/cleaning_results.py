@@ -1,4 +1,4 @@
-"""What the cleaner answers: what a clean did to each partition and segment, or would do, in the words and figures of Kafka's cleaner."""
+"""Results of cleaning, explaining and erasing."""
 
 from __future__ import annotations
 
@@ -13,10 +13,13 @@ from lakelog.results import Result
 
 @dataclass(frozen=True)
 class SegmentCleaning(Result):
-    """A segment: base and end offset (exclusive), records and octets it holds, why it is not cleaned (None: it is), and what goes, by reason.
+    """What a clean did to one segment, with the dropped records and their bytes by reason.
 
-    ``dropped_octets``: of all records that go, and by reason: ``superseded_octets``, ``expired_octets``, ``unkeyed_octets``. ``past_retention``: the
-    records of a segment that goes as a whole (``cleanup.policy=delete``).
+    Attributes:
+        end: The end offset, exclusive.
+        octets: The size in bytes.
+        kept_because: Why the segment is not cleaned: ``active``, ``min-compaction-lag`` or ``not-selected``.
+        past_retention: The number of records, if the entire segment is deleted under ``cleanup.policy=delete``.
     """
 
     base: int
@@ -35,24 +38,26 @@ class SegmentCleaning(Result):
 
     @property
     def dropped(self) -> int:
-        """The records that go, retention's not counted."""
+        """The number of records that compaction drops, excluding those past retention."""
         return self.superseded + self.expired + self.unkeyed
 
 
 def still_overdue_ms(partition: Mapping[str, Any]) -> int:
-    """``overdue_ms`` of a partition (`PartitionCleaning`, as a dict), where it is not cleaned: it was not selected, or its cleaning stopped."""
+    """Return ``overdue_ms`` of a `PartitionCleaning` dict if the partition was skipped or failed, otherwise 0."""
     return int(partition["overdue_ms"]) if partition["error"] is not None or not partition["selected"] else 0
 
 
 @dataclass(frozen=True)
 class PartitionCleaning(Result):
-    """A partition: selected or not and why, its first dirty offset before and after, its log start before and after, and what goes.
+    """What a clean did to one partition, with its first dirty offset and log start before and after.
 
-    ``reason``: ``forced``, ``dirty-ratio``, ``max-compaction-lag``; or ``nothing-dirty``, ``below-ratio``, ``max-bytes``, ``policy``, ``error``
-    (the plan could not read it) where it is not selected.
-    ``kept_because`` of a segment: ``active``, ``min-compaction-lag``, ``not-selected``. ``overdue_ms``: for how long a segment waits beyond
-    ``max.compaction.lag.ms``. ``blocked_by``: who needs what retention would drop. ``error``: why its cleaning stopped; what went before
-    that is counted, and the others went on; ``error_code``: the exit code of that.
+    Attributes:
+        reason: Why it was selected (``forced``, ``dirty-ratio``, ``max-compaction-lag``) or not (``nothing-dirty``,
+            ``below-ratio``, ``max-bytes``, ``policy``, or ``error`` if it could not be read).
+        overdue_ms: How long a segment has waited beyond ``max.compaction.lag.ms``.
+        blocked_by: The snapshots and consumer groups that need records past retention.
+        error: Why cleaning stopped. Records dropped until then are counted, and other partitions continue.
+        error_code: The exit code of that error.
     """
 
     partition: int
@@ -72,16 +77,21 @@ class PartitionCleaning(Result):
     error_code: int | None = None
 
     def total(self, name: str) -> int:
-        """A count over the segments."""
-        return sum(getattr(one, name) for one in self.segments)
+        """Sum a count over the segments."""
+        return sum(getattr(segment, name) for segment in self.segments)
 
 
 @dataclass(frozen=True)
 class Cleaned(Result):
-    """A clean, or with ``dry_run`` what it would do: partitions, and what becomes of silver's tombstones.
+    """The result of a clean, or with ``dry_run`` its plan.
 
-    ``stamped``: tombstones that were given their delete horizon; ``expired``: tombstones that went; ``forgotten``: remembered versions that went.
-    ``octets_before`` and ``octets_after``: the log's size, in octets of keys, values and headers. ``idle_ms``: since the last clean.
+    Attributes:
+        stamped: Tombstones that were given a delete horizon.
+        expired: Tombstones that were removed.
+        forgotten: Remembered versions of deleted keys that were removed.
+        octets_before: The log size before, in bytes of keys, values and headers.
+        octets_after: The log size after.
+        idle_ms: The time since the previous clean.
     """
 
     topic: str
@@ -96,51 +106,53 @@ class Cleaned(Result):
 
     @property
     def records(self) -> int:
-        """The records that go, retention's not counted."""
-        return sum(one.total("dropped") for one in self.partitions)
+        """The number of records that compaction drops, excluding those past retention."""
+        return sum(partition.total("dropped") for partition in self.partitions)
 
     @property
     def past_retention(self) -> int:
-        """The records that go with segments past ``retention.ms`` or ``retention.bytes``."""
-        return sum(one.total("past_retention") for one in self.partitions)
+        """The number of records in segments past ``retention.ms`` or ``retention.bytes``."""
+        return sum(partition.total("past_retention") for partition in self.partitions)
 
     @property
     def blocked(self) -> list[str]:
-        """Who needs what retention would drop."""
-        return sorted({text for one in self.partitions for text in one.blocked_by})
+        """The snapshots and consumer groups that need records past retention."""
+        return sorted({text for partition in self.partitions for text in partition.blocked_by})
 
     @property
     def failure(self) -> LakelogError | None:
-        """What stopped partitions from being cleaned, as one error: `Damaged` where a table is, `Conflict` where others were first; None: nothing."""
-        stopped = [one for one in self.partitions if one.error is not None]
+        """One error that covers all failed partitions, or None if none failed."""
+        stopped = [partition for partition in self.partitions if partition.error is not None]
         if not stopped:
             return None
-        told = "; ".join(f"partition {one.partition}: {one.error}" for one in stopped)
-        codes = {one.error_code for one in stopped}
+        causes = "; ".join(f"partition {partition.partition}: {partition.error}" for partition in stopped)
+        codes = {partition.error_code for partition in stopped}
         if Damaged.exit_code in codes:
             return Damaged(
-                f"{self.topic}: not every partition could be cleaned: {told} Look at that table before the next clean."
+                f"{self.topic}: not every partition could be cleaned: {causes} Inspect the table before the next clean."
             )
         if codes <= {Conflict.exit_code}:
             return Conflict(
-                f"{self.topic}: not every partition could be cleaned: {told} The next clean goes on with them."
+                f"{self.topic}: not every partition could be cleaned: {causes} The next clean retries them."
             )
-        error = LakelogError(f"{self.topic}: not every partition could be cleaned: {told}", name="NOT_CLEANED")
+        error = LakelogError(f"{self.topic}: not every partition could be cleaned: {causes}", name="NOT_CLEANED")
         error.exit_code = max(code for code in codes if code not in (None, Conflict.exit_code))
         return error
 
     @property
     def metrics(self) -> dict[str, int]:
-        """The figures that Kafka's cleaner reports, by its names."""
+        """The metrics of Kafka's log cleaner, under Kafka's names."""
         return {
-            "max-dirty-percent": max((int(100 * one.dirty_ratio) for one in self.partitions), default=0),
-            "uncleanable-partitions-count": sum(one.error is not None for one in self.partitions),
-            "max-compaction-delay-secs": max((one.overdue_ms // 1000 for one in self.partitions), default=0),
+            "max-dirty-percent": max((int(100 * partition.dirty_ratio) for partition in self.partitions), default=0),
+            "uncleanable-partitions-count": sum(partition.error is not None for partition in self.partitions),
+            "max-compaction-delay-secs": max(
+                (partition.overdue_ms // 1000 for partition in self.partitions), default=0
+            ),
             "time-since-last-run-ms": -1 if self.idle_ms is None else self.idle_ms,
         }
 
     def to_dict(self) -> dict[str, object]:
-        """As `Result.to_dict`, with the ``metrics``."""
+        """Return the fields and ``metrics`` as plain JSON types."""
         return {**super().to_dict(), "metrics": self.metrics}
 
 
@@ -154,7 +166,7 @@ class Rolled(Result):
 
 @dataclass(frozen=True)
 class RecordsDeleted(Result):
-    """The log start of a partition, before and after, and how many records below it went; with ``dry_run`` would go."""
+    """A partition's log start before and after, and the number of records deleted (or, in a dry run, to delete)."""
 
     topic: str
     partition: int
@@ -166,14 +178,20 @@ class RecordsDeleted(Result):
 
 @dataclass(frozen=True)
 class ExplainedRecord(Result):
-    """A record of a key, and what became of it.
+    """One record of a key, with why it won or lost and what the cleaner will do with it.
 
-    ``segment``: the base offset of its segment, None where the log holds it no more (``in_log``). ``version``: as the rule reads it;
-    ``invalid``: there is one that cannot be used. ``merged``: the latest table knows of it. ``reason``: why it is not the latest, None where it
-    is: ``older-version``, ``no-version``, ``earlier-offset`` (of equal versions, or without versions), ``before-unversioned-delete``; ``lost_to``:
-    the offset of the latest. ``late_behind``: it was late: the offset of the one that was the latest when it was appended. ``cleaner``: what
-    becomes of it: ``latest-stays``, ``tombstone-waits-for-a-clean``, ``tombstone-goes-at``, ``goes-with-the-next-clean``,
-    ``goes-when-dirty-enough``, ``active``, ``min-compaction-lag``, ``policy``, ``gone``; ``cleaner_at``: from when on, where a time decides.
+    Attributes:
+        segment: The base offset of its segment, or None if the record is no longer ``in_log``.
+        version: Its version under the ordering rule.
+        invalid: It has a version that cannot be decoded.
+        merged: A merge has processed it.
+        reason: Why it lost: ``older-version``, ``no-version``, ``earlier-offset`` (equal or no versions) or
+            ``before-unversioned-delete``. None for the winner.
+        lost_to: The winner's offset.
+        late_behind: For a late record, the offset of the record that was winning when it was appended.
+        cleaner: ``latest-stays``, ``tombstone-waits-for-a-clean``, ``tombstone-goes-at``, ``goes-with-the-next-clean``,
+            ``goes-when-dirty-enough``, ``active``, ``min-compaction-lag``, ``policy`` or ``gone``.
+        cleaner_at: When that takes effect, if it depends on time.
     """
 
     offset: int
@@ -196,9 +214,12 @@ class ExplainedRecord(Result):
 
 @dataclass(frozen=True)
 class ExplainedPartition(Result):
-    """A key in a partition: how far the latest table is, the offset of the key's row in it (None: no row), and the records by offset.
+    """A key's records in one partition, by offset.
 
-    ``cleaned``: below this offset records that are not the latest may have left the log.
+    Attributes:
+        merged_to: The first unmerged offset.
+        latest_offset: The offset of the key's row in the latest table, or None if it has none.
+        cleaned: Below this offset, superseded records may have been removed from the log.
     """
 
     partition: int
@@ -210,7 +231,12 @@ class ExplainedPartition(Result):
 
 @dataclass(frozen=True)
 class Explained(Result):
-    """Why a key has the row it has, by partition. ``hypothetical``: under another rule than the topic's; no partitions: no such key."""
+    """Why a key has its current row.
+
+    Attributes:
+        hypothetical: The explanation uses another ordering rule than the topic's.
+        partitions: The key's records by partition. Empty for an unknown key.
+    """
 
     topic: str
     key: Any
@@ -221,10 +247,14 @@ class Explained(Result):
 
 @dataclass(frozen=True)
 class WhatIf(Result):
-    """What another rule would change, up to the log's end: how many keys there are, how many would have another record.
+    """How another ordering rule would change the latest table.
 
-    Of those ``deleted``: live now and deleted then; ``live_again``: the other way round. ``examples``: the first of them. ``incomplete``:
-    partitions whose log no longer holds every record; there only what is left could be compared.
+    Attributes:
+        changed: Keys that would have a different record.
+        deleted: Of those, live keys that would be deleted.
+        live_again: Of those, deleted keys that would be live.
+        examples: The first changed keys.
+        incomplete: Partitions whose log no longer has every record. Only the remaining records were compared.
     """
 
     topic: str
@@ -240,7 +270,7 @@ class WhatIf(Result):
 
 @dataclass(frozen=True)
 class Holder(Result):
-    """What still holds an erased key: where, in how many files (None: not counted), until when, and what is to be done."""
+    """A place that still contains an erased key: how many files (None if not counted), until when, and the remedy."""
 
     where: str
     files: int | None
@@ -250,12 +280,16 @@ class Holder(Result):
 
 @dataclass(frozen=True)
 class Erased(Result):
-    """The receipt of an erased key, which is named by its digest alone; with ``dry_run`` what would be removed.
+    """The receipt for an erased key, identified only by its digest. With ``dry_run``, what would be removed.
 
-    ``erased_at``: when it was erased first; None where it never was. ``removed``: table to rows: ``log``, ``silver``, ``quarantine``, ``verdicts``
-    (rules whose verdict quoted it, or may have), ``runs`` (runs whose report did), ``exports``. ``was_live``: it had a live row. ``snapshots``:
-    those that became tables of their own without it. ``held``: what still holds it; ``complete``: nothing does. ``unread``: rows of the quarantine
-    that are no records, which are not searched.
+    Attributes:
+        erased_at: When the key was first erased, or None if it never was.
+        removed: Row counts for ``log``, ``silver``, ``quarantine`` and ``exports``, and for the ``verdicts`` and
+            ``runs`` whose texts may have quoted the key.
+        was_live: The key had a live row.
+        snapshots: The snapshots that were rewritten as separate tables without the key.
+        held: The places that still contain the key.
+        unread: Unparsed quarantine rows, which are not searched.
     """
 
     topic: str
@@ -270,9 +304,9 @@ class Erased(Result):
 
     @property
     def complete(self) -> bool:
-        """Whether no table, snapshot or old file holds the key any more, as far as lakelog knows them."""
+        """Whether the key is gone from every table, snapshot and old file that lakelog knows of."""
         return self.erased_at is not None and not self.dry_run and not self.held
 
     def to_dict(self) -> dict[str, object]:
-        """As `Result.to_dict`, with ``complete``."""
+        """Return the fields and ``complete`` as plain JSON types."""
         return {**super().to_dict(), "complete": self.complete}

@@ -1,8 +1,8 @@
 """A topic as a commit log: the worked example of KIP-27 as a small helper.
 
-A writer reads the log to its end, remembers it, and appends with consecutive expected offsets, at most one batch in flight. As long as its
-appends succeed it has seen everything before them, so what it decided from what it read still holds. When another writer was faster, the
-append is refused; `CommitLog.catch_up` returns what was missed, and the writer decides again.
+A writer reads the log to its end and then appends with consecutive expected offsets, one batch at a time. While its
+appends succeed, it has seen every earlier record, so its decisions still hold. If another writer appends first, the
+append is rejected; `CommitLog.catch_up` returns the missed records, and the writer decides again.
 """
 
 from __future__ import annotations
@@ -24,14 +24,19 @@ if TYPE_CHECKING:
 
 
 class CommitLog:
-    """One partition of a topic, written by whoever has read all of it.
+    """One partition of a topic that only a writer who has read all of it can append to.
 
     Args:
-        topic: the topic; ``check.expected.offsets`` must be on, with scope ``partition``.
-        partition: the partition that is the log.
+        topic: The topic. ``check.expected.offsets`` must be on, with scope ``partition``.
+        partition: The partition to use as the log.
 
     Raises:
-        InvalidRequest: the topic does not check expected offsets per partition, or has no such partition.
+        InvalidRequest: The topic does not check expected offsets per partition, or the partition does not exist.
+
+    Example:
+        >>> log = CommitLog(counters)
+        >>> state = {row["key"]: row["value"] for row in log.bootstrap().collect()}
+        >>> log.append([{"key": "visits", "value": state.get("visits", 0) + 1}])
     """
 
     def __init__(self, topic: Topic, partition: int = 0) -> None:
@@ -44,35 +49,36 @@ class CommitLog:
         self.partition = partition
         self.position: int | None = None
         self.epoch: int | None = None
-        # Of the topic that was read: another one of its name may end at the same offset.
+        # A topic recreated under the same name may end at the same offset.
         self._uuid: str | None = None
         self._in_flight = threading.Lock()
 
     def bootstrap(self) -> DataFrame:
-        """Everything in the log from its start up to its present end, in order; the end is remembered as the position.
+        """Read the entire partition and move the position to its end.
 
-        Gives: the columns of `Topic.read`, ordered by offset.
+        Returns:
+            The columns of `Topic.read`, ordered by offset.
         """
         from pyspark.sql import functions as F
 
-        here, start = self.topic.position(), self.topic.start()
-        end = here.offsets[self.partition]
+        current, start = self.topic.position(), self.topic.start()
+        end = current.offsets[self.partition]
         records = self.topic.read(self.partition, start.offsets[self.partition]).filter(F.col("offset") < end)
-        self.position, self.epoch, self._uuid = end, here.epoch, here.uuid
+        self.position, self.epoch, self._uuid = end, current.epoch, current.uuid
         return records
 
     def append(self, records: Sequence[Mapping[str, Any]]) -> Appended:
-        """Append records at the position, which moves behind them.
+        """Append records at the current position and advance it.
 
         Args:
-            records: each as an NDJSON line would have it, without partition and expected offset.
+            records: Record dicts as `Topic.append` takes them, without partition and expected offset.
 
         Raises:
-            InvalidRequest: nothing was read yet: call `bootstrap` first; the topic no longer checks expected offsets; or these are no records. Nothing
-                was written.
-            ExpectedOffsetMismatch: another writer was faster; ``expected`` to ``actual`` is what was missed. Nothing was written: call
-                `catch_up`, then decide again.
-            FencedEpoch: the log was restored since, or the topic deleted and made anew; bootstrap again.
+            InvalidRequest: `bootstrap` was not called, the topic no longer checks expected offsets, or ``records`` is
+                not a list of dicts.
+            ExpectedOffsetMismatch: Another writer appended offsets ``expected`` to ``actual``. Nothing was written.
+                Call `catch_up`, then decide again.
+            FencedEpoch: The log was restored or the topic was recreated. Call `bootstrap` again.
         """
         if self.position is None:
             raise InvalidRequest(f"{self.topic.name}: nothing was read yet: call bootstrap() first.")
@@ -85,9 +91,10 @@ class CommitLog:
             try:
                 appended = self._append(placed, self.position)
             except ExpectedOffsetMismatch as mismatch:
-                missed = f"offsets [{self.position}, {mismatch.actual}) of partition {self.partition} were written by another"
+                missed = f"offsets [{self.position}, {mismatch.actual}) of partition {self.partition}"
                 raise ExpectedOffsetMismatch(
-                    f"{self.topic.name}: {missed}. Nothing was written: catch_up() returns them; then decide again.",
+                    f"{self.topic.name}: {missed} were written by another writer. Nothing was written. Call catch_up()"
+                    " to read them, then decide again.",
                     partition=self.partition,
                     record=0,
                     expected=self.position,
@@ -99,7 +106,7 @@ class CommitLog:
             return appended
 
     def _append(self, placed: list[dict[str, Any]], position: int) -> Appended:
-        """As `Topic.append`, under the configuration that was looked at: a change of it meanwhile makes the append start over."""
+        """Append under the configuration that was just checked. A concurrent change to it causes a conflict."""
         topic = self.topic
         topic._ready()
         self._require_same(topic.uuid)
@@ -110,37 +117,37 @@ class CommitLog:
         )
 
     def catch_up(self) -> DataFrame:
-        """What others wrote since the position, in order; the position moves to the present end.
+        """Return the records that others appended since the position, in order, and move the position to the end.
 
         Raises:
-            InvalidRequest: nothing was read yet: call `bootstrap` first.
-            FencedEpoch: the log was restored since, or the topic deleted and made anew. Bootstrap again.
-            OffsetOutOfRange: the log no longer tells all that came after the position: records or a delete have left it. Bootstrap again.
-            After any of them the position is as it was.
+            InvalidRequest: `bootstrap` was not called.
+            FencedEpoch: The log was restored or the topic was recreated. Call `bootstrap` again.
+            OffsetOutOfRange: The log no longer contains all changes after the position. Call `bootstrap` again.
         """
         from pyspark.sql import functions as F
 
         if self.position is None:
             raise InvalidRequest(f"{self.topic.name}: nothing was read yet: call bootstrap() first.")
-        here = self.topic.position()
-        self._require_same(here.uuid)
-        if here.epoch != self.epoch:
+        current = self.topic.position()
+        self._require_same(current.uuid)
+        if current.epoch != self.epoch:
             raise FencedEpoch(
-                f"{self.topic.name}: the log was restored or repaired since it was read: epoch {here.epoch} instead of {self.epoch}. What was read"
-                " may be gone, and its offsets given again. Call bootstrap() and decide again.",
+                f"{self.topic.name}: the log was restored or repaired since it was read: epoch {current.epoch} instead of"
+                f" {self.epoch}. Records may have been removed and their offsets reused. Call bootstrap() and decide"
+                " again.",
                 expected=self.epoch,
-                actual=here.epoch,
+                actual=current.epoch,
             )
-        # Of the other partitions nothing is missed.
-        fetched = self.topic.read(since=replace(here, offsets={**here.offsets, self.partition: self.position}))
+        # The other partitions are positioned at their ends.
+        fetched = self.topic.read(since=replace(current, offsets={**current.offsets, self.partition: self.position}))
         self.position = fetched.next.offsets[self.partition]
         return fetched.records.filter(F.col("partition") == self.partition)
 
     def _require_same(self, uuid: str | None) -> None:
-        """Refuse another topic than the one that was read."""
+        """Raise `FencedEpoch` if the topic was recreated since it was read."""
         if uuid != self._uuid:
             raise FencedEpoch(
-                f"{self.topic.name}: the topic was deleted and made anew since it was read, and nothing of the new one was read yet. Nothing was"
+                f"{self.topic.name}: the topic was deleted and recreated since it was read. Nothing was"
                 " written. Call bootstrap() and decide again.",
                 expected=self._uuid,
                 actual=uuid,
@@ -148,11 +155,12 @@ class CommitLog:
 
 
 def _require_checks(topic: Topic) -> None:
-    """Refuse a topic whose appends do not check the log end that they expect."""
+    """Reject a topic that does not check expected offsets per partition."""
     if (
         not topic.config.flag("check.expected.offsets")
         or topic.config.text("check.expected.offsets.scope") != "partition"
     ):
         raise InvalidRequest(
-            f"{topic.name}: a commit log needs check.expected.offsets=true with check.expected.offsets.scope=partition. Nothing was written."
+            f"{topic.name}: a commit log needs check.expected.offsets=true with check.expected.offsets.scope=partition."
+            " Nothing was written."
         )

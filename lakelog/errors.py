@@ -1,29 +1,28 @@
-"""What lakelog refuses, named by what the caller must do next.
+"""lakelog's errors, grouped by what the caller should do next.
 
 ::
 
-    LakelogError                    exit  retry
-    ├── Invalid                        2  no, correct the call, the configuration or the records
+    LakelogError                    exit  next step
+    ├── Invalid                        2  correct the call, the configuration or the records
     │   ├── InvalidConfig                 INVALID_CONFIG
     │   ├── InvalidRequest                INVALID_REQUEST
-    │   ├── InvalidRecords                INVALID_RECORD, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE: a list by record
+    │   ├── InvalidRecords                INVALID_RECORD, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE
     │   └── NotReady                      NOT_READY: Java, the jars or an extra are missing
-    ├── GateFailed                     3  no, expectations refused it: GATE_FAILED, GATE_BROKEN (one could not be evaluated)
-    ├── Refused                        4  read again first; carries ``expected`` and ``actual``: RULE_CHANGED, SOURCE_CHANGED, LOG_MIRRORED,
-    │   │                                 STREAM_REWOUND, …
+    ├── GateFailed                     3  correct the data (GATE_FAILED) or the suite (GATE_BROKEN)
+    ├── Refused                        4  read the state again: RULE_CHANGED, SOURCE_CHANGED, LOG_MIRRORED, ...
     │   ├── ExpectedOffsetMismatch        EXPECTED_OFFSET_MISMATCH
     │   ├── VersionMismatch               VERSION_MISMATCH
     │   ├── FencedEpoch                   FENCED_EPOCH
     │   └── LogIncomplete                 LOG_INCOMPLETE
-    ├── NotFound                       5  lists what there is
+    ├── NotFound                       5  check the name; the error lists what exists
     │   ├── TopicNotFound                 UNKNOWN_TOPIC
     │   └── OffsetOutOfRange              OFFSET_OUT_OF_RANGE
-    ├── Conflict                      75  yes: another writer won
-    └── Damaged                       70  look: a table is not as lakelog left it; OUTCOME_UNKNOWN: an append failed, and its log cannot be read
+    ├── Conflict                      75  retry
+    └── Damaged                       70  inspect the table: DAMAGED, OUTCOME_UNKNOWN
 
-After any of them no table of the topic has changed, but for a source that lost records while it was appended: ``Damaged`` then names the
-commit to take back; and perhaps where the outcome of an append is unknown. ``name`` is Kafka's error name where one fits; names are promised, messages
-are not. A new class is added only where a caller would act differently.
+A rejected request changes no table of the topic, with two exceptions, both `Damaged`: a source that lost records during
+an append (the error names the commit to revert), and an append whose outcome is unknown. ``name`` is Kafka's error name
+where one fits. Names are stable; messages are not. Add a class only if a caller would handle it differently.
 """
 
 from __future__ import annotations
@@ -31,14 +30,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-# What a lane cannot read, another may: the name of such a `NotReady`.
+# Name of the `NotReady` raised when delta-rs cannot read a table that Spark can.
 UNSUPPORTED_FEATURE = "UNSUPPORTED_FEATURE"
-# The name of the `Damaged` of an append that failed where nobody can tell whether its commit is in the log.
+# Name of the `Damaged` raised when an append failed and the log cannot be read to see whether it committed.
 OUTCOME_UNKNOWN = "OUTCOME_UNKNOWN"
 
 
 class LakelogError(Exception):
-    """Base of all: ``name`` (Kafka's error name), ``exit_code`` (of the CLI and the jobs), ``retryable``, ``details``."""
+    """Base class with ``name``, ``exit_code`` (for the CLI and the jobs), ``retryable`` and ``details``."""
 
     name = "LAKELOG_ERROR"
     exit_code = 1
@@ -51,7 +50,7 @@ class LakelogError(Exception):
         self.details: Mapping[str, Any] = details
 
     def to_dict(self) -> dict[str, Any]:
-        """The error as the CLI's ``--json`` and the jobs print it."""
+        """Return the error as ``--json`` and the jobs print it."""
         return {"error": self.name, "message": str(self), "retry": self.retryable, **self.details}
 
 
@@ -63,7 +62,7 @@ class Invalid(LakelogError):
 
 
 class InvalidConfig(Invalid):
-    """An unknown setting, an illegal value, an illegal combination, or a setting that cannot be changed any more."""
+    """A setting is unknown, has an invalid value, conflicts with another, or can no longer be changed."""
 
     name = "INVALID_CONFIG"
 
@@ -73,9 +72,10 @@ class InvalidRequest(Invalid):
 
 
 class InvalidRecords(Invalid):
-    """Records were refused, and with them the whole batch.
+    """The batch was rejected because it contains invalid records.
 
-    ``records`` are the positions in the request (first 20), ``problems`` the same with a reason each, ``count`` how many there are.
+    ``records`` lists the positions of the first ones (20 by default), ``problems`` adds a reason to each, and ``count``
+    is their total number.
     """
 
     name = "INVALID_RECORD"
@@ -91,20 +91,20 @@ class InvalidRecords(Invalid):
 
 
 class NotReady(Invalid):
-    """Java, the Delta jars or a Python extra are missing or unusable; ``lakelog doctor`` tells all of it."""
+    """Java, the Delta jars or a Python extra is missing or unusable. ``lakelog doctor`` checks all of them."""
 
     name = "NOT_READY"
 
 
 class GateFailed(LakelogError):
-    """Expectations refused the records."""
+    """The topic's expectations rejected the records or could not be evaluated."""
 
     name = "GATE_FAILED"
     exit_code = 3
 
 
 class Refused(LakelogError):
-    """A condition said no. Read the state again before deciding."""
+    """A precondition does not hold; see ``expected`` and ``actual``. Read the state again before retrying."""
 
     name = "REFUSED"
     exit_code = 4
@@ -118,7 +118,7 @@ class Refused(LakelogError):
 
 
 class ExpectedOffsetMismatch(Refused):
-    """A conditional append met another log end (KIP-27, SEMANTICS 70): nothing of the request was written."""
+    """The log does not end at the expected offset (KIP-27). No part of the request was written."""
 
     name = "EXPECTED_OFFSET_MISMATCH"
 
@@ -134,13 +134,13 @@ class ExpectedOffsetMismatch(Refused):
 
 
 class VersionMismatch(Refused):
-    """Silver is not at the version the caller stated."""
+    """The latest table is not at the expected version."""
 
     name = "VERSION_MISMATCH"
 
 
 class FencedEpoch(Refused):
-    """The writer belongs to an older generation of the log than the topic."""
+    """The caller's epoch is older than the topic's: the log was restored or repaired."""
 
     name = "FENCED_EPOCH"
 
@@ -152,7 +152,7 @@ class LogIncomplete(Refused):
 
 
 class NotFound(LakelogError):
-    """What was named does not exist; ``existing`` lists what there is."""
+    """The named object does not exist. ``existing`` lists the ones that do."""
 
     name = "NOT_FOUND"
     exit_code = 5
@@ -171,7 +171,7 @@ class OffsetOutOfRange(NotFound):
 
 
 class Conflict(LakelogError):
-    """Another writer won, again and again: try later."""
+    """The operation kept conflicting with other writers. Retry later."""
 
     name = "CONFLICT"
     exit_code = 75
@@ -179,7 +179,7 @@ class Conflict(LakelogError):
 
 
 class Damaged(LakelogError):
-    """A table is not as lakelog left it. Look before going on."""
+    """A table is corrupt or was changed outside lakelog. Inspect it before continuing."""
 
     name = "DAMAGED"
     exit_code = 70

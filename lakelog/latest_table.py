@@ -42,22 +42,28 @@ class LatestTable(ABC):
         """Read the topic's properties."""
 
     def rows(self, at: Point = None) -> DataFrame:
-        """Silver as stored, without control rows: one row per (partition, key), tombstones included, in no order."""
+        """Return the latest table as stored: one row per partition and key, tombstones included, unordered."""
         self.refresh()
         return point.rows(self.log, at)
 
     def latest(self, at: Point = None) -> DataFrame:
-        """The live rows: one per (partition, key), in no order, struct keys and values flattened to columns.
-
-        Columns: the key's and the value's fields (atomic ones ``key``, ``value``), ``_partition``, ``_offset``, ``_timestamp``, ``_version``.
+        """Return the live rows: one per partition and key, unordered.
 
         Args:
-            at: for the table as it was: a snapshot (its name, its id, or what `snapshot` answered), silver's version (a number), or a time (a
-                datetime, or ISO 8601 text; UTC where it has no zone).
+            at: Read the table as of a snapshot (name, id or `Snapshot`), a version number, or a time (a datetime or
+                ISO 8601 text, UTC unless it has a zone).
+
+        Returns:
+            The fields of the key and the value (``key`` and ``value`` for atomic types), then ``_partition``,
+            ``_offset``, ``_timestamp`` and ``_version``.
 
         Raises:
-            NotFound: there is no such snapshot, or that version or time cannot be read any more (``snapshot.retention.ms``).
-            Damaged: the table is not as lakelog left it; versions before that can be asked.
+            NotFound: The snapshot does not exist, or the version has expired (``snapshot.retention.ms``).
+            Damaged: The table was changed outside lakelog. Earlier versions can still be read.
+
+        Example:
+            >>> orders.latest().where("status = 'shipped'").show()
+            >>> orders.latest(at="friday").count()
         """
         self.refresh()
         if at is None:
@@ -66,27 +72,27 @@ class LatestTable(ABC):
 
     @contextmanager
     def reading(self, *points: Point) -> Iterator[None]:
-        """Around what is done with rows at some points, of `latest`, `deleted` or `diff`, which are read only then: Spark's errors are lakelog's.
+        """Translate Spark's errors while evaluating the lazy results of `latest`, `deleted` or `diff` at ``points``.
 
         Raises:
-            NotFound: files of that version were removed (SNAPSHOT_NOT_FOUND).
-            Damaged: a file of the table is missing or broken.
+            NotFound: Files of that version were removed (SNAPSHOT_NOT_FOUND).
+            Damaged: A table file is missing or corrupt.
         """
         with point.reading(lambda _: [self.log], points or (None,), self.name):
             yield
 
     def to_arrow(self, at: Point = None) -> pyarrow.Table:
-        """`latest` as an Arrow table in this process' memory; of the log: ``topic.read(…).toArrow()``."""
+        """Collect `latest` into an Arrow table. For the log, use ``topic.read().toArrow()``."""
         rows = self.latest(at)
         with self.reading(at):
             return rows.toArrow()
 
     def to_pandas(self, at: Point = None) -> pandas.DataFrame:
-        """`latest` as a pandas DataFrame in this process' memory; integers and booleans in pandas' types that know NA (``Int64``, ``boolean``)."""
+        """Collect `latest` into a pandas DataFrame, with nullable integer and boolean types."""
         return as_pandas(self.to_arrow(at))
 
     def to_polars(self, at: Point = None) -> polars.DataFrame:
-        """`latest` as a polars DataFrame in this process' memory; of the log: ``polars.from_arrow(topic.read(…).toArrow())``.
+        """Collect `latest` into a polars DataFrame.
 
         Raises:
             NotReady: polars is not installed.
@@ -94,20 +100,20 @@ class LatestTable(ABC):
         return as_polars(self.to_arrow(at))
 
     def deleted(self, at: Point = None) -> DataFrame:
-        """The tombstones with their payload, in the columns of `latest`."""
+        """Return the tombstones with their payload, in the columns of `latest`."""
         self.refresh()
         if at is None:
             self.require_sound()
         return views.deleted(point.rows(self.log, at), self.types)
 
     def require_sound(self) -> None:
-        """Raise `Damaged` where the latest table is not as lakelog left it. Cost: at most one small Spark job."""
+        """Raise `Damaged` if the latest table was changed outside lakelog."""
         status.require_sound(self.log)
 
     def register(self, at: Point = None) -> None:
-        """Make the topic's views known to the session's SQL: ``orders``, ``orders_deleted``, ``orders_log``."""
-        live, gone, log = views.names(self.name)
+        """Register the topic's temporary views, for example ``orders``, ``orders_deleted`` and ``orders_log``."""
+        live, deleted, log = views.names(self.name)
         rows = self.rows(at)
         views.live(rows, self.types).createOrReplaceTempView(live)
-        views.deleted(rows, self.types).createOrReplaceTempView(gone)
+        views.deleted(rows, self.types).createOrReplaceTempView(deleted)
         bronze.records(self.log).createOrReplaceTempView(log)

@@ -1,4 +1,4 @@
-"""What the verbs about quality answer: verdicts and their findings, and records that left the quarantine."""
+"""Results of quality checks and quarantine operations."""
 
 from __future__ import annotations
 
@@ -13,10 +13,14 @@ PASSED, FAILED, BROKEN, ACCEPTED, QUARANTINED = "passed", "failed", "broken", "a
 
 @dataclass(frozen=True)
 class Finding(Result):
-    """What was found of one rule: its ``outcome`` (passed, failed, broken: it could not be evaluated; quarantined: the records were put aside).
+    """The result of one quality rule.
 
-    ``checked`` rows were looked at, ``failing`` of them break it; None where it is about no rows. ``observed``: what was seen, or what broke.
-    ``keys``: the first keys concerned.
+    Attributes:
+        outcome: ``passed``, ``failed``, ``quarantined``, or ``broken`` if the rule could not be evaluated.
+        observed: The observed value, or the evaluation error.
+        checked: The number of rows checked. None for a rule that is not about rows.
+        failing: The number of rows that fail the rule.
+        keys: The first affected keys.
     """
 
     rule: str
@@ -32,12 +36,17 @@ class Finding(Result):
 
 @dataclass(frozen=True)
 class Verdict(Result):
-    """What a door said: ``outcome`` is that of the run (passed, quarantined, failed, broken, accepted); ``failed`` where a critical rule did.
+    """The result of one validation run.
 
-    ``run``: its identity; of an append that of the batch. ``door``: append, merge or table. ``version``: of the log after an append, of the
-    latest table else; None where nothing was written. ``suite``: the digest of the suites' files. ``from_offsets`` and ``to_offsets``: of a
-    merge, what it was to fold, ``to_epochs`` and ``to_batches``: epoch and batch of the last records. ``reason`` and ``accepts``: of a merge that
-    was let through, why, and the run whose failures were accepted.
+    Attributes:
+        run: The run id. For an append, the batch id.
+        door: The validation stage: ``append``, ``merge`` or ``table``.
+        outcome: ``passed``, ``quarantined``, ``failed`` (a critical rule failed), ``broken`` or ``accepted``.
+        suite: The digest of the suite files.
+        version: The version of the log for an append, otherwise of the latest table. None if nothing was written.
+        from_offsets: For a merge, the start of the validated range.
+        to_offsets: The end of that range. ``to_epochs`` and ``to_batches`` identify its last records.
+        accepts: For an accepted merge, the run whose failures were accepted, with the ``reason``.
     """
 
     run: str
@@ -63,21 +72,25 @@ class Verdict(Result):
         return self.outcome not in (FAILED, BROKEN)
 
     def of(self, *outcomes: str) -> list[Finding]:
-        """The findings with these outcomes."""
-        return [one for one in self.findings if one.outcome in outcomes]
+        """Return the findings with these outcomes."""
+        return [finding for finding in self.findings if finding.outcome in outcomes]
 
     def warnings(self) -> dict[str, int]:
-        """Rule to failing rows, of the rules that failed without stopping the run."""
+        """Return the number of failing rows for each non-critical rule that failed."""
         return {
-            one.rule: one.failing or 0 for one in self.findings if one.outcome == FAILED and one.severity != "critical"
+            finding.rule: finding.failing or 0
+            for finding in self.findings
+            if finding.outcome == FAILED and finding.severity != "critical"
         }
 
 
 @dataclass(frozen=True)
 class Requeued(Result):
-    """Records of the quarantine that were appended again: partition to offsets [first, end) they got; ``dry_run``: would be.
+    """Quarantined records that were appended again, or in a dry run would be.
 
-    ``overwritten``: keys of which the log holds a newer record, which they overwrite or, in a dry run, would.
+    Attributes:
+        offsets: Their new offsets [first, end) by partition.
+        overwritten: The keys whose newer record they replace.
     """
 
     topic: str
@@ -89,7 +102,7 @@ class Requeued(Result):
 
 @dataclass(frozen=True)
 class Dropped(Result):
-    """Records that were taken out of the quarantine for good, and why; ``dry_run``: would be."""
+    """Records that were permanently removed from the quarantine, or in a dry run would be."""
 
     topic: str
     records: int
@@ -99,9 +112,13 @@ class Dropped(Result):
 
 @dataclass(frozen=True)
 class Initialized(Result):
-    """A starting set of suites: the ``files`` that were written, those that were there and are ``kept``, and how many rules they hold.
+    """The generated starter suites.
 
-    ``profile``: what the table shows, on which they rest. ``left_out``: rules that would hold too, and for which a door has no room.
+    Attributes:
+        files: The files written.
+        kept: Existing files that were left unchanged.
+        profile: The table statistics that the rules are based on.
+        left_out: Rules that also hold but exceed the limit per suite.
     """
 
     topic: str

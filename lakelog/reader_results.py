@@ -1,4 +1,4 @@
-"""What the verbs about readers answer: positions, where a reader stands, registrations, lag, a truncated log (`results.Result`)."""
+"""Consumer positions, and the results of validation, commits, truncation, export and import."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from lakelog.status_results import CleaningStatus, TopicStatus
 
 @dataclass(frozen=True)
 class Position(Result):
-    """Where a reader is: partition to the next offset it reads, the epoch of the log it read, and the topic's identity (None: not stated)."""
+    """A consumer's position: the next offset by partition, the epoch it was read in, and optionally the topic's id."""
 
     offsets: dict[int, int]
     epoch: int
@@ -22,11 +22,7 @@ class Position(Result):
 
     @classmethod
     def from_dict(cls, stored: Mapping[str, Any]) -> Position:
-        """A position from plain JSON types, as `to_dict` gives them.
-
-        Raises:
-            InvalidRequest: it is none.
-        """
+        """Parse the output of `to_dict`. Raise `InvalidRequest` if it is not a position."""
         try:
             uuid = stored.get("uuid")
             return cls(
@@ -36,28 +32,30 @@ class Position(Result):
             )
         except (AttributeError, KeyError, TypeError, ValueError) as error:
             raise InvalidRequest(
-                f'{stored!r} is no position: it looks like {{"offsets": {{"0": 120}}, "epoch": 0}}.'
+                f'{stored!r} is not a position. Expected the form {{"offsets": {{"0": 120}}, "epoch": 0}}.'
             ) from error
 
     @classmethod
     def from_json(cls, text: str) -> Position:
-        """A position from one line of JSON, as `to_json` gives it; else as `from_dict`."""
+        """Parse the output of `to_json`. Raise `InvalidRequest` if it is not a position."""
         try:
             stored = json.loads(text)
         except ValueError as error:
             raise InvalidRequest(
-                f'{text!r} is no position: it looks like {{"offsets": {{"0": 120}}, "epoch": 0}}.'
+                f'{text!r} is not a position. Expected the form {{"offsets": {{"0": 120}}, "epoch": 0}}.'
             ) from error
         return cls.from_dict(stored)
 
 
 @dataclass(frozen=True)
 class Validated(Result):
-    """Where a reader stands: ``answer`` is VALID, DIVERGING or SNAPSHOT.
+    """Whether a consumer can continue from its position. ``answer`` has one of three values.
 
-    VALID: it goes on. DIVERGING: a restore cut away what it read from ``position`` on; undo that, and go on from there (of one partition
-    ``offset`` and ``epoch`` say the same). SNAPSHOT: the log no longer tells all that it has not read; load the snapshot ``snapshot`` (its
-    name or id; None: `Topic.bootstrap`), silver's ``version``, and go on from its end offsets ``ends`` and ``epoch``.
+    - VALID: continue.
+    - DIVERGING: a restore removed the records from ``position`` on (for one partition, ``offset`` and ``epoch``). Undo
+      their effects and continue from there.
+    - SNAPSHOT: the log no longer contains all unread changes. Load ``snapshot`` (if None, call `Topic.bootstrap`),
+      which is ``version`` of the latest table, and continue from ``ends`` and ``epoch``.
     """
 
     topic: str
@@ -72,7 +70,7 @@ class Validated(Result):
 
 @dataclass(frozen=True)
 class Committed(Result):
-    """A reader's position as it is registered: it holds the log until ``expires_ms`` (milliseconds since 1970), or the group's next commit."""
+    """A committed position. It blocks truncation until ``expires_ms`` (Unix time) or the group's next commit."""
 
     topic: str
     group: str
@@ -83,11 +81,14 @@ class Committed(Result):
 
 @dataclass(frozen=True)
 class GroupLag(Result):
-    """How far a group of readers is behind the log's end.
+    """How far a consumer group is behind the log end.
 
-    ``offsets``: partition to the distance of its position from the log's end; ``records``: how many records exist between; ``age_ms``: how long
-    the oldest of those has waited (None: none waits). ``expired``: the position was committed longer ago than ``offsets.retention.ms`` and no
-    longer holds the log. ``answer``: whether it can go on from there (VALID), see `Validated`.
+    Attributes:
+        offsets: The lag in offsets by partition.
+        records: The number of unread records.
+        age_ms: The age of the oldest unread record, or None if there is none.
+        expired: The position is older than ``offsets.retention.ms`` and no longer blocks truncation.
+        answer: Whether the group can continue; see `Validated`.
     """
 
     group: str
@@ -103,7 +104,7 @@ class GroupLag(Result):
 
 @dataclass(frozen=True)
 class Lag(Result):
-    """A topic's registered readers, those farthest behind first; ``cleaning``: what there is to clean, where that was asked for."""
+    """A topic's consumer groups, largest lag first, and the cleaner's backlog if it was requested."""
 
     topic: str
     ends: dict[int, int]
@@ -114,11 +115,15 @@ class Lag(Result):
 
 @dataclass(frozen=True)
 class Truncated(Result):
-    """A log truncated to a snapshot, or with ``dry_run`` what that would do.
+    """The result of truncating the log to a snapshot, or with ``dry_run`` its plan.
 
-    ``from_offsets`` and ``to_offsets``: partition to the log start before and after; ``records`` and ``octets`` (of the files) leave the log,
-    ``segments`` as whole directories. ``blockers``: who still needs what would go, a sentence each; with any of them it is refused, and a dry run
-    tells so: ``refusal`` has the words.
+    Attributes:
+        from_offsets: The log start by partition before.
+        to_offsets: The log start by partition after.
+        octets: The size of the removed files in bytes.
+        segments: The number of segments removed entirely.
+        blockers: The snapshots and consumer groups that still need the records.
+        refusal: In a dry run, the error that the truncation would raise.
     """
 
     topic: str
@@ -135,7 +140,7 @@ class Truncated(Result):
 
 @dataclass(frozen=True)
 class Exported(Result):
-    """A topic exported to a directory: the latest table at ``snapshot`` (``rows``, tombstones included), the log from ``starts`` to ``ends``."""
+    """An export: the ``rows`` of ``snapshot``, tombstones included, and the log from ``starts`` to ``ends``."""
 
     topic: str
     directory: str
@@ -151,10 +156,7 @@ class Exported(Result):
 
 @dataclass(frozen=True)
 class Imported(TopicDescription):
-    """A topic made of an export: its description, the latest table's ``live`` rows and ``tombstones``, the log from ``starts`` to ``ends``.
-
-    ``unmerged_records``: how many of the log's records the next merge folds into the latest table.
-    """
+    """An imported topic: its description, its row counts, and its log from ``starts`` to ``ends``."""
 
     live: int
     tombstones: int
@@ -164,9 +166,9 @@ class Imported(TopicDescription):
 
     @classmethod
     def of(cls, description: TopicDescription, status: TopicStatus) -> Imported:
-        """What a topic says of itself right after an import."""
-        starts = {one.partition: one.log_start_offset for one in status.partitions}
-        ends = {one.partition: one.log_end_offset for one in status.partitions}
+        """Combine the topic's description and status right after the import."""
+        starts = {partition.partition: partition.log_start_offset for partition in status.partitions}
+        ends = {partition.partition: partition.log_end_offset for partition in status.partitions}
         return cls(
             **vars(description),
             live=status.live,

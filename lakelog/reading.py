@@ -50,52 +50,54 @@ class LogReading(ABC):
         """Read the topic's properties."""
 
     def _places(self) -> list[SnapshotPlace]:
-        """The live snapshots; one made under another rule is no beginning for a reader of this one."""
+        """List the live snapshots that a consumer can start from: those taken under the current ordering rule."""
         log, rule = self.log, self.log.rule.to_json()
-        return [point.place_of(one) for one in registry.entries(log.spark, log.root, log.uuid) if one.rule == rule]
+        return [
+            point.place_of(entry) for entry in registry.entries(log.spark, log.root, log.uuid) if entry.rule == rule
+        ]
 
     def _place(self, at: Point) -> SnapshotPlace:
-        """A snapshot, by name, silver's version or time; one that was made under another rule is refused."""
-        found = point.find(self.log, at)
-        if found.entry is not None:
+        """Resolve a snapshot name, version or time. Reject a state built under another ordering rule."""
+        resolved = point.find(self.log, at)
+        if resolved.entry is not None:
             bootstrap.require_rule(
                 self.log,
-                OrderingRule.from_json(found.entry.rule),
-                f"the snapshot {found.entry.name or found.entry.id.text}",
+                OrderingRule.from_json(resolved.entry.rule),
+                f"the snapshot {resolved.entry.name or resolved.entry.id.text}",
             )
-            return point.place_of(found.entry)
-        if found.version is None:
+            return point.place_of(resolved.entry)
+        if resolved.version is None:
             return bootstrap.latest(self.log, bootstrap.current(self.log))
-        return bootstrap.at_version(self.log, found.version)
+        return bootstrap.at_version(self.log, resolved.version)
 
     def _snapshots_held(self) -> Snapshots:
         return Snapshots(self._places(), self._rows_of)
 
     def _rows_of(self, place: SnapshotPlace) -> DataFrame:
-        """Silver's rows of a snapshot, of which no file is gone as far as that can be looked at."""
-        found = point.find(self.log, place.point)
-        rows = point.stored(self.log, found)
-        if found.version is not None:
-            point.require_files(self.log, rows, found.version)
+        """Read a snapshot's rows, after checking that its files exist where that is possible."""
+        resolved = point.find(self.log, place.point)
+        rows = point.stored(self.log, resolved)
+        if resolved.version is not None:
+            point.require_files(self.log, rows, resolved.version)
         return silver.without_control(self.log, rows)
 
     def _now(self) -> LogEnd:
-        """The log's end at this moment, at one version of bronze exactly. Cost: as `log_end`; at most one small Spark job where nothing changed."""
+        """Reload the configuration and return the log end, pinned to one version of bronze."""
         self.refresh()
         self._end = log_end(self.log, known=self._end, pin=True)
         return self._end
 
     def ends(self) -> dict[int, int]:
-        """Partition to log end offset, the next offset to be given. Cost: two small Spark queries."""
+        """Return each partition's log end offset: the offset its next record will get."""
         return log_end(self.log).ends()
 
     def position(self) -> Position:
-        """Where a reader that has read everything stands: every partition's log end, and the epoch. Cost: as `ends`."""
+        """Return the position at the end of the log."""
         end = self._now()
         return Position(end.ends(), end.epoch, self.log.uuid)
 
     def start(self) -> Position:
-        """Where the log begins: every partition's log start offset. Cost: as `ends`."""
+        """Return the position at the start of the log."""
         end = self._now()
         return Position(end.starts(), end.epoch, self.log.uuid)
 
@@ -114,39 +116,44 @@ class LogReading(ABC):
         since: Position | None = None,
         max_records: int | None = None,
     ) -> DataFrame | Fetched:
-        """The log's records, tombstones included, ordered by partition and offset.
-
-        Columns: partition, offset, timestamp, key, value, headers, tombstone, epoch.
+        """Read log records, tombstones included, ordered by partition and offset.
 
         Args:
-            partition: only this one; all when None.
-            offset: from the first record that exists at or above it, up to the log's end at this moment, whenever the frame is evaluated. Without
-                it the frame is the log as it is when it is evaluated.
-            limit: at most so many records.
-            since: a position: what came after it, up to the log's end at this moment, with the position from which the next read goes on
-                (`Fetched`: ``records``, ``next``). It names every partition.
-            max_records: with ``since``: at most so many, shared evenly among partitions that wait; else whole appends.
+            partition: Read only this partition.
+            offset: Read from the first record at or above this offset to the current log end. Without it, the
+                DataFrame reflects the log at the time it is evaluated.
+            limit: The maximum number of records.
+            since: Read every partition from this position to the current log end.
+            max_records: With ``since``, the maximum number of records, split evenly among partitions with unread
+                records. Without it, only complete appends are returned.
+
+        Returns:
+            A DataFrame with the columns partition, offset, timestamp, key, value, headers, tombstone and epoch. With
+            ``since``, a `Fetched` with those ``records`` and the ``next`` position.
 
         Raises:
-            OffsetOutOfRange: ``offset`` is beyond the log end or below the log start of the partition (of every partition, when none is named);
-                or the log no longer tells all that came after the position. Below the start and there the error names the snapshot to load.
-            FencedEpoch: a restore cut away records that the reader has read: ``expected`` is the position to go back to.
-            InvalidRequest: no such partition, or the position is another topic's.
+            OffsetOutOfRange: ``offset`` is outside the partition (outside every partition, if none is given), or the
+                log no longer contains all changes after ``since``. The error names the snapshot to load.
+            FencedEpoch: A restore removed records that the consumer has read. ``expected`` is where to rewind to.
+            InvalidRequest: The partition does not exist, or the position belongs to another topic.
 
-        Cost: with ``offset`` or ``since`` the look at the log's end, nothing where the table is as this topic last saw it (elsewhere than on this
-        machine's disk one small Spark job); then the files from there on, when the frame is evaluated. Since a position, no record is read of an
-        unchanged log.
+        Example:
+            >>> batch = orders.read(since=position, max_records=1000)
+            >>> position = batch.next
+
+        Cost: polling an unchanged log reads no record, and starts at most one small Spark job.
         """
         if since is not None:
             if (partition, offset, limit) != (None, None, None):
                 raise InvalidRequest(
-                    f"{self.name}: since= names every partition's offset: no partition, offset or limit beside it (but max_records)."
+                    f"{self.name}: since= cannot be combined with partition, offset or limit. Use max_records to limit"
+                    " the result."
                 )
             return self._read_since(since, max_records)
         if max_records is not None:
-            raise InvalidRequest(f"{self.name}: max_records goes with since=; without it, say limit.")
-        for what, number in (("partition", partition), ("offset", offset)):
-            check_whole(what, number)
+            raise InvalidRequest(f"{self.name}: max_records requires since=. Use limit to read by offset.")
+        for argument, number in (("partition", partition), ("offset", offset)):
+            check_whole(argument, number)
         check_whole("limit", limit, least=0)
         if offset is None:
             self.refresh()
@@ -167,81 +174,93 @@ class LogReading(ABC):
     def follow(
         self, since: Position | None = None, *, max_records: int = 10_000, wait: float | None = None
     ) -> Iterator[Fetched]:
-        """The log in bounded batches, one after the other: ``for batch in topic.follow(position): …``.
+        """Iterate over the log in bounded batches.
 
         Args:
-            since: where to begin; None is the log's start.
-            max_records: of a batch, at most.
-            wait: seconds between two looks at a log in which nothing is new, for ever; None: end where everything was read.
+            since: The position to start from. Defaults to the log start.
+            max_records: The maximum size of a batch.
+            wait: Poll forever, sleeping this many seconds when there is nothing new. By default, stop at the log end.
 
-        Gives: batches (`Fetched`) whose ``next`` is what to remember once a batch has been dealt with.
+        Returns:
+            `Fetched` batches. Store a batch's ``next`` position after processing it.
 
         Raises:
-            As `read`, also in the middle: a restore or truncation may come in between.
+            OffsetOutOfRange: The log was truncated beyond the position, possibly during the iteration.
+            FencedEpoch: A restore removed records that were already read.
 
-        Cost: as `read` for each batch; a look at an unchanged log starts at most one Spark job.
+        Example:
+            >>> for batch in orders.follow(orders.committed("billing")):
+            ...     process(batch.records)
+            ...     orders.commit("billing", batch.next)
         """
         position = self.start() if since is None else since
         return read.follow(lambda at: self._read_since(at, max_records), position, wait)
 
     def fetch(self, partition: int, offset: int, epoch: int) -> Validated:
-        """Where a replica of one partition stands, as KIP-630 has it: VALID, DIVERGING (go back to), or SNAPSHOT (which to load).
+        """Validate the fetch position of a replica of one partition, as in KIP-630.
 
         Args:
-            partition: its number.
-            offset: the next offset it would read.
-            epoch: of the last record it has read.
+            partition: The partition number.
+            offset: The next offset the replica would read.
+            epoch: The epoch of the last record it read.
+
+        Returns:
+            VALID, DIVERGING with the offset to rewind to, or SNAPSHOT with the snapshot to load.
 
         Raises:
-            InvalidRequest: no such partition, or an epoch above the topic's.
-            OffsetOutOfRange: the log does not tell all that came after that, and there is no snapshot that would do.
+            InvalidRequest: The partition does not exist, or the epoch is newer than the topic's.
+            OffsetOutOfRange: The log no longer contains all later changes, and no snapshot covers the gap.
         """
         return validate.fetch(self.log, self._now(), partition, offset, epoch, self._places)
 
     def validate(self, position: Position) -> Validated:
-        """Where a reader stands: VALID, DIVERGING (``position`` to go back to) or SNAPSHOT (which to load; without a name: `bootstrap`).
+        """Check a consumer's position as `read` would, but return the outcome instead of raising an error.
 
-        As `read` would judge it, without an error. A reader may have missed a delete where one at or beyond its position has expired; each
-        partition's log knows from which offset on it still holds every delete, no clock is asked. Under a rule with versions that goes for the
-        log's very start too: a late record that lost to such a delete may be in the log alone.
+        A consumer needs a snapshot if a tombstone at or after its position has expired. Under a versioned ordering
+        rule that also applies at the log start, because a late record that lost to the tombstone may remain.
+
+        Returns:
+            VALID, DIVERGING with the position to rewind to, or SNAPSHOT with the snapshot to load (call `bootstrap`
+            if none is named).
 
         Raises:
-            InvalidRequest: the position is another topic's, lacks partitions, or its epoch is above the topic's.
+            InvalidRequest: The position belongs to another topic, lacks partitions, or has a newer epoch.
         """
         return validate.validate(self.log, self._now(), position, self._places)
 
     def bootstrap(self, snapshot: Point = None) -> Bootstrap:
-        """Where a new reader begins: the latest table of one version, and the position from which the log tells the rest. No gap, no overlap.
+        """Return the starting state for a new consumer.
 
         Args:
-            snapshot: a snapshot's name, silver's version, or a time; None is the latest table as it is now, from which least is left to read.
+            snapshot: A snapshot name, version or time. Defaults to the current latest table.
+
+        Returns:
+            One version of the latest table and the log position that follows it, with no gap or overlap.
 
         Raises:
-            Conflict: the topic is being restored or repaired; try again.
-            OffsetOutOfRange: the log no longer tells all that came after that snapshot.
-            NotFound: there is no such snapshot.
-            Refused: it was made under another ordering rule (RULE_CHANGED); the remedy is named.
-            Damaged: latest table and log do not belong together.
-
-        Cost: up to three small Spark jobs; rows are read when the frames are evaluated.
+            Conflict: The topic is being restored or repaired. Retry later.
+            OffsetOutOfRange: The log no longer contains all changes after the snapshot.
+            NotFound: The snapshot does not exist.
+            Refused: The snapshot was taken under another ordering rule (RULE_CHANGED).
+            Damaged: The latest table does not match the log.
         """
         self.refresh()
-        held = bootstrap.current(self.log)
-        place = bootstrap.latest(self.log, held) if snapshot is None else self._place(snapshot)
+        merged = bootstrap.current(self.log)
+        place = bootstrap.latest(self.log, merged) if snapshot is None else self._place(snapshot)
         return bootstrap.bootstrap(
-            self.log, self._now(), held, place, lambda found: point.rows_to_read_on(self.log, found.point)
+            self.log, self._now(), merged, place, lambda start: point.rows_to_read_on(self.log, start.point)
         )
 
     def offset_for(self, at: str | datetime.datetime) -> Position:
-        """The position before the first record of each partition whose timestamp is at or after a time; its log end where there is none.
+        """Return the position of each partition's first record with a timestamp at or after a time.
+
+        A partition without such a record is positioned at its end.
 
         Args:
-            at: a datetime, or ISO 8601 text; UTC where it has no zone.
+            at: A datetime or ISO 8601 text, UTC unless it has a zone.
 
         Raises:
-            InvalidRequest: it is no time.
-
-        Cost: one small Spark job over offsets and timestamps.
+            InvalidRequest: ``at`` is not a time.
         """
         when = moment(at)
         if not isinstance(when, datetime.datetime):
@@ -251,37 +270,40 @@ class LogReading(ABC):
         return Position(read.offset_for(self.log, end, ms), end.epoch, self.log.uuid)
 
     def export(self, directory: str | os.PathLike[str], snapshot: Point = None) -> Exported:
-        """Write the topic to a directory of Parquet files: the latest table at a snapshot, the log from its end on, types, settings, epochs.
+        """Export a snapshot, the log after it, and the topic's types, settings and epochs as Parquet files.
 
-        A manifest with the checksum of every file comes last: a directory without one is no export. `Lake.import_topic` makes a topic of it, under
-        any root. The topic itself is not changed. The lake lists the directory (``_lakelog/exports``) before anything is written there, so that a key
-        that is erased later leaves the export, too.
+        `Lake.import_topic` recreates the topic from the export under any root. The manifest, with a checksum for each
+        file, is written last. The directory is first recorded in ``_lakelog/exports``, so that `erase` can find it.
 
         Args:
-            directory: new or empty, or one in which an export was cut off; a path, or a URI that pyarrow can open as well as Spark.
-            snapshot: a snapshot's name, silver's version, or a time; None is the latest table as it is.
+            directory: A path, or a URI that both Spark and pyarrow can open. It must be new, empty, or contain an
+                interrupted export.
+            snapshot: A snapshot name, version or time. Defaults to the current latest table.
+
+        Returns:
+            The exported offsets and the numbers of rows, records, files and bytes.
 
         Raises:
-            InvalidRequest: the directory holds something else (NOT_EMPTY).
-            OffsetOutOfRange: the log no longer tells all that came after that snapshot.
-            NotFound: there is no such snapshot, or its files are no more (SNAPSHOT_NOT_FOUND).
-            Refused: it was made under another ordering rule (RULE_CHANGED); the remedy is named.
-            Conflict: the topic is being restored or repaired, or a key was erased meanwhile.
+            InvalidRequest: The directory contains other files (NOT_EMPTY).
+            OffsetOutOfRange: The log no longer contains all changes after the snapshot.
+            NotFound: The snapshot or its files do not exist (SNAPSHOT_NOT_FOUND).
+            Refused: The snapshot was taken under another ordering rule (RULE_CHANGED).
+            Conflict: The topic is being restored or repaired, or a key was erased during the export.
 
-        Cost: the latest table at the snapshot and the log from its end are read and written once; the files are read again for their checksums.
+        Cost: reads and writes the data once, then reads the files again for their checksums.
         """
-        place = absolute_root(os.fspath(directory))
+        target = absolute_root(os.fspath(directory))
         self.refresh()
         at = self._place(snapshot).point
         stored = point.stored(self.log, point.find(self.log, at))
-        held = plan.control_of(self.log, stored)
-        found = bootstrap.place_of(held, at) if isinstance(at, int) else self._place(at)
+        merged = plan.control_of(self.log, stored)
+        start = bootstrap.place_of(merged, at) if isinstance(at, int) else self._place(at)
         with point.reading(lambda _: [self.log], [at], self.name):
             return export.export(
                 self.log,
-                os.path.abspath(place) if "/" not in place else place,
-                found,
-                held,
+                os.path.abspath(target) if "/" not in target else target,
+                start,
+                merged,
                 stored,
                 self._now(),
                 now=self.clock(),

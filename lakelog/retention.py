@@ -34,46 +34,46 @@ class LogRetention(LogReading):
         """The log's end, after an operation that was cut off has been finished."""
 
     def commit(self, group: str, position: Position) -> Committed:
-        """Register where a group of readers is: the log is not truncated beyond it for ``offsets.retention.ms``, and `lag` shows it.
+        """Commit a consumer group's position, replacing its previous one.
 
-        Commit what has been dealt with: the ``next`` of a batch, after its effects are safe. A group's commit replaces its last one, whatever
-        that was. A truncation that decides at the same moment may not see a group's first commit: the next read then says that it came too late.
+        The log is not truncated beyond the position for ``offsets.retention.ms``, and `lag` reports the group. Commit
+        a batch's ``next`` position only after its effects are durable. A concurrent truncation may miss a group's
+        first commit; the group's next read then raises `OffsetOutOfRange`.
 
         Args:
-            group: its name, 1 to 255 printable characters.
-            position: of every partition; one from which the log can be read.
+            group: The group name, 1 to 255 printable characters.
+            position: A readable position that covers every partition.
+
+        Returns:
+            The stored position and its expiry time.
 
         Raises:
-            OffsetOutOfRange: the log no longer tells what came after it, or does not reach it; the registration is as it was.
-            FencedEpoch: a restore cut away what was read; the registration is as it was.
-            InvalidRequest: no name of a group, or another topic's position.
-            Conflict: other readers committed at the same time again and again; nothing was written.
-
-        Cost: the look at the log's end, and one small MERGE.
+            OffsetOutOfRange: The position is beyond the log end, or the log no longer contains all later changes.
+            FencedEpoch: A restore removed records that the group has read.
+            InvalidRequest: The group name is invalid, or the position belongs to another topic.
+            Conflict: Too many commit conflicts with other consumers. Retry later.
         """
         positions.require_group(group)
         validate.require_valid(self.log, self._now(), position, self._places)
-        stated = Position(dict(sorted(position.offsets.items())), position.epoch, self.log.uuid)
-        found = positions.commit(self.log, group, stated, now=self.clock())
-        return Committed(self.name, found.group, found.position, found.committed_ms, found.expires_ms)
+        normalized = Position(dict(sorted(position.offsets.items())), position.epoch, self.log.uuid)
+        stored = positions.commit(self.log, group, normalized, now=self.clock())
+        return Committed(self.name, stored.group, stored.position, stored.committed_ms, stored.expires_ms)
 
     def committed(self, group: str) -> Position | None:
-        """The position that a group committed last, expired or not; None where it never did. Cost: one small Spark job."""
+        """Return a group's last committed position, even if it has expired, or None if there is none."""
         self.refresh()
-        return next((one.position for one in positions.registered(self.log) if one.group == group), None)
+        return next((consumer.position for consumer in positions.registered(self.log) if consumer.group == group), None)
 
     def forget(self, group: str) -> bool:
-        """Take a group's registration away: it no longer holds the log. Returns whether there was one."""
+        """Remove a group's position, so that it no longer holds back truncation. Return whether there was one."""
         self.refresh()
         return positions.forget(self.log, group)
 
     def lag(self, *, cleaning: bool = False) -> Lag:
-        """How far every registered group is behind the log's end: in offsets, records and time; whether it can go on.
+        """Report each consumer group's lag in offsets, records and time, and whether its position is still valid.
 
         Args:
-            cleaning: tell what there is to clean too, as `status` does. Readers that poll do without: it costs more than all the rest.
-
-        Cost: two small Spark jobs; with ``cleaning`` three more, over control rows and silver's delete horizons.
+            cleaning: Also report the cleaner's backlog, as `status` does. This costs more than the lag itself.
         """
         end, now = self._now(), self.clock()
         found = lag.lag(self.log, end, positions.registered(self.log), now=now)
@@ -85,28 +85,27 @@ class LogRetention(LogReading):
         )
 
     def truncate(self, to_snapshot: str, *, dry_run: bool = False) -> Truncated:
-        """Cut the log off below a live snapshot: each partition's log start moves to its end offset, and the records below are removed.
+        """Move each partition's log start to a snapshot's end offset and delete the records below it.
 
-        What was not merged yet is merged first. The latest table, the log's end and all offsets stay; the snapshot and the log from there on still
-        give everything. A start that lies beyond the snapshot's end already stays.
+        Unmerged records are merged first. The latest table, the log end and all offsets stay the same, and a log start
+        never moves back. Concurrent appends get a retryable error.
 
         Args:
-            to_snapshot: its name or id, or ``latest`` or ``earliest``.
-            dry_run: say what would go and who needs it, and change nothing.
+            to_snapshot: A snapshot name or id, ``latest`` or ``earliest``.
+            dry_run: Report what would be deleted and what still needs it, without changing anything.
 
-        Gives: log starts before and after, records and octets that leave the log, who needs them.
+        Returns:
+            The log start offsets before and after, and the numbers of records and bytes deleted.
 
         Raises:
-            NotFound: there is no such live snapshot (SNAPSHOT_NOT_FOUND).
-            OffsetOutOfRange: a restore cut away records that the snapshot holds.
-            Refused: a kept snapshot or a registered reader still needs what would go (LOG_HELD); or the snapshot was made under another ordering
-                rule (RULE_CHANGED).
-            Damaged: records are gone from the log, and no snapshot holds them.
-            Conflict: writers were first again and again.
-            After any of them the log is as it was.
+            NotFound: The snapshot does not exist (SNAPSHOT_NOT_FOUND).
+            OffsetOutOfRange: A restore removed records that the snapshot contains.
+            Refused: A kept snapshot or a consumer group needs the records (LOG_HELD), or the snapshot was taken under
+                another ordering rule (RULE_CHANGED).
+            Damaged: Records are missing from the log and no snapshot covers them.
+            Conflict: Too many commit conflicts. Retry later.
 
-        Cost: a merge; then a look at the offsets below the new start, a small file per partition twice, and the removal: whole directories for
-        closed segments, a rewrite of the files across the new start. Appends meanwhile are told to try again.
+        Cost: a merge and a scan of the offsets below the new start. Only files that span it are rewritten.
         """
         if dry_run:
             self.refresh()
@@ -115,30 +114,34 @@ class LogRetention(LogReading):
         entry = point.named(self.log, to_snapshot)
         if entry.rule != self.log.rule.to_json():
             raise Refused(
-                f"{self.name}: the snapshot {entry.name or entry.id.text} was made under the rule {OrderingRule.from_json(entry.rule)}, the topic now"
-                f" says {self.log.rule}: what it holds cannot stand for the log. Nothing was changed. Take a snapshot under the present rule, and"
-                " truncate to that.",
+                f"{self.name}: the snapshot {entry.name or entry.id.text} was made under the rule"
+                f" {OrderingRule.from_json(entry.rule)}, but the topic now uses {self.log.rule}, so it cannot replace"
+                " the log. Nothing was changed. Take a new snapshot and truncate to that.",
                 name="RULE_CHANGED",
                 expected=str(self.log.rule),
                 actual=str(OrderingRule.from_json(entry.rule)),
             )
-        # What the log is to be cut off below must be there.
+        # Raises if the snapshot that is to replace the records cannot be read.
         point.stored(self.log, point.of(self.log, entry))
         place = point.place_of(entry)
         if not dry_run:
-            # What would be refused is so before anything is merged.
+            # Reject the request before merging anything.
             truncate.require_possible(self.log, log_end(self.log, pin=True), place, self._held())
             while self.merge().remaining:
                 pass
-        done = truncate.truncate(self.log, place, self._held, dry_run=dry_run, now=self.clock())
+        truncated = truncate.truncate(self.log, place, self._held, dry_run=dry_run, now=self.clock())
         if not dry_run:
-            LOGGER.info("%s: truncated to %s: %d records removed", self.name, done.to_offsets, done.records)
-        return done
+            LOGGER.info("%s: truncated to %s: %d records removed", self.name, truncated.to_offsets, truncated.records)
+        return truncated
 
     def _reached(self) -> dict[str, dict[int, int]]:
-        """Group to the offsets it has committed, of the groups that hold the log."""
+        """Return the committed offsets of each consumer group whose position has not expired."""
         now = self.clock()
-        return {one.group: dict(one.position.offsets) for one in positions.registered(self.log) if one.holds(now)}
+        return {
+            consumer.group: dict(consumer.position.offsets)
+            for consumer in positions.registered(self.log)
+            if consumer.holds(now)
+        }
 
     def _held(self) -> Held:
         now, log = self.clock(), self.log

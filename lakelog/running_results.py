@@ -1,4 +1,4 @@
-"""What sources and runs answer: what was taken of a source, and what a run did, step by step."""
+"""Results of loading from a source, and the report of a run."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from typing import Any
 
 from lakelog.results import Result
 
-# What became of a step, or of a run.
+# Outcomes of a step or a run.
 DONE, NOTHING, SKIPPED, FAILED, INTERRUPTED = "done", "nothing", "skipped", "failed", "interrupted"
 
 
 @dataclass(frozen=True)
 class TakenBatch(Result):
-    """One append from a source: the names that it took, their octets, bronze's version, and the offsets [first, end) of their records."""
+    """One append from a source: the input names, their size in bytes, the log version and the offsets [first, end)."""
 
     names: list[str]
     octets: int
@@ -27,11 +27,15 @@ class TakenBatch(Result):
 
 @dataclass(frozen=True)
 class Taken(Result):
-    """What was taken of one source of a topic: its files (or ranges of versions), once each, for good.
+    """What was loaded from one source.
 
-    ``known``: files that the log held already; ``passed_over``: names of files that are empty or still being written. ``octets`` are those of the
-    files. ``position``: of a table, the version up to which its rows are in the log. ``kind``: what ``files`` counts: files, versions, or ranges of
-    offsets of Kafka; ``ends``: of these, partition to the offset up to which messages are in the log.
+    Attributes:
+        files: The number of inputs. ``kind`` gives the unit: files, table versions or Kafka offset ranges.
+        octets: The size of the files in bytes.
+        known: The number of files that were loaded earlier.
+        passed_over: The files skipped because they are empty or still being written.
+        position: For a table source, the last version loaded.
+        ends: For a Kafka source, the next offset to load by partition.
     """
 
     topic: str
@@ -49,13 +53,13 @@ class Taken(Result):
 
     @property
     def quarantined(self) -> int:
-        """The records that were put aside."""
-        return sum(one.quarantined for one in self.batches)
+        """The number of quarantined records."""
+        return sum(batch.quarantined for batch in self.batches)
 
 
 @dataclass(frozen=True)
 class Step(Result):
-    """A step of a run: ``outcome`` is done, nothing (there was nothing to do), skipped (``why``), failed or interrupted; its own ``report``."""
+    """A step of a run. ``outcome`` is done, nothing (no work was due), skipped (see ``why``), failed or interrupted."""
 
     step: str
     outcome: str
@@ -66,13 +70,19 @@ class Step(Result):
 
 @dataclass(frozen=True)
 class Run(Result):
-    """What a run did, whether it succeeded or not: one JSON document, and a row of the lake's table of runs.
+    """The report of a run, successful or not. It is printed as JSON and stored in the lake's table of runs.
 
-    ``outcome``: done, failed or interrupted; ``exit_code`` and ``error`` say why. ``configuration``: SHA-256 of the topic's settings, types and
-    sources. ``versions``: of lakelog, Spark, Delta and Python. ``before`` and ``after``: versions of bronze and silver, log end offsets. ``counts``:
-    records and keys by what became of them; ``octets``: of the files taken, of the log before and after a clean. ``retries``: the step, and why
-    it tried again. ``recorded``: whether the row was written, or why not. ``lease``: its number; None of a run that came to none.
-    ``config``: the lakelog.toml that was read; None where there was none, and of a run that could not begin.
+    Attributes:
+        outcome: ``done``, ``failed`` or ``interrupted``; see ``exit_code`` and ``error``.
+        configuration: The SHA-256 digest of the topic's settings, types and sources.
+        versions: The versions of lakelog, Spark, Delta and Python.
+        before: The table versions and log end offsets before the run; likewise ``after``.
+        counts: Records and keys by outcome.
+        octets: Sizes in bytes of the loaded files, and of the log before and after a clean.
+        retries: Each retry, with its step and reason.
+        recorded: Whether the report was stored, or why it was not.
+        lease: The lease number, or None if the run did not get a lease.
+        config: The lakelog.toml that was read. None if there was none or the run could not start.
     """
 
     run: str
@@ -97,5 +107,5 @@ class Run(Result):
     config: str | None = None
 
     def step(self, name: str) -> Step | None:
-        """A step by its name; None where the run did not come to it."""
-        return next((one for one in self.steps if one.step == name), None)
+        """Return a step by name, or None if the run did not reach it."""
+        return next((step for step in self.steps if step.step == name), None)

@@ -1,4 +1,4 @@
-"""Where a topic stands, as `status` answers it: its log, its latest table, what waits, and what there is for the cleaner to do."""
+"""The result of `Topic.status`."""
 
 from __future__ import annotations
 
@@ -6,11 +6,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from lakelog.results import Result
+from lakelog.text import format_size
 
 
 @dataclass(frozen=True)
 class PartitionStatus(Result):
-    """One partition: log start and log end offset, the offset up to which it is merged (exclusive), its active segment and that one's octets."""
+    """A partition's log start and end, its first unmerged offset, and the base and size of its active segment."""
 
     partition: int
     log_start_offset: int
@@ -22,12 +23,16 @@ class PartitionStatus(Result):
 
 @dataclass(frozen=True)
 class CleaningStatus(Result):
-    """What there is for the log cleaner to do. Sizes are octets of keys, values and headers; ages are milliseconds.
+    """The log cleaner's backlog. Sizes count the bytes of keys, values and headers.
 
-    ``log_bytes``: of all segments above the log start; ``dirty_ratio``: of the partition that is dirtiest, the share of its closed segments that was
-    never cleaned; ``overdue_ms``: for how long a segment waits beyond ``max.compaction.lag.ms``; ``tombstones_due``: tombstones of the latest table
-    whose delete horizon has come; ``past_retention_bytes``: of segments that are past ``retention.ms`` or ``retention.bytes``. Of the last clean:
-    ``cleaned_age_ms`` (None: there was none), the log's size ``bytes_before`` and ``bytes_after``.
+    Attributes:
+        log_bytes: The size of all segments above the log start.
+        dirty_ratio: The share of the closed segments that was never cleaned, in the dirtiest partition.
+        overdue_ms: How long a segment has waited beyond ``max.compaction.lag.ms``.
+        tombstones_due: The tombstones that have reached their delete horizon.
+        cleaned_age_ms: The time since the last clean, or None if there was none.
+        bytes_before: The log size before the last clean; likewise ``bytes_after``.
+        past_retention_bytes: The size of the segments past ``retention.ms`` or ``retention.bytes``.
     """
 
     log_bytes: int
@@ -41,21 +46,24 @@ class CleaningStatus(Result):
 
     @property
     def to_clean(self) -> str | None:
-        """How much of the closed segments is there for the cleaner, in words; None where only tombstones are due."""
-        found = [f"{self.dirty_ratio:.0%} of the closed segments not cleaned yet"] * bool(self.dirty_ratio)
-        found += [f"{self.past_retention_bytes:,} octets past retention"] * bool(self.past_retention_bytes)
-        if found:
-            return ", ".join(found)
+        """A short description of the backlog, or None if only tombstones are due."""
+        parts = [f"dirty ratio {self.dirty_ratio:.0%}"] * bool(self.dirty_ratio)
+        parts += [f"{format_size(self.past_retention_bytes)} past retention"] * bool(self.past_retention_bytes)
+        if parts:
+            return ", ".join(parts)
         return None if self.tombstones_due else "nothing to clean now"
 
 
 @dataclass(frozen=True)
 class TopicStatus(Result):
-    """Where a topic stands. Ages are milliseconds; ``counts`` are totals since the topic was created (or rebuilt).
+    """The current state of a topic.
 
-    ``cleaning``: what there is for the cleaner. ``intent``: the operation over several tables that was begun and is not finished; the next
-    writing verb finishes it. ``last_verdict``: what
-    the newest gate or audit said (run, door, outcome, version, at); ``good_version``: the newest version of the latest table that passed an audit.
+    Attributes:
+        counts: Merge totals since the topic was created or rebuilt.
+        intent: A multi-table operation that was started but not finished. The next write finishes it.
+        last_verdict: The newest quality verdict: ``run``, ``door``, ``outcome``, ``version`` and ``at``.
+        good_version: The newest version of the latest table that passed an audit.
+        cleaning: The log cleaner's backlog.
     """
 
     topic: str

@@ -1,4 +1,4 @@
-"""A topic: one log (bronze), one latest table (silver), its configuration, and the verbs on them."""
+"""A topic: its log (bronze), its latest table (silver), its configuration and the operations on them."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ LOGGER.addHandler(logging.NullHandler())
 
 
 def _types(text: str) -> Types:
-    """The declared types, as a property of the log has them."""
+    """Parse the declared types from the log's table property."""
     from pyspark.sql.types import StructType
 
     sides = StructType.fromJson(json.loads(text))
@@ -53,7 +53,7 @@ def _types(text: str) -> Types:
 
 @dataclass(repr=False)
 class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, CleaningVerbs):
-    """A topic of a lake. Get one from `Lake.create_topic` or `Lake.topic`; every verb reads the configuration anew."""
+    """A topic of a lake. Get one from `Lake.create_topic` or `Lake.topic`. Each operation reloads the configuration."""
 
     spark: SparkSession
     root: str
@@ -70,8 +70,8 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
         self.refresh()
 
     def _facts(self) -> dict[str, str]:
-        kinds = {"key": self.types.key.simpleString(), "value": self.types.value.simpleString()}
-        return {"root": self.root, **kinds, "partitions": str(self.partitions), "rule": str(self.rule)}
+        types = {"key": self.types.key.simpleString(), "value": self.types.value.simpleString()}
+        return {"root": self.root, **types, "partitions": str(self.partitions), "rule": str(self.rule)}
 
     def __repr__(self) -> str:
         return f"<Topic {self.name}: {', '.join(f'{name} {fact}' for name, fact in self._facts().items())}>"
@@ -80,12 +80,12 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
         return html_table(["topic", *self._facts()], [[self.name, *self._facts().values()]])
 
     def refresh(self) -> None:
-        """Read the topic's properties. No Spark job.
+        """Reload the topic's types and configuration. Starts no Spark job.
 
         Raises:
-            TopicNotFound: there is no such topic, or a table that is not lakelog's.
-            InvalidConfig: a newer lakelog wrote it.
-            Damaged: a property is not as lakelog writes it.
+            TopicNotFound: The topic does not exist, or its table does not belong to lakelog.
+            InvalidConfig: A newer version of lakelog wrote the topic.
+            Damaged: A table property has an invalid value.
         """
         stored = table_properties.read(self.spark, self.bronze)
         if stored is None or IDENTITY not in stored:
@@ -101,7 +101,7 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
 
     @property
     def uuid(self) -> str:
-        """The topic's identity: another topic of the same name has another one."""
+        """The topic's unique id. A topic recreated under the same name gets a new one."""
         return self._stored[IDENTITY]
 
     @property
@@ -113,7 +113,7 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
 
     @property
     def log(self) -> TopicLog:
-        """The topic as the floors below know it: its tables, types and rules."""
+        """The topic's tables, types and configuration, as the internal packages take them."""
         return TopicLog(
             self.name,
             self.root,
@@ -138,27 +138,33 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
         accept: str | None = None,
         reason: str | None = None,
     ) -> Merged:
-        """Fold the log, from the last merged offset to its end, into silver, in one commit; again, and nothing changes.
+        """Merge new log records into the latest table in one commit. Records already merged are skipped.
 
         Args:
-            max_records: fold about so many records (rounded up to whole commits, in their order) and leave the rest to the next merge.
-            rebuild: compute silver anew from the whole log; needed once after the ordering rule was changed.
-            expected_version: run only if silver is at this version.
-            accept: the run of a merge that the topic's expectations refused: let through exactly what it refused, and record it.
-            reason: why.
+            max_records: Merge about this many records, rounded up to complete commits, and leave the rest.
+            rebuild: Recompute the latest table from the entire log. Required once after the ordering rule changes.
+            expected_version: Merge only if the latest table is at this version.
+            accept: The run id of a merge that the topic's expectations rejected. Merges exactly those records and
+                records the decision.
+            reason: Why the run is accepted.
 
-        Gives: silver's version (None when there was nothing to do) and what became of the records.
+        Returns:
+            The new version of the latest table (None if there was nothing to merge) and record counts by outcome.
 
         Raises:
-            Refused: the ordering rule is not the one silver was made under; then merge with ``rebuild``.
-            LogIncomplete: a rebuild needs records that the log no longer holds; silver is as it was.
-            VersionMismatch: silver is not at ``expected_version``; silver is as it was.
-            GateFailed: the topic's expectations refuse what would be written, or could not be evaluated; silver is as it was, keys are named.
-            Conflict: other merges were first too often; try again.
+            Refused: The latest table was built under another ordering rule. Merge with ``rebuild=True``.
+            LogIncomplete: A rebuild needs records that are no longer in the log.
+            VersionMismatch: The latest table is not at ``expected_version``.
+            GateFailed: The topic's expectations reject the result, or could not be evaluated.
+            Conflict: Too many commit conflicts with other merges. Retry later.
 
-        Cost: the new part of the log is read; silver's keys are scanned once where it holds rows in the same buckets; one MERGE
-        commit. Late records alone rewrite no data file. A rebuild reads the whole log and writes silver once. A gate (``quality.suites``): one
-        Spark job over the winners, one to three for each expectation about them as a whole, a small commit on the lake's table of verdicts.
+        Example:
+            >>> merged = orders.merge()
+            >>> print(merged.inserted, merged.updated, merged.deleted, merged.late)
+
+        Cost: reads the new part of the log, scans the keys of the affected buckets once and runs one MERGE. Late
+        records rewrite no data file. A merge suite adds one Spark job for its row rules, one to three for each
+        aggregate expectation, and a small commit for the verdict.
         """
         check_whole("max_records", max_records, least=1)
         acceptance = None if accept is None else Acceptance.of(self.log, accept, reason)
@@ -179,7 +185,7 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
                     raise
                 merged = None
             except NotFound:
-                # Where the topic was deleted meanwhile, that is what is said.
+                # Raises TopicNotFound if the topic was deleted during the merge.
                 self.refresh()
                 raise
             if merged is not None:
@@ -192,57 +198,65 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
                 )
                 merged = merged if gate is None else gate.written(merged)
                 return take.automatically(self.log, merged, known, now=self.clock())
-            LOGGER.warning("%s: another merge was first; try %d of %d", self.name, attempt + 2, MERGE_ATTEMPTS)
+            LOGGER.warning(
+                "%s: commit conflict with another merge; attempt %d of %d", self.name, attempt + 2, MERGE_ATTEMPTS
+            )
         raise Conflict(
-            f"{self.name}: other merges were first {MERGE_ATTEMPTS} times in a row. Nothing was changed; try again later."
+            f"{self.name}: the merge failed after {MERGE_ATTEMPTS} commit conflicts. Nothing was changed. Retry later."
         )
 
     def _ready(self, *, pin: bool = False) -> LogEnd:
-        """The log's end, after an operation that was cut off has been finished. For verbs that write."""
+        """Finish any interrupted operation and return the log end. Every write starts here."""
         for _ in range(MERGE_ATTEMPTS):
             self.refresh()
             table_properties.require_writable(self.name, self._stored)
             before, self._end = self._end, log_end(self.log, known=self._end, pin=pin)
             if self._end is not before and self._end.file is not None:
-                # Settings may have been changed between the two. Where nothing was committed since, that costs no look at the table.
+                # The settings may have changed between the two reads. This is free if the table has no newer commit.
                 self.refresh()
             if self._end.intent is None:
                 return self._end
             intents.finish(self.log, self._end, now=self.clock())
             self._end = None
         raise Conflict(
-            f"{self.name}: operations of others follow one upon the other. Nothing was changed; try again later."
+            f"{self.name}: found a pending operation on each of {MERGE_ATTEMPTS} attempts. Your request was not"
+            " applied. Retry later."
         )
 
     def _end_for(self, *, dry_run: bool) -> LogEnd:
-        """The log's end, pinned: `_ready`, or where nothing may be written as it is, with what was cut off still open."""
+        """Return the pinned log end. A dry run leaves an interrupted operation pending."""
         if not dry_run:
             return self._ready(pin=True)
         self.refresh()
         return log_end(self.log, pin=True)
 
     def configure(self, settings: Mapping[str, Any] | None = None, *, value: str | None = None) -> TopicDescription:
-        """Change settings (None removes one), or widen the value's type.
+        """Change settings or widen the value type.
 
-        A change of the ordering rule on a topic with records takes effect with ``merge(rebuild=True)``; until then merges are refused, and the
-        answer's ``warnings`` say so.
+        After the ordering rule of a non-empty topic changes, merges are rejected until ``merge(rebuild=True)`` runs.
 
         Args:
-            settings: name to value.
-            value: the value's new type: the old one with fields added at any place, or with wider types; old records read NULLs. A wider
-                type turns on Delta's type widening for the topic's tables, which not every reader knows; added fields need nothing.
+            settings: New values by setting name. None removes a setting.
+            value: The new value type: the current one with added fields or wider types. Existing records read NULL
+                for added fields. A wider type enables Delta type widening, which some readers do not support.
+
+        Returns:
+            The topic's description. Its ``warnings`` report a required rebuild.
 
         Raises:
-            InvalidConfig: unknown, illegal or fixed settings, or a type that is not wider; nothing was changed.
-            LogIncomplete: another rule is asked for than silver was made under, but the log no longer holds every record; nothing was changed.
+            InvalidConfig: A setting is unknown, invalid or fixed, or the type is not a widening.
+            LogIncomplete: The ordering rule would change, but the log no longer contains every record.
+
+        Example:
+            >>> orders.configure({"delete.retention.ms": 3_600_000})
         """
         self._ready()
         stored = {name: self._stored[PREFIX + name] for name in config.SETTINGS if PREFIX + name in self._stored}
-        kind = frames.declared(self.log.spark, value, what="value") if value is not None else None
+        value_type = frames.declared(self.log.spark, value, what="value") if value is not None else None
         after, _ = config.changed(stored, settings_in(settings or {}), self.lake_defaults())
-        OrderingRule.from_config(after).version_type(kind or self.types.value)
-        if kind is not None:
-            configure.widen(self.log, kind, now=self.clock())
+        OrderingRule.from_config(after).version_type(value_type or self.types.value)
+        if value_type is not None:
+            configure.widen(self.log, value_type, now=self.clock())
             self._end = None
             self.refresh()
         if settings:
@@ -252,11 +266,11 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
         return replace(described, warnings={**described.warnings, **status.outdated(self.log, self.name)})
 
     def require_whole_for(self, lake_defaults: Mapping[str, str]) -> None:
-        """Refuse lake-wide defaults that give this topic another ordering rule while its log lacks records.
+        """Check that the topic can work under new lake-wide defaults.
 
         Raises:
-            LogIncomplete: naming what is gone.
-            InvalidConfig: the topic could not work under them.
+            LogIncomplete: The defaults change the ordering rule, but the log no longer contains every record.
+            InvalidConfig: The defaults are invalid for this topic.
         """
         after = TopicConfig(
             {name: self._stored[PREFIX + name] for name in config.SETTINGS if PREFIX + name in self._stored},
@@ -270,19 +284,23 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
     # ---- reading (the latest table: `LatestTable`; the log: `LogReading`) ----
 
     def verify(self, *, sample: float = 1.0) -> Verified:
-        """Prove the topic by recomputation: commits of other writers, offsets given twice or missing, what the log says of itself, silver's rows.
+        """Check the log and recompute the latest table, without changing either.
 
-        Silver is compared with a fold of the log that shares nothing with the merge's; where the log does not hold all records, the oldest
-        snapshot that reaches its start stands for what is gone. The first keys that differ are named.
+        Detects commits by other writers, duplicate or missing offsets, and rows of the latest table that differ from
+        the log. The recomputation shares no code with the merge. If the log is truncated, it starts from the oldest
+        snapshot that reaches the log start.
 
         Args:
-            sample: the share of the keys that are recomputed, above 0 and at most 1; the same keys each time.
+            sample: The share of keys to recompute, above 0 and at most 1. The same keys are chosen each time.
+
+        Returns:
+            The problems found, including the first keys that differ.
 
         Raises:
-            InvalidRequest: ``sample`` is no share.
-            Damaged: a file of a table is missing or broken.
+            InvalidRequest: ``sample`` is out of range.
+            Damaged: A table file is missing or corrupt.
 
-        Cost: the history of the log, one pass over the log, one fold of it, one full join with silver. Nothing is changed.
+        Cost: reads the log's history, scans the log twice and joins the result with the latest table.
         """
         check_share("sample", sample)
         self.refresh()
@@ -290,23 +308,26 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
             return verify.verify(self.log, self._snapshots_held(), sample)
 
     def repair(self) -> Repaired:
-        """Bring a topic back into order whose bronze or silver was changed by hand; nothing is changed where nothing is wrong.
+        """Repair a topic whose tables were changed outside lakelog. A healthy topic is left unchanged.
 
-        Where bronze was changed (a RESTORE, rows deleted): a new epoch begins at the log's true end, so that offsets given again are told
-        apart, and silver is computed anew under the same rule. Where silver alone is wrong: it is computed anew. A log that was truncated gives it from
-        the oldest usable snapshot on. What was cut off is finished, in the new epoch where one begins; a restore that was cut off, and whose snapshot
-        is gone or whose log was changed since, is given up.
+        If the log was changed (by RESTORE or DELETE), a new epoch starts at its actual end, so that reused offsets can
+        be detected, and the latest table is rebuilt. If only the latest table is wrong, it is rebuilt. A truncated log
+        is replayed from the oldest usable snapshot. Interrupted operations are finished, except a restore whose
+        snapshot is gone or whose log has changed: that restore is abandoned.
+
+        Returns:
+            What was found and what was repaired.
 
         Raises:
-            Damaged: records of another writer are in the log, or a file of a table is missing or broken. Nothing was changed.
-            LogIncomplete: neither the log nor a snapshot gives silver; the remedy is named. Nothing was changed.
+            Damaged: The log contains records from another writer, or a table file is missing or corrupt.
+            LogIncomplete: Neither the log nor a snapshot can reproduce the latest table.
 
-        Cost: as `verify`, then one commit on bronze and a rebuild, or a restore and a merge.
+        Cost: that of `verify`, then one commit to the log and a rebuild, or a restore and a merge.
         """
         self.refresh()
         table_properties.require_writable(self.name, self._stored)
         self._end = None
-        # First of all the log: what is open on it can be finished only where it is sound.
+        # Repair the log first: a pending operation can only be finished on a consistent log.
         with door(self.name):
             begun = repair.new_epoch(self.log, self._snapshots_held(), now=self.clock())
             unfinished = intents.given_up(self.log, now=self.clock())
@@ -314,11 +335,11 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
             return repair.repair(self.log, self._snapshots_held(), now=self.clock(), unfinished=unfinished, begun=begun)
 
     def describe(self) -> TopicDescription:
-        """Identity, types, and every setting with its effective value and origin. No Spark job."""
+        """Return the topic's id, types, and each setting with its effective value and origin."""
         self.refresh()
         settings = [
-            {"name": one.name, "value": one.value, "origin": one.origin, "says": one.says}
-            for one in self.config.effective()
+            {"name": setting.name, "value": setting.value, "origin": setting.origin, "says": setting.says}
+            for setting in self.config.effective()
         ]
         return TopicDescription(
             self.name,
@@ -334,10 +355,7 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
         )
 
     def status(self) -> TopicStatus:
-        """Where the topic stands, what its gates and audits last said, what there is to clean.
-
-        Cost: five small Spark queries; one more each where records wait for a merge, and where there are verdicts.
-        """
+        """Return record and key counts, offsets, merge lag, the last quality verdict and the cleaner's backlog."""
         self.refresh()
         now = self.clock()
         found, due, self._end = status.status(self.log, self.name, known=self._end, now=now)
