@@ -15,7 +15,7 @@ import sys
 
 
 def command() -> int:
-    """The command ``lakelog``: `lakelog.cli.main.main`; Ctrl-C while that is still being imported ends it as later."""
+    """Run the ``lakelog`` command. A Ctrl-C during the imports is reported like any later one."""
     try:
         from lakelog.cli.main import main
     except KeyboardInterrupt:

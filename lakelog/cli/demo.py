@@ -1,8 +1,8 @@
-"""``lakelog demo``: the whole path on real data, the change history of a public git repository (requests), one step after the other.
+"""``lakelog demo``: a guided tour on the change history of a public git repository (requests).
 
-A record is one change of one file: the key is the path, the value names the commit and the content, a tombstone is a deletion. The
-records lie in the order in which changes entered the repository; ``timestamp`` is when the author wrote them, which is sometimes earlier
-than a change that was already in. Every step is a command of the CLI, run as shown.
+Each record is one change to one file. The key is the path, the value identifies the commit and the content, and a
+tombstone is a deletion. Records are in the order in which they entered the repository. Their ``timestamp`` is the
+author date, so some arrive out of order. Every step runs a CLI command exactly as shown.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.terminal import output
 from lakelog.terminal.settings import FILE
 
-# Record 979 changes requests/sessions.py; it was written two days before record 964, which changed the same file and is in already.
+# Record 979 changes requests/sessions.py. It was authored two days before record 964, which changes the same file.
 LATE = 979
 PARTS = {"2011.ndjson": slice(0, LATE), "late.ndjson": slice(LATE, LATE + 1), "2012-2026.ndjson": slice(LATE + 1, None)}
 VALUE = "commit STRING, blob STRING, mode STRING"
@@ -31,13 +31,13 @@ FOLDERS = "SELECT split(key, '/')[0] AS name, count(*) AS files FROM files GROUP
 GONE = "SELECT key, left(commit, 8) AS deleted_by, _timestamp FROM files_deleted ORDER BY _timestamp DESC LIMIT 3"
 HOW_MANY = "SELECT count(*) AS files FROM files"
 
-# A Java process that lives a minute spends most of it compiling itself; this keeps it from doing so thoroughly.
+# A JVM that runs for a minute spends most of it on JIT compilation. Use only the fast compiler.
 SHORT_LIVED = "-XX:TieredStopAtLevel=1"
 
 STEPS: Sequence[tuple[str, Sequence[Sequence[str]]]] = (
     (
-        "A topic is a log and a table of the latest record per key. Here the key is a file's path, and the latest is the one with the"
-        " largest timestamp, whatever the order of arrival.",
+        "A topic is a log plus a table of the latest record per key. Here the key is a file path, and the record with"
+        " the highest timestamp wins, regardless of arrival order.",
         [
             [
                 "topic",
@@ -53,24 +53,24 @@ STEPS: Sequence[tuple[str, Sequence[Sequence[str]]]] = (
         ],
     ),
     (
-        "Append the first year of the history to the log, and fold the log into the table.",
+        "Append the first year of the history to the log, and merge the log into the table.",
         [["append", "files", "2011.ndjson"], ["merge", "files"]],
     ),
-    ("Ask with SQL: where are the files?", [["sql", FOLDERS]]),
+    ("Query with SQL: which directories have the most files?", [["sql", FOLDERS]]),
     (
-        "Out of order: a change of requests/sessions.py that was written before the one in the table, but arrives after it. It is"
-        " appended like any record; the merge sees that it is late, counts it, and the table stays as it is.",
+        "Out of order: this change to requests/sessions.py is older than the one in the table, but arrives later. It is"
+        " appended like any record. The merge counts it as late and leaves the row unchanged.",
         [["sql", ONE_FILE], ["append", "files", "late.ndjson"], ["merge", "files"], ["sql", ONE_FILE]],
     ),
-    ("The rest of the history, fourteen years of it.", [["append", "files", "2012-2026.ndjson"], ["merge", "files"]]),
+    ("Load the remaining fourteen years.", [["append", "files", "2012-2026.ndjson"], ["merge", "files"]]),
     (
-        "Tombstones: a deleted file is gone from `files`; `files_deleted` remembers it, with what the tombstone says.",
+        "Tombstones: a deleted file disappears from `files`. `files_deleted` shows it with the tombstone's value.",
         [["sql", HOW_MANY], ["sql", GONE]],
     ),
-    ("Time travel: every merge made a version, and each can be asked.", [["sql", HOW_MANY, "--at", "1"]]),
-    ("Where things stand.", [["status", "files"]]),
+    ("Time travel: every merge creates a version that you can query.", [["sql", HOW_MANY, "--at", "1"]]),
+    ("Check the topic's status.", [["status", "files"]]),
 )
-# Each answers without Spark.
+# Suggested next commands. None of them starts Spark.
 NEXT: Sequence[Sequence[str]] = (
     [
         "sql",
@@ -88,27 +88,27 @@ def run(main: Callable[[Sequence[str]], int], *, folder: Path | None = None) -> 
     """Run the demo.
 
     Args:
-        main: the CLI's entry: arguments to exit code.
-        folder: where to work, new or empty; None makes a temporary folder, which stays.
+        main: Runs a command line and returns its exit code.
+        folder: A new or empty working directory. None creates a temporary one, which is kept.
 
     Raises:
-        InvalidRequest: the folder is not empty.
-        LakelogError: a step failed; it has said why.
+        InvalidRequest: The directory is not empty.
+        LakelogError: A step failed. The step has already printed its own error.
     """
-    where = Path(folder or tempfile.mkdtemp(prefix="lakelog-demo-")).absolute()
-    where.mkdir(parents=True, exist_ok=True)
-    if any(where.iterdir()):
-        raise InvalidRequest(f"{where} is not empty: the demo wants a folder of its own.")
-    total = unpack(where)
+    directory = Path(folder or tempfile.mkdtemp(prefix="lakelog-demo-")).absolute()
+    directory.mkdir(parents=True, exist_ok=True)
+    if any(directory.iterdir()):
+        raise InvalidRequest(f"{directory} is not empty. Pass a new or empty directory to --into.")
+    total = unpack(directory)
     tell(
-        f"{total:,} changes of the files of a public git repository (requests, 2011 to 2026), one record each, lie in {where} as NDJSON."
-        f" A {FILE} beside them says where the lake is. Starting Spark…"
+        f"Wrote {total:,} changes to the files of a public git repository (requests, 2011 to 2026) as NDJSON records in"
+        f" {directory}. The {FILE} next to them sets the lake root. Starting Spark…"
     )
-    output.line(f"\n$ cd {shlex.quote(str(where))}")
-    with inside(where):
-        for number, (words, commands) in enumerate(STEPS, start=1):
+    output.line(f"\n$ cd {shlex.quote(str(directory))}")
+    with inside(directory):
+        for number, (explanation, commands) in enumerate(STEPS, start=1):
             output.line("")
-            tell(f"{number}. {words}")
+            tell(f"{number}. {explanation}")
             for command in commands:
                 output.line(f"\n$ {typed('lakelog', command)}")
                 if code := main(command):
@@ -117,15 +117,15 @@ def run(main: Callable[[Sequence[str]], int], *, folder: Path | None = None) -> 
                     )
     output.line("")
     tell(
-        f"The lake lies in {where / 'lake'}, as plain Delta tables, and stays there: remove {where} when you are done. What next:"
+        f"The lake is stored as plain Delta tables in {directory / 'lake'}. Remove {directory} when you are done. Try next:"
     )
-    output.line(f"\n  cd {shlex.quote(str(where))}")
+    output.line(f"\n  cd {shlex.quote(str(directory))}")
     for command in NEXT:
         output.line("  " + typed(program(), command))
 
 
 def unpack(folder: Path) -> int:
-    """Write the bundled records as NDJSON files, and the lakelog.toml; return how many records there are."""
+    """Write the bundled records as NDJSON files, plus a lakelog.toml. Return the number of records."""
     packed = resources.files("lakelog").joinpath("data/records.ndjson.gz").read_bytes()
     lines = gzip.decompress(packed).decode("utf-8").splitlines(keepends=True)
     for name, part in PARTS.items():
@@ -135,37 +135,37 @@ def unpack(folder: Path) -> int:
 
 
 def tell(text: str) -> None:
-    """Explain, in lines that fit a terminal."""
+    """Print a paragraph wrapped to 100 columns."""
     output.line(textwrap.fill(text, 100))
 
 
 def typed(name: str, command: Sequence[str]) -> str:
-    """A command as one would type it: in double quotes what holds single ones."""
+    """Format a command for a POSIX shell, preferring double quotes for arguments that contain single quotes."""
     return " ".join(
         f'"{word}"' if "'" in word and not set(word) & set('"$`\\!') else shlex.quote(word) for word in [name, *command]
     )
 
 
 def program() -> str:
-    """How the CLI was called, so that the commands shown work from any folder."""
+    """Return the path of the running CLI, so that suggested commands work from any directory."""
     called = Path(sys.argv[0])
     return str(called.absolute()) if called.name == "lakelog" and called.exists() else "lakelog"
 
 
 @contextlib.contextmanager
 def inside(folder: Path) -> Iterator[None]:
-    """Work in a folder, with its own lakelog.toml and nothing else saying where the lake is, on a Java that compiles little."""
-    before = Path.cwd()
-    kept = {
+    """Run the block in a directory, with only its lakelog.toml setting the root, and with JVM options for short runs."""
+    previous_directory = Path.cwd()
+    saved = {
         name: os.environ.pop(name)
         for name in ("LAKELOG_ROOT", "LAKELOG_CONFIG", "JDK_JAVA_OPTIONS")
         if name in os.environ
     }
-    os.environ["JDK_JAVA_OPTIONS"] = f"{kept.get('JDK_JAVA_OPTIONS', '')} {SHORT_LIVED}".strip()
+    os.environ["JDK_JAVA_OPTIONS"] = f"{saved.get('JDK_JAVA_OPTIONS', '')} {SHORT_LIVED}".strip()
     os.chdir(folder)
     try:
         yield
     finally:
-        os.chdir(before)
+        os.chdir(previous_directory)
         del os.environ["JDK_JAVA_OPTIONS"]
-        os.environ.update(kept)
+        os.environ.update(saved)

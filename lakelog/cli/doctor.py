@@ -1,4 +1,4 @@
-"""``lakelog doctor``: what is wrong with this machine or this lake, and what to do. Needs nothing beyond the core wheel."""
+"""``lakelog doctor``: diagnose the installation and the lake. It works without any optional dependency."""
 
 from __future__ import annotations
 
@@ -24,21 +24,23 @@ from lakelog.terminal import output
 from lakelog.terminal import root as place
 from lakelog.terminal.settings import Settings
 from lakelog.terminal.words import in_cli
+from lakelog.text import format_count, format_size
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-# What the extra `local` brings, and what lakelog is tested with.
+# The packages of the `local` extra, with the version prefixes that lakelog is tested with.
 PACKAGES: Mapping[str, str] = {"pyspark": "4.1.3", "delta-spark": "4.4.0", "pandas": "2.", "pyarrow": ""}
 FREE_BYTES_LEAST = 1 << 30
-# Seconds that Java may take to end, and to write its archive of classes.
+INSTALL_LOCAL = "Run `pip install '.[local]'` in a lakelog checkout."
+# Seconds to wait for the JVM to exit and write its class archive.
 PATIENCE = 300.0
 MARKS = {"ok": "ok  ", "warn": "warn", "fail": "FAIL"}
 
 
 @dataclass(frozen=True)
 class Check(Result):
-    """One thing looked at: ``state`` is ok, warn or fail; ``todo`` is what to do, empty when ok."""
+    """The result of one check. ``state`` is ok, warn or fail. ``todo`` is the suggested fix, empty when ok."""
 
     name: str
     state: str
@@ -47,36 +49,36 @@ class Check(Result):
 
 
 def examine(settings: Callable[[], Settings], *, spark: bool = False) -> list[Check]:
-    """Look at everything, in the order in which it would fail.
+    """Run all checks, prerequisites first.
 
     Args:
-        settings: gives root and Spark settings; an error in lakelog.toml is one of the findings.
-        spark: also start Spark and write and read a small Delta table.
+        settings: Loads the settings. An error in lakelog.toml is reported as a failed check.
+        spark: Also start Spark, and write and read a small Delta table.
     """
     checks = [python(), java(), *packages(), native(), jars(), *kafka(), classes()]
     try:
-        given = settings()
+        loaded = settings()
     except LakelogError as error:
         return [*checks, Check("settings", "fail", str(error), "Correct the file.")]
-    checks.append(Check("settings", "ok", str(given.file) if given.file else "no lakelog.toml here or above"))
+    checks.append(Check("settings", "ok", str(loaded.file) if loaded.file else "no lakelog.toml here or above"))
     try:
-        checks += lake(given)
+        checks += lake(loaded)
     except LakelogError as error:
         checks.append(_failed("root", error))
     if spark:
         broken = [check.name for check in checks if check.state == "fail"]
         checks.append(
-            Check("spark", "fail", f"not tried: {', '.join(broken)} first", "See above.")
+            Check("spark", "fail", f"not tried: fix {', '.join(broken)} first", "See above.")
             if broken
-            else try_spark(given)
+            else try_spark(loaded)
         )
     return checks
 
 
 def _failed(name: str, error: LakelogError, topic: str | None = None) -> Check:
-    """An error as a finding: its first sentence is what was found, the others are what to do."""
-    found, _, todo = str(in_cli(error, topic)).partition(". ")
-    return Check(name, "fail", found, todo)
+    """Convert an error to a failed check. Its first sentence is the finding and the rest is the fix."""
+    finding, _, fix = str(in_cli(error, topic)).partition(". ")
+    return Check(name, "fail", finding, fix)
 
 
 def report(checks: Sequence[Check], *, as_json: bool) -> None:
@@ -93,13 +95,13 @@ def report(checks: Sequence[Check], *, as_json: bool) -> None:
 
 
 def python() -> Check:
-    """The Python that runs this."""
+    """Report the Python version."""
     version = ".".join(map(str, sys.version_info[:3]))
     return Check("python", "ok", f"{version} ({sys.executable})")
 
 
 def java() -> Check:
-    """The Java that Spark would start."""
+    """Check the Java runtime that Spark would start."""
     try:
         major = prerequisites.check_java()
     except NotReady as error:
@@ -108,83 +110,89 @@ def java() -> Check:
 
 
 def packages() -> Iterator[Check]:
-    """The Python packages of the extra ``local``."""
-    for name, wanted in PACKAGES.items():
+    """Check the packages of the ``local`` extra."""
+    for name, tested in PACKAGES.items():
         try:
             version = metadata.version(name)
         except metadata.PackageNotFoundError:
-            yield Check(name, "fail", "not installed", "pip install 'lakelog[local]'")
+            yield Check(name, "fail", "not installed", INSTALL_LOCAL)
             continue
-        fits = version.startswith(wanted)
-        todo = "" if fits else f"lakelog is tested with {wanted.rstrip('.')}: pip install 'lakelog[local]'"
-        yield Check(name, "ok" if fits else "warn", version, todo)
+        matches = version.startswith(tested)
+        fix = "" if matches else f"lakelog is tested with {tested.rstrip('.')}. {INSTALL_LOCAL}"
+        yield Check(name, "ok" if matches else "warn", version, fix)
 
 
 def native() -> Check:
-    """The packages of the extra ``native``: without them, what only reads starts Java too."""
-    found = {}
+    """Check the packages of the ``native`` extra, which let read-only commands run without Java."""
+    versions = {}
     for name in ("deltalake", "duckdb", "pyarrow"):
         with contextlib.suppress(metadata.PackageNotFoundError):
-            found[name] = metadata.version(name)
-    missing = [name for name in ("deltalake", "duckdb", "pyarrow") if name not in found]
+            versions[name] = metadata.version(name)
+    missing = [name for name in ("deltalake", "duckdb", "pyarrow") if name not in versions]
     if missing:
         return Check(
             "native reads",
             "warn",
-            f"{' and '.join(missing)} not installed: reading commands start Java too",
-            "pip install 'lakelog[native]'",
+            f"{' and '.join(missing)} not installed: read-only commands will start Java",
+            "Run `pip install '.[native]'` in a lakelog checkout.",
         )
-    return Check("native reads", "ok", ", ".join(f"{name} {version}" for name, version in found.items()))
+    return Check("native reads", "ok", ", ".join(f"{name} {version}" for name, version in versions.items()))
 
 
 def jars() -> Check:
-    """The Delta jars in the cache."""
+    """Check for the Delta jars in the cache."""
     try:
         folder = prerequisites.jar_folder()
     except NotReady as error:
-        return Check("delta jars", "fail", "unknown before pyspark and delta-spark are installed", str(error))
-    found = prerequisites.cached_jars(folder)
-    if found:
-        return Check("delta jars", "ok", f"{len(found)} in {folder}")
+        return Check("delta jars", "fail", "unknown until pyspark and delta-spark are installed", str(error))
+    cached = prerequisites.cached_jars(folder)
+    if cached:
+        return Check("delta jars", "ok", f"{len(cached)} in {folder}")
     return Check(
-        "delta jars", "warn", f"not yet in {folder}", "The first Spark start fetches them, once: lakelog doctor --spark"
+        "delta jars",
+        "warn",
+        f"not yet in {folder}",
+        "They are downloaded when Spark first starts: lakelog doctor --spark",
     )
 
 
 def kafka() -> Iterator[Check]:
-    """The jars of Spark's Kafka source, where they were fetched, and what reads Avro: only Kafka sources need them."""
+    """Report the Kafka connector jars and the Avro library, which only Kafka sources need."""
     with contextlib.suppress(NotReady):
-        found = prerequisites.cached_jars(prerequisites.kafka_folder())
-        avro = "fastavro" if importlib.util.find_spec("fastavro") else "no fastavro (pip install 'lakelog[kafka]')"
+        cached = prerequisites.cached_jars(prerequisites.kafka_folder())
+        missing = "no fastavro (run `pip install '.[kafka]'` in a lakelog checkout)"
+        avro = "fastavro" if importlib.util.find_spec("fastavro") else missing
         yield Check(
             "kafka",
             "ok",
-            f"{len(found)} jars, {avro}" if found else f"no jars yet: the first Kafka source fetches them; {avro}",
+            f"{format_count(len(cached), 'jar')}, {avro}"
+            if cached
+            else f"no jars yet (downloaded on first use); {avro}",
         )
 
 
 def lake(settings: Settings) -> Iterator[Check]:
-    """Where the lake is, whether there is one, and whether two writers are safe there."""
+    """Check the root, its topics, and whether concurrent writers are safe there."""
     if not settings.root:
         yield Check(
             "root",
             "warn",
-            "nothing says where the lake is",
-            "Give --root, set LAKELOG_ROOT, or write root into lakelog.toml.",
+            "no lake root is set",
+            "Pass --root, set LAKELOG_ROOT, or set root in lakelog.toml.",
         )
         return
     root = settings.root
     if scheme_of(root) in S3_SCHEMES:
-        why, _, todo = unarbitrated(root, settings.spark.get).partition(". ")
+        warning, _, fix = unarbitrated(root, settings.spark.get).partition(". ")
         store = f"{scheme_of(root)}:// with {log_store(root, settings.spark.get)}"
-        yield Check("two writers", "warn", why, todo) if why else Check("two writers", "ok", store)
-    wrong = place.problem(settings)
-    if wrong is not None:
-        yield _failed("root", wrong)
+        yield Check("two writers", "warn", warning, fix) if warning else Check("two writers", "ok", store)
+    error = place.problem(settings)
+    if error is not None:
+        yield _failed("root", error)
         return
     folder = place.local(settings)
     if folder is None:
-        yield Check("root", "ok", f"{root} (looked at by `lakelog topic list`)")
+        yield Check("root", "ok", f"{root} (not opened; check it with `lakelog topic list`)")
         return
     if place.is_lake(folder):
         yield Check("root", "ok", f"{root} is a lake")
@@ -195,14 +203,14 @@ def lake(settings: Settings) -> Iterator[Check]:
         yield Check("root", "ok", f"{root} is empty; `lakelog topic create` makes it a lake")
     else:
         yield _failed("root", NotFound(f"{root} {place.no_lake(folder)}"))
-    refused = place.read_only(folder)
-    if refused:
-        yield Check("writable", "fail", refused.removesuffix(f". {place.NOT_WRITABLE}"), place.NOT_WRITABLE)
+    reason = place.read_only(folder)
+    if reason:
+        yield Check("writable", "fail", reason.removesuffix(f". {place.NOT_WRITABLE}"), place.NOT_WRITABLE)
     yield disk(folder)
 
 
 def topics(settings: Settings) -> Iterator[Check]:
-    """The lake's topics: whether their tables can be opened, and have their files; nothing where delta-rs is not installed."""
+    """Check that each topic's tables open and have all their files. Skipped if they cannot be read without Spark."""
     if place.why_not_here(settings):
         return
     try:
@@ -211,84 +219,86 @@ def topics(settings: Settings) -> Iterator[Check]:
     except LakelogError as error:
         yield _failed("topics", error)
         return
-    wrong = []
+    failures = []
     for name in names:
         try:
             topic: Any = opened.topic(name)
             topic.require_whole()
         except LakelogError as error:
             if error.name != UNSUPPORTED_FEATURE:
-                wrong.append(_failed(f"topic {name}", error, name))
-    yield from wrong or [Check("topics", "ok", output.count(len(names), "topic"))]
+                failures.append(_failed(f"topic {name}", error, name))
+    yield from failures or [Check("topics", "ok", format_count(len(names), "topic"))]
 
 
 def disk(root: Path) -> Check:
-    """Free space where the lake is."""
-    there = next(folder for folder in (root, *root.absolute().parents) if folder.exists())
-    free = shutil.disk_usage(there).free
+    """Check the free disk space under the root."""
+    existing = next(folder for folder in (root, *root.absolute().parents) if folder.exists())
+    free = shutil.disk_usage(existing).free
     if free < FREE_BYTES_LEAST:
         return Check(
-            "disk", "warn", f"{free >> 20} MB free at {there}", "Make room: merges and time travel need space."
+            "disk", "warn", f"{format_size(free)} free at {existing}", "Free up space for merges and time travel."
         )
-    return Check("disk", "ok", f"{free >> 30} GB free at {there}")
+    return Check("disk", "ok", f"{format_size(free)} free at {existing}")
 
 
 def classes() -> Check:
-    """The archive of Spark's classes, which makes its start quicker."""
+    """Report the JVM class archive, which speeds up Spark's start."""
     try:
         archive = class_archive.class_archive(
             class_archive.beside_spark(prerequisites.cached_jars(prerequisites.jar_folder()))
         )
     except NotReady:
-        return Check("class archive", "ok", "unknown before pyspark and delta-spark are installed")
+        return Check("class archive", "ok", "unknown until pyspark and delta-spark are installed")
     if archive is None:
-        return Check("class archive", "ok", f"switched off ({class_archive.SWITCH}), or there is no Java")
+        return Check("class archive", "ok", f"disabled ({class_archive.SWITCH}), or Java is not installed")
     if archive.exists:
-        return Check("class archive", "ok", f"{archive.file.stat().st_size >> 20} MB, {archive.file}")
+        return Check("class archive", "ok", f"{format_size(archive.file.stat().st_size)}, {archive.file}")
     return Check(
-        "class archive", "ok", "not made yet: `lakelog doctor --spark` makes it, or the first command that starts Spark"
+        "class archive",
+        "ok",
+        "not built yet: `lakelog doctor --spark` or the first command that starts Spark builds it",
     )
 
 
 def try_spark(settings: Settings) -> Check:
-    """Start Spark, write a small Delta table, read it. Where there is no archive of Spark's classes yet, go every verb's way, and make it."""
+    """Start Spark, and write and read a small Delta table. Build the class archive if it is missing."""
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="lakelog-doctor-"))
         try:
-            making = stack.enter_context(_recording(settings))
-            running = settings.open_session()
-            running.range(3).write.format("delta").save(f"{folder}/table")
-            rows = running.read.format("delta").load(f"{folder}/table").count()
-            version = running.version
-            if making:
-                walk(running, f"{folder}/lake")
-                end(running, patience=PATIENCE)
+            recording = stack.enter_context(_recording(settings))
+            session = settings.open_session()
+            session.range(3).write.format("delta").save(f"{folder}/table")
+            rows = session.read.format("delta").load(f"{folder}/table").count()
+            version = session.version
+            if recording:
+                walk(session, f"{folder}/lake")
+                end(session, patience=PATIENCE)
         except LakelogError as error:
             return Check("spark", "fail", str(error), "See above.")
         except Exception as error:
-            first = next(iter(str(error).splitlines()), type(error).__name__)
+            first_line = next(iter(str(error).splitlines()), type(error).__name__)
             return Check(
-                "spark", "fail", first, f"Java's own words are in {prerequisites.cache_folder() / 'spark.log'}."
+                "spark", "fail", first_line, f"See the JVM's output in {prerequisites.cache_folder() / 'spark.log'}."
             )
         return Check("spark", "ok" if rows == 3 else "fail", f"Spark {version} wrote and read a Delta table")
 
 
 @contextlib.contextmanager
 def _recording(settings: Settings) -> Iterator[bool]:
-    """Have the Java that is started within write the archive of classes; gives False where it is there, or cannot be made by this process."""
+    """Make a JVM started in the block write the class archive. Yield False if it exists or cannot be built here."""
     jars = prerequisites.delta_jars(output.say)
     archive = class_archive.class_archive(class_archive.beside_spark(jars))
     if archive is None or archive.exists or is_running() or not archives_classes(settings.master, settings.spark):
         yield False
         return
-    with archive.recording() as making:
-        if making:
-            output.say("lakelog: making the archive of Spark's classes (once, about a minute)")
-        yield making
+    with archive.recording() as recording:
+        if recording:
+            output.say("lakelog: building the Spark class archive (once, about a minute)")
+        yield recording
 
 
 def walk(spark: SparkSession, root: str) -> None:
-    """The way of the verbs through a small lake."""
+    """Run the main operations on a small lake, so that the classes they load end up in the archive."""
     from lakelog.lake.lake import Lake
 
     lake = Lake(spark, root)

@@ -1,6 +1,6 @@
-"""The command line: ``lakelog VERB``. The same words as in Python; data on stdout, talk on stderr, the exit code by the kind of error.
+"""The CLI entry point. Data goes to stdout, messages go to stderr, and the exit code identifies the type of error.
 
-Nothing here imports Spark before a command needs it: ``lakelog --help`` answers at once.
+Spark is imported only when a command needs it, so that ``lakelog --help`` is fast.
 """
 
 from __future__ import annotations
@@ -24,20 +24,23 @@ from lakelog.running.interrupt import Signals
 from lakelog.terminal import output
 from lakelog.terminal.context import Call, Config, Debug, Json, Root, Yes, verb
 from lakelog.terminal.failure import failure
+from lakelog.terminal.help import CommandGroup
+from lakelog.text import command_line_hints
 
 app = typer.Typer(
     name="lakelog",
+    cls=CommandGroup,
     no_args_is_help=True,
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["-h", "--help"]},
 )
-app.add_typer(topics, name="topic")
-app.add_typer(lakes, name="lake")
+app.add_typer(topics, name="topic", cls=CommandGroup)
+app.add_typer(lakes, name="lake", cls=CommandGroup)
 
 
-def _version(asked: bool) -> None:
-    if asked:
+def _version(requested: bool) -> None:
+    if requested:
         from lakelog import __version__
 
         output.line(f"lakelog {__version__}")
@@ -56,11 +59,11 @@ def lakelog(
         bool, typer.Option("--version", callback=_version, is_eager=True, help="Show the version.")
     ] = False,
 ) -> None:
-    """Kafka-style compacted topics on Delta Lake: append, merge, query, travel in time."""
+    """Kafka-style compacted topics on Delta Lake."""
     context.obj = Call(root, config, json, yes, debug, context.obj or Signals())
 
 
-# ---- the verbs ----
+# ---- commands ----
 
 records.register(app)
 queries.register(app)
@@ -74,15 +77,15 @@ app.add_typer(readers)
 def doctor(
     call: Call,
     spark: Annotated[
-        bool, typer.Option("--spark", help="Start Spark too, and write and read a small Delta table.")
+        bool, typer.Option("--spark", help="Also start Spark, and write and read a small Delta table.")
     ] = False,
 ) -> None:
-    """Tell what is wrong here, and what to do."""
+    """Check the installation and the lake, and suggest fixes."""
     from lakelog.cli import doctor as checks
 
-    found = checks.examine(call.settings, spark=spark)
-    checks.report(found, as_json=call.json)
-    if any(check.state == "fail" for check in found):
+    results = checks.examine(call.settings, spark=spark)
+    checks.report(results, as_json=call.json)
+    if any(check.state == "fail" for check in results):
         raise typer.Exit(2)
 
 
@@ -91,27 +94,30 @@ def shell(
     call: Call,
     engine: Annotated[
         str | None,
-        typer.Option(
-            metavar="duckdb|spark", help="Who answers queries; else DuckDB where the lake can be read without Java."
-        ),
+        typer.Option(metavar="duckdb|spark", help="SQL engine. Default: DuckDB if the lake can be read without Java."),
     ] = None,
 ) -> None:
-    """Type verbs and SQL, one start for all; or give a script on standard input."""
+    """Run commands and SQL in an interactive session.
+
+    Spark starts at most once per session. If stdin is not a terminal, it is run as a script.
+    """
     from lakelog.cli import shell as shells
-    from lakelog.terminal import root as place
+    from lakelog.terminal import root as lake_root
     from lakelog.terminal.input import standard_input
 
     if engine not in (None, *shells.ENGINES):
         raise InvalidRequest(f"--engine {engine}: must be one of {', '.join(shells.ENGINES)}.")
     settings = call.settings()
-    native = not place.why_not_here(settings)
+    native = not lake_root.why_not_here(settings)
     options = ["--root", settings.lake_root(), *(["--config", call.config] if call.config else [])]
     options += [f"--{flag}" for flag in ("json", "yes", "debug") if getattr(call, flag)]
-    verbs = {name: [*getattr(one, "commands", ())] for name, one in typer.main.get_group(app).commands.items()}
-    opened = shells.Shell(
-        main, options, verbs, settings.open_native if native else None, engine or ("duckdb" if native else "spark")
+    commands = {
+        name: [*getattr(command, "commands", ())] for name, command in typer.main.get_group(app).commands.items()
+    }
+    session = shells.Shell(
+        main, options, commands, settings.open_native if native else None, engine or ("duckdb" if native else "spark")
     )
-    code = shells.converse(opened) if shells.is_terminal() else opened.script(standard_input())
+    code = shells.converse(session) if shells.is_terminal() else session.script(standard_input())
     if code:
         raise typer.Exit(code)
 
@@ -119,19 +125,25 @@ def shell(
 @verb(app, example="lakelog demo --into ./demo")
 def demo(
     call: Call,
-    into: Annotated[Path | None, typer.Option(help="A new or empty folder; else a temporary one, which stays.")] = None,
+    into: Annotated[
+        Path | None, typer.Option(help="A new or empty directory. Default: a temporary one, kept afterwards.")
+    ] = None,
 ) -> None:
-    """The whole path on real data, step by step."""
+    """Run a guided tour on real data."""
     from lakelog.cli import demo as tour
 
     tour.run(main, folder=into)
 
 
-# ---- the entry ----
+# ---- entry point ----
 
 
+@command_line_hints()
 def main(argv: Sequence[str] | None = None, signals: Signals | None = None) -> int:
-    """Run one command and return its exit code: 0, or that of the error (see `lakelog.errors`), 1 for a defect, 130 when interrupted."""
+    """Run one command and return its exit code.
+
+    The code is 0 on success, the error's own (see `lakelog.errors`), 1 for an unexpected error, or 130 after Ctrl-C.
+    """
     _open_streams()
     arguments = list(sys.argv[1:] if argv is None else argv)
     if arguments[:1] == ["help"]:
@@ -151,7 +163,7 @@ def main(argv: Sequence[str] | None = None, signals: Signals | None = None) -> i
             )
     except (KeyboardInterrupt, Exception) as error:
         caught = error
-    # A run reports by itself what ended it.
+    # `lakelog run` reports its own failure or interruption.
     if caught is None and (code or signals.received is None):
         return code
     if type(caught).__name__ == "NoArgsIsHelpError":
@@ -166,7 +178,7 @@ def main(argv: Sequence[str] | None = None, signals: Signals | None = None) -> i
 
 
 def _open_streams() -> None:
-    """Where whoever called closed a standard stream (``>&-``), take nothing in its place: what is said there is lost."""
+    """Replace any standard stream that the caller closed (``>&-``) with the null device."""
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
             setattr(sys, name, open(os.devnull, mode))
@@ -174,17 +186,17 @@ def _open_streams() -> None:
 
 @contextlib.contextmanager
 def _while_read() -> Iterator[None]:
-    """Print as long as somebody reads: a closed pipe (`lakelog read orders | head -1`) ends this in good order, and what is printed later is lost.
+    """End the block quietly on a closed pipe (``lakelog read orders | head -1``) and discard later output.
 
     Raises:
-        LakelogError: stdout takes no more, such as a file on a full disk.
+        LakelogError: Stdout cannot be written, for example because the disk is full.
     """
     streams = sys.stdout, sys.stderr
     try:
         try:
             yield
         except SystemExit as error:
-            # So Typer ends where it meets a closed pipe, behind streams of its own.
+            # On a closed pipe, Typer swaps in its own streams and exits.
             sys.stdout, sys.stderr = streams
             raise error.__context__ or error from None
         output.flush()

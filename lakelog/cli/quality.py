@@ -1,4 +1,4 @@
-"""``lakelog check`` and ``lakelog quarantine …``: expectations, their verdicts, and records that are not in the log."""
+"""The data quality commands: ``lakelog check`` and ``lakelog quarantine``."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from lakelog.errors import GateFailed, InvalidRequest
 from lakelog.model.point_in_time import time_of
 from lakelog.terminal import output, told
 from lakelog.terminal.context import Call, Form, Limit, Name, verb
+from lakelog.terminal.help import CommandGroup
 from lakelog.terminal.input import key_of
+from lakelog.text import format_count
 
-quarantine = typer.Typer(
-    help="List, requeue and drop records that are not in the log.", no_args_is_help=True, rich_markup_mode=None
-)
+quarantine = typer.Typer(help="List, requeue or drop quarantined records.", no_args_is_help=True, rich_markup_mode=None)
 
-Rule = Annotated[str | None, typer.Option(help="Only records that break this rule.")]
-Key = Annotated[str | None, typer.Option(help="Only records of this key: text, or JSON of another type.")]
-Partition = Annotated[int | None, typer.Option(min=0, help="Only records of this partition.")]
-First = Annotated[int | None, typer.Option("--from", min=0, help="Only from this old offset on.")]
-End = Annotated[int | None, typer.Option("--to", min=0, help="Only below this old offset.")]
-Source = Annotated[str | None, typer.Option(help="Only what this put there, as list shows it.")]
-Token = Annotated[str | None, typer.Option(help="Only what was to be appended under this token.")]
-Dry = Annotated[bool, typer.Option("--dry-run", help="Tell how many records, and do nothing.")]
+Rule = Annotated[str | None, typer.Option(help="Only records that failed this rule.")]
+Key = Annotated[str | None, typer.Option(help="Only records with this key. Use JSON for keys that are not strings.")]
+Partition = Annotated[int | None, typer.Option(min=0, help="Only records in this partition.")]
+First = Annotated[int | None, typer.Option("--from", min=0, help="Lowest original offset (inclusive).")]
+End = Annotated[int | None, typer.Option("--to", min=0, help="End of the original offsets (exclusive).")]
+Source = Annotated[str | None, typer.Option(help="Only records from this source, as shown by quarantine list.")]
+Token = Annotated[str | None, typer.Option(help="Only records from the append with this token.")]
+Dry = Annotated[bool, typer.Option("--dry-run", help="Count the matching records without changing anything.")]
 SHOWN = (
     "reason",
     "rules",
@@ -46,23 +46,26 @@ def check(
     call: Call,
     topic: Name,
     init: Annotated[
-        bool, typer.Option("--init", help="Write a starting set of suites from the topic's types and table.")
+        bool, typer.Option("--init", help="Generate starter suites from the topic's schema and data.")
     ] = False,
     folder: Annotated[
-        str | None, typer.Option(metavar="DIRECTORY", help="With --init: where to; else quality.suites.")
+        str | None, typer.Option(metavar="DIRECTORY", help="Output directory for --init. Default: quality.suites.")
     ] = None,
     page: Annotated[
-        str | None, typer.Option(metavar="FILE", help="Write the newest verdicts to this HTML file.")
+        str | None, typer.Option(metavar="FILE", help="Write the most recent check results to this HTML file.")
     ] = None,
 ) -> None:
-    """Audit the latest table with the topic's expectations; exit code 3 where it fails."""
+    """Audit the latest table against the topic's expectations.
+
+    Exits with code 3 if the audit fails.
+    """
     if folder is not None and not init:
-        raise InvalidRequest("--folder goes with --init: an audit reads the folder that quality.suites names.")
+        raise InvalidRequest("--folder requires --init. An audit reads the directory set in quality.suites.")
     target = call.lake([topic], writing=not init).topic(topic)
     if init:
-        with output.working(f"{topic}: looking at the table"):
-            made = target.init_suites(folder)
-        return call.answer(made, told.initialized)
+        with output.working(f"{topic}: profiling the table"):
+            result = target.init_suites(folder)
+        return call.answer(result, told.initialized)
     with output.working(f"{topic}: auditing"):
         verdict = target.check(page=page)
     call.answer(verdict, told.verdict)
@@ -80,16 +83,18 @@ def list_quarantine(
     source: Source = None,
     token: Token = None,
     since: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Only what was put there at or after this time.")
+        str | None, typer.Option(metavar="TIME", help="Only records quarantined at or after this time.")
     ] = None,
-    until: Annotated[str | None, typer.Option(metavar="TIME", help="Only what was put there before it.")] = None,
+    until: Annotated[
+        str | None, typer.Option(metavar="TIME", help="Only records quarantined before this time.")
+    ] = None,
     closed: Annotated[
-        bool, typer.Option("--closed", help="What has left it, without content: requeued, or dropped and why.")
+        bool, typer.Option("--closed", help="List requeued and dropped records instead, without their values.")
     ] = False,
     format: Form = "table",
     limit: Limit = None,
 ) -> None:
-    """List the records that are not in the log, with the reason and where they came from."""
+    """List quarantined records with their reason and source."""
     from lakelog.delta.tables import door
     from lakelog.quality.selection import order
     from lakelog.terminal import rows
@@ -100,12 +105,12 @@ def list_quarantine(
         name: None if text is None else time_of(text, what=f"--{name}")
         for name, text in (("since", since), ("until", until))
     }
-    shown = [*SHOWN[:6], *SHOWN[10:13], "outcome", "closed_at", "note"] if closed else list(SHOWN)
+    columns = [*SHOWN[:6], *SHOWN[10:13], "outcome", "closed_at", "note"] if closed else list(SHOWN)
     with door(topic):
-        found: Any = target.quarantined(
+        records: Any = target.quarantined(
             rule=rule, key=key_of(key, target), source=source, token=token, closed=closed, **times
         )
-        rows.frame(found.orderBy(*order()).select(*shown), format, limit=limit, whole=call.json)
+        rows.frame(records.orderBy(*order()).select(*columns), format, limit=limit, whole=call.json)
 
 
 @verb(quarantine, example="lakelog quarantine requeue orders")
@@ -123,18 +128,18 @@ def requeue(
         list[str] | None, typer.Option(metavar="COLUMN=SQL", help="Set a column to an SQL expression; may be repeated.")
     ] = None,
     corrected: Annotated[
-        str | None, typer.Option(metavar="FILE", help="Records in their place, one for each, as list orders them.")
+        str | None, typer.Option(metavar="FILE", help="Replacement records, one per match, in quarantine list order.")
     ] = None,
     overwrite: Annotated[
-        bool, typer.Option("--overwrite", help="Overwrite newer records of their keys (rule offset).")
+        bool, typer.Option("--overwrite", help="Allow overwriting newer records of the same keys (offset ordering).")
     ] = False,
     dry_run: Dry = False,
 ) -> None:
-    """Append records of the quarantine to the log again, and take them out of it."""
+    """Move quarantined records back into the log."""
     fixes = _fixes(fix or [])
     target = call.lake([topic], writing=not dry_run).topic(topic)
     with output.working(f"{topic}: requeueing"):
-        done = target.requeue(
+        result = target.requeue(
             rule=rule,
             key=key_of(key, target),
             partition=partition,
@@ -147,14 +152,14 @@ def requeue(
             overwrite=overwrite,
             dry_run=dry_run,
         )
-    call.answer(done, told.requeued)
+    call.answer(result, told.requeued)
 
 
-@verb(quarantine, example="lakelog quarantine drop orders --reason 'ordered by nobody' --yes")
+@verb(quarantine, example="lakelog quarantine drop orders --reason 'test orders' --yes")
 def drop(
     call: Call,
     topic: Name,
-    reason: Annotated[str, typer.Option(help="Why; recorded.")],
+    reason: Annotated[str, typer.Option(help="The reason to record for the drop.")],
     rule: Rule = None,
     key: Key = None,
     partition: Partition = None,
@@ -164,35 +169,35 @@ def drop(
     token: Token = None,
     dry_run: Dry = False,
 ) -> None:
-    """Take records out of the quarantine for good; asks first. The reason is recorded."""
+    """Permanently drop quarantined records, after confirmation."""
     target = call.lake([topic], writing=not dry_run).topic(topic)
-    which: dict[str, Any] = {
+    filters: dict[str, Any] = {
         "rule": rule,
         "key": key_of(key, target),
         "partition": partition,
         "first": first,
         "end": end,
     }
-    which |= {"source": source, "token": token}
-    planned = target.drop(reason, **which, dry_run=True)
+    filters |= {"source": source, "token": token}
+    result = target.drop(reason, **filters, dry_run=True)
     if not dry_run:
-        call.confirm(f"Drop {output.count(planned.records, 'record')} of the quarantine of {topic}")
-        planned = target.drop(reason, **which)
-    call.answer(planned, told.dropped)
+        call.confirm(f"Drop {format_count(result.records, 'quarantined record')} from {topic}")
+        result = target.drop(reason, **filters)
+    call.answer(result, told.dropped)
 
 
-def _fixes(stated: list[str]) -> dict[str, str]:
-    """``status=lower(status)`` as a column and an expression."""
-    found = {}
-    for text in stated:
-        name, sign, expression = text.partition("=")
-        if not sign or not name.strip() or not expression.strip():
-            raise InvalidRequest(f"--fix {text}: write COLUMN=SQL, for example --fix 'status=lower(status)'.")
-        found[name.strip()] = expression.strip()
-    return found
+def _fixes(values: list[str]) -> dict[str, str]:
+    """Parse ``--fix`` values such as ``status=lower(status)`` into expressions by column."""
+    fixes = {}
+    for text in values:
+        name, separator, expression = text.partition("=")
+        if not separator or not name.strip() or not expression.strip():
+            raise InvalidRequest(f"--fix {text}: expected COLUMN=SQL, for example --fix 'status=lower(status)'.")
+        fixes[name.strip()] = expression.strip()
+    return fixes
 
 
 def register(app: typer.Typer) -> None:
-    """Add the commands of this file to the command line."""
+    """Add this module's commands to the CLI."""
     verb(app, example="lakelog check orders")(check)
-    app.add_typer(quarantine, name="quarantine")
+    app.add_typer(quarantine, name="quarantine", cls=CommandGroup)

@@ -1,9 +1,10 @@
-"""``lakelog sql``, ``lakelog latest`` and ``lakelog verify``: the latest table asked, and proved."""
+"""The commands that query and verify the latest table: ``sql``, ``latest`` and ``verify``."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Annotated
 
 import typer
@@ -12,11 +13,12 @@ from lakelog.errors import Damaged, InvalidRequest
 from lakelog.model.config import did_you_mean
 from lakelog.terminal import output
 from lakelog.terminal.context import Call, Engine, Form, Limit, Name, OfText, verb
+from lakelog.terminal.words import spoken
 
 At = Annotated[
     str | None,
     typer.Option(
-        "--at", metavar="POINT", help="As it was: a snapshot's name, a silver version, or a time (ISO 8601, UTC)."
+        "--at", metavar="POINT", help="Read as of a snapshot name, a silver version, or a time (ISO 8601, UTC)."
     ),
 ]
 
@@ -35,13 +37,14 @@ def sql(
     engine: Annotated[
         str,
         typer.Option(
-            metavar="spark|duckdb", help='duckdb is without Java, and in DuckDB\'s dialect ("offset" in quotes).'
+            metavar="spark|duckdb", help='SQL engine. duckdb needs no Java and uses its own dialect (quote "offset").'
         ),
     ] = "spark",
 ) -> None:
-    """Query the views of every topic.
+    """Run an SQL query on the lake's topics.
 
-    Of a topic orders: orders (live rows), orders_deleted (tombstones), orders_log (records, as they are now whatever --at says).
+    A topic named orders has the views orders (live rows), orders_deleted (tombstones) and orders_log (log records).
+    --at does not apply to orders_log.
     """
     from lakelog.model.queries import begun
     from lakelog.terminal import rows
@@ -52,7 +55,7 @@ def sql(
     if query == "-":
         call.require_input_free([query])
         query = standard_input().read().removeprefix("\ufeff")
-    _, word = begun(query)
+    _, keyword = begun(query)
     if engine not in ("spark", "duckdb"):
         raise InvalidRequest(
             f"--engine {engine}: must be one of spark, duckdb.{did_you_mean(engine, ('spark', 'duckdb'))}"
@@ -60,13 +63,16 @@ def sql(
     lake = call.lake() if engine == "spark" else call.reading(engine="native")
     if at is not None and at.isdecimal() and len(lake.topics()) > 1:
         raise InvalidRequest(
-            f"--at {at}: every topic counts its own versions. Give a time, or ask one: lakelog latest TOPIC --at {at}"
+            f"--at {at}: each topic has its own version numbers. Pass a time, or read one topic with"
+            f" `lakelog latest TOPIC --at {at}`."
         )
     with output.working("querying"), _query(engine), lake.reading(at):
-        found = lake.sql(query, at=at, engine=engine)
-        if word == "EXPLAIN" and format == "table" and not call.json:
-            return rows.plan(found)
-        rows.frame(found, format, limit=limit, whole=call.json, more="" if call.signals.ends_session else rows.IN_QUERY)
+        result = lake.sql(query, at=at, engine=engine)
+        if keyword == "EXPLAIN" and format == "table" and not call.json:
+            return rows.plan(result)
+        rows.frame(
+            result, format, limit=limit, whole=call.json, more="" if call.signals.ends_session else rows.IN_QUERY
+        )
     return None
 
 
@@ -74,54 +80,59 @@ def latest(
     call: Call,
     topic: Name,
     at: At = None,
-    deleted: Annotated[bool, typer.Option(help="The tombstones in place of the live rows.")] = False,
+    deleted: Annotated[bool, typer.Option(help="Show tombstones instead of live rows.")] = False,
     format: Form = "table",
     limit: Limit = None,
     engine: Engine = "auto",
 ) -> None:
-    """Show a topic's latest table: a live row per key, by partition and offset."""
+    """Show the latest row for each key, in offset order."""
     from lakelog.terminal import rows
 
     output.check_form(format)
     _check_at(at)
     source = call.reading([topic], engine).topic(topic)
     with source.reading(at):
-        found = (source.deleted(at) if deleted else source.latest(at)).orderBy("_partition", "_offset")
-        rows.frame(found, format, limit=limit, whole=call.json)
+        result = (source.deleted(at) if deleted else source.latest(at)).orderBy("_partition", "_offset")
+        rows.frame(result, format, limit=limit, whole=call.json)
 
 
 def verify(
     call: Call,
     topic: Name,
     repair: Annotated[
-        bool, typer.Option("--repair", help="Mend what is wrong: a new epoch at the log's end, the latest table anew.")
+        bool, typer.Option("--repair", help="Fix problems: start a new log epoch and rebuild the latest table.")
     ] = False,
     sample: Annotated[
-        float, typer.Option(metavar="SHARE", help="Recompute this share of the keys, above 0 and at most 1.")
+        float, typer.Option(metavar="FRACTION", help="Fraction of the keys to recompute, above 0 and at most 1.")
     ] = 1.0,
 ) -> None:
-    """Prove a topic by recomputation: other writers, offsets, the latest table."""
+    """Check a topic's integrity by recomputing it from the log.
+
+    Detects commits made outside lakelog, invalid offsets and incorrect rows in the latest table.
+    """
     if repair:
         with output.working(f"{topic}: verifying and repairing"):
-            mended = call.lake([topic]).topic(topic).repair()
-        return call.answer(mended, output.repaired)
+            repaired = call.lake([topic]).topic(topic).repair()
+        problems = [spoken(problem, topic) for problem in repaired.problems]
+        return call.answer(replace(repaired, problems=problems), output.repaired)
     with output.working(f"{topic}: verifying"):
-        found = call.lake([topic]).topic(topic).verify(sample=sample)
-    call.answer(found, output.verified)
-    if not found.ok:
+        report = call.lake([topic]).topic(topic).verify(sample=sample)
+    problems = [spoken(problem, topic) for problem in report.problems]
+    call.answer(replace(report, problems=problems), output.verified)
+    if not report.ok:
         raise typer.Exit(Damaged.exit_code)
     return None
 
 
 @contextmanager
 def _query(engine: str) -> Iterator[None]:
-    """What is wrong with the user's own SQL is no defect of ours."""
+    """Report errors in the user's SQL as INVALID_QUERY instead of as unexpected errors."""
     if engine == "duckdb":
         yield
         return
     from pyspark import errors
 
-    wrong = (
+    query_errors = (
         errors.AnalysisException,
         errors.ArithmeticException,
         errors.ArrayIndexOutOfBoundsException,
@@ -131,9 +142,9 @@ def _query(engine: str) -> Iterator[None]:
     )
     try:
         yield
-    except wrong as error:
-        first = next(iter(str(error).strip().splitlines()), "")
-        raise InvalidRequest(f"The query is wrong: {first}", name="INVALID_QUERY") from error
+    except query_errors as error:
+        first_line = next(iter(str(error).strip().splitlines()), "")
+        raise InvalidRequest(f"Invalid query: {first_line}", name="INVALID_QUERY") from error
 
 
 def _check_at(at: str | None) -> None:
@@ -145,7 +156,7 @@ def _check_at(at: str | None) -> None:
 
 
 def register(app: typer.Typer) -> None:
-    """Add the commands of this file to the command line."""
+    """Add this module's commands to the CLI."""
     verb(app, example='lakelog sql "SELECT * FROM orders"', kind=OfText)(sql)
     verb(app, example="lakelog latest orders --at 1")(latest)
     verb(app, example="lakelog verify orders")(verify)

@@ -1,4 +1,4 @@
-"""The verbs about readers of the log: read it, register where a group is, show how far each is behind."""
+"""The commands on the log and its consumers: ``read``, ``commit``, ``lag``, ``truncate``, ``explain``, ``what-if``."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from lakelog.topic import Topic
 
 readers = typer.Typer()
-# Records a batch of --follow, and seconds between two looks at a log in which nothing is new.
+# For --follow: the records per batch, and the polling interval in seconds when the log is idle.
 BATCH, WAIT = 10_000, 1.0
 
 
@@ -25,15 +25,15 @@ def read(
     call: Call,
     topic: Name,
     partition: Annotated[int | None, typer.Option(min=0, help="Only this partition.")] = None,
-    offset: Annotated[int | None, typer.Option(min=0, help="From the first record at or above this offset.")] = None,
+    offset: Annotated[
+        int | None, typer.Option(min=0, help="Start at the first record at or above this offset.")
+    ] = None,
     since: Annotated[
         str | None,
-        typer.Option(
-            metavar="POSITION|TIME|start|end", help="What came after it; the next position is told at the end."
-        ),
+        typer.Option(metavar="POSITION|TIME|start|end", help="Read from this position, then print the next position."),
     ] = None,
     follow: Annotated[
-        bool, typer.Option("--follow", "-f", help="Go on with what is appended, until interrupted or --limit.")
+        bool, typer.Option("--follow", "-f", help="Keep printing new records until interrupted or --limit is reached.")
     ] = False,
     limit: Limit = None,
     format: Form = "table",
@@ -41,17 +41,17 @@ def read(
 ) -> None:
     """Show the log's records by partition and offset.
 
-    --format json gives them as append takes them, --json with partition, offset and epoch.
+    --format json prints records that append can read back. --json also includes their offset and epoch.
     """
     from lakelog.delta.tables import door
 
     output.check_form(format)
     if (follow or since is not None) and (partition is not None or offset is not None):
-        raise InvalidRequest("--since and --follow read all partitions: no --partition or --offset beside them.")
+        raise InvalidRequest("--since and --follow read all partitions. Remove --partition and --offset.")
     if (follow or since is not None) and limit == 0:
-        raise InvalidRequest("--limit 0: with --since and --follow it is at least 1.")
+        raise InvalidRequest("--limit 0: must be at least 1 with --since or --follow.")
     if follow and call.json:
-        raise InvalidRequest("--follow has no end, and --json is one object: say --format json, an object a line.")
+        raise InvalidRequest("--follow cannot be combined with --json. Use --format json for one object per line.")
     if since is not None:
         _check_position(since, "--since")
     if follow or since is not None:
@@ -68,16 +68,16 @@ def read(
         return _shown(source.read(partition=partition, offset=offset, limit=limit), format, limit, whole=call.json)
 
 
-def _check_position(text: str, what: str) -> None:
-    """Refuse a text that is no position, as it was given (``what``), before Spark is started."""
+def _check_position(text: str, option: str) -> None:
+    """Reject an invalid position before Spark starts. ``option`` names the argument in the error."""
     from lakelog.model.point_in_time import time_of
 
     if text not in ("start", "end") and not text.lstrip().startswith("{"):
-        time_of(text, what=what, also=", and no position, start or end")
+        time_of(text, what=option, also=", a position, start or end")
 
 
 def position_of(topic: Topic, text: str) -> Position:
-    """A position as people write it: JSON, a time, ``start`` or ``end``."""
+    """Resolve a position given as JSON, a time, ``start`` or ``end``."""
     from lakelog.reader_results import Position
 
     if text in ("start", "end"):
@@ -90,115 +90,125 @@ def _since(topic: Topic, position: Position, format: str, limit: int | None, *, 
 
     if limit is None and format == "table" and not whole:
         limit = rows.TABLE_ROWS
-    found = topic.read(since=position, max_records=limit)
+    batch = topic.read(since=position, max_records=limit)
     if whole:
         return output.document(
-            {"records": list(rows.records(found.records, placed=True)), "next": found.next.to_dict()}
+            {"records": list(rows.records(batch.records, placed=True)), "next": batch.next.to_dict()}
         )
-    _shown(found.records, format, limit, whole=False)
-    return output.say(f"next: {found.next.to_json()}")
+    _shown(batch.records, format, limit, whole=False)
+    return output.say(f"next: {batch.next.to_json()}")
 
 
 def _follow(topic: Topic, position: Position, format: str, limit: int | None) -> None:
-    left = limit
-    while left is None or left > 0:
-        for batch in topic.follow(position, max_records=BATCH if left is None else min(BATCH, left), wait=WAIT):
+    remaining = limit
+    while remaining is None or remaining > 0:
+        for batch in topic.follow(
+            position, max_records=BATCH if remaining is None else min(BATCH, remaining), wait=WAIT
+        ):
             _shown(batch.records, format, BATCH, whole=False)
             position = batch.next
-            if left is not None:
-                # Offsets, not records: where the log was cleaned, fewer are shown.
-                left -= sum(position.offsets.values()) - sum(batch.position.offsets.values())
+            if remaining is not None:
+                # The limit counts offsets, so a cleaned log yields fewer records.
+                remaining -= sum(position.offsets.values()) - sum(batch.position.offsets.values())
                 break
     output.say(f"next: {position.to_json()}")
 
 
-def _shown(found: Any, format: str, limit: int | None, *, whole: bool) -> None:
+def _shown(records: Any, format: str, limit: int | None, *, whole: bool) -> None:
     from lakelog.terminal import rows
 
     if whole:
-        output.document({"records": list(rows.records(found, placed=True))})
+        output.document({"records": list(rows.records(records, placed=True))})
     elif format == "json":
-        for record in rows.records(found):
+        for record in rows.records(records):
             output.document(record)
     else:
-        rows.frame(found, format, limit=limit)
+        rows.frame(records, format, limit=limit)
 
 
 @verb(readers, example="lakelog commit orders billing")
 def commit(
     call: Call,
     topic: Name,
-    group: Annotated[str, typer.Argument(metavar="GROUP", help="The name of a group of readers.")],
+    group: Annotated[str, typer.Argument(metavar="GROUP", help="Consumer group name.")],
     position: Annotated[
-        str, typer.Argument(metavar="POSITION|TIME|start|end", help="Where it is, as read --since tells it.")
+        str, typer.Argument(metavar="POSITION|TIME|start|end", help="The position, as printed by read --since.")
     ] = "end",
-    forget: Annotated[bool, typer.Option("--forget", help="Take its registration away instead.")] = False,
+    forget: Annotated[bool, typer.Option("--forget", help="Unregister the group instead.")] = False,
 ) -> None:
-    """Register where a group of readers is: the log is not truncated beyond it."""
+    """Commit a consumer group's position.
+
+    The log is not truncated past a committed position until that position expires.
+    """
     if not forget:
         _check_position(position, "POSITION")
     source = call.lake([topic]).topic(topic)
     if forget:
-        had = source.forget(group)
+        was_registered = source.forget(group)
         if call.json:
-            return output.document({"topic": topic, "group": group, "forgotten": had})
-        return output.line(f"{topic}: the group {group} {'is no longer registered' if had else 'was not registered'}")
+            return output.document({"topic": topic, "group": group, "forgotten": was_registered})
+        return output.line(
+            f"{topic}: the group {group} {'is no longer registered' if was_registered else 'was not registered'}"
+        )
     return call.answer(source.commit(group, position_of(source, position)), _committed)
 
 
 def _committed(result: Committed) -> None:
-    places = ", ".join(f"{index}: {offset}" for index, offset in result.position.offsets.items())
-    holds = output.age(result.expires_ms - result.committed_ms)
+    offsets = ", ".join(f"{index}: {offset}" for index, offset in result.position.offsets.items())
+    retention = output.age(result.expires_ms - result.committed_ms)
     output.line(
-        f"{result.topic}: the group {result.group} is at {places} of epoch {result.position.epoch}; this holds the log for {holds}"
+        f"{result.topic}: the group {result.group} is at {offsets} of epoch {result.position.epoch};"
+        f" its unread records are retained for {retention}"
     )
 
 
 @verb(readers, example="lakelog lag orders")
 def lag(
     call: Call,
-    topic: Annotated[list[str] | None, typer.Argument(metavar="TOPIC", help="All topics when none is named.")] = None,
+    topic: Annotated[
+        list[str] | None, typer.Argument(metavar="TOPIC", help="Topic names. Default: all topics.")
+    ] = None,
     cleaning: Annotated[
-        bool, typer.Option("--cleaning", help="Tell what there is to clean too, which takes longer.")
+        bool, typer.Option("--cleaning", help="Also show the cleaner's pending work (slower).")
     ] = False,
     engine: Engine = "auto",
 ) -> None:
-    """Show how far registered groups of readers are behind the log's end."""
+    """Show how far each consumer group is behind the log end."""
     lake = call.reading(topic or (), engine)
-    answers = standing.of_each(lake, topic or (), lambda one: one.lag(cleaning=cleaning), engine)
-    found = [one for one in answers if not isinstance(one, standing.Unknown)]
-    unknown = [one for one in answers if isinstance(one, standing.Unknown)]
-    if topic and unknown:
-        raise unknown[0].error
+    results = standing.of_each(lake, topic or (), lambda item: item.lag(cleaning=cleaning), engine)
+    lags = [item for item in results if not isinstance(item, standing.Unknown)]
+    failures = [item for item in results if isinstance(item, standing.Unknown)]
+    if topic and failures:
+        raise failures[0].error
     if call.json:
         output.document(
-            {"root": lake.root, "topics": [*(one.to_dict() for one in found), *(one.to_dict() for one in unknown)]}
+            {"root": lake.root, "topics": [*(item.to_dict() for item in lags), *(item.to_dict() for item in failures)]}
         )
     else:
-        columns = ["topic", "group", "position", "behind", "records", "waiting", "state", "holds the log for"]
-        output.table(columns, [row for one in found for row in _lag_rows(one, lake.clock())])
-        for one in found:
-            if one.cleaning is not None:
-                output.line(f"{one.topic}: {standing.cleaning(one.cleaning)}.")
-        for lost in unknown:
-            output.say_error(lost.error.name, lost.error)
-    if unknown:
-        raise typer.Exit(unknown[0].error.exit_code)
+        columns = ["topic", "group", "position", "behind", "records", "waiting", "state", "expires in"]
+        output.table(columns, [row for item in lags for row in _lag_rows(item, lake.clock())])
+        for item in lags:
+            if item.cleaning is not None:
+                output.line(f"{item.topic}: {standing.cleaning(item.cleaning)}.")
+        for failure in failures:
+            output.say_error(failure.error.name, failure.error)
+    if failures:
+        raise typer.Exit(failures[0].error.exit_code)
 
 
 def _lag_rows(lag: Lag, now: int) -> list[list[Any]]:
     return [
         [
             lag.topic,
-            one.group,
-            ", ".join(f"{index}: {offset}" for index, offset in one.position.offsets.items()),
-            sum(one.offsets.values()),
-            one.records,
-            output.age(one.age_ms),
-            one.answer,
-            "-" if one.expired else output.age(one.expires_ms - now),
+            group.group,
+            ", ".join(f"{index}: {offset}" for index, offset in group.position.offsets.items()),
+            sum(group.offsets.values()),
+            group.records,
+            output.age(group.age_ms),
+            group.answer,
+            "-" if group.expired else output.age(group.expires_ms - now),
         ]
-        for one in lag.groups
+        for group in lag.groups
     ]
 
 
@@ -207,24 +217,25 @@ def truncate(
     call: Call,
     topic: Name,
     to_snapshot: Annotated[
-        str | None, typer.Option("--to-snapshot", metavar="NAME", help="A snapshot's name or id.")
+        str | None, typer.Option("--to-snapshot", metavar="NAME", help="Truncate up to this snapshot (name or id).")
     ] = None,
     before: Annotated[
         str | None,
         typer.Option(
             metavar="PARTITION:OFFSET",
-            help="One partition below an offset, under cleanup.policy=delete; OFFSET -1 is its end.",
+            help="Truncate one partition below an offset (-1 for its end). Requires cleanup.policy=delete.",
         ),
     ] = None,
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Tell what would go and who needs it; change nothing.")
-    ] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be removed and what blocks it.")] = False,
 ) -> None:
-    """Cut the log off below a snapshot, or a partition below an offset: the latest table and all offsets stay."""
+    """Remove log records before a snapshot or an offset.
+
+    The latest table and the offsets of the remaining records do not change.
+    """
     if (to_snapshot is None) == (before is None):
-        raise InvalidRequest("Say where the log is to begin: --to-snapshot NAME, or --before PARTITION:OFFSET.")
+        raise InvalidRequest("Specify the new log start with either --to-snapshot NAME or --before PARTITION:OFFSET.")
     if before is not None and not re.fullmatch(r"\d+:-?\d+", before):
-        raise InvalidRequest(f"--before {before}: write PARTITION:OFFSET, for example 0:120.")
+        raise InvalidRequest(f"--before {before}: expected PARTITION:OFFSET, for example 0:120.")
     source = call.lake([topic], writing=not dry_run).topic(topic)
     if before is not None:
         partition, offset = map(int, before.split(":"))
@@ -238,7 +249,7 @@ def truncate(
     if call.asks and not dry_run:
         planned = source.truncate(str(to_snapshot), dry_run=True)
         told.truncated(planned, line=output.say)
-        # That one, whichever is the latest by the time of the answer.
+        # Pin the previewed snapshot: "latest" may change while the user decides.
         to_snapshot = planned.snapshot
     if not dry_run:
         call.confirm(f"Remove the records of {topic} below the snapshot {to_snapshot} from its log")
@@ -249,9 +260,7 @@ def truncate(
 
 Rule = Annotated[
     list[str] | None,
-    typer.Option(
-        "--if", metavar="NAME=VALUE", help="Under another ordering rule: a setting of it; may be given again."
-    ),
+    typer.Option("--if", metavar="NAME=VALUE", help="A setting of a hypothetical ordering rule; may be repeated."),
 ]
 
 
@@ -259,10 +268,13 @@ Rule = Annotated[
 def explain(
     call: Call,
     topic: Name,
-    key: Annotated[str, typer.Argument(metavar="KEY", help="Text, or JSON of another type.")],
+    key: Annotated[str, typer.Argument(metavar="KEY", help="The key. Use JSON for keys that are not strings.")],
     rule: Rule = None,
 ) -> None:
-    """Show every record of a key that the log holds, which one won and why each other lost, and what the cleaner will do with each."""
+    """Show a key's records and why the latest one won.
+
+    Lists every record of the key in the log, why it was superseded, and what the cleaner will do with it.
+    """
     from lakelog.terminal.input import key_of, settings_of
 
     source = call.lake([topic]).topic(topic)
@@ -271,12 +283,14 @@ def explain(
 
 @verb(readers, example="lakelog what-if orders --if compaction.strategy=timestamp")
 def what_if(call: Call, topic: Name, rule: Rule = None) -> None:
-    """Tell how many keys would have another record under another ordering rule; nothing is changed."""
+    """Preview which keys another ordering rule would change."""
     from lakelog.terminal.input import settings_of
 
     settings = settings_of(rule, "--if")
     if not settings:
-        raise InvalidRequest("Under which rule? Give --if NAME=VALUE, for example --if compaction.strategy=timestamp.")
-    with output.working(f"{topic}: folding the log twice"):
+        raise InvalidRequest(
+            "No rule to compare. Pass --if NAME=VALUE, for example --if compaction.strategy=timestamp."
+        )
+    with output.working(f"{topic}: comparing the rules"):
         result = call.lake([topic]).topic(topic).what_if(settings)
     call.answer(result, told.what_if)

@@ -1,4 +1,4 @@
-"""The verbs on a topic's sources, all that is due for it in one go, and where topics stand."""
+"""The ``run`` and ``status`` commands, and appending from a topic's sources."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from lakelog.terminal.context import Call, Engine, Name, verb
 from lakelog.terminal.failure import failure
 from lakelog.terminal.named import messages_of, sources_of
 from lakelog.terminal.words import in_cli
+from lakelog.text import format_count
 
 if TYPE_CHECKING:
     from lakelog.lake.lake import Lake
@@ -29,12 +30,15 @@ if TYPE_CHECKING:
 From = Annotated[
     list[str] | None,
     typer.Option(
-        "--from", metavar="SOURCE", help="A directory, or kafka://HOST:PORT/TOPIC; else lakelog.toml's sources."
+        "--from", metavar="SOURCE", help="A directory or kafka://HOST:PORT/TOPIC. Default: the sources in lakelog.toml."
     ),
 ]
 Decode = Annotated[
     str | None,
-    typer.Option(metavar="key=FORM,value=FORM", help="Of Kafka: json, debezium, avro:FILE, avro:ID=FILE;ID=FILE."),
+    typer.Option(
+        metavar="key=FORMAT,value=FORMAT",
+        help="How to decode Kafka messages: json, debezium, avro:FILE or avro:ID=FILE;ID=FILE.",
+    ),
 ]
 DOING = {"append": "appending", "merge": "merging", "snapshot": "snapshot", "clean": "cleaning", "check": "checking"}
 
@@ -48,13 +52,13 @@ def append_from(
     mirror: bool = False,
     decode: str | None = None,
 ) -> None:
-    """Append what is new in a topic's sources."""
+    """Append new data from a topic's sources."""
     from lakelog.sources.append import append_from as taken_from
     from lakelog.terminal.progress import watching
 
     sources = sources_of(call.settings(), topic, directories, written, messages_of(mirror, decode))
     lake = call.lake([topic], writing=True, sources=sources)
-    with watching(f"{topic}: appending from {output.count(len(sources), 'source')}", lake.spark, of="files") as tell:
+    with watching(f"{topic}: appending from {format_count(len(sources), 'source')}", lake.spark, of="files") as tell:
         done = taken_from(lake.topic(topic), sources, tell=tell)
     if call.json:
         return output.document({"topic": topic, "sources": [one.to_dict() for one in done]})
@@ -66,7 +70,7 @@ def append_from(
 Wait = Annotated[
     str | None,
     typer.Option(
-        metavar="TIME", help="Where another run is under way, wait so long: '10 minutes'; else refused with 75."
+        metavar="TIME", help="How long to wait for another run to finish, such as '10 minutes'. Default: exit with 75."
     ),
 ]
 
@@ -75,17 +79,18 @@ def run(
     call: Call,
     topic: Name,
     source: From = None,
-    report: Annotated[Path | None, typer.Option(metavar="FILE", help="Write the report there as JSON.")] = None,
+    report: Annotated[Path | None, typer.Option(metavar="FILE", help="Write the run report to this JSON file.")] = None,
     metrics_file: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Write figures for node-exporter's textfile collector there.")
+        Path | None,
+        typer.Option(metavar="FILE", help="Write Prometheus metrics for node_exporter's textfile collector."),
     ] = None,
     wait: Wait = None,
-    quiet: Annotated[bool, typer.Option("--quiet", "-q", help="Say nothing of how it goes on.")] = False,
+    quiet: Annotated[bool, typer.Option("--quiet", "-q", help="Do not print progress.")] = False,
 ) -> None:
-    """Do all that is due for a topic: append from its sources, merge, snapshot, clean, check.
+    """Append from sources, merge, snapshot, clean and check.
 
-    Stops at the first step that is refused, with its exit code. Safe to run again. One run of a topic at a time: a second one is refused (75),
-    or waits.
+    Runs the steps that are due, and stops with the exit code of the first one that fails. It is safe to rerun.
+    A topic has one run at a time: a second run exits with code 75, or waits if --wait is given.
     """
     from lakelog.lake.lake import system_clock
     from lakelog.running.run import not_begun
@@ -104,7 +109,7 @@ def run(
         return _told(
             call, not_begun(root, topic, as_error(error), clock=system_clock, report=report, metrics=metrics_file)
         )
-    made = run_topic(
+    result = run_topic(
         lake,
         topic,
         sources,
@@ -116,29 +121,29 @@ def run(
         wait_ms=wait_ms,
         lookup=lookup,
     )
-    return _told(call, made)
+    return _told(call, result)
 
 
 def _begun(
     call: Call, topic: str, directories: Sequence[str], report: Path | None, metrics: Path | None, wait: str | None
 ) -> tuple[list[Source], Lake, int, Lookup]:
-    """What a run needs before its first step: sources, the lake, how long to wait, where sources were looked for."""
+    """Validate the options and return the sources, the lake, the wait time and where the sources were looked up."""
     from lakelog.model.snapshot_id import keep_ms
     from lakelog.running import report_files
 
-    report_files.require_writable("report=", report)
-    report_files.require_writable("metrics=", metrics)
+    report_files.require_writable("--report", report)
+    report_files.require_writable("--metrics-file", metrics)
     wait_ms = keep_ms(wait, what="--wait") or 0
     settings = call.settings()
     sources = sources_of(settings, topic, directories, {}, needed=False)
     lake = call.lake([topic], writing=True, sources=sources)
-    for sentence in settings.unknown_topics(lake):
-        output.say(f"Warning: {sentence}")
+    for warning in settings.unknown_topics(lake):
+        output.say(f"Warning: {warning}")
     return sources, lake, wait_ms, settings.lookup(topic)
 
 
 def _root(call: Call) -> str:
-    """Where the lake is, as far as that can be told."""
+    """Return the lake root if it can be determined, even when the settings are invalid."""
     from lakelog.terminal.settings import stated_root
 
     try:
@@ -147,37 +152,39 @@ def _root(call: Call) -> str:
         return stated_root(call.root)
 
 
-def _told(call: Call, made: Run) -> None:
-    """A run's report, and its exit code."""
+def _told(call: Call, result: Run) -> None:
+    """Print a run's report, and exit with its code if it failed."""
     if call.json:
-        output.line(made.to_json())
-    if isinstance(made.recorded, str) and made.steps:
-        output.say(f"Warning: the run was not recorded in {made.root}: {made.recorded}")
-    if made.error is not None:
-        output.say_error(made.error["error"], made.error["message"])
-        raise typer.Exit(made.exit_code)
+        output.line(result.to_json())
+    if isinstance(result.recorded, str) and result.steps:
+        output.say(f"Warning: the run was not recorded in {result.root}: {result.recorded}")
+    if result.error is not None:
+        output.say_error(result.error["error"], result.error["message"])
+        raise typer.Exit(result.exit_code)
 
 
 def _watcher(call: Call, lake: Lake, topic: str, quiet: bool) -> Watcher:
-    """A bar on a terminal while a step runs, and a line after each: on stdout, or on stderr beside JSON; with ``quiet`` neither."""
+    """Create a watcher that shows a progress bar and prints a line per step (to stderr with ``--json``)."""
     from lakelog.running.run import QUIET, Watcher
     from lakelog.terminal.progress import watching
 
     if quiet:
         return QUIET
-    say: Callable[[str], None] = output.say if call.json else output.line
+    print_step: Callable[[str], None] = output.say if call.json else output.line
 
     @contextlib.contextmanager
     def during(step: str) -> Iterator[Tell]:
-        with watching(f"{topic}: {DOING[step]}", lake.spark, of="files" if step == "append" else "records") as tell:
-            yield tell
+        with watching(
+            f"{topic}: {DOING[step]}", lake.spark, of="files" if step == "append" else "records"
+        ) as report_progress:
+            yield report_progress
 
     def after(step: Step) -> None:
         try:
-            say(told.step(topic, step))
+            print_step(told.step(topic, step))
             sys.stdout.flush()
         except BrokenPipeError:
-            # Nobody reads on (`lakelog run orders | head -1`): the run does not stop for that.
+            # A closed pipe (`lakelog run orders | head -1`) must not stop the run.
             sys.stdout = open(os.devnull, "w")
 
     return Watcher(during, after, output.say)
@@ -185,14 +192,16 @@ def _watcher(call: Call, lake: Lake, topic: str, quiet: bool) -> Watcher:
 
 def status(
     call: Call,
-    topic: Annotated[list[str] | None, typer.Argument(metavar="TOPIC", help="All topics when none is named.")] = None,
+    topic: Annotated[
+        list[str] | None, typer.Argument(metavar="TOPIC", help="Topic names. Default: all topics.")
+    ] = None,
     html: Annotated[
         Path | None,
-        typer.Option("--html", metavar="FILE", help="Write a page there: growth, lag, runs, snapshots, verdicts."),
+        typer.Option("--html", metavar="FILE", help="Write an HTML page with growth, lag, runs, snapshots and checks."),
     ] = None,
     engine: Engine = "auto",
 ) -> None:
-    """Show counts, log ends, what waits for a merge, and what there is to clean."""
+    """Show record counts, offsets, merge lag and cleaning status."""
     if html is not None:
         from lakelog.page import charts
         from lakelog.running import report_files
@@ -200,33 +209,37 @@ def status(
         report_files.require_writable("--html", html)
         charts.require()
     lake = call.reading(topic or (), engine)
-    found = standing.of_each(lake, topic or (), lambda one: one.status(), engine)
+    statuses = standing.of_each(lake, topic or (), lambda item: item.status(), engine)
     if html is not None:
-        _page(lake, found, html)
+        _page(lake, statuses, html)
     if call.json:
         output.document(
-            {"root": lake.root, "topics": [one.to_dict() for one in found], **({"html": str(html)} if html else {})}
+            {
+                "root": lake.root,
+                "topics": [item.to_dict() for item in statuses],
+                **({"html": str(html)} if html else {}),
+            }
         )
     elif html is not None:
-        output.line(f"{html}: {output.count(len(found), 'topic')} of {lake.root}")
+        output.line(f"{html}: {format_count(len(statuses), 'topic')} of {lake.root}")
     else:
-        standing.status(found)
-    wrong = [one.error for one in found if isinstance(one, standing.Unknown)]
-    if wrong:
-        raise typer.Exit(wrong[0].exit_code)
+        standing.status(statuses)
+    errors = [item.error for item in statuses if isinstance(item, standing.Unknown)]
+    if errors:
+        raise typer.Exit(errors[0].exit_code)
 
 
-def _page(lake: Lake, found: Sequence[Any], file: Path) -> None:
-    """The status page, by the lane that told where the topics stand."""
+def _page(lake: Lake, statuses: Sequence[Any], file: Path) -> None:
+    """Write the status page, using the engine that the lake was opened with."""
     from lakelog.page import page
     from lakelog.page.overview import overview
     from lakelog.page.table_reader import NativeReader, SparkReader
 
     reader = SparkReader(lake.spark) if lake.has_session else NativeReader()
-    page.write(str(file), overview(lake, reader, {one.topic: getattr(one, "error", one) for one in found}))
+    page.write(str(file), overview(lake, reader, {item.topic: getattr(item, "error", item) for item in statuses}))
 
 
 def register(app: typer.Typer) -> None:
-    """Add the commands of this file to the command line."""
+    """Add this module's commands to the CLI."""
     verb(app, example="lakelog status")(status)
     verb(app, example="lakelog run orders")(run)

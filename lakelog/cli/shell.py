@@ -1,8 +1,8 @@
-"""``lakelog shell``: one start, then SQL statements and the verbs of the command line, from a terminal or from a script on standard input.
+"""``lakelog shell``: run SQL and CLI commands in one session, from a terminal or from a script on stdin.
 
-A line whose first word is a verb is that command. One whose first word begins a query is SQL, which ends with ``;``, may take several lines, and may
-be followed by another one (statements.py). Any other line is refused at once. On a terminal: line editing, a history that is kept, completion of
-verbs, topics and columns (prompt_toolkit); Ctrl-C ends the statement, Ctrl-D the shell.
+A line that starts with a command name runs that command. SQL ends with ``;``, may span lines, and may be followed by
+another statement. Any other line is rejected at once. On a terminal, prompt_toolkit provides line editing, persistent
+history, and completion of commands, topics and columns. Ctrl-C cancels the statement and Ctrl-D exits.
 """
 
 from __future__ import annotations
@@ -58,23 +58,24 @@ SQL_WORDS = (
     "HAVING",
     "DESC",
 )
-HELP = """A verb of the command line:  status · latest orders --limit 5 · topic list · append orders new.ndjson (help VERB tells of one)
-A query, ended by ;          SELECT * FROM orders;     (orders, orders_deleted, orders_log)
-engine duckdb | spark        who answers queries, each in its own dialect; now {engine}
-exit                         or Ctrl-D
+HELP = """COMMAND ...            Run a lakelog command, such as: latest orders --limit 5
+SELECT ...;            Run a query. A topic orders has the views orders, orders_deleted, orders_log.
+help COMMAND           Show the options of a command.
+engine duckdb | spark  Choose the SQL engine and dialect (currently {engine}).
+exit                   Leave the shell (or press Ctrl-D).
 {verbs}"""
 
 
 @dataclass
 class Shell:
-    """A shell: the command line it calls, the options before every verb, the verbs there are, and who answers queries.
+    """A shell session.
 
     Attributes:
-        main: runs a command line, and gives its exit code.
-        options: what stands before the verb: ``--root``, ``--config``, ``--json``, ….
-        verbs: each with its own verbs (``topic``: ``list``, …) and none.
-        lake: opens the lake for completion, without Spark; None where that cannot be.
-        engine: who answers queries: duckdb or spark.
+        main: Runs a command line and returns its exit code.
+        options: The options passed before every command, such as ``--root`` and ``--json``.
+        verbs: The command names, each with its subcommands.
+        lake: Opens the lake without Spark, for completion. None if that is not possible.
+        engine: The SQL engine, ``duckdb`` or ``spark``.
     """
 
     main: Main
@@ -85,7 +86,7 @@ class Shell:
     _columns: dict[str, list[str]] = field(default_factory=dict)
 
     def run(self, statement: str) -> int | None:
-        """Run a statement; gives its exit code, None where the shell is to be left."""
+        """Run a statement and return its exit code, or None to exit the shell."""
         try:
             return self._run(statement)
         except InvalidRequest as error:
@@ -93,18 +94,14 @@ class Shell:
             return error.exit_code
 
     def _run(self, statement: str) -> int | None:
-        """As `run`.
-
-        Raises:
-            InvalidRequest: the statement is none that the command line, or a query, could be.
-        """
+        """Dispatch a statement. Raises `InvalidRequest` if it is neither a command nor a query."""
         if statement.strip().rstrip("; ") in ("--help", "-h"):
             statement = "help"
         misplaced = options_first(statement, self.verbs)
         if misplaced is not None:
             raise InvalidRequest(
-                f"{misplaced['option']} before a verb begins a comment of SQL here, which was surely not meant: begin the line with"
-                f" {misplaced['verb'].lower()}, its options stand behind it. Nothing was run."
+                f"A line that starts with {misplaced['option']} is an SQL comment. Start the line with"
+                f" {misplaced['verb'].lower()} and put the options after it. Nothing was run."
             )
         text = without_comments_before(statement).strip().rstrip(";").strip()
         if not text:
@@ -115,7 +112,7 @@ class Shell:
             return None
         if first in ("help", "?") and len(words) == 1:
             output.line(
-                HELP.format(engine=self.engine, verbs=textwrap.fill("Verbs: " + " ".join(sorted(self.verbs)), 100))
+                HELP.format(engine=self.engine, verbs=textwrap.fill("Commands: " + " ".join(sorted(self.verbs)), 100))
             )
             return 0
         if first == "help":
@@ -128,18 +125,18 @@ class Shell:
         if unknown is not None:
             known = [*self.verbs, *COMMANDS, *(word.lower() for word in BEGINNINGS)]
             raise InvalidRequest(
-                f"{unknown} is neither a verb nor the beginning of a query.{did_you_mean(unknown.lower(), known)} A query begins with {KINDS};"
-                " help tells more. Nothing was run.",
+                f"{unknown} is not a command or the start of a query.{did_you_mean(unknown.lower(), known)}"
+                f" A query starts with {KINDS}. Type help to list the commands. Nothing was run.",
                 name="NOT_A_QUERY",
             )
         try:
             command = [first, *shlex.split(text)[1:]] if is_verb(text, self.verbs) else ["sql", "--", text]
         except ValueError as error:
-            raise InvalidRequest(f"{error}: a quotation mark has no counterpart.") from error
+            raise InvalidRequest(f"{error}. Check the command for an unmatched quotation mark.") from error
         if first == "shell":
-            raise InvalidRequest("this is the shell already.")
+            raise InvalidRequest("You are already in the shell.")
         if command[0] == "sql":
-            # One that is named behind it counts.
+            # An --engine later in the statement overrides this one.
             command[1:1] = ["--engine", self.engine]
         return self.main([*self.options, *command], Signals(ends_session=False))
 
@@ -147,45 +144,46 @@ class Shell:
         if len(words) == 1 and words[0].lower() in ENGINES:
             self.engine = words[0].lower()
             return 0
-        raise InvalidRequest(f"engine {' or '.join(ENGINES)}; now {self.engine}.")
+        raise InvalidRequest(f"The engine must be {' or '.join(ENGINES)} (currently {self.engine}).")
 
     def script(self, lines: Iterable[str]) -> int:
-        """Run the statements of a script; the first one that fails ends it, with its exit code, and is named by its line."""
+        """Run a script. Stop at the first failing statement, print its line number and return its exit code."""
         for number, statement in statements(lines, self.verbs, lambda: self.engine):
             code = self.run(statement)
             if code is None:
                 break
             if code:
-                output.say(f"The script ended at line {number}: {textwrap.shorten(statement, 80, placeholder=' …')}")
+                output.say(f"The script stopped at line {number}: {textwrap.shorten(statement, 80, placeholder=' …')}")
                 return code
         return 0
 
     # ---- completion ----
 
     def candidates(self, before: str) -> list[str]:
-        """What may stand where the cursor is, by the text before it: verbs first, then topics, columns, and words of SQL."""
+        """Return completions for the text before the cursor: commands, topics, columns or SQL keywords."""
         words = before.split()
         typed = "" if not words or before[-1:].isspace() else re.split(r"[\s(,=.]", before)[-1]
         earlier = words if not typed else words[:-1] if before.split()[-1] == typed else words
         first = words[0].lower() if earlier else ""
         if not earlier:
-            found = [*self.verbs, "engine", "help", "exit", "SELECT", "WITH", "SHOW TABLES", "DESCRIBE"]
+            choices = [*self.verbs, "engine", "help", "exit", "SELECT", "WITH", "SHOW TABLES", "DESCRIBE"]
         elif first == "engine":
-            found = list(ENGINES)
+            choices = list(ENGINES)
         elif first in self.verbs and earlier[-1] in ("--format", "--engine"):
-            found = list(output.FORMATS if earlier[-1] == "--format" else ENGINES)
+            choices = list(output.FORMATS if earlier[-1] == "--format" else ENGINES)
         elif self.verbs.get(first) and len(earlier) == 1:
-            found = list(self.verbs[first])
+            choices = list(self.verbs[first])
         elif first in self.verbs:
-            found = self._topics()
+            choices = self._topics()
         else:
             topics = self._topics()
             views = [name for topic in topics for name in (topic, f"{topic}_deleted", f"{topic}_log")]
-            named = [topic for topic in topics if re.search(rf"(?<!\w){topic}(_deleted)?(?!\w)", before)]
-            columns = [name for topic in named or topics[:20] for name in self._columns_of(topic)]
-            found = [*views, *columns, *SQL_WORDS]
+            mentioned = [topic for topic in topics if re.search(rf"(?<!\w){topic}(_deleted)?(?!\w)", before)]
+            columns = [name for topic in mentioned or topics[:20] for name in self._columns_of(topic)]
+            choices = [*views, *columns, *SQL_WORDS]
         return sorted(
-            {one for one in found if one.lower().startswith(typed.lower())}, key=lambda one: (found.index(one), one)
+            {choice for choice in choices if choice.lower().startswith(typed.lower())},
+            key=lambda choice: (choices.index(choice), choice),
         )
 
     def _topics(self) -> list[str]:
@@ -199,13 +197,13 @@ class Shell:
     def _columns_of(self, topic: str) -> list[str]:
         if self.lake is not None and topic not in self._columns:
             with contextlib.suppress(LakelogError):
-                found: Any = self.lake().topic(topic)
-                self._columns[topic] = found.columns
+                opened: Any = self.lake().topic(topic)
+                self._columns[topic] = opened.columns
         return self._columns.get(topic, [])
 
 
 def converse(shell: Shell) -> int:
-    """Read statements at a terminal until Ctrl-D or ``exit``.
+    """Read and run statements from the terminal until Ctrl-D or ``exit``.
 
     Raises:
         NotReady: prompt_toolkit is not installed.
@@ -216,15 +214,16 @@ def converse(shell: Shell) -> int:
         from prompt_toolkit.history import FileHistory, InMemoryHistory
     except ImportError as error:
         raise NotReady(
-            "prompt_toolkit is not installed: pip install 'lakelog[local]'. A script on standard input needs none."
+            "The interactive shell needs prompt_toolkit. Run `pip install '.[local]'` in a lakelog checkout, or pass"
+            " a script on standard input."
         ) from error
 
-    class Words(Completer):
+    class ShellCompleter(Completer):
         def get_completions(self, document: Any, complete_event: Any) -> Iterator[Completion]:
             before = document.text_before_cursor
             typed = re.split(r"[\s(,=.]", before)[-1]
-            for one in shell.candidates(before):
-                yield Completion(one, start_position=-len(typed))
+            for candidate in shell.candidates(before):
+                yield Completion(candidate, start_position=-len(typed))
 
     file = history_file()
     try:
@@ -232,14 +231,12 @@ def converse(shell: Shell) -> int:
         file.touch()
         history: Any = FileHistory(str(file))
     except OSError:
-        # Nothing can be kept there.
+        # The cache directory is not writable.
         history = InMemoryHistory()
-    session: Any = PromptSession(history=history, completer=Words(), complete_while_typing=False)
-    output.say(
-        f"Verbs as on the command line, and queries ended by ; (answered by {shell.engine}). help tells more, Tab completes."
-    )
+    session: Any = PromptSession(history=history, completer=ShellCompleter(), complete_while_typing=False)
+    output.say(f"Enter a command, or SQL ending with ; (engine: {shell.engine}). Type help for more. Tab completes.")
     text = ""
-    # A Ctrl-C that comes when a statement has just ended.
+    # Handle a Ctrl-C that arrives just after a statement ends.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     while True:
         try:
@@ -247,9 +244,9 @@ def converse(shell: Shell) -> int:
                 text += session.prompt(MORE if text else PROMPT) + "\n"
             except EOFError:
                 return 0
-            # What is pasted may be several lines, and statements, at once.
-            while text and (found := first_statement(text, shell.verbs, shell.engine)) is not None:
-                _, statement, text = found
+            # Pasted text may contain several lines and statements.
+            while text and (parts := first_statement(text, shell.verbs, shell.engine)) is not None:
+                _, statement, text = parts
                 if statement and shell.run(statement) is None:
                     return 0
         except KeyboardInterrupt:
@@ -257,10 +254,10 @@ def converse(shell: Shell) -> int:
 
 
 def history_file() -> Path:
-    """Where what was typed is kept."""
+    """Return the path of the shell history file."""
     return cache_folder() / "shell_history"
 
 
 def is_terminal() -> bool:
-    """Whether someone types."""
+    """Return whether stdin is a terminal."""
     return sys.stdin.isatty()

@@ -1,4 +1,4 @@
-"""``lakelog snapshot …``, ``restore``, ``maintain``, ``clean`` and ``erase``: states of the latest table named and restored; tables kept small."""
+"""The ``snapshot``, ``restore``, ``maintain``, ``clean`` and ``erase`` commands."""
 
 from __future__ import annotations
 
@@ -10,15 +10,17 @@ from lakelog.errors import InvalidRequest
 from lakelog.model.snapshot_id import check_name, keep_ms
 from lakelog.terminal import output, told
 from lakelog.terminal.context import Call, Engine, Form, Limit, Name, verb
+from lakelog.terminal.help import CommandGroup
+from lakelog.text import format_count, format_size
 
 if TYPE_CHECKING:
     from lakelog.reader_results import Exported
 
 snapshots = typer.Typer(
-    help="Take, list, describe, compare, delete snapshots.", no_args_is_help=True, rich_markup_mode=None
+    help="Create, inspect, export, import and delete snapshots.", no_args_is_help=True, rich_markup_mode=None
 )
 
-Topics = Annotated[str | None, typer.Argument(metavar="[TOPIC]", help="The topic.")]
+Topics = Annotated[str | None, typer.Argument(metavar="[TOPIC]", help="Topic name.")]
 Which = Annotated[str, typer.Argument(metavar="NAME", help="The snapshot's name or id, or latest or earliest.")]
 POINT = "A snapshot's name or id, a silver version, a time, or now."
 
@@ -27,48 +29,51 @@ POINT = "A snapshot's name or id, a silver version, a time, or now."
 def create(
     call: Call,
     topic: Topics = None,
-    name: Annotated[str | None, typer.Option(help="Its name; without one, retention may remove it.")] = None,
+    name: Annotated[str | None, typer.Option(help="Snapshot name. Retention may remove unnamed snapshots.")] = None,
     keep: Annotated[
-        str | None, typer.Option(metavar="SPAN", help="How long the name is kept: '90 days', '12 hours', forever.")
+        str | None,
+        typer.Option(metavar="DURATION", help="How long to keep a named snapshot: '90 days', '12 hours' or forever."),
     ] = None,
-    note: Annotated[str | None, typer.Option(help="A text for people.")] = None,
-    at: Annotated[str | None, typer.Option(metavar="VERSION|TIME", help="That earlier state, without a merge.")] = None,
-    all: Annotated[bool, typer.Option("--all", help="Of every topic, under one name.")] = False,
+    note: Annotated[str | None, typer.Option(help="A comment to store with the snapshot.")] = None,
+    at: Annotated[
+        str | None, typer.Option(metavar="VERSION|TIME", help="Snapshot this earlier state, without merging.")
+    ] = None,
+    all: Annotated[bool, typer.Option("--all", help="Snapshot every topic under the same name.")] = False,
 ) -> None:
-    """Merge, and make the merged state a snapshot."""
+    """Merge, then take a snapshot of the latest table."""
     if all == (topic is not None):
-        raise InvalidRequest("Name one topic, or give --all.")
+        raise InvalidRequest("Specify either one topic or --all.")
     if all and (name is None or at is not None):
-        raise InvalidRequest("--all takes a --name, and no --at: each topic counts its own versions.")
+        raise InvalidRequest("--all requires --name and cannot be combined with --at: each topic has its own versions.")
     keep_ms(keep)
     if name is not None:
         check_name(name)
     lake = call.lake([topic] if topic else (), writing=True)
     with output.working("taking a snapshot"):
         if topic is None:
-            taken = lake.snapshot(str(name), keep=keep, note=note)
+            results = lake.snapshot(str(name), keep=keep, note=note)
         else:
-            taken = [lake.topic(topic).snapshot(name, keep=keep, note=note, at=at)]
+            results = [lake.topic(topic).snapshot(name, keep=keep, note=note, at=at)]
     if call.json:
-        return output.document({"snapshots": [one.to_dict() for one in taken]} if all else taken[0].to_dict())
-    for one in taken:
-        told.snapshot_taken(one)
+        return output.document({"snapshots": [result.to_dict() for result in results]} if all else results[0].to_dict())
+    for result in results:
+        told.snapshot_taken(result)
     return None
 
 
 @verb(snapshots, "list", example="lakelog snapshot list orders")
 def list_snapshots(call: Call, topic: Topics = None, engine: Engine = "auto") -> None:
-    """List the snapshots of a topic, or of all."""
+    """List the snapshots of one topic or of all topics."""
     lake = call.reading([topic] if topic else (), engine)
-    found = lake.topic(topic).snapshots() if topic else lake.snapshots()
+    results = lake.topic(topic).snapshots() if topic else lake.snapshots()
     if call.json:
-        return output.document({"snapshots": [one.to_dict() for one in found]})
-    return told.snapshots(found)
+        return output.document({"snapshots": [result.to_dict() for result in results]})
+    return told.snapshots(results)
 
 
 @verb(snapshots, example="lakelog snapshot describe orders before-migration")
 def describe(call: Call, topic: Name, name: Which, engine: Engine = "auto") -> None:
-    """Show one snapshot: what it contains, which form it has, until when it can be restored."""
+    """Show a snapshot's offsets, storage and expiry."""
     call.answer(call.reading([topic], engine).topic(topic).describe_snapshot(name), told.snapshot)
 
 
@@ -81,7 +86,7 @@ def diff(
     format: Form = "table",
     limit: Limit = None,
 ) -> None:
-    """Show the keys that were added, changed or removed between two points, with both values."""
+    """Show the keys added, changed or removed between two points."""
     from lakelog.terminal import rows
 
     output.check_form(format)
@@ -95,31 +100,34 @@ def delete(
     call: Call,
     topic: Name,
     name: Which,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Tell what would be deleted, and delete nothing.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be deleted.")] = False,
 ) -> None:
-    """Delete a snapshot; asks first. The topic stays as it is."""
+    """Delete a snapshot, after confirmation.
+
+    The topic's data does not change.
+    """
     target: Any = call.lake([topic], writing=not dry_run).topic(topic)
-    # That one, whichever is the latest, or has its name or id, when the question is answered.
-    found = target.describe_snapshot(name)
-    planned = target.delete_snapshot(found, dry_run=True)
+    # Pin the snapshot: its name, its id or "latest" may refer to another one by the time the user confirms.
+    snapshot = target.describe_snapshot(name)
+    result = target.delete_snapshot(snapshot, dry_run=True)
     if not dry_run:
-        if planned.warning is not None and not call.yes:
-            output.say(f"{topic}: {planned.warning}.")
-        call.confirm(f"Delete the snapshot {planned.name or planned.id} of {topic}")
-        planned = target.delete_snapshot(found)
-    call.answer(planned, told.snapshot_deleted)
+        if result.warning is not None and not call.yes:
+            output.say(f"{topic}: {result.warning}.")
+        call.confirm(f"Delete the snapshot {result.name or result.id} of {topic}")
+        result = target.delete_snapshot(snapshot)
+    call.answer(result, told.snapshot_deleted)
 
 
 @verb(snapshots, example="lakelog snapshot export orders ./orders-export")
 def export(
     call: Call,
     topic: Name,
-    directory: Annotated[str, typer.Argument(metavar="DIRECTORY", help="A new or empty one.")],
+    directory: Annotated[str, typer.Argument(metavar="DIRECTORY", help="A new or empty directory.")],
     snapshot: Annotated[
-        str | None, typer.Option("--snapshot", metavar="NAME", help="The snapshot; else the latest table as it is.")
+        str | None, typer.Option("--snapshot", metavar="NAME", help="Snapshot to export. Default: the current state.")
     ] = None,
 ) -> None:
-    """Write a topic at a snapshot, with the log from its end, to Parquet files with checksums."""
+    """Export a snapshot and the log after it to checksummed Parquet."""
     source = call.lake([topic]).topic(topic)
     with output.working(f"{topic}: exporting"):
         result = source.export(directory, snapshot)
@@ -127,21 +135,25 @@ def export(
 
 
 def _exported(result: Exported) -> None:
-    held = f"{output.count(result.rows, 'row')} of the latest table at {result.snapshot}, {output.count(result.records, 'record')} after it"
     output.line(
-        f"{result.topic}: exported {held} to {result.directory} ({output.count(result.files, 'file')}, {output.count(result.octets, 'octet')})"
+        f"{result.topic}: exported {format_count(result.rows, 'row')} of the latest table at {result.snapshot} and"
+        f" {format_count(result.records, 'later record')} to {result.directory}"
+        f" ({format_count(result.files, 'file')}, {format_size(result.octets)})"
     )
 
 
 @verb(snapshots, "import", example="lakelog snapshot import ./orders-export --name orders_again")
 def import_topic(
     call: Call,
-    directory: Annotated[str, typer.Argument(metavar="DIRECTORY", help="An export.")],
+    directory: Annotated[str, typer.Argument(metavar="DIRECTORY", help="A directory written by snapshot export.")],
     name: Annotated[
-        str | None, typer.Option("--name", metavar="TOPIC", help="The new topic's name; else the original's.")
+        str | None, typer.Option("--name", metavar="TOPIC", help="Name of the new topic. Default: the original name.")
     ] = None,
 ) -> None:
-    """Make a topic of an export, under this root: offsets, epochs, rows and settings as they were."""
+    """Create a topic from an export.
+
+    Offsets, epochs, rows and settings are preserved.
+    """
     from lakelog.reader_results import Imported
 
     with output.working("importing"):
@@ -157,19 +169,20 @@ def restore(
         str, typer.Option("--to", metavar="POINT", help="A snapshot's name or id, a silver version, or a time.")
     ] = "",
     log: Annotated[
-        str, typer.Option(metavar="truncate|keep", help="What lies beyond leaves the log, or is replayed.")
+        str, typer.Option(metavar="truncate|keep", help="What to do with log records after the restore point.")
     ] = "truncate",
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Tell what would be done, and do nothing.")] = False,
-    all: Annotated[bool, typer.Option("--all", help="Every topic that has a snapshot of this name.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would change.")] = False,
+    all: Annotated[bool, typer.Option("--all", help="Restore every topic that has a snapshot with this name.")] = False,
 ) -> None:
-    """Bring the latest table back to a snapshot; asks first.
+    """Restore a topic to a snapshot, version or time.
 
-    truncate: what lies beyond leaves the log and is kept in quarantine. keep: the next merge replays the log.
+    Asks for confirmation. With --log truncate, later records move from the log to quarantine. With --log keep, they
+    stay in the log and the next merge replays them.
     """
     if all == (topic is not None):
-        raise InvalidRequest("Name one topic, or give --all.")
+        raise InvalidRequest("Specify either one topic or --all.")
     if not to:
-        raise InvalidRequest("Restore to what? Give --to and a snapshot's name, a silver version, or a time.")
+        raise InvalidRequest("No restore point was given. Pass --to with a snapshot name, a silver version, or a time.")
     if log not in ("truncate", "keep"):
         raise InvalidRequest(f"--log {log}: must be one of truncate, keep.")
     lake = call.lake([topic] if topic else (), writing=not dry_run)
@@ -185,46 +198,51 @@ def restore(
     if dry_run or not call.yes:
         planned = run(to, dry=True)
         if dry_run and call.json:
-            return output.document({"restored": [one.to_dict() for one in planned]} if all else planned[0].to_dict())
-        for one in planned:
-            told.restored(one, line=output.line if dry_run else output.say)
+            return output.document(
+                {"restored": [result.to_dict() for result in planned]} if all else planned[0].to_dict()
+            )
+        for result in planned:
+            told.restored(result, line=output.line if dry_run else output.say)
         if dry_run:
             return None
         if topic is not None and to.lower() in ("latest", "earliest"):
-            # That one, whichever is the latest by then.
+            # Pin the previewed snapshot: "latest" may change while the user decides.
             to = planned[0].id
         call.confirm(f"Restore {topic or f'every topic of {lake.root}'} to {to}")
-    done = run(to, dry=False)
+    results = run(to, dry=False)
     if call.json:
-        return output.document({"restored": [one.to_dict() for one in done]} if all else done[0].to_dict())
-    for one in done:
-        told.restored(one)
+        return output.document({"restored": [result.to_dict() for result in results]} if all else results[0].to_dict())
+    for result in results:
+        told.restored(result)
     return None
 
 
 def maintain(
-    call: Call, topic: Annotated[list[str], typer.Argument(metavar="TOPIC", help="The topics, one after the other.")]
+    call: Call, topic: Annotated[list[str], typer.Argument(metavar="TOPIC", help="Topic names, processed in order.")]
 ) -> None:
-    """Write small files together, remove snapshots whose time is over, and old files; never past a kept snapshot."""
+    """Compact small files, expire snapshots and vacuum tables.
+
+    Files that a retained snapshot needs are never removed.
+    """
     lake = call.lake(topic[:1], writing=True)
-    done = []
-    for one in topic:
-        with output.working(f"{one}: maintaining"):
-            done.append(lake.topic(one).maintain())
+    results = []
+    for item in topic:
+        with output.working(f"{item}: maintaining"):
+            results.append(lake.topic(item).maintain())
         if not call.json:
-            told.maintained(done[-1])
+            told.maintained(results[-1])
     if call.json:
-        output.document(done[0].to_dict() if len(done) == 1 else {"maintained": [one.to_dict() for one in done]})
+        output.document(
+            results[0].to_dict() if len(results) == 1 else {"maintained": [item.to_dict() for item in results]}
+        )
 
 
 def clean(
     call: Call,
-    topic: Annotated[list[str], typer.Argument(metavar="TOPIC", help="The topics, one after the other.")],
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Tell what would go from which segment; write nothing.")
-    ] = False,
+    topic: Annotated[list[str], typer.Argument(metavar="TOPIC", help="Topic names, processed in order.")],
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be removed from each segment.")] = False,
     force: Annotated[
-        bool, typer.Option("--force", help="Whatever the dirty ratio; young segments stay all the same.")
+        bool, typer.Option("--force", help="Ignore the dirty ratio. min.compaction.lag.ms still applies.")
     ] = False,
     roll: Annotated[
         bool, typer.Option("--roll", help="Close the active segments first, so that they are cleaned too.")
@@ -235,58 +253,69 @@ def clean(
             "--max-bytes",
             metavar="N",
             min=1,
-            help="Octets of dirty segments to clean at most, the dirtiest partitions first.",
+            help="Maximum bytes of dirty segments to clean, dirtiest partitions first.",
         ),
     ] = None,
 ) -> None:
-    """Merge, then remove from the log what nobody needs: superseded records, expired tombstones, old segments."""
+    """Compact the log and apply retention.
+
+    Merges first, then removes superseded records, expired tombstones and segments past retention.
+    """
     if dry_run and roll:
-        raise InvalidRequest("--dry-run writes nothing, and --roll closes segments: give one of them.")
+        raise InvalidRequest("--dry-run cannot be combined with --roll, which writes to the log. Use one of them.")
     lake = call.lake(topic[:1], writing=not dry_run)
-    done: list[Any] = []
-    for one in topic:
-        with output.working(f"{one}: {'planning' if dry_run else 'cleaning'}"):
-            opened = lake.topic(one)
+    results: list[Any] = []
+    for item in topic:
+        with output.working(f"{item}: {'planning' if dry_run else 'cleaning'}"):
+            opened = lake.topic(item)
             if roll:
                 opened.roll()
-            done.append(opened.clean(dry_run=dry_run, force=force, max_bytes=max_bytes, roll_idle=True))
+            results.append(opened.clean(dry_run=dry_run, force=force, max_bytes=max_bytes, roll_idle=True))
         if not call.json:
-            told.cleaned(done[-1])
+            told.cleaned(results[-1])
     if call.json:
-        output.document(done[0].to_dict() if len(done) == 1 else {"cleaned": [one.to_dict() for one in done]})
-    stopped = next((one.failure for one in done if one.failure is not None), None)
-    if stopped is not None:
-        raise typer.Exit(stopped.exit_code)
+        output.document(
+            results[0].to_dict() if len(results) == 1 else {"cleaned": [item.to_dict() for item in results]}
+        )
+    failure = next((item.failure for item in results if item.failure is not None), None)
+    if failure is not None:
+        raise typer.Exit(failure.exit_code)
 
 
 def erase(
     call: Call,
-    topic: Annotated[str, typer.Argument(metavar="TOPIC", help="Its name.")],
-    key: Annotated[str, typer.Argument(metavar="KEY", help="The key, as text or as NDJSON has it.")],
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Tell where the key is; change nothing.")] = False,
+    topic: Name,
+    key: Annotated[str, typer.Argument(metavar="KEY", help="The key. Use JSON for keys that are not strings.")],
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show where the key is stored, without erasing it.")
+    ] = False,
 ) -> None:
-    """Remove a key for good, from log, latest table, quarantine, snapshots, exports; asks first. Again: what still holds it."""
+    """Permanently erase a key and its history.
+
+    Asks for confirmation, then removes the key from the log, the latest table, quarantine, snapshots and exports.
+    Run it again to see where copies of the key remain.
+    """
     from lakelog.terminal.input import key_of
 
     target = call.lake([topic], writing=not dry_run).topic(topic)
-    wanted = key_of(key, target)
+    parsed_key = key_of(key, target)
     if dry_run or not call.yes:
         with output.working(f"{topic}: looking for the key"):
-            planned = target.erase(wanted, dry_run=True)
+            planned = target.erase(parsed_key, dry_run=True)
         if dry_run:
             return call.answer(planned, told.erased)
         if any(planned.removed.values()) or planned.snapshots:
             told.erased(planned, line=output.say)
-            call.confirm(f"Erase this key from {topic} for good")
+            call.confirm(f"Permanently erase this key from {topic}")
     with output.working(f"{topic}: erasing"):
-        done = target.erase(wanted)
-    return call.answer(done, told.erased)
+        result = target.erase(parsed_key)
+    return call.answer(result, told.erased)
 
 
 def register(app: typer.Typer) -> None:
-    """Add the commands of this file to the command line."""
+    """Add this module's commands to the CLI."""
     verb(app, example="lakelog restore orders --to before-migration --yes")(restore)
     verb(app, example="lakelog maintain orders")(maintain)
     verb(app, example="lakelog clean orders --dry-run\n  lakelog clean orders --roll")(clean)
     verb(app, example="lakelog erase orders 1017 --dry-run\n  lakelog erase orders 1017 --yes")(erase)
-    app.add_typer(snapshots, name="snapshot")
+    app.add_typer(snapshots, name="snapshot", cls=CommandGroup)

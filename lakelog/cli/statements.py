@@ -1,4 +1,4 @@
-"""What is typed into a shell, cut into statements: a verb's is its line; SQL ends with a semicolon outside of texts, quoted names and comments."""
+"""Split shell input into statements. A command is one line; SQL ends at a semicolon outside quotes and comments."""
 
 from __future__ import annotations
 
@@ -9,14 +9,15 @@ from lakelog.model.queries import BEGINNINGS, QUERIES, first_word, without_comme
 
 LEAVING = ("exit", "quit", r"\q")
 COMMANDS = (*LEAVING, "help", "?", "engine")
-# How much an EXPLAIN tells, in the dialects there are.
+# The EXPLAIN modes of Spark and DuckDB.
 HOW = ("EXTENDED", "FORMATTED", "CODEGEN", "COST", "ANALYZE")
-# A line of options that every verb has, and a word.
+# A line that starts with common CLI options, followed by a word.
 OPTIONS = re.compile(
-    r"\s*(?=(?P<option>--\w+))(?:(?:--(?:json|yes|debug)|--(?:root|config)(?:=|[ \t]+)\S+)[ \t]+)+(?P<verb>[\w-]+)(?![\w-])[^\n]*(?:\n|\Z)"
+    r"\s*(?=(?P<option>--\w+))(?:(?:--(?:json|yes|debug)|--(?:root|config)(?:=|[ \t]+)\S+)[ \t]+)+"
+    r"(?P<verb>[\w-]+)(?![\w-])[^\n]*(?:\n|\Z)"
 )
 COMMENT = r"--[^\n]*|/\*.*?\*/"
-# What a semicolon in does not end a statement, in each dialect: texts, quoted names, comments.
+# String literals, quoted identifiers and comments, by dialect. A semicolon inside them does not end a statement.
 WHOLE = {
     "duckdb": re.compile(
         rf"(?<!\w)[eE]'(?:[^'\\]|\\.|'')*'|'(?:[^']|'')*'|\"(?:[^\"]|\"\")*\"|`[^`]*`|(?<!\w)\$(?P<tag>[A-Za-z_]*)\$.*?\$(?P=tag)\$|{COMMENT}",
@@ -27,17 +28,14 @@ WHOLE = {
         re.DOTALL,
     ),
 }
-# What begins such a thing; where one is left, the thing goes on in the next line.
+# Their opening delimiters. An unmatched one means that the statement continues on the next line.
 OPEN = {"duckdb": re.compile(r"['\"`]|/\*|(?<!\w)\$[A-Za-z_]*\$"), "spark": re.compile(r"['\"`]|/\*")}
 
 Verbs = Mapping[str, Sequence[str]]
 
 
 def unknown_word(text: str, verbs: Verbs) -> str | None:
-    """The first word of a text that begins with neither a verb, nor a word of the shell, nor a query.
-
-    None where it begins with one of them, or where only comments are there so far.
-    """
+    """Return the first word unless it starts a command or a query. Return None if there are only comments so far."""
     rest = without_comments_before(text).lstrip("; \t\n")
     if not rest or rest.startswith("/*"):
         return None
@@ -46,7 +44,7 @@ def unknown_word(text: str, verbs: Verbs) -> str | None:
 
 
 def is_verb(text: str, verbs: Verbs) -> bool:
-    """Whether a line is a verb's: it begins with one; but EXPLAIN before a query is SQL's."""
+    """Return whether a line is a CLI command. EXPLAIN followed by a query is SQL."""
     words = text.split()
     if words[0].lower() != "explain":
         return words[0].lower() in verbs
@@ -54,22 +52,22 @@ def is_verb(text: str, verbs: Verbs) -> bool:
 
 
 def options_first(text: str, verbs: Verbs) -> re.Match[str] | None:
-    """A first line on which options of the command line stand before a verb: for SQL it were a comment, and surely is none.
+    """Match a first line that has CLI options before a command, which SQL would silently treat as a comment.
 
-    The groups: the first option, the verb.
+    The match has the groups ``option`` (the first option) and ``verb`` (the command).
     """
-    found = OPTIONS.match(text)
-    return found if found is not None and found["verb"].lower() in verbs else None
+    match = OPTIONS.match(text)
+    return match if match is not None and match["verb"].lower() in verbs else None
 
 
 def first_statement(text: str, verbs: Verbs, engine: str) -> tuple[str, str, str] | None:
-    """What is before the first statement of a text (blanks, comments), that statement, and what follows; None where it goes on in the next line.
+    """Split text into leading whitespace and comments, the first statement, and the rest.
 
-    A text without a statement is all before it.
+    Return None if the statement is incomplete. Text without a statement is returned entirely in the first part.
     """
-    asked = re.match(r"\s*(--help|-h)[ \t;]*\n", text) or options_first(text, verbs)
-    if asked:
-        return "", asked[0], text[asked.end() :]
+    option_line = re.match(r"\s*(--help|-h)[ \t;]*\n", text) or options_first(text, verbs)
+    if option_line:
+        return "", option_line[0], text[option_line.end() :]
     body = text
     while (shorter := without_comments_before(body).lstrip("; \t\r\n")) != body:
         body = shorter
@@ -82,30 +80,28 @@ def first_statement(text: str, verbs: Verbs, engine: str) -> tuple[str, str, str
     words = line.rstrip(";").split()
     if words[0].lower() in COMMANDS or is_verb(line, verbs) or unknown_word(body, verbs) is not None:
         return before, line, body[len(line) :]
-    hidden = WHOLE[engine].sub(lambda found: (" " if found[0].startswith(("--", "/*")) else "x") * len(found[0]), body)
-    end = hidden.find(";")
-    if end < 0 or OPEN[engine].search(hidden, 0, end):
+    masked = WHOLE[engine].sub(lambda match: (" " if match[0].startswith(("--", "/*")) else "x") * len(match[0]), body)
+    end = masked.find(";")
+    if end < 0 or OPEN[engine].search(masked, 0, end):
         return None
     return before, body[: end + 1], body[end + 1 :]
 
 
 def statements(lines: Iterable[str], verbs: Verbs, engine: Callable[[], str]) -> Iterator[tuple[int, str]]:
-    """The statements of a script, one after the other, each with the number of its first line; the last one needs no semicolon.
-
-    Blanks and comments alone are none.
+    """Yield each statement of a script with the number of its first line. The last one needs no semicolon.
 
     Args:
-        lines: of the script.
-        verbs: the verbs of the command line.
-        engine: who answers queries, duckdb or spark; asked before each statement, for one may have changed it.
+        lines: The script.
+        verbs: The CLI commands.
+        engine: Returns the current SQL engine. It is called before each statement, because a script can change it.
     """
     text, number = "", 1
-    for place, one in enumerate(lines):
-        # Editors on Windows begin a file so.
-        one = one.removeprefix("\ufeff") if place == 0 else one
-        text += one if one.endswith("\n") else f"{one}\n"
-        while text and (found := first_statement(text, verbs, engine())) is not None:
-            before, statement, text = found
+    for index, line in enumerate(lines):
+        # Windows editors write a byte order mark.
+        line = line.removeprefix("\ufeff") if index == 0 else line
+        text += line if line.endswith("\n") else f"{line}\n"
+        while text and (parts := first_statement(text, verbs, engine())) is not None:
+            before, statement, text = parts
             number += before.count("\n")
             if statement:
                 yield number, statement

@@ -1,4 +1,4 @@
-"""How a job is called, and how it ends: `run` gives an exit code, `main` returns or raises."""
+"""Job entry points: `run` returns an exit code, `main` returns or raises."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ from lakelog.errors import LakelogError
 from lakelog.job.parameters import HelpShown, parse
 from lakelog.job.verbs import Outcome, failed, perform
 from lakelog.running.interrupt import Interrupted, Signals
+from lakelog.text import command_line_hints
 
 
 class JobFailed(Exception):
-    """A job did not do what it was asked: ``error`` is the name of what went wrong, ``exit_code`` its code, as in `lakelog.errors`."""
+    """A failed job. ``error`` and ``exit_code`` are the error's name and code, as defined in `lakelog.errors`."""
 
     def __init__(self, error: str, exit_code: int, message: str) -> None:
         super().__init__(error, exit_code, message)
@@ -24,35 +25,38 @@ class JobFailed(Exception):
 
 
 def run(verb: str, arguments: Sequence[str] | None = None) -> int:
-    """Run a verb for a scheduler that reads exit codes (``jobs/*.py``): prints one line of JSON.
+    """Run a job for a scheduler that reads exit codes (``jobs/*.py``), and print one line of JSON.
 
     Args:
-        verb: one of `parameters.VERBS`.
-        arguments: its parameters; None takes those of the process.
+        verb: The job to run, one of `parameters.VERBS`.
+        arguments: The job's parameters. Defaults to the process arguments.
+
+    Returns:
+        The exit code.
     """
-    given = [verb, *(sys.argv[1:] if arguments is None else arguments)]
+    command = [verb, *(sys.argv[1:] if arguments is None else arguments)]
     if verb != "run":
-        return _reported(given).exit_code
-    signals, ended = Signals(), list[Outcome]()
+        return _reported(command).exit_code
+    signals, outcomes = Signals(), list[Outcome]()
     with signals.guarding():
-        ended.append(_reported(given, signals))
-    if not ended:
-        # The signal came before the run had begun.
+        outcomes.append(_reported(command, signals))
+    if not outcomes:
+        # The signal arrived before the run started.
         sys.stdout.write(json.dumps({"error": Interrupted.name}) + "\n")
         return 128 + signals.received if signals.received else LakelogError.exit_code
-    return ended[0].exit_code
+    return outcomes[0].exit_code
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    """``lakelog-job VERB …``, for a scheduler that calls a function within a process of its own, such as Databricks with IPython.
+    """Run ``lakelog-job`` for a scheduler that calls a function in its own process, as Databricks does.
 
-    Prints one line of JSON. Never ends the process, sets no hook, and takes the session that is there.
+    Prints one line of JSON. Uses the existing Spark session, installs no hooks and never exits the process.
 
     Args:
-        arguments: the verb and its parameters; None takes those of the process.
+        arguments: The job's name and parameters. Defaults to the process arguments.
 
     Raises:
-        JobFailed: the verb failed, or was refused; the message carries the error's name and exit code.
+        JobFailed: The job failed or was rejected. The message includes the error's name and exit code.
     """
     try:
         outcome = _reported(sys.argv[1:] if arguments is None else arguments)
@@ -64,7 +68,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
 def _reported(arguments: Sequence[str], signals: Signals | None = None) -> Outcome:
     try:
-        outcome = perform(parse(arguments), signals)
+        with command_line_hints():
+            outcome = perform(parse(arguments), signals)
     except HelpShown:
         return Outcome("")
     except LakelogError as error:

@@ -1,4 +1,4 @@
-"""What every command of the CLI takes, before the command's name or after it, and what it gets from that: the lake, and how to answer."""
+"""Options shared by all commands, the context a command runs in, and the decorator that registers it."""
 
 from __future__ import annotations
 
@@ -26,45 +26,53 @@ if TYPE_CHECKING:
     from lakelog.terminal.settings import Settings
 
 Root = Annotated[
-    str | None, typer.Option("--root", help="The lake: a path with a /, or a catalog schema. [env LAKELOG_ROOT]")
+    str | None, typer.Option("--root", help="Lake root: a path containing a /, or a catalog schema. [env LAKELOG_ROOT]")
 ]
 Config = Annotated[
     str | None,
-    typer.Option("--config", metavar="FILE", help="A lakelog.toml; else the nearest up. [env LAKELOG_CONFIG]"),
+    typer.Option(
+        "--config",
+        metavar="FILE",
+        help="Configuration file. Default: the nearest lakelog.toml in this directory or above. [env LAKELOG_CONFIG]",
+    ),
 ]
-Json = Annotated[bool, typer.Option("--json", help="Answer with one JSON object on stdout.")]
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask before destroying something.")]
+Json = Annotated[bool, typer.Option("--json", help="Print the result as one JSON object on stdout.")]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmation of destructive operations.")]
 Debug = Annotated[bool, typer.Option("--debug", help="Show the traceback of an error.")]
 Engine = Annotated[
     str,
-    typer.Option(metavar="auto|native|spark", help="Who reads: native is without Java; auto takes it where it can."),
+    typer.Option(metavar="auto|native|spark", help="Read engine. native needs no Java; auto uses it when possible."),
 ]
-Name = Annotated[str, typer.Argument(metavar="TOPIC", help="The topic.")]
-Limit = Annotated[int | None, typer.Option("--limit", "-n", min=0, help="At most so many rows.")]
-Form = Annotated[str, typer.Option("--format", metavar="table|json|csv", help="json is an object a line.")]
+Name = Annotated[str, typer.Argument(metavar="TOPIC", help="Topic name.")]
+Limit = Annotated[int | None, typer.Option("--limit", "-n", min=0, help="Maximum number of rows.")]
+Form = Annotated[
+    str, typer.Option("--format", metavar="table|json|csv", help="Output format. json prints one object per line.")
+]
 Delimiter = Annotated[
     str | None,
     typer.Option(
-        metavar="SIGN",
-        help="Of CSV, for example ';' or '\\t' (tab); else a comma.",
+        metavar="CHAR",
+        help="CSV delimiter, for example ';' or '\\t' (tab). Default: comma.",
         callback=lambda text: "\t" if text == "\\t" else text,
     ),
 ]
-Encoding = Annotated[str | None, typer.Option(metavar="NAME", help="Of CSV, for example cp1252 or utf-16; else utf-8.")]
+Encoding = Annotated[
+    str | None, typer.Option(metavar="NAME", help="CSV encoding, for example cp1252 or utf-16. Default: utf-8.")
+]
 COMMON: dict[str, Any] = {"root": Root, "config": Config, "json": Json, "yes": Yes, "debug": Debug}
-# What begins a comment of SQL and is no option: a name, alone or with its value.
+# Matches a leading SQL comment, but not an option (--name or --name=value) or a bare --.
 COMMENTED = re.compile(r"--(?![A-Za-z][\w-]*(?:=|\Z)|\Z)")
 DEFAULTS: dict[str, Any] = {"root": None, "config": None, "json": False, "yes": False, "debug": False}
 
 
 def said(**options: str | None) -> dict[str, Any]:
-    """The options that the command line says, be it what is so by default."""
+    """Return the options that the user specified, even those set to their default value."""
     return {name: text for name, text in options.items() if text is not None}
 
 
 @dataclass(frozen=True)
 class Call:
-    """One call of the CLI: its common options, wherever they stood."""
+    """The context of one command: its common options, given before or after its name, and its signal state."""
 
     root: str | None = None
     config: str | None = None
@@ -74,7 +82,7 @@ class Call:
     signals: Signals = field(default_factory=Signals)
 
     def settings(self) -> Settings:
-        """Command line, environment and lakelog.toml, in this order."""
+        """Load the settings. The command line overrides the environment, which overrides lakelog.toml."""
         from lakelog.terminal.settings import load
 
         return load(root=self.root, config=self.config)
@@ -87,7 +95,7 @@ class Call:
         writing: bool = False,
         sources: Sequence[Source] = (),
     ) -> Lake:
-        """The lake, on a Spark session; what can be told to be wrong without Spark is told before it starts (`root.require`)."""
+        """Open the lake on a Spark session. Checks that need no Spark run first, so that mistakes fail fast."""
         from lakelog.terminal import root
 
         settings = self.settings().reading(sources)
@@ -96,13 +104,13 @@ class Call:
             lake = settings.open_lake()
         self.signals.started(lake.spark)
         if creating or writing:
-            why = unarbitrated(lake.root, lambda name: setting(lake.spark, name))
-            if why:
-                output.say(f"Warning: {why}")
+            warning = unarbitrated(lake.root, lambda name: setting(lake.spark, name))
+            if warning:
+                output.say(f"Warning: {warning}")
         return lake
 
     def reading(self, topics: Sequence[str] = (), engine: str = "auto") -> Lake:
-        """The lake for a verb that only reads: without Spark where the engine says so, or may, and the root allows it (`root.chosen_engine`)."""
+        """Open the lake for reading, without Spark if ``engine`` and the root allow it."""
         from lakelog.terminal import root
 
         settings = self.settings()
@@ -113,110 +121,111 @@ class Call:
         return settings.open_native()
 
     def answer(self, result: Result, text: Callable[[Any], None]) -> None:
-        """A result as one JSON object, or as text."""
+        """Print a result as JSON if ``--json`` was given, otherwise with the ``text`` printer."""
         if self.json:
             output.line(result.to_json())
         else:
             text(result)
 
     def require_input_free(self, files: Sequence[str]) -> None:
-        """Refuse standard input as a file in a statement of a shell: it is the shell's.
-
-        Raises:
-            InvalidRequest: naming the remedy.
-        """
+        """Raise `InvalidRequest` if a command inside the shell names stdin, which the shell itself is reading."""
         if "-" in files and not self.signals.ends_session:
-            raise InvalidRequest("Standard input is the shell's: name a file.")
+            raise InvalidRequest("Commands in the shell cannot read standard input (-). Specify a file.")
 
     @property
     def asks(self) -> bool:
-        """Whether `confirm` will ask somebody, who wants to see first what would be done."""
+        """Whether `confirm` will prompt the user, who should see a preview first."""
         return not self.yes and sys.stdin.isatty()
 
-    def confirm(self, what: str) -> None:
-        """Ask before something is destroyed.
+    def confirm(self, action: str) -> None:
+        """Ask the user to confirm a destructive operation.
 
         Raises:
-            InvalidRequest: the answer is no, or there is no terminal to ask at and no --yes.
+            InvalidRequest: The user declined, or stdin is not a terminal and ``--yes`` was not given.
         """
         if self.yes:
             return
         if not sys.stdin.isatty():
             raise InvalidRequest(
-                f"{what}: there is no terminal to ask at. Nothing was done. Give --yes if you mean it."
+                f"{action}: cannot ask for confirmation without a terminal. Nothing was written. Pass --yes to confirm."
             )
-        if not typer.confirm(f"{what}?", err=True):
-            raise InvalidRequest(f"{what}: you said no. Nothing was done.")
+        if not typer.confirm(f"{action}?", err=True):
+            raise InvalidRequest(f"{action}: cancelled. Nothing was written.")
 
 
 def _of_spark(error: Exception, topic: object) -> LakelogError | None:
-    """What an error of Spark's stands for that came past the verb, such as of rows that were still to be read; None where it is none."""
+    """Translate a Spark error raised outside the API, such as while printing rows. Return None for other errors."""
     if not type(error).__module__.startswith(("pyspark", "py4j")):
         return None
     from lakelog.delta.errors import translated
 
-    named = topic if isinstance(topic, str) else None
-    found = translated(error, named or "The lake")
-    return found and in_cli(found, named)
+    name = topic if isinstance(topic, str) else None
+    translation = translated(error, name or "The lake")
+    return translation and in_cli(translation, name)
 
 
 class OfText(TyperCommand):
-    """A command with a text of SQL: one that begins with a comment (``-- …``) is no option."""
+    """A command that takes SQL text, which may start with a ``--`` comment."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """As a command does, with the text behind its options."""
-        found = next((place for place, one in enumerate(args) if one == "--" or COMMENTED.match(one)), len(args))
-        if args[found:] and args[found] != "--":
-            args = [*args[:found], *args[found + 1 :], "--", args[found]]
+        """Move SQL that looks like an option behind a ``--`` separator, then parse as usual."""
+        position = next(
+            (index for index, argument in enumerate(args) if argument == "--" or COMMENTED.match(argument)), len(args)
+        )
+        if args[position:] and args[position] != "--":
+            args = [*args[:position], *args[position + 1 :], "--", args[position]]
         return super().parse_args(ctx, args)
 
 
 def verb(
     app: typer.Typer, name: str | None = None, *, example: str, kind: type[TyperCommand] | None = None
 ) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """Make a function a command of ``app``: its first argument is the `Call`, the others are the command's own, then come the common ones.
+    """Register the decorated function as a command of ``app``.
 
-    ``example`` is shown by its help, and run by a test: the first topic is orders, the file orders.ndjson.
+    The function takes a `Call`, followed by the command's own parameters. The common options are added for it.
+    If the command has its own ``--config NAME=VALUE``, then ``--config FILE`` must precede the command name.
 
-    A command that takes ``--config NAME=VALUE`` itself has no ``--config FILE``; there the file is named before the command.
+    ``example`` appears in the help. A test runs it against the topic ``orders`` and the file ``orders.ndjson``.
     """
 
     def register(function: Callable[..., None]) -> Callable[..., None]:
         own = list(inspect.signature(function, eval_str=True).parameters.values())[1:]
-        taken = {one.name for one in own}
-        common = {option: kind for option, kind in COMMON.items() if not (option == "config" and "setting" in taken)}
+        own_names = {parameter.name for parameter in own}
+        common = {
+            option: kind for option, kind in COMMON.items() if not (option == "config" and "setting" in own_names)
+        }
         keyword = inspect.Parameter.KEYWORD_ONLY
-        parameters = [one.replace(kind=keyword) for one in own]
+        parameters = [parameter.replace(kind=keyword) for parameter in own]
         parameters += [
             inspect.Parameter(option, keyword, default=DEFAULTS[option], annotation=kind)
             for option, kind in common.items()
         ]
         parameters.append(inspect.Parameter("context", keyword, annotation=typer.Context))
 
-        def command(*, context: typer.Context, **given: Any) -> None:
+        def command(*, context: typer.Context, **arguments: Any) -> None:
             before: Call = context.find_root().obj or Call()
-            after = {option: given.pop(option) for option in common}
-            both = {option: after.get(option) or getattr(before, option) for option in COMMON}
-            call = Call(**both, signals=before.signals)
+            after = {option: arguments.pop(option) for option in common}
+            options = {option: after.get(option) or getattr(before, option) for option in COMMON}
+            call = Call(**options, signals=before.signals)
             try:
                 try:
-                    function(call, **given)
+                    function(call, **arguments)
                 except NotReady as error:
-                    # What only Spark can read, Spark reads.
-                    if error.name != UNSUPPORTED_FEATURE or given.get("engine") != "auto":
+                    # Fall back to Spark for table features that delta-rs does not support.
+                    if error.name != UNSUPPORTED_FEATURE or arguments.get("engine") != "auto":
                         raise
-                    function(call, **{**given, "engine": "spark"})
+                    function(call, **{**arguments, "engine": "spark"})
             except LakelogError as error:
-                topic = given.get("topic")
+                topic = arguments.get("topic")
                 raise in_cli(error, topic if isinstance(topic, str) else None) from error.__cause__
             except Exception as error:
-                ours = _of_spark(error, given.get("topic"))
-                if ours is None:
+                translation = _of_spark(error, arguments.get("topic"))
+                if translation is None:
                     raise
-                raise ours from error
+                raise translation from error
 
         command.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
-        command.__annotations__ = {one.name: one.annotation for one in parameters}
+        command.__annotations__ = {parameter.name: parameter.annotation for parameter in parameters}
         command.__name__, command.__doc__ = function.__name__, function.__doc__
         app.command(name, cls=kind, epilog=f"\b\nExample:\n  {example}")(command)
         return function

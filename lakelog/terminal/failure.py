@@ -1,4 +1,4 @@
-"""What ended a command, as the error that is printed."""
+"""Convert whatever ended a command into a `LakelogError`."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ import typer
 from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.running.interrupt import Interrupted
 
-# Typer's own errors of usage; their home has moved between its releases, their family has not.
+# The base class of Typer's usage errors. Its module differs between Typer releases, so look it up by name.
 UsageError: type[Exception] = next(kind for kind in typer.BadParameter.__mro__ if kind.__name__ == "ClickException")
 
 
 def failure(caught: BaseException | None, received: int | None) -> LakelogError:
-    """What ended a command as an error with a name and an exit code.
+    """Return an error with a name and an exit code for whatever ended a command.
 
     Args:
-        caught: what was raised, if anything was.
-        received: the signal that ended it, if one did; what was raised then came of it.
+        caught: The exception that was raised, if any.
+        received: The signal that was received, if any. It takes precedence, because it caused the exception.
     """
     if received is not None:
         return Interrupted(received)
@@ -31,8 +31,8 @@ def failure(caught: BaseException | None, received: int | None) -> LakelogError:
     return LakelogError(f"{type(caught).__name__}: {_first_lines(str(caught))}", name="UNEXPECTED")
 
 
-def _first_lines(told: str) -> str:
-    """What an error that nobody expected says, without the stack of Java; --debug shows all of it."""
-    lines = [line.strip() for line in told.splitlines() if line.strip() and not line.startswith(("\tat ", "\t..."))]
+def _first_lines(message: str) -> str:
+    """Shorten the message of an unexpected error and drop its Java stack trace."""
+    lines = [line.strip() for line in message.splitlines() if line.strip() and not line.startswith(("\tat ", "\t..."))]
     text = " ".join(lines[:2])
-    return text if len(text) <= 500 else f"{text[:500]} … (--debug shows all of it)"
+    return text if len(text) <= 500 else f"{text[:500]} … (use --debug for the full error)"

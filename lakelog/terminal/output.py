@@ -1,4 +1,4 @@
-"""How answers look: data on stdout (a table for people, JSON or CSV for programs), talk on stderr."""
+"""Console output: data goes to stdout (as a table, JSON or CSV), messages go to stderr."""
 
 from __future__ import annotations
 
@@ -15,25 +15,26 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.model.config import did_you_mean
+from lakelog.text import format_count
 
 if TYPE_CHECKING:
     from lakelog.results import Appended, Loaded, Merged, Repaired, TopicDeleted, TopicDescription, Upgraded, Verified
 
 FORMATS = ("table", "json", "csv")
-# What is described fits a page where it is no terminal's.
+# Table widths when stdout is not a terminal: for descriptions, and for data.
 WIDTH, WIDEST = 100, 4000
-# What each column of such a table has at least.
+# The minimum column width in a table of limited width.
 LEAST = 10
 
 
 def check_form(form: str) -> None:
-    """Refuse a format that is none."""
+    """Raise `InvalidRequest` if the output format is unknown."""
     if form not in FORMATS:
         raise InvalidRequest(f"--format {form}: must be one of {', '.join(FORMATS)}.{did_you_mean(form, FORMATS)}")
 
 
 def say(text: str) -> None:
-    """One line of talk, on stderr; where that takes none, the command goes on, and ends with its own code."""
+    """Print a line to stderr. A write error is ignored, so that the command keeps its own exit code."""
     try:
         sys.stderr.write(text + "\n")
         sys.stderr.flush()
@@ -42,22 +43,22 @@ def say(text: str) -> None:
 
 
 def say_error(name: str, message: object) -> None:
-    """An error as the command line tells it: one line, on stderr."""
+    """Print an error to stderr on one line."""
     say(f"Error ({name}): {' '.join(str(message).split())}")
 
 
 def failed(error: LakelogError, *, as_json: bool) -> None:
-    """What a command, or a line of a shell, failed of: one line on stderr; ``as_json``: and one JSON object on stdout."""
+    """Print the error that ended a command to stderr and, with ``as_json``, to stdout as a JSON object."""
     say_error(error.name, error)
     if as_json:
         document(error.to_dict())
 
 
 def line(text: str) -> None:
-    """One line of data, on stdout.
+    """Print a line of data to stdout.
 
     Raises:
-        LakelogError: stdout takes no more, such as a file on a full disk (OUTPUT_NOT_WRITTEN, exit 1: what was to be written is written).
+        LakelogError: The disk is full (OUTPUT_NOT_WRITTEN, exit code 1). Changes to the lake remain in effect.
     """
     try:
         sys.stdout.write(text + "\n")
@@ -66,7 +67,7 @@ def line(text: str) -> None:
 
 
 def flush() -> None:
-    """Give stdout what was said; else as `line`."""
+    """Flush stdout. Raises the same errors as `line`."""
     try:
         sys.stdout.flush()
     except OSError as error:
@@ -74,19 +75,19 @@ def flush() -> None:
 
 
 def _untaken(error: OSError) -> Exception:
-    """What becomes of an answer that stdout does not take: an error with a name, where the disk under it is full."""
+    """Translate a full disk under stdout into OUTPUT_NOT_WRITTEN. Return other errors unchanged."""
     if error.errno not in (errno.ENOSPC, errno.EDQUOT):
         return error
-    # What is still in its buffer would be tried again at the end of the process.
+    # Python would otherwise try to flush the buffer again at exit.
     sys.stdout = open(os.devnull, "w")
     return LakelogError(
-        f"The answer could not be written to standard output: {error.strerror}. What the command did until then is done.",
+        f"Cannot write to standard output: {error.strerror}. Any changes the command made remain in effect.",
         name="OUTPUT_NOT_WRITTEN",
     )
 
 
 def document(content: Mapping[str, Any]) -> None:
-    """One JSON object, on stdout; in ASCII where stdout does not take all its signs, such as those of a file's name that is no text."""
+    """Print a JSON object to stdout. Use ASCII escapes if stdout cannot encode it (a non-UTF-8 file name, say)."""
     try:
         line(json.dumps(content, default=str, ensure_ascii=False))
     except UnicodeEncodeError:
@@ -94,14 +95,14 @@ def document(content: Mapping[str, Any]) -> None:
 
 
 @contextlib.contextmanager
-def working(doing: str) -> Iterator[None]:
-    """A spinner on a terminal while something long runs; nothing elsewhere."""
+def working(description: str) -> Iterator[None]:
+    """Show a spinner while the block runs, if stderr is a terminal."""
     if not sys.stderr.isatty():
         yield
         return
     from rich.console import Console
 
-    with Console(stderr=True).status(doing):
+    with Console(stderr=True).status(description):
         yield
 
 
@@ -109,40 +110,42 @@ def working(doing: str) -> Iterator[None]:
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, width: int = WIDEST) -> None:
-    """A table for people: as wide as the terminal; elsewhere as needed, up to ``width``."""
+    """Print a table that fits the terminal, or is at most ``width`` wide if stdout is not a terminal."""
     from rich import box
     from rich.cells import cell_len
     from rich.console import Console
     from rich.table import Table
     from rich.text import Text
 
-    listed = [list(row) for row in rows]
-    seen = sys.stdout.isatty()
-    page = io.TextIOWrapper(
+    values = [list(row) for row in rows]
+    is_terminal = sys.stdout.isatty()
+    buffer = io.TextIOWrapper(
         io.BytesIO(), encoding=sys.stdout.encoding or "utf-8", errors=sys.stdout.errors, newline="\n"
     )
-    console = Console(file=page, force_terminal=seen, width=None if seen else width, highlight=False)
-    shown = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False)
-    left = console.width - LEAST * len(columns) if width < WIDEST else 0
+    console = Console(file=buffer, force_terminal=is_terminal, width=None if is_terminal else width, highlight=False)
+    grid = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False)
+    spare_width = console.width - LEAST * len(columns) if width < WIDEST else 0
     for index, name in enumerate(columns):
-        # Where a width is given, the last columns are those that give way; none is cut off.
+        # When the width is limited, the last columns wrap first. No value is truncated.
         needed = (
-            max(cell_len(cell(one)) for one in (name, *(row[index] for row in listed))) + 2 - LEAST if left > 0 else 0
+            max(cell_len(cell(entry)) for entry in (name, *(row[index] for row in values))) + 2 - LEAST
+            if spare_width > 0
+            else 0
         )
-        rigid = index < len(columns) - 1 and 0 < left >= needed
-        left -= needed if rigid else 0
-        numbers = bool(listed) and all(isinstance(row[index], (int, float, Decimal, type(None))) for row in listed)
-        shown.add_column(Text(name), justify="right" if numbers else "left", overflow="fold", no_wrap=rigid)
-    for row in listed:
-        shown.add_row(*[Text(cell(value)) for value in row])
-    console.print(shown)
-    page.seek(0)
-    for text in page.read().splitlines():
+        no_wrap = index < len(columns) - 1 and 0 < spare_width >= needed
+        spare_width -= needed if no_wrap else 0
+        numeric = bool(values) and all(isinstance(row[index], (int, float, Decimal, type(None))) for row in values)
+        grid.add_column(Text(name), justify="right" if numeric else "left", overflow="fold", no_wrap=no_wrap)
+    for row in values:
+        grid.add_row(*[Text(cell(value)) for value in row])
+    console.print(grid)
+    buffer.seek(0)
+    for text in buffer.read().splitlines():
         line(text.rstrip())
 
 
 def cell(value: Any) -> str:
-    """A value in a table: NULL for none, compact JSON for nested ones, control characters escaped."""
+    """Format a table cell: NULL for None, JSON for nested values, and escapes for control characters."""
     if value is None:
         return "NULL"
     if isinstance(value, bool):
@@ -152,147 +155,168 @@ def cell(value: Any) -> str:
     if isinstance(value, (dict, list)):
         value = json.dumps(value, default=str, ensure_ascii=False)
     text = str(value)
-    return text if text.isprintable() else "".join(sign if sign.isprintable() else ascii(sign)[1:-1] for sign in text)
+    return text if text.isprintable() else "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
 
 
 # ---- results as text ----
 
 
 def appended(result: Appended) -> None:
-    """One line about an append."""
-    did = "had appended" if result.repeated else "appended"
-    line(f"{result.topic}: {did} {count(result.records, 'record')}{spans(result.offsets)}")
-    if result.quarantined:
-        say(f"{count(result.quarantined, 'record')} put aside: lakelog quarantine list {result.topic}")
-    for rule, failing in result.warnings.items():
-        say(f"Warning: {rule} is broken by {count(failing, 'record')}")
+    """Print the result of an append."""
+    action = "already appended" if result.repeated else "appended"
+    line(f"{result.topic}: {action} {format_count(result.records, 'record')}{spans(result.offsets)}")
+    print_quarantined(result.topic, result.quarantined)
+    _print_rule_warnings(result.warnings)
     if result.repeated:
-        say(f"The token {result.token} is known: nothing was written, this is the first answer.")
+        say(f"Token {result.token} was already committed, so this is the original result. Nothing was written.")
     if result.expected_offsets_checked is False:
         say("Expected offsets were not checked: check.expected.offsets is false.")
 
 
+def print_quarantined(topic: str, records: int) -> None:
+    """Print how many records were quarantined, if any, and how to list them."""
+    if records:
+        say(f"{format_count(records, 'record')} quarantined. See `lakelog quarantine list {topic}`.")
+
+
+def _print_rule_warnings(failures: Mapping[str, int]) -> None:
+    for rule, records in failures.items():
+        say(f"Warning: {format_count(records, 'record')} failed rule {rule}")
+
+
 def loaded(result: Loaded) -> None:
-    """One line about a bulk load."""
-    found = f", {result.found} of them from an earlier start" if result.found else ""
+    """Print the result of a bulk load."""
+    resumed = f", {result.found} of them from an earlier attempt" if result.found else ""
     line(
-        f"{result.topic}: loaded {count(result.records, 'record')} in {count(result.chunks, 'chunk')}{found}{spans(result.offsets)}"
+        f"{result.topic}: loaded {format_count(result.records, 'record')} in {format_count(result.chunks, 'chunk')}"
+        f"{resumed}{spans(result.offsets)}"
     )
-    for rule, failing in result.warnings.items():
-        say(f"Warning: {rule} is broken by {count(failing, 'record')}")
+    _print_rule_warnings(result.warnings)
 
 
 def spans(offsets: Mapping[int, tuple[int, int]]) -> str:
-    """Where records stand, by partition: from the first offset to the end, which is the next one to be given."""
-    told = [f"[{first}, {end}) of partition {index}" for index, (first, end) in sorted(offsets.items()) if end > first]
-    return f": offsets {', '.join(told)}" if told else ""
+    """Format the half-open offset range of each partition as the suffix of a line."""
+    ranges = [
+        f"[{first}, {end}) of partition {index}" for index, (first, end) in sorted(offsets.items()) if end > first
+    ]
+    return f": offsets {', '.join(ranges)}" if ranges else ""
 
 
 def verified(result: Verified) -> None:
-    """What a verification found, a line a problem."""
-    looked = f"{count(result.records, 'record')}, {count(result.keys, 'key')}, {count(result.commits, 'commit')}"
-    well = "all is well" if result.unproved is None else "the log is sound, the latest table was NOT checked"
-    line(f"{result.topic}: {well if result.ok else count(len(result.problems), 'problem')} ({looked})")
+    """Print the result of a verification, with one line per problem."""
+    checked = f"{format_count(result.records, 'record')}, {format_count(result.keys, 'key')}, {format_count(result.commits, 'commit')}"
+    success = "no problems found" if result.unproved is None else "the log is valid, the latest table was NOT checked"
+    line(f"{result.topic}: {success if result.ok else format_count(len(result.problems), 'problem')} ({checked})")
     for problem in result.problems:
         line(f"  {problem}")
-    for one in result.differences:
-        told = "none" if one["found"] is None else one["found"]
-        wanted = "none" if one["expected"] is None else one["expected"]
+    for row in result.differences:
+        actual = "none" if row["found"] is None else row["found"]
+        expected = "none" if row["expected"] is None else row["expected"]
         line(
-            f"    partition {one['partition']}, key {cell(one['key'])}: {one['difference']}: offset {wanted} expected, {told} found"
+            f"    partition {row['partition']}, key {cell(row['key'])}: {row['difference']}:"
+            f" offset {expected} expected, {actual} found"
         )
     if result.unproved is not None:
         say(f"{result.topic}: {result.unproved}: lakelog snapshot create {result.topic}")
     elif result.share < 1:
         say(f"{result.share:.2%} of the keys were recomputed.")
     if result.base is not None:
-        say(f"The log does not hold all records: {result.base} stood for those below its end.")
+        say(f"The log no longer contains every record, so verification started from {result.base}.")
 
 
 def repaired(result: Repaired) -> None:
-    """What a repair found and did."""
+    """Print the problems a repair found and the actions it took."""
     if not result.problems:
-        line(f"{result.topic}: {'nothing to repair was found' if result.done else 'all is well'}, nothing was changed")
-        for sentence in result.done:
-            line(f"  {sentence}")
+        line(f"{result.topic}: {'nothing to repair' if result.done else 'no problems found'}, nothing was changed")
+        for action in result.done:
+            line(f"  {action}")
         return None
-    line(f"{result.topic}: found {count(len(result.problems), 'problem')}")
+    line(f"{result.topic}: found {format_count(len(result.problems), 'problem')}")
     for problem in result.problems:
         line(f"  {problem}")
     line(f"{result.topic}: repaired (epoch {result.epoch}, the latest table is at version {result.version})")
-    for sentence in result.done:
-        line(f"  {sentence}")
+    for action in result.done:
+        line(f"  {action}")
     return None
 
 
 def upgraded(result: Upgraded) -> None:
-    """What an upgrade did, a line each."""
+    """Print each step of an upgrade."""
     if not result.done:
-        return line(f"{result.root}: has format {result.format} already")
-    for sentence in result.done:
-        line(sentence)
+        return line(f"{result.root}: already at format {result.format}")
+    for action in result.done:
+        line(action)
     return None
 
 
 def merged(result: Merged) -> None:
-    """One line about a merge, and one a record that was late after a delete; counts of zero are left out, but for inserted, updated and deleted."""
+    """Print the counts of a merge, and examples of records that arrived late after a delete."""
     if result.version is None:
         return line(f"{result.topic}: nothing to merge")
-    always = f"{result.inserted} inserted, {result.updated} updated, {result.deleted} deleted"
-    rest = ("late", "late_after_delete", "duplicates", "invalid_versions", "ignored_deletes", "unkeyed", "remaining")
-    told = [f"{getattr(result, name)} {name.replace('_', ' ')}" for name in rest if getattr(result, name)]
-    told += [f"snapshot {result.snapshot}"] * bool(result.snapshot)
-    line(
-        f"{result.topic}: merged {count(result.records, 'record')} into version {result.version}: "
-        + ", ".join([always, *told])
+    main_counts = f"{result.inserted} inserted, {result.updated} updated, {result.deleted} deleted"
+    optional = (
+        "late",
+        "late_after_delete",
+        "duplicates",
+        "invalid_versions",
+        "ignored_deletes",
+        "unkeyed",
+        "remaining",
     )
-    for one in result.late_after_delete_examples:
-        place = f"partition {one['partition']}, offset {one['offset']}, key {cell(one['key'])}"
-        line(f"  late after delete: {place}: lost to the delete at offset {one['lost_to']}")
+    extras = [f"{getattr(result, name)} {name.replace('_', ' ')}" for name in optional if getattr(result, name)]
+    extras += [f"snapshot {result.snapshot}"] * bool(result.snapshot)
+    line(
+        f"{result.topic}: merged {format_count(result.records, 'record')} into version {result.version}: "
+        + ", ".join([main_counts, *extras])
+    )
+    for example in result.late_after_delete_examples:
+        location = f"partition {example['partition']}, offset {example['offset']}, key {cell(example['key'])}"
+        line(f"  late after delete: {location}: superseded by the delete at offset {example['lost_to']}")
     if result.snapshot_error is not None:
-        say(f"Warning: the snapshot that was due was not taken: {result.snapshot_error['message']}")
+        say(f"Warning: the automatic snapshot failed: {result.snapshot_error['message']}")
     return None
 
 
 def created(result: TopicDescription) -> None:
-    """One line about a new topic, and its warnings on stderr."""
-    shape = f"key {result.key}, value {result.value}, {count(result.partitions, 'partition')}, rule {result.rule}"
+    """Print a summary of a new topic, and its warnings."""
+    shape = (
+        f"key {result.key}, value {result.value}, {format_count(result.partitions, 'partition')}, rule {result.rule}"
+    )
     line(f"created topic {result.topic}: {shape}")
     warned(result)
 
 
 def deleted(result: TopicDeleted) -> None:
-    """One line about a topic that went, or would go, and its tables."""
-    line(
-        f"{'would delete' if result.dry_run else 'deleted'} topic {result.topic}: {', '.join(result.tables) or 'no table was left'}"
-    )
+    """Print the topic and the tables that were deleted, or would be."""
+    action = "would delete" if result.dry_run else "deleted"
+    line(f"{action} topic {result.topic}: {', '.join(result.tables) or 'no tables remained'}")
 
 
 def warned(result: TopicDescription) -> None:
-    """Settings that are legal and surely not meant, on stderr."""
-    for sentence in result.warnings.values():
-        say(f"Warning: {sentence}")
+    """Warn about settings that are valid but probably unintended."""
+    for warning in result.warnings.values():
+        say(f"Warning: {warning}")
 
 
 def described(result: TopicDescription) -> None:
-    """A topic's identity, then its settings with value and origin."""
-    facts = ("topic", "uuid", "key", "value", "partitions", "rule", "bronze", "silver")
-    for name in facts:
-        told = textwrap.wrap(str(getattr(result, name)), WIDTH - 12, break_on_hyphens=False)
-        line("\n".join(f"{'' if index else name:<12}{text}" for index, text in enumerate(told)))
+    """Print a topic's properties and settings."""
+    fields = ("topic", "uuid", "key", "value", "partitions", "rule", "bronze", "silver")
+    for name in fields:
+        wrapped = textwrap.wrap(str(getattr(result, name)), WIDTH - 12, break_on_hyphens=False)
+        line("\n".join(f"{'' if index else name:<12}{text}" for index, text in enumerate(wrapped)))
     line("")
     settings(result.config)
     warned(result)
 
 
 def settings(entries: Iterable[Mapping[str, Any]]) -> None:
-    """Settings with value, origin and meaning."""
-    rows = [[one["name"], cell(one["value"]), one["origin"], one["says"]] for one in entries]
+    """Print a table of settings with their values, origins and descriptions."""
+    rows = [[entry["name"], cell(entry["value"]), entry["origin"], entry["says"]] for entry in entries]
     table(["setting", "value", "origin", "meaning"], rows, width=WIDTH)
 
 
 def age(ms: int | None) -> str:
-    """A duration for people."""
+    """Format a duration, rounded down to one unit: ``90 s``, ``5 min``, ``3 d``."""
     if ms is None:
         return "-"
     for size, unit in ((86_400_000, "d"), (3_600_000, "h"), (60_000, "min")):
@@ -301,6 +325,4 @@ def age(ms: int | None) -> str:
     return f"{max(ms, 0) // 1000} s"
 
 
-def count(number: int, noun: str) -> str:
-    """``1 record``, ``2 records``."""
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+count = format_count

@@ -1,4 +1,4 @@
-"""What a long command is doing, on a terminal: a line with a bar, of the records that are done or else of Spark's tasks. Nothing elsewhere."""
+"""A progress bar for long commands, shown only on a terminal."""
 
 from __future__ import annotations
 
@@ -19,13 +19,15 @@ EVERY = 0.25
 
 
 @contextlib.contextmanager
-def watching(doing: str, spark: SparkSession, *, of: str = "records") -> Iterator[Tell]:
-    """Show what is done of what while something runs; where records are told (the function this gives), they take the place of tasks.
+def watching(description: str, spark: SparkSession, *, of: str = "records") -> Iterator[Tell]:
+    """Show a progress bar while the block runs, and yield a ``(done, total)`` callback that updates it.
+
+    The bar counts Spark tasks until the callback is first called.
 
     Args:
-        doing: what runs.
-        spark: the session that does it.
-        of: what is told.
+        description: The label of the bar.
+        spark: The session whose tasks are counted.
+        of: The unit that the callback counts.
     """
     if not sys.stderr.isatty():
         yield lambda done, total: None
@@ -37,30 +39,32 @@ def watching(doing: str, spark: SparkSession, *, of: str = "records") -> Iterato
         SpinnerColumn(),
         TextColumn("{task.description}"),
         BarColumn(bar_width=24),
-        TextColumn("{task.fields[told]}"),
+        TextColumn("{task.fields[counts]}"),
         TimeElapsedColumn(),
     ]
-    with Progress(*columns, console=Console(stderr=True), transient=True) as shown:
-        line = shown.add_task(doing, total=None, told="")
-        ended, counted, one = threading.Event(), threading.Event(), threading.Lock()
+    with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
+        task = progress.add_task(description, total=None, counts="")
+        ended, counted, lock = threading.Event(), threading.Event(), threading.Lock()
 
-        def tell(done: int, total: int) -> None:
-            with one:
+        def report(done: int, total: int) -> None:
+            with lock:
                 counted.set()
-                shown.update(line, completed=done, total=total, told=f"{done:,} of {total:,} {of}")
+                progress.update(task, completed=done, total=total, counts=f"{done:,} of {total:,} {of}")
 
         def watch() -> None:
             while not ended.wait(EVERY):
                 tasks = None if counted.is_set() else running_tasks(spark)
-                with one:
-                    # What is told while Spark was asked stays.
+                with lock:
+                    # The callback may have run while Spark was being polled; keep its counts.
                     if tasks is not None and not counted.is_set():
-                        shown.update(line, completed=tasks[0], total=tasks[1], told=f"{tasks[0]} of {tasks[1]} tasks")
+                        progress.update(
+                            task, completed=tasks[0], total=tasks[1], counts=f"{tasks[0]} of {tasks[1]} tasks"
+                        )
 
         watcher = threading.Thread(target=watch, daemon=True)
         watcher.start()
         try:
-            yield tell
+            yield report
         finally:
             ended.set()
             watcher.join(2)

@@ -1,5 +1,4 @@
-"""The root of a lake as far as it can be looked at without Spark: what is certainly wrong there is told before Spark starts; who reads it:
-Spark, or this process without a JVM (native/)."""
+"""Check a lake root before Spark starts, and choose the engine that reads it."""
 
 from __future__ import annotations
 
@@ -19,12 +18,14 @@ from lakelog.native.stores import why_not
 from lakelog.terminal.settings import Settings
 
 ENGINES = ("auto", "native", "spark")
-NOT_WRITABLE = "Make it writable for the user who runs this, or name another root."
+NOT_WRITABLE = "Make it writable for the current user, or use another root."
 
 
 def problem(settings: Settings, *, spark: bool = True) -> LakelogError | None:
-    """Why nothing can work under the root: its name, a file in its place, and where ``spark`` opens it its catalog, its connector; None where
-    nothing is known."""
+    """Return the error that makes the root unusable, or None.
+
+    Checks its name and that it is not a file. With ``spark``, also checks its catalog or file system connector.
+    """
     root = settings.lake_root()
     try:
         check_root(root)
@@ -37,35 +38,35 @@ def problem(settings: Settings, *, spark: bool = True) -> LakelogError | None:
         return NotReady(f"{root}: {missing}")
     folder = local(settings)
     if folder is not None and os.path.exists(folder) and not os.path.isdir(folder):
-        return InvalidRequest(f"{root} is a file. The root of a lake is a folder: name another one.", name="NOT_A_LAKE")
+        return InvalidRequest(f"{root} is a file. The lake root must be a directory.", name="NOT_A_LAKE")
     return None
 
 
 def require(
     settings: Settings, topics: Sequence[str] = (), *, creating: bool = False, writing: bool = False, spark: bool = True
 ) -> None:
-    """Refuse what cannot work, by a look at the files of this machine.
+    """Fail early on problems that are visible in the local file system.
 
     Args:
-        settings: they say where the lake is.
-        topics: those that must be there.
-        creating: the root may become a lake.
-        writing: tables are going to be changed.
-        spark: Spark is to open the lake, and not this process.
+        settings: The settings that locate the lake.
+        topics: Topics that must exist.
+        creating: Whether the command may create the lake.
+        writing: Whether the command changes tables.
+        spark: Whether Spark will open the lake.
 
     Raises:
-        LakelogError: what `problem` gives; the root is no lake; a topic is not there; what is to be written is read-only.
+        LakelogError: The root is unusable or not a lake, a topic is missing, or a directory to write is read-only.
     """
-    found = problem(settings, spark=spark)
-    if found is not None:
-        raise found
+    error = problem(settings, spark=spark)
+    if error is not None:
+        raise error
     root, folder = settings.lake_root(), local(settings)
     if folder is None:
         return
     if creating or writing:
-        refused = read_only(folder)
-        if refused:
-            raise NotReady(f"{root}: {refused}")
+        reason = read_only(folder)
+        if reason:
+            raise NotReady(f"{root}: {reason}")
     if not is_lake(folder):
         if creating:
             return
@@ -76,68 +77,67 @@ def require(
             existing = sorted(there(folder))
             hint = f"{did_you_mean(name, existing)} Topics: {', '.join(existing) or 'none'}."
             raise TopicNotFound(f"There is no topic {name} in {root}.{hint}", existing=existing)
-        refused = read_only(folder / name / "silver" / "_delta_log") if writing else ""
-        if refused:
-            raise NotReady(f"{name}: {refused}")
+        reason = read_only(folder / name / "silver" / "_delta_log") if writing else ""
+        if reason:
+            raise NotReady(f"{name}: {reason}")
 
 
 def local(settings: Settings) -> Path | None:
-    """The folder of the root on this machine; None for one elsewhere, or a catalog schema."""
+    """Return the root's local directory, or None for a remote path or a catalog schema."""
     root = settings.lake_root()
     path = local_path(root) if "/" in root else None
     if path is None or not path.startswith("/"):
         return None
-    # A path without a scheme lies in Spark's default file system.
+    # Spark resolves a path without a scheme against its default file system.
     default = settings.spark.get("spark.hadoop.fs.defaultFS", "file:///")
     return Path(path) if path != root or default.startswith("file:") else None
 
 
 def is_lake(folder: Path) -> bool:
-    """Whether a folder holds a lake.
-
-    Raises:
-        NotReady: nobody may look.
-    """
+    """Return whether a directory contains a lake. Raises `NotReady` if it cannot be accessed."""
     return _is_folder(folder / "_lakelog" / "runs" / "_delta_log")
 
 
-def _is_folder(place: Path) -> bool:
+def _is_folder(path: Path) -> bool:
     try:
-        return stat.S_ISDIR(os.stat(place).st_mode)
+        return stat.S_ISDIR(os.stat(path).st_mode)
     except (FileNotFoundError, NotADirectoryError):
         return False
     except OSError as error:
         raise NotReady(
-            f"{place} cannot be looked at ({error.strerror}). Make it readable for the user who runs this, or name another root."
+            f"Cannot access {path} ({error.strerror}). Make it readable for the current user, or use another root."
         ) from error
 
 
 def no_lake(folder: Path) -> str:
-    """Why a folder is no lake, and what to do: it is not there, has lost what makes it one, or another one is meant."""
+    """Explain why a directory is not a lake and how to fix that. The text is meant to follow the root's name."""
     if not os.path.exists(folder):
-        return "is not a lake: there is no such folder. create_topic makes it one."
+        return "is not a lake: the directory does not exist. Run `lakelog topic create` to create a lake there."
     topics = sorted(name for name in there(folder) if _is_topic(folder / name))
     if topics:
-        return f"is not a lake any more: it holds the topic {topics[0]}, but not _lakelog/runs, which lists topics. Put that back from a copy."
-    inside = sorted(one.name for one in _entries(folder) if is_lake(one))
+        return (
+            f"is no longer a lake: it contains the topic {topics[0]}, but _lakelog/runs, which lists the topics, is"
+            " missing. Restore that directory from a backup."
+        )
+    inside = sorted(entry.name for entry in _entries(folder) if is_lake(entry))
     if inside:
-        return f"is not a lake; {inside[0]} in it is one: name {folder / inside[0]}"
+        return f"is not a lake, but its subdirectory {inside[0]} is. Use {folder / inside[0]} as the root."
     if is_lake(folder.parent):
-        return f"is not a lake, but within one: name {folder.parent}"
+        return f"is not a lake, but is inside one. Use {folder.parent} as the root."
     if any(_entries(folder)):
-        return "is not a lake, and not empty. Name the root of a lake, or a new or empty folder."
-    return "is not a lake: it is empty. create_topic makes it one."
+        return "is not a lake and is not empty. Use the root of an existing lake, or a new or empty directory."
+    return "is not a lake: it is empty. Run `lakelog topic create` to create a lake there."
 
 
 def there(folder: Path) -> Iterator[str]:
-    """The topics under a folder."""
+    """Yield the names of the topic directories under a root."""
     for entry in _entries(folder):
         if _is_folder(entry / "bronze" / "_delta_log"):
             yield entry.name
 
 
 def _is_topic(folder: Path) -> bool:
-    """Whether a folder's bronze is a topic's log, by what its first commit says."""
+    """Return whether the first commit of the directory's bronze table marks it as a lakelog table."""
     try:
         return PREFIX in (folder / "bronze" / "_delta_log" / f"{0:020}.json").read_text(errors="replace")
     except OSError:
@@ -145,7 +145,7 @@ def _is_topic(folder: Path) -> bool:
 
 
 def _entries(folder: Path) -> list[Path]:
-    """What lies in a folder; nothing where that cannot be looked at."""
+    """List a directory. Return an empty list if it cannot be read."""
     try:
         return list(folder.iterdir())
     except OSError:
@@ -153,10 +153,9 @@ def _entries(folder: Path) -> list[Path]:
 
 
 def _require_unlisted(settings: Settings, name: str) -> None:
-    """Say of a topic without a log that it is listed, where it is; then it was taken away, or its deletion was cut off.
+    """Raise the more specific `TopicNotFound` of `Lake.topic` if a topic has no log but is still registered.
 
-    Raises:
-        TopicNotFound: as `Lake.topic` does.
+    That happens when the log was removed by hand or the topic's deletion was interrupted.
     """
     if why_not_here(settings):
         return
@@ -169,56 +168,53 @@ def _require_unlisted(settings: Settings, name: str) -> None:
 
 
 def read_only(folder: Path) -> str:
-    """Why nothing can be written in a folder, or where it would be made; empty where something can."""
-    place = next(one for one in (folder, *folder.parents) if one.exists())
+    """Return why a directory (or its nearest existing parent) is not writable, or an empty string if it is."""
+    existing = next(path for path in (folder, *folder.parents) if path.exists())
     try:
-        if os.access(place, os.W_OK | os.X_OK):
-            # A right is not yet a place: some file systems let nobody make a folder.
-            os.rmdir(tempfile.mkdtemp(prefix=".lakelog-", dir=place))
+        if os.access(existing, os.W_OK | os.X_OK):
+            # Permission is not enough: some file systems never allow new directories.
+            os.rmdir(tempfile.mkdtemp(prefix=".lakelog-", dir=existing))
             return ""
-        why = "Permission denied"
+        reason = "Permission denied"
     except OSError as error:
-        why = error.strerror or str(error)
-    return f"nothing can be written in {place} ({why}). {NOT_WRITABLE}"
+        reason = error.strerror or str(error)
+    return f"cannot write to {existing} ({reason}). {NOT_WRITABLE}"
 
 
 def _volatile_catalog(root: str, settings: Settings) -> LakelogError | None:
-    """A catalog that is gone with the process: what is created there is lost, and its files stay."""
+    """Return an error if the root is in an in-memory catalog, which forgets its tables at exit but leaves the files."""
     catalog = root.split(".")[0] if "." in root else "spark_catalog"
     if catalog == "spark_catalog":
         if settings.spark.get("spark.sql.catalogImplementation") == "hive":
             return None
-        wanted = '"spark.sql.catalogImplementation" = "hive" (Hive\'s metastore, or a local one in ./metastore_db)'
+        setting = '"spark.sql.catalogImplementation" = "hive" (a Hive metastore, or a local one in ./metastore_db)'
     else:
         if f"spark.sql.catalog.{catalog}" in settings.spark:
             return None
-        wanted = f'"spark.sql.catalog.{catalog}" = "…" (the class of that catalog)'
+        setting = f'"spark.sql.catalog.{catalog}" = "…" (the catalog\'s implementation class)'
     return InvalidConfig(
-        f"{root} is a catalog schema, and this Spark has no catalog that outlasts the command: what is created there would be lost. For a folder"
-        f" write ./{root}. For a catalog write into lakelog.toml, under [session.config]: {wanted}.",
+        f"{root} is a catalog schema, but Spark has no persistent catalog, so its tables would be lost when the command"
+        f" ends. For a directory, use ./{root}. For a catalog, add this to lakelog.toml under [session.config]:"
+        f" {setting}.",
         root=root,
     )
 
 
 def check_engine(engine: str) -> None:
-    """Refuse an engine that is none.
-
-    Raises:
-        InvalidRequest: naming those there are.
-    """
+    """Raise `InvalidRequest` if the engine is unknown."""
     if engine not in ENGINES:
         raise InvalidRequest(f"--engine {engine}: must be one of {', '.join(ENGINES)}.{did_you_mean(engine, ENGINES)}")
 
 
 def chosen_engine(settings: Settings, engine: str) -> str:
-    """``native`` or ``spark``: what was named, or for ``auto`` native wherever it certainly sees what Spark sees.
+    """Resolve ``--engine`` to ``native`` or ``spark``.
 
-    That is a folder of this machine. An object store is read natively when it is asked for by name: delta-rs has its credentials from the
-    environment, Spark from its settings, and the two may differ.
+    ``auto`` chooses native only for a local directory, where both engines are sure to see the same data. On an object
+    store, delta-rs takes its credentials from the environment and Spark from its settings, and the two may differ.
 
     Raises:
-        InvalidRequest: no such engine; or the root is none.
-        NotReady: native was named, and cannot read this root; it says why.
+        InvalidRequest: The engine or the root is invalid.
+        NotReady: ``native`` was requested but cannot read this root.
     """
     check_engine(engine)
     check_root(settings.lake_root())
@@ -228,25 +224,21 @@ def chosen_engine(settings: Settings, engine: str) -> str:
         return "spark"
     reason = why_not_here(settings)
     if reason and engine == "native":
-        raise NotReady(f"{settings.lake_root()} cannot be read without Spark: {reason}. Ask with --engine spark.")
+        raise NotReady(f"{settings.lake_root()} cannot be read without Spark: {reason}. Use --engine spark.")
     return "spark" if reason else "native"
 
 
 def why_not_here(settings: Settings) -> str:
-    """Why the lake cannot be read without Spark; empty where it can."""
+    """Return why the lake cannot be read without Spark, or an empty string if it can."""
     root = settings.lake_root()
     if "/" in root and local(settings) is None and ":" not in root:
-        return "a path without a scheme lies in Spark's default file system, which the settings say is another"
+        return "the path has no scheme, and Spark's default file system is not the local one"
     return why_not(root)
 
 
-def no_native(engine: str, what: str) -> str:
-    """The engine for what Spark alone does.
-
-    Raises:
-        NotReady: native was named.
-    """
+def no_native(engine: str, feature: str) -> str:
+    """Return the engine for a feature that requires Spark. Raises `NotReady` if ``native`` was requested."""
     check_engine(engine)
     if engine == "native":
-        raise NotReady(f"{what} cannot be answered without Spark. Ask with --engine spark.")
+        raise NotReady(f"Spark is required for {feature}. Use --engine spark.")
     return "spark"

@@ -1,21 +1,25 @@
-"""``lakelog.toml``, the environment and the command line, as one value: where the lake is and how to start Spark for it.
+"""Settings from ``lakelog.toml``, the environment and the command line: the lake root, Spark options and sources.
 
 ::
 
-    root = "./lake"              # a path (relative to this file, with a "/"), or a catalog schema such as spark_catalog.sales
+    root = "./lake"              # a path with a "/" (relative to this file), or a schema such as spark_catalog.sales
 
-    [session]                    # of a local Spark; Databricks and spark-submit bring their own
-    master = "local[*]"          # Spark's master
-    memory = "4g"                # heap of the Java process
+    [session]                    # for local Spark; Databricks and spark-submit provide their own session
+    master = "local[*]"
+    memory = "4g"                # JVM heap size
 
-    [session.config]             # further Spark settings, as they are
+    [session.config]             # passed to Spark unchanged
     "spark.sql.shuffle.partitions" = "8"
 
-    [topics.orders]              # where the records of a topic come from (running/sources.py)
-    sources = ["./in/orders", {directory = "./in/shop", name = "shop", pattern = "*.csv", delimiter = ";"}, {table = "./raw/orders"},
-        {kafka = "orders", bootstrap_servers = "broker:9092", mirror = true, decode = {value = "json"}}]
+    [topics.orders]
+    sources = [
+        "./in/orders",
+        {directory = "./in/shop", name = "shop", pattern = "*.csv", delimiter = ";"},
+        {table = "./raw/orders"},
+        {kafka = "orders", bootstrap_servers = "broker:9092", mirror = true, decode = {value = "json"}},
+    ]
 
-What the command line says goes before the environment (``LAKELOG_ROOT``, ``LAKELOG_CONFIG``), that before the file.
+The command line overrides the environment (``LAKELOG_ROOT``, ``LAKELOG_CONFIG``), which overrides the file.
 """
 
 from __future__ import annotations
@@ -53,9 +57,14 @@ TOPIC_KEYS = ("sources",)
 
 @dataclass(frozen=True)
 class Settings:
-    """Where the lake is (``root``, None when nothing says), how Spark starts, and the sources by topic; ``file`` is the lakelog.toml that was read.
+    """The resolved settings.
 
-    ``kafka``: a source is read that needs Spark's Kafka source.
+    Attributes:
+        root: The lake root, or None if it is not set.
+        spark: Additional Spark configuration.
+        file: The lakelog.toml that was read, if any.
+        sources: The configured sources by topic.
+        kafka: Whether the session needs Spark's Kafka connector.
     """
 
     root: str | None = None
@@ -67,58 +76,53 @@ class Settings:
     kafka: bool = False
 
     def lake_root(self) -> str:
-        """The root of the lake.
-
-        Raises:
-            InvalidRequest: nothing says where the lake is; then give --root.
-        """
+        """Return the lake root. Raises `InvalidRequest` if it is not set."""
         if not self.root:
             raise InvalidRequest(
-                f'Which lake? Give --root PATH, set LAKELOG_ROOT, or write root = "./lake" into a {FILE} here or above.'
+                f'No lake root is set. Pass --root PATH, set LAKELOG_ROOT, or add root = "./lake" to a {FILE} in this'
+                " directory or above."
             )
         return self.root
 
     def reading(self, sources: Sequence[Source]) -> Settings:
-        """The settings for a session that reads some sources."""
-        return replace(self, kafka=self.kafka or any(isinstance(one, KafkaSource) for one in sources))
+        """Return settings for a session that can read the given sources."""
+        return replace(self, kafka=self.kafka or any(isinstance(source, KafkaSource) for source in sources))
 
     def lookup(self, topic: str) -> Lookup:
-        """Where the sources of a topic were looked for."""
+        """Describe where a topic's sources were looked up, for use in error messages."""
         if self.file is None:
             return Lookup(
-                None, f"no {FILE} was found in {Path.cwd()} or above: run where it is, or name it with --config."
+                None, f"no {FILE} was found in {Path.cwd()} or above. Run from its directory, or pass --config."
             )
-        read = (
+        problem = (
             None
             if topic in self.sources
-            else f"{self.file} was read, and has no [topics.{topic}].{did_you_mean(topic, self.sources)}"
+            else f"{self.file} has no [topics.{topic}] section.{did_you_mean(topic, self.sources)}"
         )
-        return Lookup(str(self.file), read)
+        return Lookup(str(self.file), problem)
 
     def unknown_topics(self, lake: Lake) -> list[str]:
-        """What is wrong with tables of topics that the lake does not have, in sentences. Cost: the lake's table is opened where there are any."""
+        """Return a warning for each configured topic that does not exist. Reads the lake table if any is configured."""
         known: list[str] = []
         with contextlib.suppress(LakelogError):
             known = lake.topics() if self.sources else []
         if not known:
-            # Whoever opens a topic there is told.
+            # Opening a topic reports a missing or empty lake.
             return []
-        found = [name for name in self.sources if name not in known]
-        return [f"{self.file}: there is no topic {name} in {self.root}.{did_you_mean(name, known)}" for name in found]
+        missing = [name for name in self.sources if name not in known]
+        return [f"{self.file}: there is no topic {name} in {self.root}.{did_you_mean(name, known)}" for name in missing]
 
     def open_session(self) -> SparkSession:
-        """The session of Databricks or spark-submit where one of them started this process; else the running one, or a local one as the
-        settings say.
-        """
+        """Return the Databricks, spark-submit or active session, or start a local one with these settings."""
         return launched_session() or local_session(
             master=self.master, memory=self.memory, config=self.spark, kafka=self.kafka
         )
 
     def open_lake(self) -> Lake:
-        """The lake, on `open_session`.
+        """Open the lake on the session from `open_session`.
 
         Raises:
-            InvalidRequest: nothing says where the lake is.
+            InvalidRequest: No root is set.
             NotReady: Spark cannot start.
         """
         root = self.lake_root()
@@ -127,15 +131,15 @@ class Settings:
         from lakelog.native.stores import use_settings
 
         session = self.open_session()
-        # The row of a run that a signal ends is written without Spark.
+        # A run that is interrupted by a signal is recorded without Spark.
         use_settings(self.spark, s3_writer=only_spark_writes(session, root))
         return Lake(session, root)
 
     def open_native(self) -> Lake:
-        """The lake without a session: it answers what only reads.
+        """Open the lake read-only, without a Spark session.
 
         Raises:
-            InvalidRequest: nothing says where the lake is, or it cannot be read without Spark.
+            InvalidRequest: No root is set, or it cannot be read without Spark.
         """
         from lakelog.lake.lake import Lake
         from lakelog.native.stores import use_settings
@@ -151,24 +155,24 @@ def load(
     folder: Path | None = None,
     environment: Mapping[str, str] = os.environ,
 ) -> Settings:
-    """Put together what the command line, the environment and lakelog.toml say.
+    """Combine the command line, the environment and lakelog.toml.
 
     Args:
-        root: ``--root``.
-        config: ``--config``: the file to read; None looks for lakelog.toml in ``folder`` and above.
-        folder: where the search begins and what a relative ``--root`` is relative to; None is the current folder.
-        environment: where LAKELOG_ROOT and LAKELOG_CONFIG are looked up.
+        root: The value of ``--root``.
+        config: The value of ``--config``. None searches for lakelog.toml in ``folder`` and its parents.
+        folder: The base for that search and for a relative ``--root``. Defaults to the working directory.
+        environment: The source of LAKELOG_ROOT and LAKELOG_CONFIG.
 
     Raises:
-        InvalidConfig: the file is missing, is not TOML, or has an unknown key or a value of the wrong type.
+        InvalidConfig: The file is missing, is not TOML, or has an unknown key or a value of the wrong type.
     """
-    here = folder or Path.cwd()
-    named = config or environment.get("LAKELOG_CONFIG")
-    file = here / named if named else find(here)
+    base = folder or Path.cwd()
+    config_path = config or environment.get("LAKELOG_CONFIG")
+    file = base / config_path if config_path else find(base)
     content = _read(file) if file else {}
     session = content.get("session", {})
     return Settings(
-        root=stated_root(root, here, environment)
+        root=stated_root(root, base, environment)
         or (absolute_root(content["root"], file.absolute().parent) if file and "root" in content else None),
         master=session.get("master", Settings.master),
         memory=session.get("memory", Settings.memory),
@@ -184,12 +188,12 @@ def load(
 def stated_root(
     root: str | None, folder: str | os.PathLike[str] = "", environment: Mapping[str, str] = os.environ
 ) -> str:
-    """The root as the command line or the environment says it; empty where neither does."""
+    """Return the root from the command line or the environment, or an empty string if neither sets it."""
     return absolute_root(root or environment.get("LAKELOG_ROOT") or "", folder)
 
 
 def find(folder: Path) -> Path | None:
-    """The lakelog.toml of a folder or the nearest one above it."""
+    """Find the nearest lakelog.toml in a directory or its parents."""
     start = folder.absolute()
     return next((parent / FILE for parent in (start, *start.parents) if (parent / FILE).is_file()), None)
 
@@ -200,26 +204,27 @@ def _read(file: Path) -> dict[str, Any]:
     except OSError as error:
         raise InvalidConfig(f"{file} cannot be read: {error.strerror}.", file=str(file)) from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise InvalidConfig(f"{file} is not TOML: {error}.", file=str(file)) from error
+        raise InvalidConfig(f"{file} is not valid TOML: {error}.", file=str(file)) from error
     _check(file, "", content, KEYS, {"root": str, "session": dict, "topics": dict})
     _check(file, "session.", content.get("session", {}), SESSION_KEYS, {"master": str, "memory": str, "config": dict})
     return content
 
 
 def _sources(file: Path, topics: Mapping[str, Any]) -> dict[str, tuple[Source, ...]]:
-    """The sources of each topic; relative paths are relative to the folder in which the file lies, be the file itself a link to another one.
+    """Parse the sources of each topic.
 
-    Links of folders are followed, as they are in the current folder's path: a source has one identity from wherever it is named.
+    Relative paths start at the file's directory, even if the file itself is a symlink. Symlinked directories are
+    resolved, as they are in the working directory's path, so a source has the same identity however it is reached.
     """
-    found = {}
-    for name, said in topics.items():
-        if not isinstance(said, dict):
+    sources = {}
+    for name, section in topics.items():
+        if not isinstance(section, dict):
             raise InvalidConfig(f"{file}: topics.{name} must be a table.", setting=f"topics.{name}", file=str(file))
-        _check(file, f"topics.{name}.", said, TOPIC_KEYS, {"sources": list})
-        found[name] = parsed(
-            said.get("sources", []), where=f"{file}: topics.{name}.sources", folder=file.parent.resolve()
+        _check(file, f"topics.{name}.", section, TOPIC_KEYS, {"sources": list})
+        sources[name] = parsed(
+            section.get("sources", []), where=f"{file}: topics.{name}.sources", folder=file.parent.resolve()
         )
-    return found
+    return sources
 
 
 def _check(
@@ -232,5 +237,5 @@ def _check(
                 f"{file}: there is no setting {prefix}{name}.{hint}", setting=prefix + name, file=str(file)
             )
         if not isinstance(value, types[name]):
-            kind = "a table" if types[name] is dict else "a list" if types[name] is list else "text"
-            raise InvalidConfig(f"{file}: {prefix}{name} must be {kind}.", setting=prefix + name, file=str(file))
+            expected = "a table" if types[name] is dict else "a list" if types[name] is list else "a string"
+            raise InvalidConfig(f"{file}: {prefix}{name} must be {expected}.", setting=prefix + name, file=str(file))

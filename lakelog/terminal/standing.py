@@ -1,4 +1,4 @@
-"""Where topics stand, as text."""
+"""Collect and print the status of topics."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, TopicNotFound
 from lakelog.terminal import output
 from lakelog.terminal.words import in_cli
+from lakelog.text import format_count, format_size
 
 if TYPE_CHECKING:
     from lakelog.lake.lake import Lake
@@ -20,47 +21,44 @@ Answer = TypeVar("Answer")
 
 @dataclass(frozen=True)
 class Unknown:
-    """A topic that cannot say where it stands, and why."""
+    """A topic whose status could not be read, with the error."""
 
     topic: str
     error: LakelogError
 
     def to_dict(self) -> dict[str, Any]:
-        """As an entry among those of `TopicStatus`."""
+        """Return the JSON entry that takes the place of a `TopicStatus`."""
         return {"topic": self.topic, **self.error.to_dict()}
 
 
-def of_each(lake: Lake, named: Sequence[str], ask: Callable[[Topic], Answer], engine: str) -> list[Answer | Unknown]:
-    """What each topic answers, or `Unknown` where it cannot; where none is named, of every topic of the lake.
+def of_each(lake: Lake, names: Sequence[str], read: Callable[[Topic], Answer], engine: str) -> list[Answer | Unknown]:
+    """Call a function on each topic and return the results, with an `Unknown` for each topic that fails.
 
     Args:
-        lake: the lake.
-        named: topics; none for all.
-        ask: a verb.
-        engine: as the command line says it.
+        lake: The lake.
+        names: The topics to read. Empty means all topics.
+        read: The function to call.
+        engine: The value of ``--engine``.
 
     Raises:
-        TopicNotFound: there is no topic of a name that was given.
-        NotReady: Spark is to be asked in place of this process (UNSUPPORTED_FEATURE).
+        TopicNotFound: A topic in ``names`` does not exist.
+        NotReady: The command must be retried with Spark (UNSUPPORTED_FEATURE).
     """
-    found: list[Answer | Unknown] = []
-    for name in named or lake.topics():
+    results: list[Answer | Unknown] = []
+    for name in names or lake.topics():
         try:
-            found.append(ask(lake.topic(name)))
+            results.append(read(lake.topic(name)))
         except LakelogError as error:
-            if (named and isinstance(error, TopicNotFound)) or (error.name == UNSUPPORTED_FEATURE and engine == "auto"):
+            if (names and isinstance(error, TopicNotFound)) or (error.name == UNSUPPORTED_FEATURE and engine == "auto"):
                 raise
-            # Another process may have deleted it meanwhile.
+            # Skip a topic that another process has deleted since it was listed.
             if not isinstance(error, TopicNotFound) or name in lake.topics():
-                found.append(Unknown(name, in_cli(error, name)))
-    return found
+                results.append(Unknown(name, in_cli(error, name)))
+    return results
 
 
 def status(topics: Sequence[TopicStatus | Unknown]) -> None:
-    """A line per topic: counts, the log's ends, what waits for a merge and since when, versions, rule; then what its gates and audits said last.
-
-    On stderr: what is wrong with it.
-    """
+    """Print one table row per topic, then the quality and cleaning details. Problems go to stderr."""
     columns = [
         "topic",
         "records",
@@ -77,58 +75,60 @@ def status(topics: Sequence[TopicStatus | Unknown]) -> None:
     unknown = ["-"] * (len(columns) - 2)
     output.table(
         columns,
-        [_status_row(one) if not isinstance(one, Unknown) else [one.topic, *unknown, one.error.name] for one in topics],
+        [
+            _status_row(topic) if not isinstance(topic, Unknown) else [topic.topic, *unknown, topic.error.name]
+            for topic in topics
+        ],
     )
-    for one in topics:
-        if isinstance(one, Unknown):
-            output.say_error(one.error.name, one.error)
+    for topic in topics:
+        if isinstance(topic, Unknown):
+            output.say_error(topic.error.name, topic.error)
             continue
-        if one.last_verdict is not None:
-            said, good = one.last_verdict, one.good_version
-            version = "" if said["version"] is None else f" (version {said['version']})"
-            known = "no audit has passed yet" if good is None else f"the latest table was last good at version {good}"
+        if topic.last_verdict is not None:
+            verdict, good = topic.last_verdict, topic.good_version
+            version = "" if verdict["version"] is None else f" (version {verdict['version']})"
+            audit = "no audit has passed yet" if good is None else f"the last good version is {good}"
             output.line(
-                f"{one.topic}: the last verdict, at the door {said['door']}{version}, is {said['outcome']}; {known}."
+                f"{topic.topic}: last quality check: {verdict['outcome']} at stage {verdict['door']}{version}; {audit}."
             )
-        if one.cleaning is not None and (
-            one.cleaning.dirty_ratio
-            or one.cleaning.tombstones_due
-            or one.cleaning.past_retention_bytes
-            or one.cleaning.cleaned_age_ms is not None
+        if topic.cleaning is not None and (
+            topic.cleaning.dirty_ratio
+            or topic.cleaning.tombstones_due
+            or topic.cleaning.past_retention_bytes
+            or topic.cleaning.cleaned_age_ms is not None
         ):
-            output.line(f"{one.topic}: {cleaning(one.cleaning)}.")
-        if one.intent is not None:
-            output.say(
-                f"{one.topic}: the operation {one.intent} was begun and is not finished; the next command that writes finishes it."
-            )
+            output.line(f"{topic.topic}: {cleaning(topic.cleaning)}.")
+        if topic.intent is not None:
+            output.say(f"{topic.topic}: the {topic.intent} operation is unfinished. The next write will complete it.")
 
 
-def cleaning(one: CleaningStatus) -> str:
-    """What there is for the cleaner to do, and what it did last."""
-    told = [f"the log holds {output.count(one.log_bytes, 'octet')}", *([one.to_clean] if one.to_clean else [])]
-    told += [f"{output.count(one.tombstones_due, 'tombstone')} due"] * bool(one.tombstones_due)
-    told += [f"overdue for {output.age(one.overdue_ms)}"] * bool(one.overdue_ms)
-    if one.cleaned_age_ms is not None:
-        size = "" if one.bytes_before is None else f": {one.bytes_before:,} -> {one.bytes_after:,} octets"
-        told.append(f"last clean {output.age(one.cleaned_age_ms)} ago{size}")
-    return ", ".join(told)
+def cleaning(state: CleaningStatus) -> str:
+    """Describe the cleaner's pending work and its last run."""
+    parts = [f"log size {format_size(state.log_bytes)}", *([state.to_clean] if state.to_clean else [])]
+    parts += [f"{format_count(state.tombstones_due, 'tombstone')} due"] * bool(state.tombstones_due)
+    parts += [f"overdue for {output.age(state.overdue_ms)}"] * bool(state.overdue_ms)
+    if state.cleaned_age_ms is not None:
+        before, after = state.bytes_before, state.bytes_after
+        size = "" if before is None or after is None else f": {format_size(before)} -> {format_size(after)}"
+        parts.append(f"last clean {output.age(state.cleaned_age_ms)} ago{size}")
+    return ", ".join(parts)
 
 
-def _status_row(one: TopicStatus) -> list[Any]:
-    ends = [f"[{part.log_start_offset}, {part.log_end_offset})" for part in one.partitions]
+def _status_row(topic: TopicStatus) -> list[Any]:
+    ends = [f"[{part.log_start_offset}, {part.log_end_offset})" for part in topic.partitions]
     if len(ends) > 1:
-        ends = [f"{part.partition}: {span}" for part, span in zip(one.partitions, ends, strict=True)]
+        ends = [f"{part.partition}: {span}" for part, span in zip(topic.partitions, ends, strict=True)]
     shown = ", ".join(ends[:4]) + (", …" if len(ends) > 4 else "")
     return [
-        one.topic,
-        one.records,
-        one.keys,
-        one.live,
-        one.tombstones,
+        topic.topic,
+        topic.records,
+        topic.keys,
+        topic.live,
+        topic.tombstones,
         shown,
-        one.unmerged_records,
-        output.age(one.unmerged_age_ms),
-        f"v{one.bronze_version}",
-        f"v{one.silver_version}",
-        one.rule,
+        topic.unmerged_records,
+        output.age(topic.unmerged_age_ms),
+        f"v{topic.bronze_version}",
+        f"v{topic.silver_version}",
+        topic.rule,
     ]
