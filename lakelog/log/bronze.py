@@ -1,14 +1,10 @@
-"""Bronze, a topic's log: an append gives every record its permanent (partition, offset) in one atomic commit.
+"""Create, append to and read a topic's log (the bronze table).
 
-Layout: partitioned by (partition, segment); a segment is a directory named by its base offset. Beside the records stand *control rows*
-(``control`` is JSON), committed with the data they speak of:
+An append assigns each record a permanent (partition, offset) in one atomic commit. The INSERT is guarded: it succeeds
+only if the log still ends where the offsets were counted from.
 
-- every append writes a ``batch`` row per partition at its last offset: how many records it has there, octets of the segment so far, time of
-  its first record, the version of the log that its writer had seen (``after``); the newest is never removed, so the log end can be read
-  even where a clean has emptied the log;
-- segment -1 of a partition holds its state rows (model/log_state.py), the newest of which says everything.
-
-An append is one INSERT under a guard (guard.py): the log must still end where the offsets of the batch were counted from.
+The same commit writes a batch row at the last offset of each partition. The newest batch row is never removed, so the
+log end can be read even after cleaning has emptied the log. See docs/reference/storage-format.md.
 """
 
 from __future__ import annotations
@@ -46,7 +42,7 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
 ATTEMPTS = 60
-# Below this many records a batch is written as one file.
+# Batches of up to this many records are written by a single task.
 SMALL = 100_000
 
 
@@ -62,13 +58,16 @@ def create(
     states: Mapping[int, PartitionState] | None = None,
     rows: DataFrame | None = None,
 ) -> None:
-    """Create the log: per partition a state row (epoch 0, log start 0 or the partition's of ``origins``), in the table's first commit.
+    """Create the log table, with one state row per partition in its first commit.
 
-    An imported log has ``states`` of its own, and ``rows`` from its start on. State rows bear the topic's identity: an append looks at it.
+    Each partition starts in epoch 0 at its offset in ``origins`` (default 0). An import passes its own ``states`` and
+    the initial ``rows``. State rows carry the topic ID, which every append checks.
     """
     topic = properties[table_properties.IDENTITY]
-    firsts = {index: PartitionState.first(index, topic, origin=origins.get(index, 0)) for index in range(partitions)}
-    frame = control_frame(spark, types, [state_row(one, topic) for one in (states or firsts).values()], now)
+    initial_states = {
+        index: PartitionState.first(index, topic, origin=origins.get(index, 0)) for index in range(partitions)
+    }
+    frame = control_frame(spark, types, [state_row(state, topic) for state in (states or initial_states).values()], now)
     tables.create(
         frame if rows is None else frame.unionAll(rows),
         table,
@@ -83,37 +82,38 @@ def create(
     )
 
 
-# ---- the append ----
+# ---- appending ----
 
 
 def append(
     log: TopicLog, batch: Batch, *, batch_id: str, now: int, terms: Terms, captured: LogEnd
 ) -> tuple[int, dict[int, Piece], LogEnd | None]:
-    """Write a staged batch at the end of its partitions, in one commit; renumber and try again when another writer was there first.
+    """Append a staged batch in one commit. After a commit conflict, reassign the offsets and retry.
 
     Args:
-        log: the topic's log.
-        batch: the staged records.
-        batch_id: is in every row of the batch: whatever the statement raises, they are looked for before it is raised, or tried again.
-        now: the append's time in milliseconds.
-        terms: conditions, token.
-        captured: the log's end when the call began; its epoch is the writer's, retries included.
+        log: The topic's log.
+        batch: The staged records.
+        batch_id: Stored in every row. Used after an error to find out whether the commit succeeded anyway.
+        now: The append time in milliseconds.
+        terms: The append's conditions and token.
+        captured: The log end when the call began. Its epoch applies to all retries.
 
     Returns:
-        (bronze's version, the placed pieces, the log's new end unless other writers committed meanwhile).
+        The committed version, the offsets assigned in each partition, and the new log end (None if other writers
+            committed in the meantime).
 
     Raises:
-        ExpectedOffsetMismatch: a condition does not hold; nothing was written.
-        FencedEpoch: the log was restored since the call began; nothing was written.
-        Refused: the log mirrors a source, or is no mirror of this one; nothing was written.
-        TokenKnown: another writer wrote the token meanwhile; it carries the first answer.
-        Conflict: others won again and again, changed the settings by which records are let in, or the log is not as of when it was to be
-            (LOG_MOVED); nothing was written.
-        TopicNotFound: the topic was deleted meanwhile; nothing was written.
-        Damaged: as `guard.insert` (then the log is not asked for the batch), or nobody can tell whether it was written (OUTCOME_UNKNOWN).
+        ExpectedOffsetMismatch: An expected offset is wrong. Nothing was written.
+        FencedEpoch: The log was restored after the call began. Nothing was written.
+        Refused: The writer does not match the source that the log mirrors, if any. Nothing was written.
+        TokenKnown: Another writer committed the same token. The exception carries the original result.
+        Conflict: Retries ran out, validation settings changed, or the log moved past ``terms.as_of`` (LOG_MOVED).
+            Nothing was written.
+        TopicNotFound: The topic was deleted. Nothing was written.
+        Damaged: Raised by `guard.insert`, or it is unknown whether the batch was committed (OUTCOME_UNKNOWN).
 
-    Cost: one Spark job for the guard, one for the write; for each lost race, or other failure, a look for the batch and at the log's end more.
-    Conditions per key: a scan of the partition's keys for those of the batch.
+    Cost: one Spark job for the guard and one for the write. Each failed attempt adds a batch lookup and a read of the
+    log end. Per-key conditions scan the keys of the affected partitions.
     """
     touched = terms.touched(batch.shares)
     epoch, current = captured.epoch, captured
@@ -121,8 +121,8 @@ def append(
         for index in touched:
             if current.tails[index].epoch != epoch:
                 raise FencedEpoch(
-                    f"{log.table}: the log was restored while the append ran: epoch {current.tails[index].epoch} instead of {epoch}. Nothing was"
-                    " written. Read again, then decide.",
+                    f"{log.table}: the log was restored during the append (expected epoch {epoch}, found"
+                    f" {current.tails[index].epoch}). Nothing was written. Read the topic again before retrying.",
                     expected=epoch,
                     actual=current.tails[index].epoch,
                 )
@@ -132,47 +132,50 @@ def append(
         ends = {index: current.tails[index].end for index in touched}
         check(log, batch, terms.expectations, ends, per_key=terms.per_key)
         limits = {"segment_bytes": log.config.number("segment.bytes"), "segment_ms": log.config.roll_ms()}
-        pieces = placed(current.tails, batch.shares, terms.mirrored, **limits)
-        after = {index: _after(tail, pieces.get(index), batch_id) for index, tail in current.tails.items()}
-        text = note(
+        assignments = placed(current.tails, batch.shares, terms.mirrored, **limits)
+        new_tails = {index: _after(tail, assignments.get(index), batch_id) for index, tail in current.tails.items()}
+        metadata = note(
             "append",
             batch=batch_id,
             attempts=attempt + 1,
             checked=current.version,
-            ends=LogEnd(0, after, current.noted).ends(),
-            tails={index: after[index].to_note() for index in pieces},
+            ends=LogEnd(0, new_tails, current.noted).ends(),
+            tails={index: new_tails[index].to_note() for index in assignments},
         )
-        rows, count = _rows(log, batch, pieces, epoch, batch_id, now, current, terms)
+        rows, count = _rows(log, batch, assignments, epoch, batch_id, now, current, terms)
         tails = {index: current.tails[index] for index in touched}
         try:
-            version = guard.insert(log, rows, tails, terms.token, now=now, count=count, user_metadata=text)
+            version = guard.insert(log, rows, tails, terms.token, now=now, count=count, user_metadata=metadata)
         except (Damaged, TopicNotFound):
             raise
         except Exception as error:
-            # What was raised may have been raised after the commit: the storage's answer was lost, or the commit met itself.
-            version = guard.landed(log, pieces, terms.token, batch_id, user_metadata=text, error=error)
+            # The commit may have succeeded: its acknowledgement was lost, or a retry conflicted with it.
+            version = guard.landed(log, assignments, terms.token, batch_id, user_metadata=metadata, error=error)
             if version is None:
                 if not isinstance(error, Conflict):
                     raise
                 logging.getLogger("lakelog").warning(
-                    "%s: another writer was first; try %d of %d", log.table, attempt + 2, ATTEMPTS
+                    "%s: commit conflict with another writer; try %d of %d",
+                    log.table,
+                    attempt + 2,
+                    ATTEMPTS,
                 )
                 time.sleep(random.uniform(0, min(4.0, 0.25 * 2 ** min(attempt, 4))))
         if version is not None:
-            return version, pieces, _end_after(log, version, batch_id, current, after)
+            return version, assignments, _end_after(log, version, batch_id, current, new_tails)
         if terms.token is not None:
-            answer = terms.token.remembered(log, now)
-            if answer is not None:
-                raise TokenKnown(answer)
+            original_result = terms.token.remembered(log, now)
+            if original_result is not None:
+                raise TokenKnown(original_result)
         current = log_end(log, sorted(current.tails))
         require_same_settings(log)
     raise Conflict(
-        f"{log.table}: other writers were first {ATTEMPTS} times in a row. Nothing was written; try again later."
+        f"{log.table}: the append failed after {ATTEMPTS} commit conflicts. Nothing was written. Retry later."
     )
 
 
 def _end_after(log: TopicLog, version: int, batch_id: str, before: LogEnd, tails: dict[int, Tail]) -> LogEnd | None:
-    """The log's end after a commit of our own; None where others committed in between, perhaps to partitions we did not touch."""
+    """Return the log end after our commit, or None if an intervening commit may have moved other partitions."""
     if version != before.version + 1:
         return None
     file = commit_file.at(log.spark, log.table, version)
@@ -180,75 +183,83 @@ def _end_after(log: TopicLog, version: int, batch_id: str, before: LogEnd, tails
     return LogEnd(version, tails, before.noted, batch_id, file)
 
 
-def _after(tail: Tail, piece: Piece | None, batch_id: str) -> Tail:
+def _after(tail: Tail, assignment: Piece | None, batch_id: str) -> Tail:
     return (
         tail
-        if piece is None
-        else Tail(tail.partition, piece.end, piece.segment, piece.octets, piece.first_ms, batch_id, tail.state)
+        if assignment is None
+        else Tail(
+            tail.partition,
+            assignment.end,
+            assignment.segment,
+            assignment.octets,
+            assignment.first_ms,
+            batch_id,
+            tail.state,
+        )
     )
 
 
 def version_of(log: TopicLog, batch_id: str) -> int | None:
-    """The version that wrote a batch; None where its commit is gone from the table's history (`tables.version_with`)."""
+    """Return the version that committed a batch, or None if it is no longer in the table history."""
     return tables.version_with(log.spark, log.table, f'"{batch_id}"')
 
 
 def _rows(
     log: TopicLog,
     batch: Batch,
-    pieces: Mapping[int, Piece],
+    assignments: Mapping[int, Piece],
     epoch: int,
     batch_id: str,
     now: int,
     captured: LogEnd,
     terms: Terms,
 ) -> tuple[DataFrame, int]:
-    """The batch's records with their offsets, and the control rows that go with them, in bronze's columns; and how many these are."""
+    """Return the rows to insert (records with offsets, plus control rows) and their count."""
     from pyspark.sql import functions as F
 
-    given = {
+    generated = {
         "epoch": F.lit(epoch),
         "batch": F.lit(batch_id),
         "appended_at": instant(now, "row_order"),
         "control": F.lit(None).cast("string"),
     }
-    numbered = _numbered(log, batch, pieces, keeping=terms.mirrored is not None)
+    numbered = _numbered(log, batch, assignments, keep_offsets=terms.mirrored is not None)
     records = numbered.select(
         *[
-            given[column.name].alias(column.name) if column.name in given else F.col(column.name)
+            generated[column.name].alias(column.name) if column.name in generated else F.col(column.name)
             for column in schema(log.types)
         ]
     )
     after = captured.version
     control = [
-        control_row(index, piece.segment, piece.end - 1, epoch, piece.row(after), batch_id)
-        for index, piece in pieces.items()
+        control_row(index, assignment.segment, assignment.end - 1, epoch, assignment.row(after), batch_id)
+        for index, assignment in assignments.items()
     ]
     if terms.token is not None:
-        spans = {index: (piece.start, piece.end) for index, piece in pieces.items()}
+        spans = {index: (assignment.start, assignment.end) for index, assignment in assignments.items()}
         control += terms.token.rows(batch_id, epoch, spans, batch.records, captured.ends())
     rows = records.unionAll(control_frame(log.spark, log.types, control, now))
     return rows.coalesce(1) if batch.records <= SMALL else rows, batch.records + len(control)
 
 
-def _numbered(log: TopicLog, batch: Batch, pieces: Mapping[int, Piece], *, keeping: bool) -> DataFrame:
-    """The batch's rows with ``partition``, ``segment`` and ``offset``; ``keeping``: the offset of the record's source, its ``line``."""
+def _numbered(log: TopicLog, batch: Batch, assignments: Mapping[int, Piece], *, keep_offsets: bool) -> DataFrame:
+    """Add ``segment`` and ``offset`` to the batch. With ``keep_offsets``, use the source offset in ``line``."""
     from pyspark.sql import functions as F
 
-    places = [pieces.get(index) for index in range(log.partitions)]
-    # Where every record has the same partition, it is a literal, and with it everything that is looked up by it alone.
+    by_partition = [assignments.get(index) for index in range(log.partitions)]
+    # Prevent constant folding: if all records share a partition, the lookups below would become literals.
     index = F.col("partition") + zero("row_order")
-    segment = looked_up([piece.segment if piece else -1 for piece in places], index)
-    start = looked_up([piece.start if piece else -1 for piece in places], index)
-    size = looked_up([piece.end - piece.start if piece else 0 for piece in places], index)
-    # A source that gives other rows when it is read again may give them to other partitions.
-    changed = F.raise_error(F.lit(tables.SOURCE_CHANGED)).cast("bigint")
-    if keeping:
-        own = F.when(
+    segment = looked_up([assignment.segment if assignment else -1 for assignment in by_partition], index)
+    start = looked_up([assignment.start if assignment else -1 for assignment in by_partition], index)
+    size = looked_up([assignment.end - assignment.start if assignment else 0 for assignment in by_partition], index)
+    # A non-deterministic source may put its rows in different partitions when it is read again.
+    fail = F.raise_error(F.lit(tables.SOURCE_CHANGED)).cast("bigint")
+    if keep_offsets:
+        source_offset = F.when(
             F.col("line").between(start, start + size - 1) & F.col("problem").isNull(), F.col("line")
-        ).otherwise(changed)
-        return batch.rows.select("*", segment.alias("segment"), own.alias("offset"))
-    offset = F.when(F.col("position") < size, F.col("position") + start).otherwise(changed)
+        ).otherwise(fail)
+        return batch.rows.select("*", segment.alias("segment"), source_offset.alias("offset"))
+    offset = F.when(F.col("position") < size, F.col("position") + start).otherwise(fail)
     return batch.located().select("*", segment.alias("segment"), offset.alias("offset"))
 
 
@@ -258,7 +269,7 @@ def _numbered(log: TopicLog, batch: Batch, pieces: Mapping[int, Piece], *, keepi
 def records(
     log: TopicLog, *, partition: int | None = None, offset: int | None = None, at: int | None = None
 ) -> DataFrame:
-    """The log's records (no control rows) from an offset, at a version of bronze or now, unordered, with the columns of `RECORD_COLUMNS`."""
+    """Read records from ``offset`` at table version ``at`` (default: latest), unordered, as `RECORD_COLUMNS`."""
     from pyspark.sql import functions as F
 
     rows = past.pinned(log.spark, log.table, at).filter(
@@ -277,23 +288,26 @@ def records(
 
 
 def between(log: TopicLog, starts: Mapping[int, int], ends: Mapping[int, int], at: int) -> DataFrame:
-    """The log's records from ``starts`` to ``ends`` (exclusive) at a version of bronze, as `records`; partitions that do not move are left out.
+    """Read the records from ``starts`` to ``ends`` (exclusive) at table version ``at``.
 
-    Files outside are skipped by their statistics; at least one partition must move.
+    At least one partition must have a non-empty range. Data skipping prunes files outside the ranges.
     """
     from pyspark.sql import functions as F
 
     spans = {index: (starts[index], end) for index, end in ends.items() if end > starts[index]}
     low, high = min(low for low, _ in spans.values()), max(high for _, high in spans.values())
-    first, beyond = ([spans.get(index, (0, 0))[place] for index in range(log.partitions)] for place in (0, 1))
+    lower_bounds, upper_bounds = (
+        [spans.get(index, (0, 0))[side] for index in range(log.partitions)] for side in (0, 1)
+    )
     index, offset = F.col("partition"), F.col("offset")
-    # Bounds that skip files by their statistics (a rounded one would read a share of the whole log), then each partition's exact ones.
+    # Apply the overall bounds for data skipping, then each partition's own. Rounding the overall bounds would make the
+    # scan grow with the log.
     rows = records(log, at=at).filter(index.isin(list(spans)) & (offset >= low) & (offset < high))
-    return rows.filter((offset >= looked_up(first, index)) & (offset < looked_up(beyond, index)))
+    return rows.filter((offset >= looked_up(lower_bounds, index)) & (offset < looked_up(upper_bounds, index)))
 
 
 def batch_ends(log: TopicLog, after: Mapping[int, int], at: int) -> list[BatchEnd]:
-    """Where every append that goes beyond the given offsets ends at a version of bronze, by partition and offset."""
+    """List the ends of the appends beyond ``after`` at table version ``at``, ordered by partition and offset."""
     from pyspark.sql import functions as F
 
     rows = (
@@ -302,24 +316,26 @@ def batch_ends(log: TopicLog, after: Mapping[int, int], at: int) -> list[BatchEn
             (F.col("segment") >= 0) & (F.col("offset") >= min(after.values(), default=0)) & (F.col("partition") >= 0)
         )
         .filter(F.get_json_object("control", "$.type") == "batch")
-        # Where a restore cut the log, its last append has a second row.
+        # After a restore truncates the log, the last append has two batch rows.
         .groupBy("batch", "partition", "offset")
         .agg(F.max(F.get_json_object("control", "$.after").cast("bigint")).alias("after"))
         .orderBy("partition", "offset")
     )
     with tables.door(log.table):
-        found = rows.collect()
+        batch_rows = rows.collect()
     return [
         BatchEnd(row["batch"], row["partition"], row["offset"] + 1, -1 if row["after"] is None else row["after"])
-        for row in found
+        for row in batch_rows
         if row["offset"] >= after.get(row["partition"], 0)
     ]
 
 
 def batches_at(log: TopicLog, offsets: Mapping[int, int], at: int) -> dict[int, str]:
-    """Partition to the identity of the append that ends at an offset, at a version of bronze; partitions where none does are left out.
+    """Return the ID of the batch that ends at each partition's offset, at table version ``at``.
 
-    Cost: one small Spark job; files without those offsets are skipped by their statistics.
+    Partitions where no batch ends at that offset are omitted.
+
+    Cost: one small Spark job, with data skipping.
     """
     from pyspark.sql import functions as F
 

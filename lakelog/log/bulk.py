@@ -1,8 +1,8 @@
-"""A long ordered input written in chunks, each exactly once, whenever and however often the load is started again (KIP-27, rule 74c).
+"""Resumable bulk loads: write a large ordered input in chunks, exactly once across restarts (KIP-27).
 
-Every chunk carries a token made of the input's identity and the chunk's first record, and expects the offsets behind the chunk before it. A
-load that was killed finds its finished chunks by their tokens and continues behind the last record that is in the log, whatever the
-size of its own chunks; it stops if another writer got in between, and where tokens have expired.
+Each chunk has a token built from the input's identity and the index of its first record, and expects to start where the
+previous chunk ended. A restarted load finds the committed chunks by their tokens and resumes after them, even with a
+different chunk size. It fails if another writer appended in between or the tokens have expired.
 """
 
 from __future__ import annotations
@@ -27,8 +27,9 @@ from lakelog.model.expectations import Expectation
 from lakelog.model.row_rules import RowRules
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Loaded
+from lakelog.text import choose_hint, format_count
 
-# A chunk's token is the identity and a number, and at most 1024 octets.
+# Leaves room for the record index in a chunk token, which is limited to 1024 bytes.
 IDENTITY_MOST = 1000
 
 
@@ -44,99 +45,102 @@ def load(
     problems: int = 20,
     gate: Gate | None = None,
 ) -> Loaded:
-    """Write a request chunk by chunk.
+    """Write a request in chunks, skipping records that an earlier run committed.
 
     Args:
-        log: the topic's log.
-        name: the topic's name.
-        request: the records, in an order that is the same at every start.
-        identity: what the input is, the same at every start (its name, size and digest); of files that may be changed while they are read, with what
-            tells that.
-        chunk: records a chunk.
-        now: the time in milliseconds.
-        tell: called with (records done, records in all) after each chunk.
-        problems: how many bad records a refusal lists.
-        gate: what the whole request has to pass; it is refused or let in as a whole.
+        log: The topic's log.
+        name: The topic name.
+        request: The records, in the same order on every run.
+        identity: Identifies the input across runs. An `InputIdentity` also detects files that change while being read.
+        chunk: Records per chunk.
+        now: The current time in milliseconds.
+        tell: Called with (records written, total records) after each chunk.
+        problems: Maximum number of invalid records to list in an error.
+        gate: A quality gate, which accepts or rejects the entire request.
 
     Raises:
-        GateFailed: the gate refused it, nothing of this start was written.
-        Conflict: settings by which records are let in were changed since the topic was looked at, or other writers were first too often; the
-            chunks before that are written.
-        ExpectedOffsetMismatch: another writer appended behind the last chunk; the chunks before it are written.
-        FencedEpoch: the log was restored since it was looked at; chunks that were written before it may be gone.
-        InvalidRecords: some records are wrong: nothing of this start was written.
-        Refused: tokens of the load have expired, or were those of another input (LOAD_EXPIRED, LOAD_DIFFERS), or its files were changed while they
-            were read (SOURCE_CHANGED); nothing was written.
+        GateFailed: The gate rejected the request. This run wrote nothing.
+        Conflict: Validation settings changed, or retries ran out. Earlier chunks remain committed.
+        ExpectedOffsetMismatch: Another writer appended after the last chunk. Earlier chunks remain committed.
+        FencedEpoch: The log was restored during the load, which may have removed earlier chunks.
+        InvalidRecords: Some records are invalid. This run wrote nothing.
+        Refused: The load's tokens expired (LOAD_EXPIRED) or belong to a different input (LOAD_DIFFERS), or the files
+            changed while being read (SOURCE_CHANGED). Nothing was written.
 
-    Cost: the input is read once and kept in memory or on local disk; an append a chunk.
+    Cost: the input is read once and cached in memory or on local disk. Each chunk is one append.
     """
     check_whole("chunk", chunk, least=1, needed=True)
     check_whole("problems", problems, least=1, needed=True)
-    called = identity.text if isinstance(identity, InputIdentity) else identity
-    if not is_text(called) or not 1 <= len(called.encode()) <= IDENTITY_MOST:
+    load_id = identity.text if isinstance(identity, InputIdentity) else identity
+    if not is_text(load_id) or not 1 <= len(load_id.encode()) <= IDENTITY_MOST:
         raise InvalidRequest(
-            f"The identity of a bulk load's input is a text of 1 to {IDENTITY_MOST} octets, not {called!r:.100}."
+            f"The identity of a bulk load must be a string of 1 to {IDENTITY_MOST} bytes, got {load_id!r:.100}."
         )
-    kept = replace(request, repeatable=False)
+    cached_request = replace(request, repeatable=False)
 
     def stage(rules: RowRules | None, assume: bool) -> Batch:
         with tables.door(name), tables.source_door():
-            return staging.staged(log, kept, now, listed=problems, rules=rules, assume=assume)
+            return staging.staged(log, cached_request, now, listed=problems, rules=rules, assume=assume)
 
-    whole = stage(None, False) if gate is None else gate.staged(stage)
+    batch = stage(None, False) if gate is None else gate.staged(stage)
     if isinstance(identity, InputIdentity):
         identity.require_unchanged()
-        # Chunks that an older lakelog wrote.
-        called = identity.earlier if identity.earlier is not None and chunks(log, identity.earlier) else called
-    # What is found of the load, and where it goes on, is of this generation of the log.
-    seen = log_end(log)
+        # Resume under the legacy identity if an older lakelog version started this load.
+        load_id = identity.earlier if identity.earlier is not None and chunks(log, identity.earlier) else load_id
+    # Capture the epoch first: the resume position is valid only within it.
+    initial_end = log_end(log)
     if gate is not None:
-        gate.admit(whole, token=None, end=seen)
-    if whole.conditional and log.config.flag("check.expected.offsets"):
+        gate.admit(batch, token=None, end=initial_end)
+    if batch.conditional and log.config.flag("check.expected.offsets"):
         raise InvalidRequest(
-            f"{whole.conditional} records expect an offset, but a bulk load gives the expected offsets itself: leave them out, or append"
-            " without load. Nothing was written."
+            f"The input has {format_count(batch.conditional, 'record')} with an expected offset, but a bulk load sets"
+            " expected offsets itself. Nothing was written. Remove the expected offsets, or"
+            f" {choose_hint('use append() instead of load()', 'append without --bulk')}."
         )
-    finished = _finished(log, name, called, whole.records, now)
-    done, found, count = finished.records, finished.chunks, finished.chunks
+    finished = _finished(log, name, load_id, batch.records, now)
+    done, skipped, count = finished.records, finished.chunks, finished.chunks
     spans, end, version = finished.spans, None, None
-    while done < whole.records:
-        part = _part(whole, done, min(done + chunk, whole.records), now)
-        captured = end or log_end(log, known=seen)
-        if captured.epoch != seen.epoch:
+    while done < batch.records:
+        part = _part(batch, done, min(done + chunk, batch.records), now)
+        captured = end or log_end(log, known=initial_end)
+        if captured.epoch != initial_end.epoch:
             raise FencedEpoch(
-                f"{name}: the log was restored while the load ran: epoch {captured.epoch} instead of {seen.epoch}. Chunks of it may be gone. Start"
-                " the load again: it goes on behind those that are there.",
-                expected=seen.epoch,
+                f"{name}: the log was restored during the load (expected epoch {initial_end.epoch}, found"
+                f" {captured.epoch}), which may have removed some chunks. Run the load again to resume after the"
+                " remaining chunks.",
+                expected=initial_end.epoch,
                 actual=captured.epoch,
             )
         expected = {
             index: Expectation(index, spans[index][1], spans[index][1]) for index in part.shares if index in spans
         }
-        terms = bronze.Terms(expectations=expected, token=ChunkToken.of(called, done))
+        conditions = bronze.Terms(expectations=expected, token=ChunkToken.of(load_id, done))
         try:
-            # Where the end was read anew, or cannot be followed by the table's files, that does not tell what else was committed.
+            # Unless the log end was tracked through commit files, a settings change could have gone unnoticed.
             if end is None or end.file is None:
                 require_same_settings(log)
-            version, pieces, end = in_turn(
-                log, part, batch_id=uuid.uuid4().hex, now=now, terms=terms, captured=captured
+            version, assignments, end = in_turn(
+                log, part, batch_id=uuid.uuid4().hex, now=now, terms=conditions, captured=captured
             )
-            written, got = part.records, {index: (piece.start, piece.end) for index, piece in pieces.items()}
+            written, chunk_spans = (
+                part.records,
+                {index: (assignment.start, assignment.end) for index, assignment in assignments.items()},
+            )
         except TokenKnown as known:
-            # Another process with the same load; its chunk may have another size.
-            written, got, end = known.answer["records"], known.answer["offsets"], None
+            # Another process is running the same load, possibly with a different chunk size.
+            written, chunk_spans, end = known.answer["records"], known.answer["offsets"], None
         except Conflict as conflict:
             if not done:
                 raise
-            raise _behind(conflict, done, whole.records) from conflict
-        done, count, spans = done + written, count + 1, _joined(spans, got)
-        tell(done, whole.records)
-    return Loaded(name, dict(sorted(spans.items())), whole.records, count, found, called, version)
+            raise _behind(conflict, done, batch.records) from conflict
+        done, count, spans = done + written, count + 1, _joined(spans, chunk_spans)
+        tell(done, batch.records)
+    return Loaded(name, dict(sorted(spans.items())), batch.records, count, skipped, load_id, version)
 
 
 @dataclass(frozen=True)
 class Finished:
-    """What of a load is in the log: records from its first one on, chunks, and (first offset, end offset) by partition."""
+    """The committed prefix of a load: record count, chunk count and (first, end) offsets by partition."""
 
     records: int
     chunks: int
@@ -144,50 +148,52 @@ class Finished:
 
 
 def _finished(log: TopicLog, name: str, identity: str, records: int, now: int) -> Finished:
-    """The part of a load that is in the log: of the chunks, each begins behind the one before it.
+    """Read how much of a load is committed, checking that its chunks are contiguous.
 
     Raises:
-        Refused: a token has expired, or one is gone, or more records are there than the input has.
+        Refused: A token has expired or is missing, or the log has more records of the load than the input does.
     """
     done, spans, rows = 0, dict[int, tuple[int, int]](), chunks(log, identity)
-    held = sum(row.records for row in rows)
-    if held > records:
+    committed = sum(row.records for row in rows)
+    if committed > records:
         raise Refused(
-            f"{name}: {held} records of a bulk load called {identity} are in the log, this input has {records}: it is another input. Give"
-            " it an identity of its own. Nothing was written.",
+            f"{name}: the log has {format_count(committed, 'record')} from bulk load {identity}, but this input has"
+            f" only {records:,}, so it is a different input. Nothing was written. Give it its own identity.",
             name="LOAD_DIFFERS",
-            expected=held,
+            expected=committed,
             actual=records,
         )
     for row in rows:
         if row.content["first"] != done or row.appended_ms <= remembered_since(log, now):
             raise Refused(
-                f"{name}: {held} of {records} records of the bulk load {identity} are in the log, but its tokens have expired. Nothing"
-                " was written. Raise producer.id.expiration.ms and start the load again to go on behind them, or give the input another"
-                " identity to write all of it once more.",
+                f"{name}: {committed:,} of {records:,} records of bulk load {identity} are in the log, but its tokens"
+                " have expired. Nothing was written. To resume, increase producer.id.expiration.ms and run the load"
+                " again. To write the entire input again, give it a new identity.",
                 name="LOAD_EXPIRED",
                 expected=done,
-                actual=held,
+                actual=committed,
             )
         done, spans = done + row.records, _joined(spans, row.offsets)
     return Finished(done, len(rows), spans)
 
 
 def _behind(conflict: Conflict, done: int, records: int) -> Conflict:
-    """What keeps a chunk out of the log, where chunks before it are in it."""
-    says = str(conflict).replace("Nothing was written", "Nothing of this chunk was written")
-    told = f"{says} {done} of {records} records of the load are in the log: started again, it goes on behind them."
-    return Conflict(told, name=conflict.name, **conflict.details)
+    """Reword a chunk's conflict to report that earlier chunks are committed."""
+    cause = str(conflict).replace("Nothing was written", "This chunk was not written")
+    message = f"{cause} {done:,} of {records:,} records are already in the log; running the load again resumes it."
+    return Conflict(message, name=conflict.name, **conflict.details)
 
 
-def _joined(spans: Mapping[int, tuple[int, int]], more: Mapping[int, tuple[int, int]]) -> dict[int, tuple[int, int]]:
-    """The spans of a load with those of its next chunk."""
-    return {**spans, **{index: (spans.get(index, span)[0], span[1]) for index, span in more.items()}}
+def _joined(
+    spans: Mapping[int, tuple[int, int]], chunk_spans: Mapping[int, tuple[int, int]]
+) -> dict[int, tuple[int, int]]:
+    """Extend a load's offset ranges with those of its next chunk."""
+    return {**spans, **{index: (spans.get(index, span)[0], span[1]) for index, span in chunk_spans.items()}}
 
 
-def _part(whole: Batch, first: int, end: int, now: int) -> Batch:
-    """The records of a request from one position to another as a batch of their own."""
+def _part(batch: Batch, first: int, end: int, now: int) -> Batch:
+    """Return the records at positions ``first`` to ``end`` (exclusive) as a separate batch."""
     from pyspark.sql import functions as F
 
-    rows = whole.located().filter(F.col("record").between(first, end - 1)).drop("position", "record")
+    rows = batch.located().filter(F.col("record").between(first, end - 1)).drop("position", "record")
     return staging.summed(rows, now)

@@ -1,9 +1,10 @@
-"""Conditional publish (KIP-27): the offsets a request expects, held against the log; nothing is written here.
+"""Check a request's expected offsets against the log (conditional publish, KIP-27).
 
-Scope ``partition``: a record's expected offset must be the one it would get. Scope ``key``: it must be greater than the last offset of its
-key (rule 78), which is looked up in the log and silver: a late record that lost under a versioned rule, and that the cleaner removed, does not
-count any more; the key's latest record is the same with it and without.
-A check holds for the log as it ends now; the append's guard makes sure that it still ends there when it commits.
+With scope ``partition``, a record's expected offset must equal the offset it would be assigned. With scope ``key``, it
+must be greater than the key's last offset in the log or the latest table.
+
+These checks are read-only and apply to the current log end. The append's guard ensures that the log still ends there at
+commit time.
 """
 
 from __future__ import annotations
@@ -24,7 +25,10 @@ if TYPE_CHECKING:
 
 
 def expectations(batch: Batch) -> dict[int, Expectation]:
-    """The log ends that the records' expected offsets imply, by partition. Cost: one Spark job where records expect any, none else."""
+    """Compute the log end that the records' expected offsets imply for each partition.
+
+    Cost: one Spark job if any record has an expected offset.
+    """
     from pyspark.sql import functions as F
 
     if not batch.conditional:
@@ -43,58 +47,61 @@ def expectations(batch: Batch) -> dict[int, Expectation]:
 def check(
     log: TopicLog, batch: Batch, expected: Mapping[int, Expectation], ends: Mapping[int, int], *, per_key: bool
 ) -> None:
-    """Hold a request's conditions against a log that ends at ``ends``.
+    """Check a request's conditions against a log that ends at ``ends``.
 
     Raises:
-        ExpectedOffsetMismatch: naming the first record, in request order, that does not fit.
+        ExpectedOffsetMismatch: For the first mismatched record in request order.
 
-    Cost: none where the conditions hold, but per key one scan of the keys of the partitions concerned.
+    Cost: none if partition conditions hold. Per-key conditions scan the keys of the affected partitions.
     """
-    broken = [one for one in expected.values() if not one.holds(ends[one.partition])]
-    if broken:
-        raise _mismatch(log, batch, broken, ends, of_records=not per_key)
+    failed = [expectation for expectation in expected.values() if not expectation.holds(ends[expectation.partition])]
+    if failed:
+        raise _mismatch(log, batch, failed, ends, of_records=not per_key)
     if per_key:
         _check_keys(log, batch, ends)
 
 
 def _mismatch(
-    log: TopicLog, batch: Batch, broken: list[Expectation], ends: Mapping[int, int], *, of_records: bool
+    log: TopicLog, batch: Batch, failed: list[Expectation], ends: Mapping[int, int], *, of_records: bool
 ) -> ExpectedOffsetMismatch:
-    """The refusal of a request whose conditions on some partitions do not hold; ``of_records``: the records' own are among them."""
+    """Build the error for failed partition conditions. ``of_records`` includes per-record expected offsets."""
     from pyspark.sql import functions as F
 
-    rows = _with_offsets(batch, ends).filter(F.col("partition").isin([one.partition for one in broken]))
+    rows = _with_offsets(batch, ends).filter(F.col("partition").isin([expectation.partition for expectation in failed]))
     wrong = (F.col("expected_offset") > UNCONDITIONAL) & (F.col("expected_offset") != F.col("offset"))
-    shown = rows.filter(wrong).orderBy("record").select("record", "partition", "expected_offset", "offset").limit(1)
-    first = shown.collect() if of_records else []
+    mismatches = (
+        rows.filter(wrong).orderBy("record").select("record", "partition", "expected_offset", "offset").limit(1)
+    )
+    first = mismatches.collect() if of_records else []
     if first:
         record, partition, expected, actual = first[0]
     else:
-        partition = broken[0].partition
-        own = rows.filter(F.col("partition") == partition).agg(F.min("record")).collect()[0][0]
-        record, expected, actual = 0 if own is None else own, broken[0].least, ends[partition]
+        partition = failed[0].partition
+        first_record = rows.filter(F.col("partition") == partition).agg(F.min("record")).collect()[0][0]
+        record, expected, actual = 0 if first_record is None else first_record, failed[0].least, ends[partition]
         if expected == actual:
-            expected = broken[0].most
-    start = next(one.least for one in broken if one.partition == partition)
-    copy = _duplicate_of(log, batch, partition, start)
-    known = (
-        f" The log holds these very records from offset {copy} on: they were written before."
-        if copy is not None
+            expected = failed[0].most
+    start = next(expectation.least for expectation in failed if expectation.partition == partition)
+    duplicate_offset = _duplicate_of(log, batch, partition, start)
+    duplicate_hint = (
+        f" The log already has identical records starting at offset {duplicate_offset}."
+        if duplicate_offset is not None
         else ""
     )
     return ExpectedOffsetMismatch(
-        f"{log.table}: record {record} expected offset {expected} of partition {partition}, it would get {actual}: the log ends at"
-        f" {ends[partition]}.{known} Nothing was written. Read from the offset you expected, then decide again.",
+        f"{log.table}: record {record} expected offset {expected} of partition {partition}, but would get {actual}:"
+        f" the log ends at {ends[partition]}.{duplicate_hint} Nothing was written. Read from the expected offset"
+        " before retrying.",
         partition=partition,
         record=record,
         expected=expected,
         actual=actual,
-        duplicate_of=copy,
+        duplicate_of=duplicate_offset,
     )
 
 
 def _with_offsets(batch: Batch, ends: Mapping[int, int]) -> DataFrame:
-    """The located rows with the ``offset`` each would get."""
+    """Add the ``offset`` that each record would be assigned."""
     from pyspark.sql import functions as F
 
     starts = frames.small_frame(batch.rows.sparkSession, "e_partition INT, e_end BIGINT", sorted(ends.items()))
@@ -102,38 +109,41 @@ def _with_offsets(batch: Batch, ends: Mapping[int, int]) -> DataFrame:
     return rows.withColumn("offset", F.col("e_end") + F.col("position"))
 
 
-def _comparable(column: str, kind: DataType) -> Column:
+def _comparable(column: str, data_type: DataType) -> Column:
     from pyspark.sql import functions as F
 
-    text = kind.simpleString()
+    text = data_type.simpleString()
     return F.to_json(F.struct(column)) if "map<" in text or "variant" in text else F.col(column)
 
 
 def _duplicate_of(log: TopicLog, batch: Batch, partition: int, start: int) -> int | None:
-    """``start``, when the log holds exactly the request's records of a partition from there on (key, value, headers, flag, given times)."""
+    """Return ``start`` if the partition already has the batch's records at that offset, otherwise None.
+
+    Compares keys, values, headers, tombstone flags and explicitly supplied timestamps.
+    """
     from pyspark.sql import functions as F
 
-    share = batch.shares.get(partition)
-    if share is None or start < 0:
+    partition_batch = batch.shares.get(partition)
+    if partition_batch is None or start < 0:
         return None
     compared = {"key": log.types.key, "value": log.types.value}
-    mine = batch.located().filter(F.col("partition") == partition)
-    mine = mine.select(
+    incoming = batch.located().filter(F.col("partition") == partition)
+    incoming = incoming.select(
         (F.col("position") + F.lit(start)).alias("offset"),
-        *[_comparable(name, kind).alias(name) for name, kind in compared.items()],
+        *[_comparable(name, data_type).alias(name) for name, data_type in compared.items()],
         "headers",
         "tombstone",
         "timestamp",
         "stamped",
     )
-    held = (
+    stored = (
         log_rows(log)
         .filter((F.col("partition") == partition) & (F.col("segment") >= 0) & F.col("control").isNull())
-        .filter(F.col("offset").between(start, start + share.records - 1))
+        .filter(F.col("offset").between(start, start + partition_batch.records - 1))
     )
-    held = held.select(
+    stored = stored.select(
         F.col("offset").alias("o"),
-        *[_comparable(name, kind).alias(f"h_{name}") for name, kind in compared.items()],
+        *[_comparable(name, data_type).alias(f"h_{name}") for name, data_type in compared.items()],
         F.col("headers").alias("h_headers"),
         F.col("tombstone").alias("h_tombstone"),
         F.col("timestamp").alias("h_timestamp"),
@@ -141,18 +151,19 @@ def _duplicate_of(log: TopicLog, batch: Batch, partition: int, start: int) -> in
     same = ~F.col("stamped") | (F.col("timestamp") == F.col("h_timestamp"))
     for name in (*compared, "tombstone"):
         same = same & F.col(name).eqNullSafe(F.col(f"h_{name}"))
-    none = F.array().cast("array<struct<key:string,value:binary>>")
-    same = same & F.coalesce("headers", none).eqNullSafe(F.coalesce("h_headers", none))
+    no_headers = F.array().cast("array<struct<key:string,value:binary>>")
+    same = same & F.coalesce("headers", no_headers).eqNullSafe(F.coalesce("h_headers", no_headers))
     with tables.door(log.table):
-        equal = mine.join(held, F.col("offset") == F.col("o")).filter(same).count()
-    return start if equal == share.records else None
+        equal = incoming.join(stored, F.col("offset") == F.col("o")).filter(same).count()
+    return start if equal == partition_batch.records else None
 
 
 def _check_keys(log: TopicLog, batch: Batch, ends: Mapping[int, int]) -> None:
-    """Refuse the first record whose expected offset is not greater than its key's last one: in the log, in silver, or earlier in the request.
+    """Reject the first record whose expected offset is not greater than its key's last offset.
 
-    A late record that lost under a versioned rule counts until the cleaner removes it, so the same request may be refused before a clean and
-    accepted after it: the key's latest record did not change.
+    The last offset comes from the log, the latest table or an earlier record in the request. A late record that lost to
+    a higher version counts until the cleaner removes it, so a request can fail before cleaning and succeed afterwards.
+    The key's latest record is the same in both cases.
     """
     from pyspark.sql import Window
     from pyspark.sql import functions as F
@@ -164,11 +175,11 @@ def _check_keys(log: TopicLog, batch: Batch, ends: Mapping[int, int]) -> None:
     rows = rows.filter(F.col("expected_offset") > UNCONDITIONAL)
     keys = rows.select("partition", "key").distinct()
     table = log_rows(log)
-    records_held = table.filter(
+    log_records = table.filter(
         F.col("partition").isin(sorted(batch.shares)) & (F.col("segment") >= 0) & F.col("control").isNull()
     )
     silver = tables.read(log.spark, log.silver).filter(F.col("bucket") >= 0)
-    known = records_held.select("partition", "key", "offset").unionAll(silver.select("partition", "key", "offset"))
+    known = log_records.select("partition", "key", "offset").unionAll(silver.select("partition", "key", "offset"))
     last = (
         known.join(F.broadcast(keys), ["partition", "key"])
         .groupBy("partition", "key")
@@ -188,8 +199,9 @@ def _check_keys(log: TopicLog, batch: Batch, ends: Mapping[int, int]) -> None:
     if first:
         record, partition, expected, last_offset = first[0]
         raise ExpectedOffsetMismatch(
-            f"{log.table}: record {record} of partition {partition} expects an offset greater than its key's last, {last_offset}, but states"
-            f" {expected}. Nothing was written. Read the key again, then decide.",
+            f"{log.table}: record {record} of partition {partition} has expected offset {expected}, which must be"
+            f" greater than its key's last offset, {last_offset}. Nothing was written. Read the key again before"
+            " retrying.",
             partition=partition,
             record=record,
             expected=expected,

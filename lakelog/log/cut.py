@@ -1,4 +1,4 @@
-"""The end of the log taken away and its state changed, in one commit, as a restore does to bronze; and rows below its start removed."""
+"""Remove rows from the log: truncate its tail for a restore, or delete what lies below its start offset."""
 
 from __future__ import annotations
 
@@ -32,10 +32,14 @@ Range = tuple[int, int, int, int, int, str | None]
 
 @dataclass(frozen=True)
 class Cut:
-    """What happens to a partition's log: records from ``leave`` on leave it, rows from ``drop`` on go, it ends at ``end``.
+    """How a restore truncates one partition.
 
-    ``start``: the log start offset after it; ``end`` where the log no longer holds every row of a snapshot and starts anew there (``drop`` is
-    then 0, and what lies below ``leave`` is not lost: the snapshot has it).
+    Attributes:
+        leave: The first offset whose record is rolled back.
+        drop: The first offset whose rows are deleted.
+        start: The new log start offset. If the log no longer has every row of the snapshot, it restarts empty:
+            ``start`` equals ``end``, ``drop`` is 0, and the snapshot holds the state below ``leave``.
+        end: The new log end offset.
     """
 
     leave: int
@@ -45,7 +49,7 @@ class Cut:
 
     @property
     def anew(self) -> bool:
-        """Whether the log begins anew behind the snapshot."""
+        """Whether the log restarts empty at the snapshot's end offset."""
         return self.drop < self.end and self.start == self.end
 
 
@@ -59,38 +63,42 @@ def cut(
     *,
     now: int,
 ) -> bool:
-    """Remove all rows at and beyond an offset of each partition and write new state rows, in one MERGE.
+    """Truncate partitions and write their new state rows in one MERGE.
 
-    Tokens whose records go are forgotten with them: their batches may be appended again. Entries of the ledger of sources are put aside, and
-    come back with their records (withdrawn.py).
+    Tokens of removed records are deleted, so their batches can be appended again. Their source ledger entries are
+    withdrawn, and reinstated if a later restore brings the records back.
 
     Args:
-        log: the topic's log.
-        end: the log's end as known, with the state rows that the new ones follow.
-        states: partition to its new state.
-        cuts: partition to what happens to it.
-        more: control rows that come with it.
-        epochs: partition to the generation of the last record that is restored.
-        now: the time in milliseconds.
+        log: The topic's log.
+        end: The known log end, whose state rows must still be current.
+        states: The new state of each partition.
+        cuts: How to truncate each partition.
+        more: Additional control rows to commit.
+        epochs: The epoch of the last restored record in each partition.
+        now: The current time in milliseconds.
 
     Returns:
-        False when the state is no longer as known, then nothing was written: read it again.
+        False if the state has changed. In that case nothing was written, and the caller should read it again.
 
     Raises:
-        Conflict: another writer holds the table's lock too long.
+        Conflict: Waiting for the table lock timed out.
 
-    Cost: the files with what goes are read, and written again where other rows are in them; the token rows are read.
+    Cost: reads the token rows and the affected files, and rewrites the files that also contain surviving rows.
     """
-    places = {index: (one.leave, one.end, epochs.get(index)) for index, one in cuts.items()}
-    gone, ledger = withdrawn.changes(log, places, max(state.epoch for state in states.values()))
-    rows = [*(state_row(state, log.uuid) for state in states.values()), *more, *ledger]
-    kinds = "m_segment_low BIGINT, m_segment_high BIGINT, m_low BIGINT, m_high BIGINT"
-    ranges: list[Range] = [(index, 0, MOST, one.drop, MOST, None) for index, one in sorted(cuts.items())]
-    ranges += [(TOKEN_PARTITION, segment, segment, place, place, batch) for segment, place, batch in gone]
-    never = [f"CAST({number} AS BIGINT) AS {name}" for number, name in zip((1, 0, 1, 0), _names(kinds), strict=True)]
+    restore_points = {
+        index: (truncation.leave, truncation.end, epochs.get(index)) for index, truncation in cuts.items()
+    }
+    removed_tokens, ledger_rows = withdrawn.changes(log, restore_points, max(state.epoch for state in states.values()))
+    rows = [*(state_row(state, log.uuid) for state in states.values()), *more, *ledger_rows]
+    range_ddl = "m_segment_low BIGINT, m_segment_high BIGINT, m_low BIGINT, m_high BIGINT"
+    ranges: list[Range] = [(index, 0, MOST, truncation.drop, MOST, None) for index, truncation in sorted(cuts.items())]
+    ranges += [(TOKEN_PARTITION, segment, segment, offset, offset, batch) for segment, offset, batch in removed_tokens]
+    empty_range = [
+        f"CAST({number} AS BIGINT) AS {name}" for number, name in zip((1, 0, 1, 0), _names(range_ddl), strict=True)
+    ]
     written = control_frame(log.spark, log.types, rows, now)
-    source = written.selectExpr("*", *never).unionByName(
-        frames.small_frame(log.spark, f"partition INT, {kinds}, m_batch STRING", ranges).coalesce(1),
+    source = written.selectExpr("*", *empty_range).unionByName(
+        frames.small_frame(log.spark, f"partition INT, {range_ddl}, m_batch STRING", ranges).coalesce(1),
         allowMissingColumns=True,
     )
     columns = ", ".join(quoted(name) for name in written.columns)
@@ -101,17 +109,19 @@ def cut(
     log_rows(log).createOrReplaceTempView(view)
     try:
         source.createOrReplaceTempView(f"{view}_source")
-        holds = state_condition(quoted(view), log, known)
-        guarded: DataFrame = log.spark.sql(f"SELECT * FROM {quoted(f'{view}_source')} WHERE {holds}")  # noqa: S608
-        ends = {**end.ends(), **{index: one.end for index, one in cuts.items()}}
+        guard_sql = state_condition(quoted(view), log, known)
+        guarded: DataFrame = log.spark.sql(f"SELECT * FROM {quoted(f'{view}_source')} WHERE {guard_sql}")  # noqa: S608
+        ends = {**end.ends(), **{index: truncation.end for index, truncation in cuts.items()}}
         return (
             tables.merge(
                 guarded,
                 log.table,
-                on=f"t.partition IN ({touched}) AND t.segment >= 0 AND t.offset >= {min(one.drop for one in cuts.values())}"
+                on=f"t.partition IN ({touched}) AND t.segment >= 0"
+                f" AND t.offset >= {min(truncation.drop for truncation in cuts.values())}"
                 " AND t.partition = s.partition AND t.segment BETWEEN s.m_segment_low AND s.m_segment_high"
                 " AND t.offset BETWEEN s.m_low AND s.m_high AND (s.m_batch IS NULL OR t.batch = s.m_batch)",
-                clauses=f"WHEN MATCHED THEN DELETE WHEN NOT MATCHED AND s.control IS NOT NULL THEN INSERT ({columns}) VALUES ({values})",  # noqa: S608
+                clauses=f"WHEN MATCHED THEN DELETE WHEN NOT MATCHED AND s.control IS NOT NULL THEN INSERT ({columns})"  # noqa: S608
+                f" VALUES ({values})",
                 user_metadata=state_note("restore", states, checked=end.version, ends=ends),
             )
             is not None
@@ -126,15 +136,17 @@ def cut(
 
 
 def drop(log: TopicLog, end: LogEnd, segments: Sequence[tuple[int, int]], *, user_metadata: str) -> bool:
-    """Remove whole segments (partition, segment) in one commit, if the log's state is as known: a log that began anew may use them again.
+    """Delete entire segments, given as (partition, segment), in one commit if the log state is unchanged.
+
+    The state is checked because a restored log may reuse the same segments.
 
     Returns:
-        False when the state is no longer as known, then nothing was removed: read it again.
+        False if the state has changed. In that case nothing was deleted, and the caller should read it again.
 
     Raises:
-        Conflict: a commit of another writer touched what this one read.
+        Conflict: A concurrent commit changed data that this transaction read.
 
-    Cost: one small Spark job over the state rows; no file of the segments is read.
+    Cost: one small Spark job over the state rows. The segments' files are not read.
     """
     known = {index: end.tails[index] for index, _ in segments}
     by_partition: dict[int, list[int]] = {}
@@ -143,11 +155,11 @@ def drop(log: TopicLog, end: LogEnd, segments: Sequence[tuple[int, int]], *, use
     view = f"lakelog_{uuid.uuid4().hex}"
     log_rows(log).createOrReplaceTempView(view)
     try:
-        # One row, of which nothing is left where the condition holds: the segments are overwritten by none.
+        # The dummy row forces the guard to run and is then filtered out, so the segments are replaced with no rows.
         row = control_frame(log.spark, log.types, [state_row(tail.state, log.uuid) for tail in known.values()][:1], 0)
         row.createOrReplaceTempView(f"{view}_row")
-        none = log.spark.sql(f"SELECT * FROM {quoted(f'{view}_row')} WHERE NOT {insisted(quoted(view), known)}")  # noqa: S608
-        tables.replace(none, log.table, in_segments(by_partition), user_metadata=user_metadata)
+        empty = log.spark.sql(f"SELECT * FROM {quoted(f'{view}_row')} WHERE NOT {insisted(quoted(view), known)}")  # noqa: S608
+        tables.replace(empty, log.table, in_segments(by_partition), user_metadata=user_metadata)
     except Exception as error:
         if not raised(error, STATE_MOVED):
             raise
@@ -159,15 +171,15 @@ def drop(log: TopicLog, end: LogEnd, segments: Sequence[tuple[int, int]], *, use
 
 
 def remove(log: TopicLog, where: str, *, user_metadata: str) -> None:
-    """DELETE rows in one commit, whatever was committed before: the condition must not hold for rows that came since it was decided.
+    """Delete rows in one unguarded commit. ``where`` must not match rows that may have been appended since.
 
     Raises:
-        Conflict: a commit of another writer touched what this one read.
+        Conflict: A concurrent commit changed data that this transaction read.
     """
-    sign = signed(user_metadata)
-    with committing(log.spark, log.table), tables.door(log.table), during(log.spark, carrying(sign)):
-        condition = where if carries(log.spark, sign) else f"({where}) AND {marked('segment', sign)}"
-        log.spark.sql(f"DELETE FROM {log.table.sql()} WHERE {condition}").collect()  # noqa: S608 - conditions of ours, names quoted
+    tag = signed(user_metadata)
+    with committing(log.spark, log.table), tables.door(log.table), during(log.spark, carrying(tag)):
+        condition = where if carries(log.spark, tag) else f"({where}) AND {marked('segment', tag)}"
+        log.spark.sql(f"DELETE FROM {log.table.sql()} WHERE {condition}").collect()  # noqa: S608 - internal predicate, quoted names
 
 
 def _names(ddl: str) -> list[str]:

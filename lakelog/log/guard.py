@@ -1,7 +1,7 @@
-"""The one statement of an append: an INSERT whose guard reads the tail of the log inside the same transaction (KIP-27's compare and set).
+"""The guarded INSERT that makes an append a compare-and-set on the log end (KIP-27).
 
-The newest record of every partition it touches must still be the one before ours, and its state row the one we know. Plain Delta appends never
-conflict with each other; this one does, with whatever adds to those tails (SEMANTICS 81).
+Blind Delta appends never conflict with each other. This INSERT reads the last record and the state row of each affected
+partition in the same transaction, so it conflicts with any concurrent write to those partitions.
 """
 
 from __future__ import annotations
@@ -17,48 +17,56 @@ from lakelog.delta.table_properties import IDENTITY
 from lakelog.errors import OUTCOME_UNKNOWN, Damaged, NotFound, TopicNotFound
 from lakelog.log.rows import STATE_SEGMENT, any_of, log_rows
 from lakelog.log.tokens import TOKEN_PARTITION, Token
+from lakelog.model.hints import repair_hint
 from lakelog.model.names import TableRef, literal, quoted
 from lakelog.model.segments import Piece, Tail
 from lakelog.model.topic_log import TopicLog
+from lakelog.text import format_count
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-# The state rows are no longer those known: the statement stops before anything is committed.
+# Error marker raised from SQL when the state rows have changed. The statement fails before it commits.
 STATE_MOVED = "LAKELOG_STATE_MOVED"
 
 
 def condition(rows: str, log: TopicLog, tails: Mapping[int, Tail], token: Token | None, now: int) -> str:
-    """The condition of the INSERT, one scalar subquery over bronze (``rows``) with literal partitions: last records and state rows as known.
+    """Build the SQL guard: the last records and state rows in the view ``rows`` must match ``tails``.
 
-    The partitions are the scope of conflicts. With a token, that bronze does not remember it, too. Where there are no state rows, or those
-    of another topic, it raises: an append to a path would make a table there.
+    The guard is a scalar subquery with literal partition values, which define the scope of conflicts. If there is a
+    token, it must not be in the log yet. The guard raises an error if the state rows are missing or belong to another
+    topic, because appending to an empty path would create a table there.
 
-    Rows are known by offset *and* batch: after a RESTORE by hand an offset may be another record's. ``segment >= s`` and not a list of
-    segments: a racer that rolls to a new one must be seen. It reads the last record itself: "nothing at or above" would read no file and
-    let a truncation slip in between.
+    - Rows are matched by offset and batch ID, because a manual RESTORE can lead to offsets being reused.
+    - It uses ``segment >= s`` instead of a list, to detect a concurrent writer that rolls a new segment.
+    - It reads the last record itself. Checking only that nothing follows it would read no file, and so would miss a
+      concurrent truncation.
     """
     from_segment, from_offset = (
         min(tail.segment for tail in tails.values()),
         min(tail.end for tail in tails.values()) - 1,
     )
-    begun = sum(1 for tail in tails.values() if tail.batch is not None)
-    beyond = f"offset - {_by_partition({index: tail.end for index, tail in tails.items()})}"
+    non_empty = sum(1 for tail in tails.values() if tail.batch is not None)
+    past_end = f"offset - {_by_partition({index: tail.end for index, tail in tails.items()})}"
     batch = _by_partition({index: literal(tail.batch or "") for index, tail in tails.items()})
-    last_record = f"segment >= 0 AND {beyond} = -1 AND batch = {batch}"
-    holds = (
+    last_record = f"segment >= 0 AND {past_end} = -1 AND batch = {batch}"
+    guard_sql = (
         f"(SELECT if({_gone(log)}, CAST(raise_error('{LOG_GONE}') AS BOOLEAN),"  # noqa: S608
-        f" coalesce(max(if(segment >= 0, {beyond}, NULL)), -1) = -1"
-        f" AND size(collect_set(if({last_record}, `partition`, NULL))) = {begun}"
+        f" coalesce(max(if(segment >= 0, {past_end}, NULL)), -1) = -1"
+        f" AND size(collect_set(if({last_record}, `partition`, NULL))) = {non_empty}"
         f" AND {states_hold(tails)})"
-        f" FROM {rows} WHERE partition IN ({', '.join(map(str, tails))}) AND (segment = {STATE_SEGMENT} OR segment >= {from_segment})"
-        f" AND (segment = {STATE_SEGMENT} OR {beyond} >= -1) AND (offset < 0 OR offset >= {from_offset}))"
+        f" FROM {rows} WHERE partition IN ({', '.join(map(str, tails))})"
+        f" AND (segment = {STATE_SEGMENT} OR segment >= {from_segment})"
+        f" AND (segment = {STATE_SEGMENT} OR {past_end} >= -1) AND (offset < 0 OR offset >= {from_offset}))"
     )
-    return holds if token is None else f"{holds} AND {token.guard(rows, log, now)}"
+    return guard_sql if token is None else f"{guard_sql} AND {token.guard(rows, log, now)}"
 
 
 def state_condition(rows: str, log: TopicLog, tails: Mapping[int, Tail]) -> str:
-    """The condition of a change of state: the newest state rows of these partitions are as known. Appends in flight conflict with the change."""
+    """Build the SQL guard for a state change: the current state rows must match ``tails``.
+
+    Appends in flight conflict with the change.
+    """
     return (
         f"(SELECT if({_gone(log)}, CAST(raise_error('{LOG_GONE}') AS BOOLEAN), {states_hold(tails)})"  # noqa: S608
         f" FROM {rows} WHERE partition IN ({', '.join(map(str, tails))}) AND segment = {STATE_SEGMENT})"
@@ -66,7 +74,7 @@ def state_condition(rows: str, log: TopicLog, tails: Mapping[int, Tail]) -> str:
 
 
 def insisted(rows: str, tails: Mapping[int, Tail]) -> str:
-    """`state_condition` as a condition that holds, or stops the statement with `STATE_MOVED`: for one that removes without a row to write."""
+    """Build a state guard that is true or raises `STATE_MOVED`, for statements that only delete rows."""
     return (
         f"(SELECT if(coalesce({states_hold(tails)}, false), true, CAST(raise_error('{STATE_MOVED}') AS BOOLEAN))"  # noqa: S608
         f" FROM {rows} WHERE partition IN ({', '.join(map(str, tails))}) AND segment = {STATE_SEGMENT})"
@@ -74,24 +82,28 @@ def insisted(rows: str, tails: Mapping[int, Tail]) -> str:
 
 
 def _gone(log: TopicLog) -> str:
-    """Whether there are no state rows, or those of another topic."""
+    """Build a SQL aggregate that is true if the state rows are missing or belong to another topic."""
     state = f"segment = {STATE_SEGMENT}"
-    return f"max(if({state}, offset, NULL)) IS NULL OR max({state} AND get_json_object(control, '$.topic') != {literal(log.uuid)})"
+    return (
+        f"max(if({state}, offset, NULL)) IS NULL"
+        f" OR max({state} AND get_json_object(control, '$.topic') != {literal(log.uuid)})"
+    )
 
 
 def states_hold(tails: Mapping[int, Tail]) -> str:
-    """The condition, an aggregate over state rows in SQL, that the newest one of each partition is the one known."""
+    """Build a SQL aggregate that is true if each partition's current state row matches ``tails``."""
     offset = _by_partition({index: tail.state.row_offset for index, tail in tails.items()})
     batch = _by_partition({index: literal(tail.state.batch) for index, tail in tails.items()})
     state = f"segment = {STATE_SEGMENT}"
     return (
         f"min(if({state}, offset - {offset}, NULL)) = 0"
-        f" AND size(collect_set(if({state} AND offset = {offset} AND coalesce(batch, '') = {batch}, `partition`, NULL))) = {len(tails)}"
+        f" AND size(collect_set(if({state} AND offset = {offset}"
+        f" AND coalesce(batch, '') = {batch}, `partition`, NULL))) = {len(tails)}"
     )
 
 
 def _by_partition(values: Mapping[int, object]) -> str:
-    """A value that depends on a row's partition, in SQL."""
+    """Build a SQL expression that selects a value by the row's partition."""
     if len(set(values.values())) == 1:
         return str(next(iter(values.values())))
     return f"CASE `partition` {' '.join(f'WHEN {index} THEN {value}' for index, value in values.items())} END"
@@ -108,36 +120,38 @@ def insert(
     user_metadata: str,
     of_state: bool = False,
 ) -> int | None:
-    """Append rows to bronze if it still ends as known, as one transaction: Delta aborts it when a commit since then touched what it read.
+    """Append rows in one transaction if the log still ends at ``tails``.
+
+    An exception does not prove that the commit failed, because its acknowledgement may have been lost. Use `landed` to
+    find out.
 
     Args:
-        log: the topic's log.
-        rows: exactly bronze's columns.
-        tails: the ends of the partitions that the request touches, as known.
-        token: not to be in the log.
-        now: the append's time in milliseconds.
-        count: how many rows they are.
-        user_metadata: what the commit carries.
-        of_state: the rows change the log's state: only that must be as known, not the log's end.
+        log: The topic's log.
+        rows: The rows to insert, with exactly the log's columns.
+        tails: The expected tail of each affected partition.
+        token: A token that must not be in the log yet.
+        now: The append time in milliseconds.
+        count: The expected number of rows.
+        user_metadata: The commit metadata.
+        of_state: Check only the state rows, not the log end. Used for state changes.
 
     Returns:
-        The version of the commit, or None when the condition did not hold: then there is no commit.
+        The committed version, or None if the guard failed and nothing was committed.
 
     Raises:
-        TopicNotFound: the log is gone, or another topic's; nothing was written.
-        Conflict: a commit of another writer got in between.
-        Damaged: not ``count`` rows were written: what they are read from lost records meanwhile.
-        Whatever it raises, the commit may be there: the answer of the storage may have been lost (`landed`).
+        TopicNotFound: The log was deleted or belongs to another topic. Nothing was written.
+        Conflict: A concurrent commit changed data that the guard read.
+        Damaged: The commit does not have ``count`` rows because the source lost records.
 
-    Cost: one Spark job for the guard, one for the write; one look of Delta at the log under a path (the start of the transaction), three in
-    a catalog.
+    Cost: one Spark job for the guard and one for the write. Delta refreshes its transaction log once for a path table
+    and three times for a catalog table.
     """
     spark, table = log.spark, log.table
     view = f"lakelog_{uuid.uuid4().hex}"
     rows.createOrReplaceTempView(view)
     try:
         with committing(spark, table), tables.door(table), interpreted(spark, count <= FEW):
-            # A folder that is not seen may be there all the same, where a mounted file system remembers what it saw.
+            # A mounted file system may cache a directory as missing, so confirm through the table properties.
             if (
                 commit_file.is_gone(spark, table)
                 and (table_properties.read(spark, table) or {}).get(IDENTITY) != log.uuid
@@ -145,11 +159,13 @@ def insert(
                 raise _deleted(table)
             tables.forget_version(spark)
             log_rows(log).createOrReplaceTempView(f"{view}_log")
-            known = quoted(f"{view}_log")
-            holds = state_condition(known, log, tails) if of_state else condition(known, log, tails, token, now)
-            guarded = spark.sql(f"SELECT * FROM {quoted(view)} WHERE {holds}")  # noqa: S608
-            found = _appended(guarded, table, user_metadata)
-            if not found:
+            log_view = quoted(f"{view}_log")
+            guard_sql = (
+                state_condition(log_view, log, tails) if of_state else condition(log_view, log, tails, token, now)
+            )
+            guarded = spark.sql(f"SELECT * FROM {quoted(view)} WHERE {guard_sql}")  # noqa: S608
+            written = _appended(guarded, table, user_metadata)
+            if not written:
                 return None
             version = tables.version_committed(spark, table, user_metadata)
     except Exception as error:
@@ -161,13 +177,14 @@ def insert(
     finally:
         spark.catalog.dropTempView(view)
         spark.catalog.dropTempView(f"{view}_log")
-    if found != count:
+    if written != count:
         raise Damaged(
-            f"{table}: version {version} holds {found} rows instead of {count}: the source lost records while it was appended. Take"
-            f" that commit back (RESTORE to version {version - 1}) before anything else is appended, run verify with repair, then append again.",
+            f"{table}: version {version} has {format_count(written, 'row')} instead of {count:,}: the source lost"
+            f" records during the append. Before anything else is appended, RESTORE to version {version - 1} and run"
+            f" {repair_hint(log.name)}. Then repeat the append.",
             version=version,
             expected=count,
-            actual=found,
+            actual=written,
         )
     return version
 
@@ -181,58 +198,59 @@ def landed(
     user_metadata: str,
     error: Exception,
 ) -> int | None:
-    """The version in which the batch of an append is in the log, whatever its `insert` raised; None where it is not there.
+    """Return the version that committed a batch even though `insert` raised, or None if it was not committed.
 
     Args:
-        log: the topic's log.
-        pieces: where its records were to be.
-        token: the token of the append.
-        batch_id: the identity of the batch, in each of its rows.
-        user_metadata: what the commit carries.
-        error: what was raised.
+        log: The topic's log.
+        pieces: The offsets assigned in each partition.
+        token: The append's token.
+        batch_id: The batch ID stored in each row.
+        user_metadata: The commit metadata.
+        error: The exception that the insert raised.
 
     Raises:
-        NotFound: there is no log any more.
-        Damaged: the log cannot be read, so that nobody can tell (OUTCOME_UNKNOWN).
+        NotFound: The log no longer exists.
+        Damaged: The log cannot be read, so the outcome is unknown (OUTCOME_UNKNOWN).
 
-    Cost: one small Spark job; files outside of the places of these rows are skipped by their statistics.
+    Cost: one small Spark job, with data skipping.
     """
     from pyspark.sql import functions as F
 
     partition, segment = F.col("partition"), F.col("segment")
-    places = [
-        (partition == index) & (segment == piece.segment) & (F.col("offset") == piece.end - 1)
-        for index, piece in pieces.items()
+    locations = [
+        (partition == index) & (segment == assignment.segment) & (F.col("offset") == assignment.end - 1)
+        for index, assignment in pieces.items()
     ]
     if token is not None:
-        places.append((partition == TOKEN_PARTITION) & (segment == token.segment))
+        locations.append((partition == TOKEN_PARTITION) & (segment == token.segment))
     try:
         with tables.door(log.table), interpreted(log.spark):
-            if not log_rows(log).filter(any_of(places) & (F.col("batch") == batch_id)).limit(1).count():
+            if not log_rows(log).filter(any_of(locations) & (F.col("batch") == batch_id)).limit(1).count():
                 return None
         return tables.version_committed(log.spark, log.table, user_metadata)
     except NotFound:
         raise
-    except Exception as unknown:
+    except Exception as lookup_error:
         raise Damaged(
-            f"{log.table}: the append failed ({first_line(error)}), and whether its batch is in the log cannot be looked up"
-            f" ({first_line(unknown)}). When the log can be read again: with a token or expected offsets repeat the append, it is written once;"
-            f" without look first whether the log's table has rows with batch = '{batch_id}'.",
+            f"{log.table}: the append failed ({first_line(error)}), and so did the check for its commit"
+            f" ({first_line(lookup_error)}). The batch may have been written. Once the log is readable, an append with"
+            " a token or expected offsets is safe to retry. Otherwise, first check the log table for rows with batch"
+            f" = '{batch_id}'.",
             name=OUTCOME_UNKNOWN,
             batch=batch_id,
         ) from error
 
 
 def _appended(rows: DataFrame, table: TableRef, user_metadata: str) -> int:
-    """Append rows; how many they were. Under a path no name of the table is looked up, but where its types were widened meanwhile."""
+    """Append rows and return their count. Path tables skip name resolution unless their types were widened."""
     from pyspark.sql import Observation
     from pyspark.sql import functions as F
 
-    def observed() -> tuple[Observation, DataFrame]:
+    def observe_count() -> tuple[Observation, DataFrame]:
         written = Observation()
         return written, rows.observe(written, F.count(F.lit(1)).alias("rows"))
 
-    written, frame = observed()
+    written, frame = observe_count()
     if table.path is not None:
         try:
             frame.write.format("delta").mode("append").option("userMetadata", user_metadata).save(table.path)
@@ -240,11 +258,11 @@ def _appended(rows: DataFrame, table: TableRef, user_metadata: str) -> int:
         except Exception as error:
             if not condition_of(error).startswith("DELTA_FAILED_TO_MERGE_FIELDS"):
                 raise
-        written, frame = observed()
-    # By name, types are cast.
+        written, frame = observe_count()
+    # Unlike save(), writeTo() casts to the table's types.
     frame.writeTo(table.sql()).option("userMetadata", user_metadata).append()
     return int(written.get["rows"])
 
 
 def _deleted(table: TableRef) -> TopicNotFound:
-    return TopicNotFound(f"{table}: the topic was deleted while the append ran. Nothing was written.")
+    return TopicNotFound(f"{table}: the topic was deleted during the append. Nothing was written.")

@@ -1,9 +1,11 @@
-"""The ledger of sources: what of a source's files is in the log, for good, each entry committed with the records it speaks of.
+"""The source ledger: a permanent record of ingested files, committed atomically with their records.
 
-An entry is a control row beside the tokens (partition -1), in one of 16 directories of its own, by its source: only appends from the same source
-conflict. Unlike a token it is never forgotten; a restore that cuts the records out of the log takes the entry with them, so that the file may be
-taken again, and one that brings the records back brings the entry back (withdrawn.py). Cleaning and truncating the log leave it. A topic that is
-imported begins with an empty ledger, as it does without tokens.
+Entries are control rows in partition -1. They are hashed by source into 16 segments, separate from the tokens, so that
+appends from different sources rarely conflict. Unlike tokens, entries never expire, and they survive cleaning and
+truncation.
+
+A restore that removes a file's records also withdraws its entry, so the file can be ingested again. A restore that
+brings the records back reinstates the entry. An imported topic starts with an empty ledger and no tokens.
 """
 
 from __future__ import annotations
@@ -29,9 +31,15 @@ TYPE = "source"
 
 @dataclass(frozen=True)
 class Entry:
-    """What was taken of a source: its name within the source, octets, SHA-256 of the content, time of its last change (ns); ``taken_ms``: when.
+    """One ingested item of a source, such as a file.
 
-    ``more``: what the source needs to go on behind it.
+    Attributes:
+        name: Its name within the source.
+        size: Its size in bytes.
+        content: The SHA-256 digest of its content.
+        modified: Its modification time in nanoseconds.
+        taken_ms: The ingestion time in milliseconds.
+        more: Source-specific state needed to resume after it.
     """
 
     name: str
@@ -43,14 +51,14 @@ class Entry:
 
 
 def _unchanged() -> None:
-    """Nothing is known of the input."""
+    """Do nothing. This is the default for inputs that cannot be checked for changes."""
 
 
 @dataclass(frozen=True)
 class SourceToken(Token):
-    """The token of an append that takes entries of a source: it is refused where the log holds one of them, however long ago.
+    """A token that writes ledger entries and blocks the append if any of them is already in the log.
 
-    ``unchanged``: raises where the input is no longer what the entries say.
+    ``unchanged`` raises an error if the input no longer matches the entries.
     """
 
     source: str = ""
@@ -59,156 +67,172 @@ class SourceToken(Token):
 
     @classmethod
     def of(cls, source: str, entries: Sequence[Entry], unchanged: Callable[[], None] = _unchanged) -> SourceToken:
-        """The token for some entries; the same entries have the same."""
-        whole = hashlib.sha256(
-            "\n".join([source, *(f"{one.name}\t{one.size}\t{one.content}" for one in entries)]).encode()
+        """Create a deterministic token for the entries."""
+        digest = hashlib.sha256(
+            "\n".join([source, *(f"{entry.name}\t{entry.size}\t{entry.content}" for entry in entries)]).encode()
         )
-        return cls(f"source-{whole.hexdigest()}", source, tuple(entries), unchanged)
+        return cls(f"source-{digest.hexdigest()}", source, tuple(entries), unchanged)
 
     @property
     def segment(self) -> int:
-        """The directory of its rows."""
+        """The segment that stores the entries."""
         return directory_of(self.source)
 
     @property
     def places(self) -> dict[str, int]:
-        """The digest of each entry's name to its place."""
+        """The row offset of each entry, keyed by the digest of its source and name."""
         return {
-            digest: int(digest[:16], 16) >> 1 for digest in (_digest(self.source, one.name) for one in self.entries)
+            digest: int(digest[:16], 16) >> 1 for digest in (_digest(self.source, entry.name) for entry in self.entries)
         }
 
     def guard(self, rows: str, log: TopicLog, now: int) -> str:
-        """The condition that the log (``rows``: how SQL names it) holds none of the entries, for the INSERT that writes them."""
-        places = self.places
+        """Build the SQL condition that the log view ``rows`` contains none of the entries."""
+        row_offsets = self.places
         return (
             f"(SELECT count(*) FROM {rows} WHERE partition = {TOKEN_PARTITION} AND segment = {self.segment}"  # noqa: S608
-            f" AND offset IN ({', '.join(map(str, places.values()))})"
-            f" AND get_json_object(control, '$.digest') IN ({', '.join(repr(digest) for digest in places)})) = 0"
+            f" AND offset IN ({', '.join(map(str, row_offsets.values()))})"
+            f" AND get_json_object(control, '$.digest') IN ({', '.join(repr(digest) for digest in row_offsets)})) = 0"
         )
 
     def rows(
         self, batch: str, epoch: int, offsets: Mapping[int, tuple[int, int]], records: int, ends: Mapping[int, int]
     ) -> list[tuple[Any, ...]]:
-        """A control row for each entry. One without records has its place in the log too, so that a restore to before it takes it back."""
-        found = []
+        """Build one control row per entry.
+
+        An entry without records gets an empty range at the log end, so restoring to an earlier offset withdraws it.
+        """
+        control_rows = []
         offsets = offsets or {index: (end, end) for index, end in ends.items()}
-        for one, (digest, place) in zip(self.entries, self.places.items(), strict=True):
+        for entry, (digest, row_offset) in zip(self.entries, self.places.items(), strict=True):
             content = {
                 "type": TYPE,
                 "source": self.source,
-                "name": one.name,
+                "name": entry.name,
                 "digest": digest,
-                "size": one.size,
-                "content": one.content,
-                "modified": one.modified,
-                "more": dict(one.more or {}),
+                "size": entry.size,
+                "content": entry.content,
+                "modified": entry.modified,
+                "more": dict(entry.more or {}),
                 **answer(offsets, records),
             }
-            found.append(
-                (TOKEN_PARTITION, self.segment, place, True, epoch, batch, json.dumps(content, sort_keys=True))
+            control_rows.append(
+                (TOKEN_PARTITION, self.segment, row_offset, True, epoch, batch, json.dumps(content, sort_keys=True))
             )
-        return found
+        return control_rows
 
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
-        """The answer of an append that took one of these entries, if the log holds one. Cost: one small Spark query."""
+        """Return the result of an append that ingested any of the entries, or None. Cost: one small Spark query."""
         from pyspark.sql import functions as F
 
-        places = self.places
-        rows = _rows(log, self.source).filter(F.col("offset").isin(list(places.values()))).select("batch", "control")
+        row_offsets = self.places
+        rows = (
+            _rows(log, self.source).filter(F.col("offset").isin(list(row_offsets.values()))).select("batch", "control")
+        )
         with tables.door(log.table), interpreted(log.spark):
-            found = rows.collect()
-        for row in found:
-            said = json.loads(row["control"])
-            if said["digest"] in places:
+            candidates = rows.collect()
+        for row in candidates:
+            content = json.loads(row["control"])
+            if content["digest"] in row_offsets:
                 offsets = {
-                    int(index): (int(low), int(high)) for index, (low, high) in said["offsets"].items() if low < high
+                    int(index): (int(low), int(high)) for index, (low, high) in content["offsets"].items() if low < high
                 }
-                return {"batch": row["batch"], "records": int(said["records"]), "offsets": offsets}
+                return {"batch": row["batch"], "records": int(content["records"]), "offsets": offsets}
         return None
 
     def forgotten(self, log: TopicLog, now: int) -> int | None:
-        """None: an entry is never forgotten."""
+        """Return None, because ledger entries never expire."""
         return None
 
     @property
     def knows_input(self) -> bool:
-        """Whether entries have the digest of a file that somebody may exchange."""
+        """Whether the entries hold digests of files that could change during the append."""
         return self.unchanged is not _unchanged
 
     def require_unchanged(self) -> None:
-        """Refuse an input that is no longer what the entries say."""
+        """Raise an error if the input no longer matches the entries."""
         self.unchanged()
 
 
 @dataclass(frozen=True)
 class InputToken(Token):
-    """The token of an append of files that is made of what they hold: it is refused where they are not what they were when it was made.
+    """A token derived from the contents of input files. The append fails if the files change afterwards.
 
-    No entry of the ledger: it is kept, and forgotten, as any other token. One that an older lakelog wrote for the same files is the same.
+    It expires like any other token and is not a ledger entry. It also matches the token that older lakelog versions
+    derived from the same files.
     """
 
     identity: InputIdentity = InputIdentity("")
 
     @classmethod
     def of(cls, identity: InputIdentity) -> InputToken:
-        """The token for files."""
+        """Create the token for a set of files."""
         return cls(identity.text, identity)
 
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
-        """As `Token.remembered`. Cost: one more small Spark query where the files are not named in the order in which they are read."""
+        """Return the original result for this token or its legacy form, or None.
+
+        Cost: one extra small Spark query if the files were not listed in the order in which they are read.
+        """
         earlier = self.identity.earlier
         return super().remembered(log, now) or (None if earlier is None else Token(earlier).remembered(log, now))
 
     @property
     def knows_input(self) -> bool:
-        """Yes: the files."""
+        """Always true, because the token is derived from the files."""
         return True
 
     def require_unchanged(self) -> None:
-        """Refuse files that are no longer what they were."""
+        """Raise an error if the files have changed."""
         self.identity.require_unchanged()
 
 
 def entries(log: TopicLog, *source: str) -> dict[str, Entry]:
-    """What the log holds of a source, by name; of one that is known by several identities, the newest entry of a name.
+    """Read a source's entries by name. If the source has several IDs, the newest entry for a name wins.
 
-    Cost: one small Spark query over the directories of these identities.
+    Cost: one small Spark query over the segments of those IDs.
     """
     from pyspark.sql import functions as F
 
     rows = _rows(log, *source).select("control", F.unix_millis("appended_at").alias("ms"))
     with tables.door(log.table), interpreted(log.spark):
         listed = [(json.loads(row["control"]), row["ms"]) for row in rows.collect()]
-    found = [
-        Entry(said["name"], said["size"], said["content"], said["modified"], said.get("taken", ms), said["more"])
-        for said, ms in listed
-        if said["source"] in source
+    matching = [
+        Entry(
+            content["name"],
+            content["size"],
+            content["content"],
+            content["modified"],
+            content.get("taken", ms),
+            content["more"],
+        )
+        for content, ms in listed
+        if content["source"] in source
     ]
-    return {one.name: one for one in sorted(found, key=lambda one: one.taken_ms)}
+    return {entry.name: entry for entry in sorted(matching, key=lambda entry: entry.taken_ms)}
 
 
 def sources(log: TopicLog) -> list[str]:
-    """The sources of which the log holds entries, sorted. Cost: one small Spark query over the directories of all."""
+    """List the sources that have ledger entries, sorted. Cost: one small Spark query over the ledger."""
     from pyspark.sql import functions as F
 
     rows = log_rows(log).filter(
         (F.col("partition") == TOKEN_PARTITION) & F.col("segment").between(SEGMENTS, 2 * SEGMENTS - 1)
     )
     with tables.door(log.table), interpreted(log.spark):
-        found = rows.select(F.get_json_object("control", "$.source").alias("source")).distinct().collect()
-    return sorted(str(row["source"]) for row in found)
+        source_rows = rows.select(F.get_json_object("control", "$.source").alias("source")).distinct().collect()
+    return sorted(str(row["source"]) for row in source_rows)
 
 
 def directory_of(source: str) -> int:
-    """The directory of a source's entries: behind those of the tokens."""
+    """Return the segment that stores a source's entries. Ledger segments follow the token segments."""
     return SEGMENTS + int(hashlib.sha256(source.encode()).hexdigest()[:8], 16) % SEGMENTS
 
 
 def _rows(log: TopicLog, *source: str) -> DataFrame:
     from pyspark.sql import functions as F
 
-    directories = sorted({directory_of(one) for one in source})
-    return log_rows(log).filter((F.col("partition") == TOKEN_PARTITION) & F.col("segment").isin(directories))
+    segments = sorted({directory_of(source_id) for source_id in source})
+    return log_rows(log).filter((F.col("partition") == TOKEN_PARTITION) & F.col("segment").isin(segments))
 
 
 def _digest(source: str, name: str) -> str:

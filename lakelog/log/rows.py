@@ -1,4 +1,4 @@
-"""Bronze's rows: their columns, the control rows among them, and the table as the statements of this wing read it."""
+"""The log table's schema, and helpers for building control rows and filtering segments."""
 
 from __future__ import annotations
 
@@ -16,30 +16,30 @@ if TYPE_CHECKING:
 
 
 RECORD_COLUMNS = ("partition", "offset", "timestamp", "key", "value", "headers", "tombstone", "epoch")
-# Of each partition: rows that fence appends (`PartitionState`), and what changes without disturbing them.
+# Reserved segments of each partition: state rows, which fence appends, and cleaner checkpoints, which do not.
 STATE_SEGMENT, CLEANER_SEGMENT = -1, -2
-# Of partition -1: entries of the ledger that a restore took out.
+# Reserved segment of partition -1 for ledger entries that a restore withdrew.
 WITHDRAWN_SEGMENT = -4
 
 
 def log_rows(log: TopicLog) -> DataFrame:
-    """All rows of bronze, control rows too, as they are whenever a statement reads them (`tables.analysed`)."""
+    """Return all rows of the log, including control rows. Each action sees the current table version."""
     return tables.analysed(log.spark, log.table, (log.uuid, log.types))
 
 
-def in_segments(chosen: Mapping[int, Sequence[int]]) -> Column:
-    """Whether a row lies in one of these segments (partition to base offsets): by partition columns alone, so that other folders are not opened."""
+def in_segments(segments: Mapping[int, Sequence[int]]) -> Column:
+    """Build a filter for segments (partition to base offsets), using only partition columns to allow pruning."""
     from pyspark.sql import functions as F
 
-    each = [
+    conditions = [
         (F.col("partition") == F.lit(index)) & F.col("segment").isin(list(bases))
-        for index, bases in sorted(chosen.items())
+        for index, bases in sorted(segments.items())
     ]
-    return any_of(each) if each else F.lit(False)
+    return any_of(conditions) if conditions else F.lit(False)
 
 
 def any_of(conditions: Sequence[Column]) -> Column:
-    """Whether one of the conditions holds; of little depth, however many there are: Connect and Delta's parser take it apart by recursion."""
+    """Combine conditions with OR in a balanced tree, because Spark Connect and Delta traverse it recursively."""
     if len(conditions) == 1:
         return conditions[0]
     middle = len(conditions) // 2
@@ -47,7 +47,7 @@ def any_of(conditions: Sequence[Column]) -> Column:
 
 
 def schema(types: Types) -> StructType:
-    """Bronze's columns; what skips files comes first."""
+    """Return the log table's schema. The columns used for data skipping come first."""
     return columns(
         partition="integer",
         segment="long",
@@ -67,12 +67,12 @@ def schema(types: Types) -> StructType:
 def control_row(
     partition: int, segment: int, offset: int, epoch: int, content: Mapping[str, Any], batch: str | None = None
 ) -> tuple[Any, ...]:
-    """A control row as `control_frame` takes it."""
+    """Build a control row for `control_frame`."""
     return (partition, segment, offset, True, epoch, batch, json.dumps(content, sort_keys=True))
 
 
 def control_frame(spark: SparkSession, types: Types, rows: list[tuple[Any, ...]], now: int) -> DataFrame:
-    """Control rows in bronze's columns, in one file per directory. No Spark job."""
+    """Build a DataFrame of control rows in the log's schema. It writes one file per segment. Runs no Spark job."""
     from pyspark.sql import functions as F
 
     ddl = "partition INT, segment BIGINT, offset BIGINT, tombstone BOOLEAN, epoch INT, batch STRING, control STRING"

@@ -1,4 +1,4 @@
-"""The log's state (model/log_state.py): how it is changed, and what may be done in it."""
+"""Commit changes to the log's partition state, and check which operations the state allows."""
 
 from __future__ import annotations
 
@@ -13,29 +13,31 @@ from lakelog.log import guard, inspection
 from lakelog.log.notes import note
 from lakelog.log.rows import STATE_SEGMENT, control_frame
 from lakelog.log.tail import LogEnd, log_end
+from lakelog.model.hints import verify_hint
 from lakelog.model.log_state import Intent, PartitionState
 from lakelog.model.topic_log import TopicLog
+from lakelog.text import choose_hint
 
 ATTEMPTS = 20
 
 
 def state_row(state: PartitionState, topic: str) -> tuple[Any, ...]:
-    """A partition's state as a control row."""
+    """Encode a partition's state as a control row."""
     return (state.partition, STATE_SEGMENT, state.row_offset, True, state.epoch, state.batch, state.to_json(topic))
 
 
 def state_note(
-    kind: str, states: Mapping[int, PartitionState], *, ends: Mapping[int, int], checked: int, **more: Any
+    operation: str, states: Mapping[int, PartitionState], *, ends: Mapping[int, int], checked: int, **fields: Any
 ) -> str:
-    """The note of a commit that writes new state rows: it names one of them."""
+    """Build the commit metadata for a state change. It references one of the new state rows."""
     first = min(states)
     return note(
-        kind,
+        operation,
         ends=ends,
         checked=checked,
-        epoch=max(one.epoch for one in states.values()),
+        epoch=max(state.epoch for state in states.values()),
         state=[first, states[first].batch],
-        **more,
+        **fields,
     )
 
 
@@ -43,37 +45,39 @@ def change_state(
     log: TopicLog,
     end: LogEnd,
     states: Mapping[int, PartitionState],
-    kind: str,
+    operation: str,
     *,
     now: int,
     more: Sequence[tuple[Any, ...]] = (),
     of_state: bool = True,
 ) -> int | None:
-    """Write new state rows of partitions in one commit; appends that are under way conflict with it.
+    """Write new state rows in one commit. Appends in flight conflict with it.
 
     Args:
-        log: the topic's log.
-        end: the log's end as known, with the state rows that the new ones follow.
-        states: partition to its new state.
-        kind: what the commit is, for its note.
-        now: the time in milliseconds.
-        more: control rows that go with them.
-        of_state: only the state must be as known, not the log's end.
+        log: The topic's log.
+        end: The known log end, whose state rows must still be current.
+        states: The new state of each partition.
+        operation: The operation name for the commit metadata.
+        now: The current time in milliseconds.
+        more: Additional control rows to commit.
+        of_state: Require only the state to be unchanged. If false, the log end must be unchanged too.
 
     Returns:
-        Bronze's version; None when that is no longer as known, then nothing was written: read it again.
+        The committed version, or None if ``end`` is stale. In that case nothing was written.
 
     Raises:
-        Conflict: another writer holds the table's lock too long.
+        Conflict: Waiting for the table lock timed out.
 
-    Cost: one Spark job for the guard, one for the write, a small file per partition.
+    Cost: one Spark job for the guard and one for the write, which adds a small file per partition.
     """
     rows = [*(state_row(state, log.uuid) for state in states.values()), *more]
-    text = state_note(kind, states, id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
-    known = {index: end.tails[index] for index in states}
+    metadata = state_note(operation, states, id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
+    tails = {index: end.tails[index] for index in states}
     try:
         frame = control_frame(log.spark, log.types, rows, now)
-        return guard.insert(log, frame, known, None, now=now, count=len(rows), user_metadata=text, of_state=of_state)
+        return guard.insert(
+            log, frame, tails, None, now=now, count=len(rows), user_metadata=metadata, of_state=of_state
+        )
     except Conflict as error:
         if error.name == LOCKED:
             raise
@@ -81,51 +85,60 @@ def change_state(
 
 
 def require_writable(log: TopicLog, end: LogEnd) -> None:
-    """Refuse to write a log of an older format, or one in the middle of an operation over several tables.
+    """Check that the log has the current format and no pending multi-table operation.
 
     Raises:
-        InvalidConfig: the format is 1.
-        Conflict: the operation is named; the next writing verb finishes it.
+        InvalidConfig: The log has format 1.
+        Conflict: An operation is pending. The next write completes it.
     """
     if end.format < table_properties.FORMAT_VERSION:
         raise InvalidConfig(
-            f"{log.table}: the log has the format {end.format}, this lakelog writes format {table_properties.FORMAT_VERSION}. Run lake upgrade"
-            " once; until then the topic can be read."
+            f"{log.table}: the log has format {end.format}, but this version of lakelog writes format"
+            f" {table_properties.FORMAT_VERSION}. Run {choose_hint('Lake.upgrade()', '`lakelog lake upgrade`')} once."
+            " Until then, the topic is read-only."
         )
     if end.intent is not None:
         raise Conflict(
-            f"{log.table}: the operation {end.intent.operation} is under way, or was cut off. Nothing was written; try again: the next writing"
-            " command finishes it."
+            f"{log.table}: the operation {end.intent.operation} is in progress or was interrupted. Nothing was"
+            " written. Retry; the next write will complete it."
         )
 
 
 def require_whole(log: TopicLog, name: str, end: LogEnd, *, remedy: str = "") -> None:
-    """Refuse what needs every record ever appended when the log lacks one (SEMANTICS Q17); ``remedy`` is what to do then. Cost: one count over the log.
+    """Check that the log still has every record ever appended.
+
+    A change of compaction strategy needs this, because a removed record could win under the new strategy. ``remedy`` is
+    added to the error message.
 
     Raises:
-        LogIncomplete: naming the partition.
+        LogIncomplete: Records were removed, or the log is damaged.
+
+    Cost: one scan of the log's offsets.
     """
     for index, tail in sorted(end.tails.items()):
         state = tail.state
         if not state.whole:
             raise LogIncomplete(
-                f"{name}: partition {index} of the log began at offset {state.origin}; it starts at {state.start} now and records below"
-                f" {max(state.start, state.cleaned)} were removed: those that could win under another rule may be gone. Nothing was changed.{remedy}",
+                f"{name}: records below offset {max(state.start, state.cleaned)} were removed from partition {index}"
+                f" (original start offset {state.origin}, now {state.start}). Some of them might win under a different"
+                f" compaction strategy. Nothing was changed.{remedy}",
                 expected=state.origin,
                 actual=max(state.start, state.cleaned),
                 partition=index,
             )
     with tables.door(log.table):
-        _, found = inspection.problems(log)
-    if found:
-        raise LogIncomplete(f"{name}: the log is not whole: {'; '.join(found[:3])}. Nothing was changed. Run verify.")
+        _, problems = inspection.problems(log)
+    if problems:
+        raise LogIncomplete(
+            f"{name}: the log is damaged: {'; '.join(problems[:3])}. Nothing was changed. Run {verify_hint(name)}."
+        )
 
 
 def close(log: TopicLog, intent: Intent, *, now: int, known: LogEnd | None = None) -> None:
-    """Say that an operation is done; nothing where somebody else has said so. ``known``: the log's end as it was seen last.
+    """Mark a pending operation as complete, unless another writer already has. ``known`` is a cached log end.
 
     Raises:
-        Conflict: other operations were first again and again.
+        Conflict: Every attempt hit a commit conflict.
     """
     for _ in range(ATTEMPTS):
         end = log_end(log, known=known)
@@ -135,5 +148,6 @@ def close(log: TopicLog, intent: Intent, *, now: int, known: LogEnd | None = Non
         if change_state(log, end, states, "done", now=now):
             return
     raise Conflict(
-        f"{log.name}: {intent.operation} is done, but other writers kept it from saying so. Any writing command goes on."
+        f"{log.name}: {intent.operation} finished, but could not be marked complete after {ATTEMPTS} commit conflicts."
+        " The next write will complete it."
     )

@@ -1,5 +1,4 @@
-"""What an append asks beside its records: what must hold of the log, and of the topic's settings, for them to be written, and the token that they are
-known by."""
+"""The conditions that the log and the topic settings must meet for an append to commit."""
 
 from __future__ import annotations
 
@@ -15,7 +14,7 @@ from lakelog.model.expectations import Expectation
 from lakelog.model.mirroring import Mirrored
 from lakelog.model.topic_log import TopicLog
 
-# The settings that decide whether records are let in.
+# The settings that determine whether a record is accepted.
 DECIDING = (
     "check.expected.offsets",
     "check.expected.offsets.scope",
@@ -32,15 +31,20 @@ DECIDING = (
     "quality.suites",
     "quality.on.failure",
 )
-# The log is no longer as an append was decided on.
+# Error name: the log changed after the read that the append was based on.
 LOG_MOVED = "LOG_MOVED"
 
 
 @dataclass(frozen=True)
 class Terms:
-    """The terms of an append: expected log ends by partition, the conditions per key, a token; whether records keep offsets.
+    """The conditions of an append.
 
-    ``as_of``: the log must still end there in every partition, in the same state.
+    Attributes:
+        expectations: The expected log end of each partition.
+        per_key: Whether the records' expected offsets are checked per key.
+        token: The idempotency token.
+        mirrored: Set if the records keep their source offsets.
+        as_of: If set, every partition must still have this end offset and state.
     """
 
     expectations: Mapping[int, Expectation] = field(default_factory=dict)
@@ -49,16 +53,16 @@ class Terms:
     mirrored: Mirrored | None = None
     as_of: LogEnd | None = None
 
-    def touched(self, shares: Collection[int]) -> list[int]:
-        """The partitions that an append of records to some of them looks at; of no records one, for its token."""
+    def touched(self, partitions: Collection[int]) -> list[int]:
+        """List the partitions the guard must check. An append with only a token checks partition 0."""
         known = () if self.as_of is None else self.as_of.tails
-        return sorted({*shares, *self.expectations, *(self.mirrored.spans if self.mirrored else ()), *known}) or [0]
+        return sorted({*partitions, *self.expectations, *(self.mirrored.spans if self.mirrored else ()), *known}) or [0]
 
     def require_unmoved(self, current: LogEnd) -> None:
-        """Refuse an append that was decided on another log.
+        """Check that the log has not changed since ``as_of``.
 
         Raises:
-            Conflict: LOG_MOVED; nothing was written.
+            Conflict: It has changed (LOG_MOVED). Nothing was written.
         """
         if self.as_of is None or all(
             (tail.end, tail.state) == (current.tails[index].end, current.tails[index].state)
@@ -66,7 +70,8 @@ class Terms:
         ):
             return
         raise Conflict(
-            "Others wrote to the log, or changed its state, while it was looked at. Nothing was written; try again.",
+            "Another writer appended to the log or changed its state after it was read. Nothing was written. Try"
+            " again.",
             name=LOG_MOVED,
             expected=self.as_of.ends(),
             actual=current.ends(),
@@ -74,22 +79,29 @@ class Terms:
 
 
 def require_same_settings(log: TopicLog) -> None:
-    """Refuse an append whose records were checked under settings that the topic no longer has.
+    """Check that the settings used to validate the records are still in effect.
 
     Raises:
-        Conflict: naming them; nothing was written.
+        Conflict: Some of the settings have changed. Nothing was written.
 
-    Cost: a look at the table's properties, none where they were read since the newest commit.
+    Cost: one read of the table properties, unless they are cached for the latest commit.
     """
     stored = table_properties.read(log.spark, log.table)
     if stored is None:
         return
-    now = table_properties.settings(log.table, stored, {name: SETTINGS[name] for name in DECIDING})
-    before = {one.name: one.value for one in log.config.effective() if one.name in DECIDING and one.origin == "topic"}
+    current = table_properties.settings(log.table, stored, {name: SETTINGS[name] for name in DECIDING})
+    before = {
+        setting.name: setting.value
+        for setting in log.config.effective()
+        if setting.name in DECIDING and setting.origin == "topic"
+    }
     changed = [
-        name for name in DECIDING if (SETTINGS[name].parse(now[name]) if name in now else None) != before.get(name)
+        name
+        for name in DECIDING
+        if (SETTINGS[name].parse(current[name]) if name in current else None) != before.get(name)
     ]
     if changed:
         raise Conflict(
-            f"{log.name}: settings by which records are let in were changed while the append ran: {', '.join(changed)}. Nothing was written; try again."
+            f"{log.name}: record validation settings changed during the append: {', '.join(changed)}. Nothing was"
+            " written. Try again."
         )

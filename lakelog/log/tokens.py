@@ -1,7 +1,7 @@
-"""Tokens: a producer's names for its batches. A batch with a token is written at most once, however often it is repeated.
+"""Idempotency tokens: a batch with a token is written at most once, however often it is retried.
 
-A token row commits with its batch and holds the answer. It lies in partition -1, segment = hash mod 16, where only appends with a token of
-the same segment conflict, and carries the token's 63-bit hash as its offset, so that a look-up skips every other file by statistics.
+The token row commits with its batch and stores the append's result. It lives in partition -1, segment hash mod 16, so
+only tokens in the same segment conflict. Its offset is the token's 63-bit hash, which lets lookups use data skipping.
 """
 
 from __future__ import annotations
@@ -24,42 +24,42 @@ if TYPE_CHECKING:
 
 TOKEN_PARTITION = -1
 SEGMENTS = 16
-# What a row of a `BatchMark` is: it was written with its batch, or in its place.
+# Row types of a `BatchMark`: committed with its batch, or written instead of it to fence it.
 MARKS = ASIDE, VOID = "aside", "void"
 
 
 @dataclass(frozen=True)
 class Token:
-    """A token with its digest, its 63-bit hash and the directory its row lies in."""
+    """A producer-supplied idempotency token."""
 
     text: str
 
     def __post_init__(self) -> None:
         if not is_text(self.text) or not 1 <= len(self.text.encode()) <= 1024:
-            raise InvalidRequest("A token is a text of 1 to 1024 octets.")
+            raise InvalidRequest(f"A token must be a string of 1 to 1024 bytes, got {self.text!r:.100}.")
 
     @property
     def digest(self) -> str:
-        """SHA-256 of the token, in hexadecimal: safe within any statement."""
+        """The token's SHA-256 digest in hexadecimal, which is safe to embed in SQL."""
         return _digest(self.text)
 
     @property
     def hash(self) -> int:
-        """The token's place: the first 63 bits of its digest."""
+        """The offset of the token row: the first 63 bits of the digest."""
         return _hash(self.digest)
 
     @property
     def more(self) -> dict[str, Any]:
-        """What its row says beside the answer."""
+        """Extra fields to store in the token row."""
         return {}
 
     @property
     def segment(self) -> int:
-        """The directory of its row."""
+        """The segment that stores the token row."""
         return self.hash % SEGMENTS
 
     def guard(self, rows: str, log: TopicLog, now: int) -> str:
-        """The condition that the log (``rows``: how SQL names it) does not remember the token, for the INSERT that writes it."""
+        """Build the SQL condition that the log view ``rows`` has no unexpired row for this token."""
         return (
             f"(SELECT count(*) FROM {rows} WHERE partition = {TOKEN_PARTITION} AND segment = {self.segment}"  # noqa: S608
             f" AND offset = {self.hash} AND get_json_object(control, '$.digest') = '{self.digest}'"
@@ -69,24 +69,27 @@ class Token:
     def rows(
         self, batch: str, epoch: int, offsets: Mapping[int, tuple[int, int]], records: int, ends: Mapping[int, int]
     ) -> list[tuple[Any, ...]]:
-        """The token's control rows: the answer that a repeat gets; ``ends``: where the log ended before."""
+        """Build the control rows that store the append's result. ``ends`` are the log ends before the append."""
         content = {**self.more, "type": "token", "token": self.text, "digest": self.digest, **answer(offsets, records)}
         return [(TOKEN_PARTITION, self.segment, self.hash, True, epoch, batch, json.dumps(content, sort_keys=True))]
 
     def forgotten(self, log: TopicLog, now: int) -> int | None:
-        """The time (milliseconds) before which the same token was another batch's; None where it is never forgotten."""
+        """Return the time in milliseconds up to which uses of this token have expired, or None if none do."""
         return remembered_since(log, now)
 
     @property
     def knows_input(self) -> bool:
-        """Whether it says what the input is, so that what it says and what is written must be of one reading."""
+        """Whether the token is derived from the input, so that both must come from the same read."""
         return False
 
     def require_unchanged(self) -> None:
-        """Called when the records were read, before anything is written: a token that knows its input refuses one that changed meanwhile."""
+        """Check, after reading and before writing, that the input is unchanged. Does nothing for a plain token."""
 
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
-        """The first answer to this token, if the log remembers it: ``batch``, ``records``, ``offsets``. Cost: one small Spark query."""
+        """Return the original result (``batch``, ``records``, ``offsets``), or None if unknown or expired.
+
+        Cost: one small Spark query.
+        """
         for row in _at(log, self.hash):
             if row.content["digest"] == self.digest and row.appended_ms > remembered_since(log, now):
                 return {"batch": row.batch, "records": row.records, "offsets": row.offsets}
@@ -94,21 +97,21 @@ class Token:
 
 
 def answer(offsets: Mapping[int, tuple[int, int]], records: int) -> dict[str, Any]:
-    """What a control row says of the batch that it came with. A restore that cuts these offsets takes the row with them (cut.py)."""
+    """Encode an append's result for a control row. A restore that truncates these offsets removes the row."""
     return {"records": records, "offsets": {str(index): list(span) for index, span in sorted(offsets.items())}}
 
 
 def found(log: TopicLog, token: Token) -> TokenRow | None:
-    """The newest row of a token in the log, however old it is; None where there is none. Cost: one small Spark query."""
+    """Return a token's newest row, even if expired, or None. Cost: one small Spark query."""
     rows = [row for row in _at(log, token.hash) if row.content["digest"] == token.digest]
     return max(rows, key=lambda row: row.appended_ms, default=None)
 
 
 @dataclass(frozen=True)
 class ChunkToken(Token):
-    """The token of a bulk load's chunk, named by the first record in it, so that records are written once whatever the size of the chunks.
+    """The token of a bulk load chunk. It uses the first record's index, so it is independent of chunk size.
 
-    All tokens of a load lie at the place of its ``identity``: one look-up finds them (`chunks`).
+    All tokens of a load share the hash of its ``identity``, so `chunks` finds them in one lookup.
     """
 
     identity: str = ""
@@ -116,17 +119,17 @@ class ChunkToken(Token):
 
     @classmethod
     def of(cls, identity: str, first: int) -> ChunkToken:
-        """The token of the chunk of the input ``identity`` that begins with the record ``first``."""
+        """Create the token for the chunk of input ``identity`` that starts at record ``first``."""
         return cls(f"{identity}#{first}", identity, first)
 
     @property
     def hash(self) -> int:
-        """The place of the load."""
+        """The row offset shared by all chunks of the load."""
         return _hash(_digest(self.identity))
 
     @property
     def more(self) -> dict[str, Any]:
-        """What finds the chunks of a load."""
+        """The fields that identify the load and the chunk's position in it."""
         return {"load": _digest(self.identity), "first": self.first}
 
 
@@ -140,32 +143,33 @@ class TokenRow:
 
     @property
     def records(self) -> int:
-        """How many records came with it."""
+        """The number of records committed with the token."""
         return int(self.content["records"])
 
     @property
     def offsets(self) -> dict[int, tuple[int, int]]:
-        """Partition to (first offset, end offset) of those records."""
+        """The (first, end) offsets of those records by partition."""
         return {int(index): (int(low), int(high)) for index, (low, high) in self.content["offsets"].items()}
 
 
 @dataclass(frozen=True)
 class BatchMark(Token):
-    """The mark of a batch of which records were put aside: it commits with the batch, be nothing else of it let in.
+    """A marker committed with a batch that had records quarantined, even if none were accepted.
 
-    It is never forgotten, and neither a restore nor retention takes it: what was put aside of a batch that bears no mark was put aside by an append
-    that was cut off, or is slow. Its place may be taken without the batch (`void`): then that append can write it no more.
+    It never expires and survives restores and retention. Quarantined records whose batch has no marker therefore belong
+    to an append that was interrupted or is still running. Writing a `void` row in the marker's position prevents that
+    append from committing.
     """
 
     batch: str = ""
 
     @classmethod
     def of(cls, batch: str) -> BatchMark:
-        """The mark of a batch."""
+        """Create the marker for a batch."""
         return cls(f"aside-{batch}", batch)
 
     def guard(self, rows: str, log: TopicLog, now: int) -> str:
-        """The condition that the log does not hold the mark, however old it is."""
+        """Build the SQL condition that the log has no row for this marker, of any age."""
         return (
             f"(SELECT count(*) FROM {rows} WHERE partition = {TOKEN_PARTITION} AND segment = {self.segment}"  # noqa: S608
             f" AND offset = {self.hash} AND get_json_object(control, '$.digest') = '{self.digest}') = 0"
@@ -174,86 +178,90 @@ class BatchMark(Token):
     def rows(
         self, batch: str, epoch: int, offsets: Mapping[int, tuple[int, int]], records: int, ends: Mapping[int, int]
     ) -> list[tuple[Any, ...]]:
-        """The mark's control row; it answers with no offsets, so that a restore leaves it."""
+        """Build the marker's control row. It has no offsets, so a restore keeps it."""
         return [self._row(ASIDE, epoch, batch, records)]
 
     def void(self, epoch: int) -> tuple[Any, ...]:
-        """The control row that takes the mark's place."""
+        """Build the control row that prevents the batch from committing."""
         return self._row(VOID, epoch, self.batch, 0)
 
-    def _row(self, kind: str, epoch: int, batch: str, records: int) -> tuple[Any, ...]:
-        content = {"type": kind, "digest": self.digest, **answer({}, records)}
+    def _row(self, row_type: str, epoch: int, batch: str, records: int) -> tuple[Any, ...]:
+        content = {"type": row_type, "digest": self.digest, **answer({}, records)}
         return (TOKEN_PARTITION, self.segment, self.hash, True, epoch, batch, json.dumps(content, sort_keys=True))
 
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
-        """Empty where the mark's place is taken: that is no answer to anybody else's batch. Cost: one small Spark query."""
+        """Return an empty result if a marker or void row exists, otherwise None. Cost: one small Spark query."""
         return None if found(log, self) is None else {}
 
 
 @dataclass(frozen=True)
 class MarkedToken(Token):
-    """The token of a batch of which records were put aside, and its mark: neither may be in the log, and both are written."""
+    """A token combined with a quarantine marker. Neither may be in the log yet, and both are written."""
 
     token: Token
     mark: BatchMark
 
     @classmethod
     def of(cls, token: Token, batch: str) -> MarkedToken:
-        """A token and the mark of its batch."""
+        """Combine a token with the marker for its batch."""
         return cls(token.text, token, BatchMark.of(batch))
 
     @property
     def segment(self) -> int:
-        """The directory of the token's row."""
+        """The segment that stores the token row."""
         return self.token.segment
 
     def guard(self, rows: str, log: TopicLog, now: int) -> str:
-        """The condition that the log remembers neither."""
+        """Build the SQL condition that the log has neither the token nor the marker."""
         return f"{self.token.guard(rows, log, now)} AND {self.mark.guard(rows, log, now)}"
 
     def rows(
         self, batch: str, epoch: int, offsets: Mapping[int, tuple[int, int]], records: int, ends: Mapping[int, int]
     ) -> list[tuple[Any, ...]]:
-        """The control rows of both."""
-        return [row for one in (self.token, self.mark) for row in one.rows(batch, epoch, offsets, records, ends)]
+        """Build the control rows of the token and the marker."""
+        return [row for token in (self.token, self.mark) for row in token.rows(batch, epoch, offsets, records, ends)]
 
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
-        """The first answer to the token, or the mark's. Cost: one or two small Spark queries."""
-        known = self.token.remembered(log, now)
-        return self.mark.remembered(log, now) if known is None else known
+        """Return the token's original result, or else the marker's. Cost: one or two small Spark queries."""
+        result = self.token.remembered(log, now)
+        return self.mark.remembered(log, now) if result is None else result
 
 
 def marked(log: TopicLog, batches: Collection[str]) -> set[str]:
-    """Those of some batches that were written with their `BatchMark`. Cost: one small Spark query where there are any."""
+    """Return the batches that were committed with a `BatchMark`. Cost: at most one small Spark query."""
     from pyspark.sql import functions as F
 
     marks = {mark.digest: mark for mark in map(BatchMark.of, batches)}
     if not marks:
         return set()
-    places = sorted({(mark.segment, mark.hash) for mark in marks.values()})
-    here = (F.col("partition") == TOKEN_PARTITION) & F.col("segment").isin(sorted({segment for segment, _ in places}))
-    rows = log_rows(log).filter(here & F.col("offset").isin([place for _, place in places])).select("control")
+    locations = sorted({(mark.segment, mark.hash) for mark in marks.values()})
+    in_segments = (F.col("partition") == TOKEN_PARTITION) & F.col("segment").isin(
+        sorted({segment for segment, _ in locations})
+    )
+    rows = (
+        log_rows(log).filter(in_segments & F.col("offset").isin([offset for _, offset in locations])).select("control")
+    )
     with tables.door(log.table), interpreted(log.spark):
-        said = [json.loads(row["control"]) for row in rows.collect()]
-    held = {one["digest"] for one in said if one["type"] == ASIDE}
-    return {mark.batch for digest, mark in marks.items() if digest in held}
+        contents = [json.loads(row["control"]) for row in rows.collect()]
+    committed = {content["digest"] for content in contents if content["type"] == ASIDE}
+    return {mark.batch for digest, mark in marks.items() if digest in committed}
 
 
 def named(log: TopicLog, batch: str) -> bool:
-    """Whether the log holds a token that was written with a batch, or an entry of the ledger (`ledger.SourceToken`), be it expired.
+    """Return whether a batch was committed with a token (even an expired one) or a ledger entry.
 
-    Cost: one small Spark query over the rows of tokens.
+    Cost: one small Spark query over the token rows.
     """
     from pyspark.sql import functions as F
 
-    here = (F.col("partition") == TOKEN_PARTITION) & F.col("segment").between(0, 2 * SEGMENTS - 1)
-    rows = log_rows(log).filter(here & (F.col("batch") == batch)).select("control")
+    in_segments = (F.col("partition") == TOKEN_PARTITION) & F.col("segment").between(0, 2 * SEGMENTS - 1)
+    rows = log_rows(log).filter(in_segments & (F.col("batch") == batch)).select("control")
     with tables.door(log.table), interpreted(log.spark):
         return any(json.loads(row["control"])["type"] not in MARKS for row in rows.collect())
 
 
 def chunks(log: TopicLog, identity: str) -> list[TokenRow]:
-    """The tokens of a bulk load's chunks in the order of their records, expired ones included. Cost: one small Spark query."""
+    """Read a bulk load's chunk tokens in record order, including expired ones. Cost: one small Spark query."""
     load = _digest(identity)
     return sorted(
         (row for row in _at(log, _hash(load)) if row.content.get("load") == load),
@@ -261,14 +269,21 @@ def chunks(log: TopicLog, identity: str) -> list[TokenRow]:
     )
 
 
-def _at(log: TopicLog, place: int) -> list[TokenRow]:
-    """The rows of tokens at a place."""
+def _at(log: TopicLog, token_hash: int) -> list[TokenRow]:
+    """Read the token rows with the given hash."""
     from pyspark.sql import functions as F
 
-    here = (F.col("partition") == TOKEN_PARTITION) & (F.col("segment") == place % SEGMENTS) & (F.col("offset") == place)
+    condition = (
+        (F.col("partition") == TOKEN_PARTITION)
+        & (F.col("segment") == token_hash % SEGMENTS)
+        & (F.col("offset") == token_hash)
+    )
     with tables.door(log.table), interpreted(log.spark):
         rows: list[Row] = (
-            log_rows(log).filter(here).select("batch", "control", F.unix_millis("appended_at").alias("ms")).collect()
+            log_rows(log)
+            .filter(condition)
+            .select("batch", "control", F.unix_millis("appended_at").alias("ms"))
+            .collect()
         )
     return [TokenRow(row["batch"], json.loads(row["control"]), row["ms"]) for row in rows]
 
@@ -282,13 +297,17 @@ def _hash(digest: str) -> int:
 
 
 def remembered_since(log: TopicLog, now: int) -> int:
-    """Tokens written at or before this time (milliseconds) are forgotten (``producer.id.expiration.ms``)."""
+    """Return the time in milliseconds at or before which tokens have expired."""
     return now - log.config.number("producer.id.expiration.ms")
 
 
-class TokenKnown(Exception):  # not an error: the answer of a repeat
-    """The token's batch is in the log already: ``answer`` is what its first append was told; empty of a mark, whose batch is another's now."""
+class TokenKnown(Exception):  # control flow, not an error
+    """Signals that the token is already committed.
+
+    ``answer`` is the original append's result. It is empty if the match was a quarantine marker, in which case another
+    writer has taken over the batch.
+    """
 
     def __init__(self, answer: dict[str, Any]) -> None:
-        super().__init__("the token is known")
+        super().__init__("the token is already committed")
         self.answer = answer

@@ -1,8 +1,8 @@
-"""Entries of the ledger that a restore took out of it, kept aside: a restore to a snapshot that holds their records brings them back.
+"""Withdraw and reinstate source ledger entries when a restore removes or brings back their records.
 
-An entry is in the log for some generations of it: from that in which it was written up to that which the restore began (``lives``, of both the
-number). A snapshot holds its records where each partition of the snapshot ends at or behind them and its last record there is of such a
-generation. The rows lie in a directory of their own, which nothing else reads: (partition -1, segment -4).
+Withdrawn entries are stored in partition -1, segment -4. Their ``lives`` field lists the [first, end) epoch ranges
+during which they were in the log. A snapshot contains an entry's records if, in each partition, it ends at or after
+them and its last record belongs to one of those epochs.
 """
 
 from __future__ import annotations
@@ -21,147 +21,157 @@ from lakelog.model.topic_log import TopicLog
 if TYPE_CHECKING:
     from pyspark.sql import Row
 
-# Partition to (from which offset on records leave the log, where the snapshot ends, the generation of its last record; None: not known).
+# Partition to (first offset rolled back, snapshot end offset, epoch of the snapshot's last record if known).
 Places = Mapping[int, tuple[int, int, int | None]]
 
 
-def changes(log: TopicLog, places: Places, number: int) -> tuple[list[tuple[int, int, str]], list[tuple[Any, ...]]]:
-    """What a restore that begins a generation does to tokens and ledger.
+def changes(log: TopicLog, points: Places, new_epoch: int) -> tuple[list[tuple[int, int, str]], list[tuple[Any, ...]]]:
+    """Plan a restore's changes to the tokens and the ledger.
 
     Args:
-        log: the topic's log.
-        places: what becomes of each partition.
-        number: the generation's.
+        log: The topic's log.
+        points: The restore point of each partition.
+        new_epoch: The epoch that the restore starts.
 
-    Gives: (segment, offset, batch) of the token and ledger rows that answer with offsets which go, as others may lie at the same place; control
-    rows to be written: the entries among them, put aside, and those put aside before whose records the snapshot holds.
+    Returns:
+        The rows to delete, as (segment, offset, batch ID) because rows can share an offset, and the control rows to
+            write for withdrawn and reinstated entries.
 
-    Cost: the rows of tokens, ledger and what was put aside are read.
+    Cost: reads all tokens, ledger entries and withdrawn entries.
     """
     from pyspark.sql import functions as F
 
     rows = tables.read(log.spark, log.table).filter(F.col("partition") == TOKEN_PARTITION)
     rows = rows.filter((F.col("segment") >= 0) | (F.col("segment") == WITHDRAWN_SEGMENT))
     with tables.door(log.table), interpreted(log.spark):
-        found = rows.select(
+        control_rows = rows.select(
             "segment", "offset", "epoch", "batch", "control", F.unix_millis("appended_at").alias("ms")
         ).collect()
-    return decided([(row, json.loads(row["control"])) for row in found], places, number)
+    return decided([(row, json.loads(row["control"])) for row in control_rows], points, new_epoch)
 
 
 def told(log: TopicLog, source: str) -> list[Mapping[str, Any]]:
-    """What the entries of a source that were put aside say for the source to go on. Cost: one small Spark query."""
-    return [said["more"] for said in entries(log, source)]
+    """Read the resume state of a source's withdrawn entries. Cost: one small Spark query."""
+    return [entry["more"] for entry in entries(log, source)]
 
 
 def entries(log: TopicLog, source: str) -> list[Mapping[str, Any]]:
-    """The entries of a source that were put aside, whole. Cost: one small Spark query."""
+    """Read a source's withdrawn entries. Cost: one small Spark query."""
     from pyspark.sql import functions as F
 
     rows = tables.read(log.spark, log.table).filter(
         (F.col("partition") == TOKEN_PARTITION) & (F.col("segment") == WITHDRAWN_SEGMENT)
     )
     with tables.door(log.table), interpreted(log.spark):
-        found = [json.loads(row["control"]) for row in rows.select("control").collect()]
-    return [said for said in found if said["type"] == ledger.TYPE and said["source"] == source]
+        contents = [json.loads(row["control"]) for row in rows.select("control").collect()]
+    return [content for content in contents if content["type"] == ledger.TYPE and content["source"] == source]
 
 
 def claimed(log: TopicLog, spans: Mapping[int, tuple[int, int]], *, now: int) -> list[str]:
-    """The tokens and entries of sources that say of records that they are in the log, where these are missing from it, in words.
+    """Describe the tokens and ledger entries whose records are missing from the log.
 
     Args:
-        log: the topic's log.
-        spans: partition to the offsets between which records are missing, and none was cleaned.
-        now: the time in milliseconds; tokens that are forgotten by then are left out.
+        log: The topic's log.
+        spans: For each partition, an uncleaned offset range in which records are missing.
+        now: The current time in milliseconds. Expired tokens are omitted.
 
-    Cost: the rows of tokens and ledger are read, and the offsets of the log in those spans; nothing without spans.
+    Cost: reads the tokens, the ledger and the log's offsets within ``spans``. None if ``spans`` is empty.
     """
     from pyspark.sql import functions as F
 
     if not spans:
         return []
-    table, here = tables.read(log.spark, log.table), F.lit(False)
-    for index, (first, below) in sorted(spans.items()):
-        here |= (F.col("partition") == index) & F.col("offset").between(first, below - 1)
-    answers = table.filter((F.col("partition") == TOKEN_PARTITION) & (F.col("segment") >= 0))
-    answers = answers.select("batch", "control", F.unix_millis("appended_at").alias("ms"))
-    records = table.filter(here & F.col("control").isNull()).groupBy("partition", "batch").count()
+    table, in_spans = tables.read(log.spark, log.table), F.lit(False)
+    for index, (first, end) in sorted(spans.items()):
+        in_spans |= (F.col("partition") == index) & F.col("offset").between(first, end - 1)
+    token_rows = table.filter((F.col("partition") == TOKEN_PARTITION) & (F.col("segment") >= 0))
+    token_rows = token_rows.select("batch", "control", F.unix_millis("appended_at").alias("ms"))
+    records = table.filter(in_spans & F.col("control").isNull()).groupBy("partition", "batch").count()
     with tables.door(log.table), interpreted(log.spark):
-        found = [(row, json.loads(row["control"])) for row in answers.collect()]
-        held = {(row["partition"], row["batch"]): row["count"] for row in records.collect()}
+        parsed = [(row, json.loads(row["control"])) for row in token_rows.collect()]
+        counts = {(row["partition"], row["batch"]): row["count"] for row in records.collect()}
     valid = [
-        (row["batch"], said)
-        for row, said in found
-        if said["type"] == ledger.TYPE or row["ms"] > remembered_since(log, now)
+        (row["batch"], content)
+        for row, content in parsed
+        if content["type"] == ledger.TYPE or row["ms"] > remembered_since(log, now)
     ]
-    return sorted({_named(said) for batch, said in valid if _lacks(batch, said["offsets"], spans, held)})
+    return sorted({_named(content) for batch, content in valid if _lacks(batch, content["offsets"], spans, counts)})
 
 
 def _lacks(
     batch: str,
     offsets: Mapping[str, Sequence[int]],
     spans: Mapping[int, tuple[int, int]],
-    held: Mapping[tuple[int, str], int],
+    counts: Mapping[tuple[int, str], int],
 ) -> bool:
-    """Whether an append of which a row says that it has some offsets has fewer records in ``spans`` than offsets."""
-    for name, (low, high) in offsets.items():
-        first, below = spans.get(int(name), (0, 0))
-        if min(high, below) - max(low, first) > held.get((int(name), batch), 0):
+    """Return whether a batch has fewer records within ``spans`` than its ``offsets`` imply."""
+    for partition, (low, high) in offsets.items():
+        first, end = spans.get(int(partition), (0, 0))
+        if min(high, end) - max(low, first) > counts.get((int(partition), batch), 0):
             return True
     return False
 
 
-def _named(said: Mapping[str, Any]) -> str:
-    """A token or an entry of a source in words."""
+def _named(content: Mapping[str, Any]) -> str:
+    """Describe a token or ledger entry for a message."""
     return (
-        f"{said['name']} of the source {said['source']}"
-        if said["type"] == ledger.TYPE
-        else f"the token {said['token']}"
+        f"{content['name']} of the source {content['source']}"
+        if content["type"] == ledger.TYPE
+        else f"the token {content['token']}"
     )
 
 
 def decided(
-    rows: Sequence[tuple[Row | Mapping[str, Any], Mapping[str, Any]]], places: Places, number: int
+    rows: Sequence[tuple[Row | Mapping[str, Any], Mapping[str, Any]]], points: Places, new_epoch: int
 ) -> tuple[list[tuple[int, int, str]], list[tuple[Any, ...]]]:
-    """`changes`, of rows and their contents."""
-    gone, written = set(), []
-    stay = set()
-    for row, said in rows:
+    """Compute the result of `changes` from (row, parsed control JSON) pairs."""
+    to_delete, to_write = set(), []
+    active = set()
+    for row, content in rows:
         if row["segment"] == WITHDRAWN_SEGMENT:
             continue
-        if not _leaves(said["offsets"], places):
-            stay.add((row["segment"], said["digest"]))
+        if not _leaves(content["offsets"], points):
+            active.add((row["segment"], content["digest"]))
             continue
-        gone.add((int(row["segment"]), int(row["offset"]), str(row["batch"])))
-        if said["type"] == ledger.TYPE:
-            aside = {
-                **said,
-                "lives": [*said.get("lives", []), [row["epoch"], number]],
-                "taken": said.get("taken", row["ms"]),
+        to_delete.add((int(row["segment"]), int(row["offset"]), str(row["batch"])))
+        if content["type"] == ledger.TYPE:
+            withdrawn = {
+                **content,
+                "lives": [*content.get("lives", []), [row["epoch"], new_epoch]],
+                "taken": content.get("taken", row["ms"]),
             }
-            written.append(_row(WITHDRAWN_SEGMENT, row, row["epoch"], {**aside, "segment": row["segment"]}))
-    for row, said in rows:
-        if row["segment"] != WITHDRAWN_SEGMENT or (said["segment"], said["digest"]) in stay or not _holds(said, places):
+            to_write.append(_row(WITHDRAWN_SEGMENT, row, row["epoch"], {**withdrawn, "segment": row["segment"]}))
+    for row, content in rows:
+        if (
+            row["segment"] != WITHDRAWN_SEGMENT
+            or (content["segment"], content["digest"]) in active
+            or not _holds(content, points)
+        ):
             continue
-        stay.add((said["segment"], said["digest"]))
-        written.append(
-            _row(said["segment"], row, number, {name: one for name, one in said.items() if name != "segment"})
+        active.add((content["segment"], content["digest"]))
+        to_write.append(
+            _row(
+                content["segment"],
+                row,
+                new_epoch,
+                {name: value for name, value in content.items() if name != "segment"},
+            )
         )
-    return sorted(gone), written
+    return sorted(to_delete), to_write
 
 
-def _leaves(offsets: Mapping[str, Sequence[int]], places: Places) -> bool:
-    """Whether records at these offsets leave the log."""
-    return any(span[1] > places[int(index)][0] for index, span in offsets.items() if int(index) in places)
+def _leaves(offsets: Mapping[str, Sequence[int]], points: Places) -> bool:
+    """Return whether the restore rolls back any of these offsets."""
+    return any(span[1] > points[int(index)][0] for index, span in offsets.items() if int(index) in points)
 
 
-def _holds(said: Mapping[str, Any], places: Places) -> bool:
-    """Whether a snapshot holds the records of an entry."""
-    for index, (_, end) in said["offsets"].items():
-        _, stop, epoch = places.get(int(index), (0, 0, None))
-        if epoch is None or end > stop or not any(first <= epoch < last for first, last in said["lives"]):
+def _holds(entry: Mapping[str, Any], points: Places) -> bool:
+    """Return whether the snapshot contains an entry's records."""
+    for index, (_, end) in entry["offsets"].items():
+        _, stop, epoch = points.get(int(index), (0, 0, None))
+        if epoch is None or end > stop or not any(first <= epoch < last for first, last in entry["lives"]):
             return False
-    return bool(said["offsets"])
+    return bool(entry["offsets"])
 
 
 def _row(segment: int, row: Row | Mapping[str, Any], epoch: int, content: Mapping[str, Any]) -> tuple[Any, ...]:
