@@ -1,13 +1,15 @@
-"""What the verbs answer: frozen values, printed as text by the CLI or as one JSON object by ``--json`` and the jobs."""
+"""Immutable results of operations. The CLI prints them as text; ``--json`` and jobs print one JSON object."""
 
 from __future__ import annotations
 
 import dataclasses
 import datetime
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
+
+from lakelog.text import format_count
 
 
 def _plain(value: Any) -> Any:
@@ -24,8 +26,20 @@ def _plain(value: Any) -> Any:
     return value
 
 
+def format_warnings(warnings: Mapping[str, int]) -> list[str]:
+    """Format the warnings of an append, one line each. A key is a sentence or the name of a quality rule."""
+    lines = []
+    for warning, count in warnings.items():
+        records = format_count(count, "record")
+        if warning.endswith("."):
+            lines.append(f"{warning} ({records})" if count else warning)
+        else:
+            lines.append(f"{records} failed rule {warning}")
+    return lines
+
+
 def html_table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """A table as notebooks show it."""
+    """Render an HTML table for notebooks."""
     import html
 
     head = "".join(f"<th>{html.escape(name)}</th>" for name in columns)
@@ -34,25 +48,31 @@ def html_table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 
 class Result:
-    """Base of the results: ``to_dict()`` and ``to_json()``."""
+    """Base class of results, with ``to_dict()`` and ``to_json()``."""
 
     def to_dict(self) -> dict[str, Any]:
-        """The result as plain JSON types; partition numbers become text keys, times ISO 8601."""
+        """Convert to plain JSON types. Partition numbers become string keys and times become ISO 8601."""
         plain: dict[str, Any] = _plain(self)
         return plain
 
     def to_json(self) -> str:
-        """The result as one line of JSON."""
+        """Serialize as one line of JSON."""
         return json.dumps(self.to_dict(), default=str)
 
 
 @dataclass(frozen=True)
 class Appended(Result):
-    """An append: partition to (first offset, end offset, exclusive); ``version`` is bronze's; None where nothing was written.
+    """The result of an append.
 
-    ``repeated``: the token was known, this is the first append's answer. ``expected_offsets_checked``: None when no offset was expected, False
-    when the check is off (``check.expected.offsets``). Of a gated topic: how many records were put aside (``quarantined``), warnings (rule to
-    records that break it), and the ``run`` of the verdict.
+    Attributes:
+        offsets: Partition to the offset range [first, end) of the records.
+        version: The log table's version, or None if nothing was written.
+        repeated: The token was already committed, and this is the original result.
+        expected_offsets_checked: None if no offset was expected; False if ``check.expected.offsets`` is off.
+        quarantined: The number of records quarantined.
+        warnings: Warning to the number of records affected (0 if not counted). A key is the name of a quality rule,
+            or a sentence about the input that ends in a period.
+        run: The id of the quality run, if the topic has an append suite.
     """
 
     topic: str
@@ -70,10 +90,15 @@ class Appended(Result):
 
 @dataclass(frozen=True)
 class Loaded(Result):
-    """A bulk load: partition to (first offset, end offset) of all its records, its chunks, and how many of those stood in the log before.
+    """The result of a bulk load.
 
-    ``version`` is bronze's after it, None where all was there. Of a gated topic: warnings (rule to records that break it), and the ``run`` of
-    the verdict.
+    Attributes:
+        offsets: Partition to the offset range [first, end) of all the load's records.
+        chunks: The total number of chunks.
+        found: The number of chunks written by an earlier attempt.
+        version: The log table's version, or None if everything was already written.
+        warnings: As in `Appended`.
+        run: The id of the quality run, if the topic has an append suite.
     """
 
     topic: str
@@ -89,16 +114,29 @@ class Loaded(Result):
 
 @dataclass(frozen=True)
 class Merged(Result):
-    """A merge: silver's ``version`` (None when there was nothing to do), the offsets it went from and to (exclusive), and what became of the records.
+    """The result of a merge.
 
-    ``records`` were folded; ``inserted``, ``updated`` and ``deleted`` count keys (a key that only ever was deleted counts as deleted).
-    Records that lost to an earlier one: ``ignored_deletes`` (deletes without a version), ``late_after_delete`` (to the remembered version of a
-    deleted key, whose tombstone has expired; ``late_after_delete_examples`` are the first of them: partition, key, offset, and ``lost_to``, the offset
-    that the delete had), ``late`` (all others). ``duplicates``: records whose version equals the one they replaced, as
-    a batch delivered twice does. ``invalid_versions``: records whose version header is unusable. ``unkeyed``: records without a key, which
-    never reach silver. ``remaining``: records not merged yet (``max_records``). ``snapshot``: the id of the snapshot that was taken at the
-    end of it (``max.snapshot.interval.ms``, ``max.record.bytes.between.snapshots``); ``snapshot_error``: why one that was due could not be taken
-    (error, message, exit_code), while the merge stands. ``run``: of a gated topic that of the verdict.
+    Attributes:
+        version: The latest table's version, or None if there was nothing to merge.
+        from_offsets: Partition to the offset where the merge started.
+        to_offsets: Partition to the offset where it ended, exclusive.
+        records: Records merged.
+        inserted: Keys inserted.
+        updated: Keys updated.
+        deleted: Keys deleted, including keys that never had a value.
+        late: Records that lost to an earlier record, apart from ``late_after_delete`` and ``ignored_deletes``.
+        late_after_delete: Records that lost to the retained version of a deleted key whose tombstone has expired.
+        duplicates: Records with the same version as the one they replaced, as after a redelivery.
+        invalid_versions: Records with an invalid version header.
+        ignored_deletes: Deletes that lost because they have no version.
+        unkeyed: Records without a key, which never reach the latest table.
+        remaining: Records left unmerged because of ``max_records``.
+        snapshot: The id of the automatic snapshot taken afterwards (``max.snapshot.interval.ms``,
+            ``max.record.bytes.between.snapshots``).
+        run: The id of the quality run, if the topic has a merge suite.
+        snapshot_error: Why a due snapshot failed (error, message, exit_code). The merge is still committed.
+        late_after_delete_examples: The first such records: partition, key, offset, and the delete's offset as
+            ``lost_to``.
     """
 
     topic: str
@@ -124,11 +162,16 @@ class Merged(Result):
 
 @dataclass(frozen=True)
 class Snapshot(Result):
-    """A state of the latest table that can be read and restored: the end offsets it contains (exclusive), by partition, and the epoch.
+    """A state of the latest table that can be read and restored.
 
-    ``id`` is both as text (``0@120,98``). ``created``: whether this call made it; False where it was there, or where the log begins above it.
-    ``kept_until``: when a name ends (9999-12-31: never); None of a snapshot without a name, which lives by ``snapshot.retention.ms`` and
-    ``.count``. ``form``: ``version`` (silver at ``version``) or ``table`` (a copy of its own, ``table``). ``rule``: the one it was made under.
+    Attributes:
+        id: The epoch and end offsets as text, such as ``0@120,98``.
+        ends: Partition to the end offset, exclusive.
+        kept_until: When the name expires; 9999-12-31 means never. None for an unnamed snapshot, which follows
+            ``snapshot.retention.ms`` and ``snapshot.retention.count``.
+        rule: The ordering rule under which it was taken.
+        form: ``version`` for a version of the latest table, or ``table`` for a separate copy named by ``table``.
+        created: Whether this call created it. False if it existed or the log starts after it.
     """
 
     topic: str
@@ -149,9 +192,10 @@ class Snapshot(Result):
 
 @dataclass(frozen=True)
 class SnapshotDeleted(Result):
-    """A snapshot that was deleted, or with ``dry_run`` would be.
+    """A snapshot that was deleted, or would be in a dry run.
 
-    ``warning``: records are gone from the log, and no other snapshot holds them.
+    Attributes:
+        warning: Set if it holds records that are neither in the log nor in another snapshot.
     """
 
     topic: str
@@ -163,15 +207,24 @@ class SnapshotDeleted(Result):
 
 @dataclass(frozen=True)
 class Restored(Result):
-    """A restore, or with ``dry_run`` what it would do: the state ``to`` (``id``, silver's ``version``) and ``log`` (truncate or keep).
+    """The result of a restore, or its plan in a dry run.
 
-    ``epoch`` and ``ends``: the log's generation and log end offsets after it. ``leaving``: by partition the offsets [first, end) that leave the
-    log (their records are kept in quarantine); ``anew``: partitions whose log starts anew at the snapshot's end, since it no longer holds every
-    row of it. ``later``: snapshots that lie after it; they stay. ``readers``: registered groups that have read records which leave the log: they
-    are told so. ``repeated``: the topic was as this restore leaves it, nothing was done. ``replay``: where the log is kept, by partition the offsets
-    [first, end) beyond the snapshot, which the next merge folds again; ``replay_records``: how many records they hold.
-
-    Of a dry run alone: ``records``, how many leave the log, and how many keys will be ``added``, ``changed``, ``removed``.
+    Attributes:
+        to: The requested state, which has the snapshot ``id`` and the latest table's ``version``.
+        log: ``truncate`` or ``keep``.
+        epoch: The log's epoch afterwards.
+        ends: The log end offsets afterwards.
+        leaving: Partition to the offset range [first, end) moved from the log to quarantine.
+        anew: Partitions whose log restarts at the snapshot's end, because it no longer holds all the snapshot's rows.
+        later: Snapshots after the restored state. They are kept.
+        readers: Consumer groups that have read removed records. They are notified on their next read.
+        repeated: The topic was already in this state, and nothing was done.
+        records: In a dry run, the number of records that would leave the log.
+        added: In a dry run, the number of keys that would be added.
+        changed: In a dry run, the number of keys that would change.
+        removed: In a dry run, the number of keys that would be removed.
+        replay: If the log is kept, partition to the offset range [first, end) that the next merge applies again.
+        replay_records: The number of records in those ranges.
     """
 
     topic: str
@@ -197,9 +250,14 @@ class Restored(Result):
 
 @dataclass(frozen=True)
 class Maintained(Result):
-    """What a maintenance did: by table the data files that were written together (removed, added), the lake's own tables as ``_lakelog/runs``;
-    the snapshots (names, or ids) that ``expired`` and that were ``promoted`` to a table of their own; copies that were ``dropped``; the topic's
-    tables that were ``vacuumed``.
+    """The result of table maintenance.
+
+    Attributes:
+        files: Table to the numbers of data files (removed, added). The lake's tables are named like ``_lakelog/runs``.
+        expired: Names or ids of expired snapshots.
+        promoted: Names or ids of snapshots copied to a separate table.
+        dropped: Snapshot copies that were dropped.
+        vacuumed: The topic's tables that were vacuumed.
     """
 
     topic: str
@@ -228,7 +286,7 @@ class TopicDescription(Result):
 
 @dataclass(frozen=True)
 class TopicDeleted(Result):
-    """A topic that was deleted, or with ``dry_run`` would be, and the tables that stood there."""
+    """A topic that was deleted, or would be in a dry run, and its tables."""
 
     topic: str
     tables: list[str]
@@ -237,12 +295,20 @@ class TopicDeleted(Result):
 
 @dataclass(frozen=True)
 class Verified(Result):
-    """What was found: ``problems`` is empty where all is well; ``records`` and ``keys`` were compared, ``commits`` looked at.
+    """The result of a verification.
 
-    ``differences``: the first keys that are not as the fold has them, each with partition, key, the offset ``expected`` and the one ``found``.
-    ``share``: of the keys that were recomputed (0: none, since something else is wrong, or since deletes beyond every snapshot have left a log
-    that does not hold all records). ``base``: the snapshot that stood for what is no longer in the log. ``unproved``: why no key could be
-    recomputed although nothing is wrong, and what to do.
+    Attributes:
+        records: Records compared.
+        keys: Keys compared.
+        commits: Commits checked.
+        problems: The problems found. Empty if the topic is consistent.
+        differences: The first keys that differ from the recomputed state, each with partition, key, and the offsets
+            ``expected`` and ``found``.
+        share: The fraction of keys recomputed. It is 0 if another problem prevented that, or if deletes after every
+            snapshot have been removed from an incomplete log.
+        base: The snapshot used in place of records that are no longer in the log.
+        unproved: Why no key could be recomputed although no problem was found, and what to do.
+        warnings: Findings that do not fail the verification, such as a key in two partitions.
     """
 
     topic: str
@@ -254,19 +320,25 @@ class Verified(Result):
     share: float = 1.0
     base: str | None = None
     unproved: str | None = None
+    warnings: list[str] = field(default_factory=list)
 
     @property
     def ok(self) -> bool:
-        """Whether nothing is wrong."""
+        """Whether no problem was found."""
         return not self.problems
 
 
 @dataclass(frozen=True)
 class Repaired(Result):
-    """What a repair found (``problems``) and did (``done``); both are empty where all was well.
+    """The result of a repair.
 
-    ``epoch`` is the log's generation and ``ends`` its log end offsets afterwards, ``records`` how many the log holds, ``version`` that of the
-    latest table that was computed anew.
+    Attributes:
+        problems: The problems found. Empty if the topic was consistent.
+        done: The steps taken.
+        epoch: The log's epoch afterwards.
+        ends: The log end offsets afterwards.
+        records: The number of records in the log.
+        version: The version of the rebuilt latest table.
     """
 
     topic: str
@@ -280,7 +352,7 @@ class Repaired(Result):
 
 @dataclass(frozen=True)
 class Upgraded(Result):
-    """A lake brought up to ``format``: what was ``done``, a sentence each; empty where nothing was to do."""
+    """The result of upgrading a lake to ``format``. ``done`` has one sentence per step taken."""
 
     root: str
     format: int

@@ -23,6 +23,7 @@ class TakenBatch(Result):
     offsets: dict[int, tuple[int, int]]
     quarantined: int = 0
     run: str | None = None
+    warnings: dict[str, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -50,6 +51,15 @@ class Taken(Result):
     position: int | None = None
     kind: str = "file"
     ends: dict[int, int] = field(default_factory=dict)
+
+    @property
+    def warnings(self) -> dict[str, int]:
+        """The warnings of all batches, each with the number of records that it affects."""
+        totals: dict[str, int] = {}
+        for batch in self.batches:
+            for warning, count in batch.warnings.items():
+                totals[warning] = totals.get(warning, 0) + count
+        return totals
 
     @property
     def quarantined(self) -> int:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from lakelog.errors import InvalidRequest
 from lakelog.inputs import screening
 from lakelog.inputs.refusal import file_shown
-from lakelog.inputs.request import REST_OF_FILE
+from lakelog.inputs.request import REST_OF_FILE, list_warning_columns
 from lakelog.inputs.screening import Group
 from lakelog.model.expectations import UNCONDITIONAL
 from lakelog.model.records import constant
@@ -40,11 +40,22 @@ def grouped(rows: DataFrame, now: int, rules: RowRules | None = None) -> list[Ro
             F.count_if(of_file()).alias("of_files"),
             F.count_if(F.col("expected_offset") > UNCONDITIONAL).alias("conditional"),
             F.count_if(F.col("expected_offset") < UNCONDITIONAL).alias("below"),
+            *[F.struct(F.min(name), F.count(name)).alias(name) for name in list_warning_columns(rows)],
             *([] if rules is None else screening.figures(rules)),
         )
         .collect()
     )
     return sorted(groups, key=lambda row: ((row["src"] or "").encode(), row["block"], row["task"], row["least"]))
+
+
+def count_warnings(rows: DataFrame, groups: list[Row]) -> dict[str, int]:
+    """Return each per-record warning with the number of records that it affects."""
+    warnings: dict[str, int] = {}
+    for name in list_warning_columns(rows):
+        for sentence, count in (group[name] for group in groups):
+            if count:
+                warnings[sentence] = warnings.get(sentence, 0) + count
+    return warnings
 
 
 def of_file() -> Column:

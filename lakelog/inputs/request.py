@@ -1,16 +1,24 @@
-"""A request: the records of an append on their way into the log, whatever shape they came in.
+"""The common form of every input to an append.
 
-It has the columns ``src`` (file, NULL for frames), ``block`` (where the file's split begins), ``line`` and ``row_order`` (rising row
-numbers within a Spark partition, before and after blank lines are dropped), ``partition``, ``key``, ``value``, ``headers``,
-``timestamp``, ``tombstone``, ``expected_offset``, ``problem`` (``NAME<tab>reason``, NULL for a record that can be read; `REST_OF_FILE` is the name
-of one that hides the records behind it) and ``raw`` (the input of a record that cannot be read, where that is wanted).
-Input order is (src, block, row_order): files by path, then position in the file, whatever Spark's splits; frames in the order of their partitions.
+A request is a DataFrame with these columns:
+
+- ``src``: the file, or NULL for a DataFrame.
+- ``block``: the start of the file split.
+- ``line``, ``row_order``: consecutive row numbers within a Spark partition, before and after rows are dropped.
+- ``partition``, ``key``, ``value``, ``headers``, ``timestamp``, ``tombstone``, ``expected_offset``: the record.
+- ``problem``: ``NAME<tab>reason``, or NULL for a valid record.
+- ``raw``: the original input of an invalid record, if requested.
+- ``warning*``: optional columns that each hold one warning sentence, or NULL where it does not apply.
+
+Input order is (src, block, row_order). Files are ordered by path and then by position, however Spark splits them.
+DataFrames are ordered by Spark partition.
 """
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from lakelog.model.mirroring import Mirrored
@@ -20,19 +28,26 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 
-# What no record can be put aside for: those that follow it in its file were not read.
+# The problem of a record that makes the rest of its file unreadable. Such a record cannot be quarantined.
 REST_OF_FILE = "REST_OF_FILE"
 
 
 @dataclass(frozen=True)
 class Request:
-    """Records on their way into the log: ``rows`` have a request's columns.
+    """The parsed records of an append.
 
-    ``repeatable``: they are the same rows in the same order each time they are evaluated: a list; Parquet files, of which Spark itself
-    expects that they stay as they are; a frame of such files or of rows held by the driver (plans.py); a frame that its owner has cached.
-    ``held``: this process holds them, so they cannot change.
-    ``text_files``: those whose lines an error numbers; ``numbered``: ``line`` is the line of the file. ``offsets``: ``line`` is the record's offset in
-    the log that it comes from, ``src`` names the partition there; ``mirrored``: that it keeps it.
+    Attributes:
+        rows: The records, with the columns listed in the module docstring.
+        repeatable: Every evaluation gives the same rows in the same order. True for lists, Parquet files, simple
+            DataFrames over those, and cached DataFrames.
+        held: The rows are in this process's memory and cannot change.
+        text_files: The files whose line numbers an error has to compute.
+        numbered: ``line`` is already the line number in the file.
+        offsets: ``line`` is the record's offset in its source log, and ``src`` names the partition there.
+        mirrored: Set if the records keep their source offsets.
+        warnings: Warning sentence to the number of records affected, or 0 if that is unknown.
+        events: The kinds of change event in the batch that have to be resolved against the log.
+        is_first: Selects, by ``src``, the files that go before all others.
     """
 
     rows: DataFrame
@@ -42,11 +57,19 @@ class Request:
     numbered: bool = False
     offsets: bool = False
     mirrored: Mirrored | None = None
+    warnings: Mapping[str, int] = field(default_factory=dict)
+    events: frozenset[str] = frozenset()
+    is_first: Callable[[str], bool] | None = None
+
+
+def list_warning_columns(rows: DataFrame) -> list[str]:
+    """List the columns of a request that hold per-record warnings."""
+    return [name for name in rows.columns if name.startswith("warning")]
 
 
 class Requesting(ABC):
-    """A source that makes its request itself."""
+    """A source that builds its own request."""
 
     @abstractmethod
     def request(self, types: Types, *, raw: bool = False) -> Request:
-        """The request for a topic of these types; ``raw``: with the input of records that cannot be read."""
+        """Parse the records as ``types``. With ``raw``, keep the original input of invalid records."""

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, tables
 from lakelog.errors import InvalidRequest
 from lakelog.inputs import screening
-from lakelog.inputs.groups import grouped, of_file, positions_of, require_each_file_once
+from lakelog.inputs.groups import count_warnings, grouped, of_file, positions_of, require_each_file_once
 from lakelog.inputs.refusal import listing, refused
-from lakelog.inputs.request import Request
+from lakelog.inputs.request import Request, list_warning_columns
 from lakelog.inputs.screening import Group, Screening
 from lakelog.inputs.sources import ORDER
 from lakelog.model.config import LONG_MAX, TopicConfig
@@ -88,6 +88,7 @@ def validated(log: TopicLog, request: DataFrame, now: int) -> DataFrame:
         size.alias("octets"),
         F.coalesce("problem", late, problem, large).alias("problem"),
         "raw",
+        *list_warning_columns(request),
     )
 
 
@@ -129,6 +130,7 @@ class Batch:
     conditional: int = 0
     screening: Screening | None = None
     assumed: bool = False
+    warnings: Mapping[str, int] = field(default_factory=dict)
 
     def located(self) -> DataFrame:
         """The rows with ``record``, the position in the request, and ``position``, the one in the partition's share.
@@ -206,6 +208,8 @@ def staged(
     if request.repeatable and not request.held and conditional and checked:
         rows = frames.kept(rows)
         groups = grouped(rows, now, rules)
+    if (is_first := request.is_first) is not None:
+        groups.sort(key=lambda group: not is_first(group["src"] or ""))
     positions = positions_of(groups)
     if not request.offsets:
         require_each_file_once(groups, positions)
@@ -300,4 +304,11 @@ def _batch(rows: DataFrame, groups: list[Row], renumbered: Mapping[Group, int] |
             max(row["largest_ms"], old.largest_ms if old else row["largest_ms"]),
             old.undated if old else row["undated"],
         )
-    return Batch(rows, shares, bases, sum(row[counted] for row in groups), sum(row["conditional"] for row in groups))
+    return Batch(
+        rows,
+        shares,
+        bases,
+        sum(row[counted] for row in groups),
+        sum(row["conditional"] for row in groups),
+        warnings=count_warnings(rows, groups),
+    )

@@ -1,7 +1,7 @@
-"""Topic settings under Kafka's names: what each means, its default, what is legal, and where its effective value comes from.
+"""Topic settings, named as in Kafka: descriptions, defaults, validation and effective values.
 
-A setting is taken from the topic, else from the lake's default (under Kafka's broker name), else from the table below. Values are
-checked when they are set, alone and together; a name is known only once it does something.
+A value comes from the topic, then the lake's default (under Kafka's broker name), then the table below. Values are
+validated when set, individually and in combination. Only settings that have an effect are accepted.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ STRATEGIES = ("offset", "timestamp", "header", "column")
 
 @dataclass(frozen=True)
 class Setting:
-    """One setting: Kafka's name, its default, how text becomes a value, the broker's name for a lake-wide default, and a sentence."""
+    """A setting's name, default, parser and description (``says``), and its broker name for lake-wide defaults."""
 
     name: str
     default: Value
@@ -30,7 +30,7 @@ class Setting:
     says: str
     broker: str = ""
     fixed: bool = False
-    folder: bool = False  # of which a relative path is made absolute when it is set
+    folder: bool = False  # A relative path is made absolute when set.
 
     @property
     def lake_name(self) -> str:
@@ -77,11 +77,11 @@ def _share(text: str) -> float:
 
 
 def _policies(text: str) -> str:
-    """A list of policies, each once, in Kafka's order."""
-    given = {one.strip() for one in text.split(",")}
-    if not given <= set(POLICIES):
+    """Parse a list of cleanup policies into Kafka's order, without duplicates."""
+    policies = {policy.strip() for policy in text.split(",")}
+    if not policies <= set(POLICIES):
         raise ValueError(f"must be a list of {', '.join(POLICIES)}")
-    return ",".join(one for one in POLICIES if one in given)
+    return ",".join(policy for policy in POLICIES if policy in policies)
 
 
 SETTINGS: Mapping[str, Setting] = {
@@ -91,21 +91,21 @@ SETTINGS: Mapping[str, Setting] = {
             "compaction.strategy",
             "offset",
             _choice(*STRATEGIES, blank="offset", any_case=True),
-            "which record of a key is the latest: offset, timestamp, header or column (KIP-280)",
+            "how the latest record of a key is chosen: offset, timestamp, header or column (KIP-280)",
             "log.cleaner.compaction.strategy",
         ),
         Setting(
             "compaction.strategy.header",
             "",
             str,
-            "header: the header that carries the version, matched exactly, the last of that name counts; blank = offset order",
+            "exact name of the version header; its last occurrence is used; blank = order by offset",
             "log.cleaner.compaction.strategy.header",
         ),
         Setting(
             "compaction.strategy.column",
             "",
             str,
-            "column: fields of the value that are the version, compared in order, NULL lowest",
+            "value fields that form the version under the column strategy; compared in order, NULL lowest",
         ),
         Setting(
             "compaction.header.encoding",
@@ -117,39 +117,46 @@ SETTINGS: Mapping[str, Setting] = {
             "compaction.header.invalid",
             "absent",
             _choice("absent", "reject"),
-            "an unusable version header: absent (counts as none, and is counted) or reject (the append is refused)",
+            "how to handle an invalid version header: absent (treat as missing and count it) or reject (fail)",
         ),
         Setting(
             "compaction.header.required",
             False,
             _boolean,
-            "refuse a blank compaction.strategy.header under the header strategy instead of falling back to offset",
+            "reject a blank compaction.strategy.header under the header strategy instead of falling back to offset",
         ),
         Setting(
             "tombstone.unversioned",
             "",
             _choice("lose", "win_by_offset", blank=""),
-            "a delete without a version: lose (and be counted), or win_by_offset (beats all earlier, loses to all later records);"
-            " default lose under header, win_by_offset under column",
+            "rank of a delete without a version: lose (ignored and counted; default under header) or win_by_offset"
+            " (beats earlier records, loses to later ones; default under column)",
         ),
-        Setting("tombstone.strict", False, _boolean, "refuse a null value without the tombstone flag"),
+        Setting("tombstone.strict", False, _boolean, "reject a null value without the tombstone flag"),
         Setting(
             "tombstone.version.retention.ms",
             -1,
             _long(-1),
-            "how long the version of a deleted key is remembered after its tombstone expired, against late older records; -1 = for ever",
+            "how long a deleted key's version outlives its tombstone, to block late records; -1 = forever",
+        ),
+        Setting(
+            "unknown.columns",
+            "fail",
+            _choice("fail", "ignore", "add"),
+            "how to handle input columns that the topic lacks: fail, ignore, or add them to the value",
         ),
         Setting(
             "check.expected.offsets",
             True,
             _boolean,
-            "check expected offsets at append (KIP-27); off = they are ignored, and the result says so",
+            "check expected offsets on append (KIP-27); if false they are ignored, and the result reports that",
         ),
         Setting(
             "check.expected.offsets.scope",
             "partition",
             _choice("partition", "key"),
-            "partition: an expected offset must be the one the record gets; key: greater than its key's last (a late loser counts until cleaned)",
+            "partition: the expected offset must equal the record's offset; key: it must exceed the key's last offset"
+            " (late records count until they are cleaned)",
         ),
         Setting(
             "producer.id.expiration.ms",
@@ -162,7 +169,7 @@ SETTINGS: Mapping[str, Setting] = {
             "offsets.retention.ms",
             604800000,
             _long(1),
-            "how long a registered reader's position holds the log without a new commit of it",
+            "how long after its last commit a consumer group's position protects unread records",
         ),
         Setting(
             "segment.ms", 604800000, _long(1), "a segment older than this is closed at the next append", "log.roll.ms"
@@ -185,84 +192,84 @@ SETTINGS: Mapping[str, Setting] = {
             "delete.retention.ms",
             86400000,
             _long(0),
-            "how long a tombstone stays after the first clean that keeps it",
+            "how long a tombstone is kept after the first clean that retains it",
             "log.cleaner.delete.retention.ms",
         ),
         Setting(
             "min.compaction.lag.ms",
             0,
             _long(0),
-            "a segment with a younger record is not cleaned, nor what lies behind it",
+            "a segment with a record younger than this is not cleaned, nor are later segments",
             "log.cleaner.min.compaction.lag.ms",
         ),
         Setting(
             "max.compaction.lag.ms",
             LONG_MAX,
             _long(1),
-            "a closed segment older than this is cleaned whatever the dirty ratio",
+            "a closed segment older than this is cleaned regardless of the dirty ratio",
             "log.cleaner.max.compaction.lag.ms",
         ),
         Setting(
             "min.cleanable.dirty.ratio",
             0.5,
             _share,
-            "a partition is cleaned when more than this share of its closed log is dirty",
+            "a partition is cleaned when more than this fraction of its closed segments is dirty",
             "log.cleaner.min.cleanable.ratio",
         ),
         Setting(
             "retention.ms",
             604800000,
             _long(-1),
-            "delete: a closed segment whose newest record is older goes; -1 = never",
+            "under the delete policy, drop closed segments whose newest record is older than this; -1 = never",
             "log.retention.ms",
         ),
         Setting(
             "retention.bytes",
             -1,
             _long(-LONG_MAX - 1),
-            "delete: closed segments go while the partition's log is larger; below 0 = never",
+            "under the delete policy, drop closed segments while the partition is larger than this; negative = never",
             "log.retention.bytes",
         ),
         Setting(
             "max.message.bytes",
             1048588,
             _long(0),
-            "largest record: octets of key, value, header names and values",
+            "maximum record size in bytes, counting key, value and headers",
             "message.max.bytes",
         ),
         Setting(
             "message.timestamp.type",
             "CreateTime",
             _choice("CreateTime", "LogAppendTime"),
-            "whose time a record carries: the producer's or the append's",
+            "source of a record's timestamp: CreateTime (the producer) or LogAppendTime (the append)",
             "log.message.timestamp.type",
         ),
         Setting(
             "message.timestamp.before.max.ms",
             LONG_MAX,
             _long(0),
-            "how far a record's time may lie before the append",
+            "how much earlier than the append a record's timestamp may be",
             "log.message.timestamp.before.max.ms",
         ),
         Setting(
             "message.timestamp.after.max.ms",
             LONG_MAX,
             _long(0),
-            "how far a record's time may lie after the append",
+            "how much later than the append a record's timestamp may be",
             "log.message.timestamp.after.max.ms",
         ),
-        # Delta keeps it as an interval, which ends where its microseconds do.
+        # Delta stores this as an interval in microseconds, which sets the upper limit.
         Setting(
             "snapshot.retention.ms",
             2592000000,
             _long(-1, LONG_MAX // 1000),
-            "how long silver's versions stay readable (time travel) and snapshots without a name live; -1 = for ever",
+            "how long versions of the latest table (time travel) and unnamed snapshots are kept; -1 = forever",
         ),
         Setting(
             "snapshot.retention.count",
             -1,
             _long(-1),
-            "how many snapshots without a name are kept at most; -1 = any number",
+            "maximum number of unnamed snapshots; -1 = unlimited",
         ),
         Setting(
             "max.snapshot.interval.ms",
@@ -275,29 +282,29 @@ SETTINGS: Mapping[str, Setting] = {
             "max.record.bytes.between.snapshots",
             0,
             _long(0),
-            "a merge takes a snapshot when records of so many octets were merged since the last one; 0 = off",
+            "a merge takes a snapshot once this many bytes have been merged since the last one; 0 = off",
             "metadata.log.max.record.bytes.between.snapshots",
         ),
         Setting(
             "quality.suites",
             "",
             str,
-            "the folder that holds the topic's suites, <topic>/append.json, merge.json and table.json; blank = no gate",
+            "directory of quality suites (<topic>/append.json, merge.json, table.json); blank = no quality checks",
             folder=True,
         ),
         Setting(
             "quality.on.failure",
             "refuse",
             _choice("refuse", "quarantine"),
-            "what becomes of records that break a critical row rule: refuse (the batch is refused) or quarantine (they are put aside)",
+            "how to handle records that fail a critical row rule: refuse (reject the batch) or quarantine",
         ),
         Setting(
             "deletion.vectors",
             False,
             _boolean,
-            "deletion vectors on silver: cheaper merges, but only readers that know them can read the table",
+            "use deletion vectors in the latest table; merges are cheaper, but readers must support them",
         ),
-        Setting("silver.buckets", 1, _long(1, 4096), "hash buckets of silver", fixed=True),
+        Setting("silver.buckets", 1, _long(1, 4096), "number of hash buckets in the latest table", fixed=True),
     )
 }
 RULE_SETTINGS = (
@@ -320,22 +327,22 @@ class Effective:
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """`` Did you mean X?`` for the nearest known word, first one that differs in case or blanks alone, else an empty text."""
+    """Return `` Did you mean X?`` or an empty string. A word that differs only in case or spaces is preferred."""
     words = list(known)
-    near = [one for one in words if one.strip().lower() == word.strip().lower()] or difflib.get_close_matches(
-        word, words, n=1, cutoff=0.6
-    )
-    return f" Did you mean {near[0]}?" if near else ""
+    matches = [
+        candidate for candidate in words if candidate.strip().lower() == word.strip().lower()
+    ] or difflib.get_close_matches(word, words, n=1, cutoff=0.6)
+    return f" Did you mean {matches[0]}?" if matches else ""
 
 
 def _other_name(name: str, known: Mapping[str, Setting]) -> str:
-    """The name to be used in place of an unknown one: what the same setting is called there, else the nearest."""
+    """Suggest a name for an unknown setting: its topic or lake-wide synonym, or else the closest match."""
     for setting in SETTINGS.values():
         if name in (setting.name, setting.lake_name) and setting in known.values():
-            there = next(one for one, same in known.items() if same is setting)
-            return f" {'Lake-wide' if there == setting.lake_name else 'For a topic'} it is called {there}."
+            synonym = next(alias for alias, candidate in known.items() if candidate is setting)
+            return f" {'Lake-wide' if synonym == setting.lake_name else 'For a topic'} it is called {synonym}."
         if name == setting.name and setting.fixed:
-            return " Each topic has its own, from its creation on."
+            return " It is set per topic, at creation."
     return did_you_mean(name, known)
 
 
@@ -344,13 +351,14 @@ def _text(value: Any) -> str:
 
 
 def parse(settings: Mapping[str, Any], *, lake: bool = False) -> dict[str, str]:
-    """Settings as the user gave them, checked one by one, in the text form that is stored; relative folders are those below the current folder.
+    """Validate each setting and return its stored text. Relative directories are resolved from the current one.
 
     Args:
-        settings: name to value (text, number or boolean); names of topics, or with ``lake`` Kafka's broker names.
+        settings: Name to value (string, number or boolean).
+        lake: The names are Kafka's broker names, used for lake-wide defaults.
 
     Raises:
-        InvalidConfig: an unknown name (with the nearest known one), or an illegal value; nothing is set.
+        InvalidConfig: A name is unknown or a value is invalid.
     """
     known = {
         setting.lake_name if lake else name: setting
@@ -368,7 +376,7 @@ def parse(settings: Mapping[str, Any], *, lake: bool = False) -> dict[str, str]:
         try:
             parsed = known[name].parse(text)
         except ValueError as error:
-            reason = str(error) if "must be" in str(error) else "must be a whole number"
+            reason = str(error) if "must be" in str(error) else "must be an integer"
             raise InvalidConfig(f"{name}={text}: {reason}.", setting=name, value=text) from error
         stored[name] = absolute_folder(text.strip()) if known[name].folder and text.strip() else _text(parsed)
     return stored
@@ -378,7 +386,7 @@ class TopicConfig:
     """The effective configuration of a topic: typed values by name, each with its origin."""
 
     def __init__(self, topic: Mapping[str, str], lake: Mapping[str, str] | None = None) -> None:
-        """Take the stored text settings of the topic (topic names) and of the lake (broker names); what is unknown is passed over."""
+        """Combine the stored settings of the topic and the lake (broker names), skipping unknown ones."""
         self._effective: dict[str, Effective] = {}
         for name, setting in SETTINGS.items():
             value, origin = setting.default, "default"
@@ -394,51 +402,46 @@ class TopicConfig:
             )
 
     def text(self, name: str) -> str:
-        """The value of a text setting."""
+        """Return a string setting."""
         return str(self._effective[name].value)
 
     def number(self, name: str) -> int:
-        """The value of a number setting."""
+        """Return an integer setting."""
         return int(self._effective[name].value)
 
     def share(self, name: str) -> float:
-        """The value of a setting between 0 and 1."""
+        """Return a setting between 0 and 1."""
         return float(self._effective[name].value)
 
     def policy(self, name: str) -> bool:
-        """Whether ``cleanup.policy`` has a policy."""
+        """Return whether ``cleanup.policy`` includes a policy."""
         return name in self.text("cleanup.policy").split(",")
 
     def roll_ms(self) -> int:
-        """After how long a segment is closed: under compaction ``max.compaction.lag.ms`` at the latest (SEMANTICS 55)."""
+        """Return the age at which a segment is closed. Under compaction, ``max.compaction.lag.ms`` caps it."""
         lag = self.number("max.compaction.lag.ms") if self.policy("compact") else LONG_MAX
         return min(self.number("segment.ms"), lag)
 
     def flag(self, name: str) -> bool:
-        """The value of a true/false setting."""
+        """Return a boolean setting."""
         return bool(self._effective[name].value)
 
     def effective(self) -> list[Effective]:
-        """Every setting with value and origin, in the order of the reference."""
+        """List every setting with its value and origin, in reference order."""
         return list(self._effective.values())
 
     def warnings(self) -> dict[str, str]:
-        """Settings that are legal and yet surely not what was meant: name to sentence (SEMANTICS 18)."""
+        """Return a warning, by setting name, for each value that is valid but probably unintended."""
         if self.text("compaction.strategy") == "header" and not self.text("compaction.strategy.header").strip():
-            return {
-                "compaction.strategy.header": "compaction.strategy=header without a header name: records are ordered by offset."
-            }
+            warning = "compaction.strategy=header without a header name: records are ordered by offset."
+            return {"compaction.strategy.header": warning}
         return {}
 
     def check(self) -> None:
-        """Refuse combinations that make no sense together.
-
-        Raises:
-            InvalidConfig: naming the two settings.
-        """
+        """Raise `InvalidConfig` if two settings contradict each other."""
         if self.text("compaction.strategy") == "column" and not self.text("compaction.strategy.column").strip():
             raise InvalidConfig(
-                "compaction.strategy=column needs compaction.strategy.column: the fields of the value that order records."
+                "compaction.strategy=column needs compaction.strategy.column: the value fields that order records."
             )
         if self.warnings() and self.flag("compaction.header.required"):
             raise InvalidConfig(
@@ -451,25 +454,25 @@ class TopicConfig:
 def changed(
     stored: Mapping[str, str], settings: Mapping[str, Any], lake: Mapping[str, str] | None = None
 ) -> tuple[TopicConfig, dict[str, str | None]]:
-    """A topic's configuration after a change of settings.
+    """Compute a topic's configuration after a change of settings.
 
     Args:
-        stored: the topic's own settings as they are, name to text.
-        settings: name to new value; None removes the topic's own.
-        lake: the lake's settings (broker names).
+        stored: The topic's stored settings.
+        settings: Name to new value; None removes the setting.
+        lake: The lake's defaults, by broker name.
 
     Returns:
-        (the configuration after it, what is to be stored for it: name to text, None where one is to be removed).
+        The new configuration, and the changes to store (None for a removal).
 
     Raises:
-        InvalidConfig: a setting is unknown, illegal or fixed, or the combination makes no sense.
+        InvalidConfig: A setting is unknown, invalid or fixed, or contradicts another.
     """
     fixed = [name for name in settings if name in SETTINGS and SETTINGS[name].fixed]
     if fixed:
         raise InvalidConfig(f"{fixed[0]} is fixed when a topic is created.")
     parse({name: "" for name in settings if name not in SETTINGS})
-    given = parse({name: value for name, value in settings.items() if value is not None})
-    texts: dict[str, str | None] = {name: given.get(name) for name in settings}
+    parsed = parse({name: value for name, value in settings.items() if value is not None})
+    texts: dict[str, str | None] = {name: parsed.get(name) for name in settings}
     after = TopicConfig({name: text for name, text in {**stored, **texts}.items() if text is not None}, lake)
     after.check()
     return after, {name: text for name, text in texts.items() if text != stored.get(name)}

@@ -1,22 +1,20 @@
-"""Where a topic's records come from: directories of files, Delta tables and topics of Kafka, as ``lakelog.toml`` and the command line say it.
-
-Values; no I/O.
-"""
+"""Source definitions from ``lakelog.toml`` and the command line: directories, Delta tables and Kafka topics. No I/O."""
 
 from __future__ import annotations
 
 import fnmatch
 import os
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from lakelog.errors import InvalidConfig
 from lakelog.model.config import did_you_mean
+from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping
 from lakelog.model.names import TableRef, absolute_folder, absolute_root, local_path
 from lakelog.sources.kafka_source import KafkaSource, is_uri, of_settings, of_uri
 
-# Names of files that somebody is still writing; ._COPYING_, compared in small letters, is how Hadoop names its copies under way.
+# Names of files that are still being written. Hadoop uses ._COPYING_; suffixes are compared in lower case.
 UNFINISHED_STARTS, UNFINISHED_ENDS = ("_", "."), (".tmp", ".part", "._copying_")
 KINDS = {
     "directory": str,
@@ -37,21 +35,25 @@ KINDS = {
     "starting_offsets": dict,
     "max_offsets": int,
 }
-# What a source is, and the settings of such a source alone.
+# The settings specific to each type of source.
 OF: dict[str, tuple[str, ...]] = {
     "directory": ("pattern", "recursive", "format", "delimiter", "encoding", "null"),
     "table": ("starting_version",),
     "kafka": ("bootstrap_servers", "mirror", "decode", "options", "starting_offsets", "max_offsets"),
 }
-WORDS = {str: "text", bool: "true or false", int: "a whole number", dict: "a table of settings"}
+WORDS = {str: "a non-empty string", bool: "true or false", int: "an integer", dict: "a table of settings"}
 
 
 @dataclass(frozen=True)
 class DirectorySource:
-    """A directory whose files are taken once each, for good, in the order of their names.
+    """A directory whose files are each appended once, in name order.
 
-    ``name``: what the ledger calls it; else its path. A source that has a name may move. ``pattern``: names that are taken, as a shell writes
-    them. ``recursive``: folders below it too, links to folders aside; a file's name is then its path below the directory.
+    Attributes:
+        name: The source's name in the ledger; defaults to its path. A named source can be moved.
+        pattern: A shell pattern for the file names to include.
+        recursive: Include subdirectories, except symbolic links. A file's name is then its relative path.
+        decode: How to decode files of messages, as in `Topic.append`.
+        mapping: How rows become records.
     """
 
     directory: str
@@ -62,26 +64,28 @@ class DirectorySource:
     delimiter: str = ","
     encoding: str = "utf-8"
     null: str | None = None
+    decode: str | Mapping[str, str] | None = None
+    mapping: RowMapping = RowMapping()
 
     @property
     def identity(self) -> str:
-        """What the ledger knows it by."""
+        """The source's key in the ledger."""
         return f"directory {self.name or place(self.directory)}"
 
     @property
     def identities(self) -> tuple[str, ...]:
-        """All that the ledger may know it by: how its path was written was once part of it."""
-        return (self.identity,) if self.name else tuple(f"directory {one}" for one in spellings(self.directory))
+        """All keys the ledger may have for it. Earlier releases did not normalize the path."""
+        return (self.identity,) if self.name else tuple(f"directory {path}" for path in spellings(self.directory))
 
     def __str__(self) -> str:
         return self.directory
 
     def takes(self, name: str) -> bool:
-        """Whether a file is one of the source's, by its name below the directory."""
+        """Return whether a file's relative name matches the pattern."""
         return fnmatch.fnmatchcase(name.rsplit("/", 1)[-1], self.pattern)
 
     def is_unfinished(self, name: str) -> bool:
-        """Whether a file's name says that it is still being written."""
+        """Return whether a file's name marks it as still being written."""
         return any(part.startswith(UNFINISHED_STARTS) for part in name.split("/")) or name.lower().endswith(
             UNFINISHED_ENDS
         )
@@ -89,29 +93,32 @@ class DirectorySource:
 
 @dataclass(frozen=True)
 class TableSource:
-    """A Delta table whose appended rows are taken once each, version by version.
+    """A Delta table whose rows are each appended once, version by version.
 
-    ``name``: what the ledger calls it; else where it is. ``starting_version``: the first version whose rows are taken; else all rows that the
-    table holds when it is first read.
+    Attributes:
+        name: The source's name in the ledger; defaults to its location.
+        starting_version: The first version to read. By default, the first read takes all current rows.
+        mapping: How rows become records.
     """
 
     table: str
     name: str | None = None
     starting_version: int | None = None
+    mapping: RowMapping = RowMapping()
 
     @property
     def identity(self) -> str:
-        """What the ledger knows it by."""
+        """The source's key in the ledger."""
         return f"table {self.name or place(self.table)}"
 
     @property
     def identities(self) -> tuple[str, ...]:
-        """All that the ledger may know it by: how its path was written was once part of it."""
-        return (self.identity,) if self.name else tuple(f"table {one}" for one in spellings(self.table))
+        """All keys the ledger may have for it. Earlier releases did not normalize the path."""
+        return (self.identity,) if self.name else tuple(f"table {path}" for path in spellings(self.table))
 
     @property
     def ref(self) -> TableRef:
-        """Where it is."""
+        """The table's path or catalog name."""
         return TableRef(path=self.table) if "/" in self.table else TableRef(name=tuple(self.table.split(".")))
 
     def __str__(self) -> str:
@@ -123,100 +130,116 @@ Source = DirectorySource | TableSource | KafkaSource
 
 @dataclass(frozen=True)
 class Lookup:
-    """Where a topic's sources were looked for.
+    """Where a topic's sources were looked up.
 
-    ``file``: the lakelog.toml that was read, if there was one. ``missing``: why it says nothing of the topic, in words; None where it does, be it
-    that there are none, or where nothing was looked up.
+    Attributes:
+        file: The lakelog.toml that was read, if any.
+        missing: Why no entry for the topic was found. None if there is one, even an empty one, or without a lookup.
     """
 
     file: str | None = None
     missing: str | None = None
 
 
-def parsed(said: Any, *, where: str, folder: Any) -> tuple[Source, ...]:
-    """The sources of a topic as ``lakelog.toml`` lists them: a text is a directory, a table of settings says more.
+def parsed(entries: Any, *, where: str, folder: Any) -> tuple[Source, ...]:
+    """Parse a topic's ``sources`` list. Each entry is a directory path or a table of settings.
 
     Args:
-        said: the list.
-        where: the setting's name, for messages.
-        folder: what relative paths are relative to.
+        entries: The list.
+        where: The setting's name, for errors.
+        folder: The base for relative paths.
 
     Raises:
-        InvalidConfig: naming what is not understood.
+        InvalidConfig: An entry is invalid.
     """
-    if not isinstance(said, list):
+    if not isinstance(entries, list):
         raise InvalidConfig(
             f'{where} must be a list of sources: ["./in"], or [{{directory = "./in", pattern = "*.csv"}}].',
             setting=where,
         )
-    found = tuple(
-        _one({"directory": item} if isinstance(item, str) else item, f"{where}[{place}]", folder)
-        for place, item in enumerate(said)
+    sources = tuple(
+        _one({"directory": item} if isinstance(item, str) else item, f"{where}[{index}]", folder)
+        for index, item in enumerate(entries)
     )
-    require_distinct(found, where)
-    return found
+    require_distinct(sources, where)
+    return sources
 
 
 def require_distinct(sources: Sequence[Source], where: str) -> None:
-    """Refuse two sources that the ledger could not tell apart.
-
-    Raises:
-        InvalidConfig: naming them.
-    """
+    """Raise `InvalidConfig` if two sources have the same key in the ledger."""
     known: dict[str, Source] = {}
-    for one in sources:
-        if one.identity in known:
-            raise InvalidConfig(f"{where}: two sources are the {one.identity}. Name each once.", setting=where)
-        known[one.identity] = one
+    for source in sources:
+        if source.identity in known:
+            raise InvalidConfig(f"{where}: {source.identity} is listed twice. Name each once.", setting=where)
+        known[source.identity] = source
 
 
-def _one(said: Any, where: str, folder: Any) -> Source:
-    if not isinstance(said, Mapping):
+def _one(settings: Any, where: str, folder: Any) -> Source:
+    if not isinstance(settings, Mapping):
         raise InvalidConfig(f"{where} must be a directory, or a table of settings.", setting=where)
-    for name, value in said.items():
+    mapping = RowMapping.of(*(settings.get(name) for name in MAPPING_OPTIONS), prefix=f"{where}.")
+    source = _parse_unmapped({name: settings[name] for name in settings if name not in MAPPING_OPTIONS}, where, folder)
+    return replace(source, mapping=mapping) if mapping else source
+
+
+def _parse_unmapped(settings: Mapping[str, Any], where: str, folder: Any) -> Source:
+    for name, value in settings.items():
         if name not in KINDS:
-            hint = did_you_mean(name, KINDS) or f" Known: {', '.join(KINDS)}."
+            known = (*KINDS, *MAPPING_OPTIONS)
+            hint = did_you_mean(name, known) or f" Known: {', '.join(known)}."
             raise InvalidConfig(f"{where}: there is no setting {name}.{hint}", setting=f"{where}.{name}")
+        if name == "decode" and isinstance(value, str):
+            continue
         if type(value) is not KINDS[name] or (value == "" and name != "null"):
             raise InvalidConfig(f"{where}.{name} must be {WORDS[KINDS[name]]}.", setting=f"{where}.{name}")
-    kinds = [kind for kind in OF if kind in said]
-    if len(kinds) != 1:
-        raise InvalidConfig(f"{where} needs either a directory or a table, or a topic of Kafka (kafka).", setting=where)
-    kind = kinds[0]
-    wrong = next((name for other, names in OF.items() if other != kind for name in names if name in said), None)
-    if wrong is not None:
-        raise InvalidConfig(f"{where}.{wrong} does not go with a {kind}.", setting=f"{where}.{wrong}")
-    if kind == "kafka":
-        return of_settings(said, where, folder)
-    if kind == "table":
-        return TableSource(**{**said, "table": absolute_root(said["table"], folder)})
-    return DirectorySource(**{**said, "directory": directory_path(said["directory"], folder)})
+    source_types = [source_type for source_type in OF if source_type in settings]
+    if len(source_types) != 1:
+        raise InvalidConfig(f"{where} needs exactly one of directory, table and kafka.", setting=where)
+    source_type = source_types[0]
+    misplaced = next(
+        (name for names in OF.values() for name in names if name in settings and name not in OF[source_type]), None
+    )
+    if misplaced is not None:
+        raise InvalidConfig(
+            f"{where}.{misplaced} does not apply to a {source_type} source.", setting=f"{where}.{misplaced}"
+        )
+    if source_type == "kafka":
+        return of_settings(settings, where, folder)
+    if source_type == "table":
+        return TableSource(**{**settings, "table": absolute_root(settings["table"], folder)})
+    return DirectorySource(**{**settings, "directory": directory_path(settings["directory"], folder)})
 
 
 def directory_path(text: str, folder: Any) -> str:
-    """A directory as it is known from anywhere: an absolute path without a slash at its end, or a URI."""
+    """Return a directory as a URI or an absolute path without a trailing slash."""
     return absolute_folder(text, folder).rstrip("/") or "/"
 
 
 def place(location: str) -> str:
-    """A path of this machine however it is written (``/x/in``, ``file:/x/in``, ``file:///x/in``); another location as it is."""
+    """Normalize a local path (``/x/in``, ``file:/x/in``, ``file:///x/in``). Other locations are unchanged."""
     path = local_path(location)
     return location if path is None or path == location else os.path.normpath(path)
 
 
 def spellings(location: str) -> tuple[str, ...]:
-    """The ways in which a location may have been written, its `place` first."""
+    """List the spellings of a location, the normalized one first."""
     path = place(location)
     return tuple(dict.fromkeys((path, *([f"file:{path}", f"file://{path}"] if path.startswith("/") else []), location)))
 
 
 def of_name(directory: str, configured: Sequence[Source], folder: Any) -> tuple[Source, ...]:
-    """The sources of a directory, or of a topic of Kafka (kafka://…): those that are configured, so that the ledger knows them; else a new one."""
-    known: tuple[Source, ...]
+    """Resolve a directory or ``kafka://`` URI. Configured sources are preferred, to keep their ledger keys."""
+    matches: tuple[Source, ...]
     if is_uri(directory):
         named = of_uri(directory)
-        known = tuple(one for one in configured if isinstance(one, KafkaSource) and str(one) == str(named))
-        return known or (named,)
+        matches = tuple(
+            source for source in configured if isinstance(source, KafkaSource) and str(source) == str(named)
+        )
+        return matches or (named,)
     path = directory_path(directory, folder)
-    known = tuple(one for one in configured if isinstance(one, DirectorySource) and place(one.directory) == place(path))
-    return known or (DirectorySource(path),)
+    matches = tuple(
+        source
+        for source in configured
+        if isinstance(source, DirectorySource) and place(source.directory) == place(path)
+    )
+    return matches or (DirectorySource(path),)
