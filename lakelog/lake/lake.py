@@ -1,4 +1,4 @@
-"""A lake: a root that holds topics and lake-wide defaults."""
+"""`Lake`: a collection of topics and their default settings under one root."""
 
 from __future__ import annotations
 
@@ -29,6 +29,7 @@ from lakelog.native.stores import require_native
 from lakelog.native.table import properties as native_properties
 from lakelog.results import TopicDeleted, Upgraded, html_table
 from lakelog.snapshots import keeping, registry
+from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -37,27 +38,33 @@ if TYPE_CHECKING:
 
 
 def system_clock() -> int:
-    """The machine's clock in milliseconds since 1970."""
+    """Return the current time in epoch milliseconds."""
     return time.time_ns() // 1_000_000
 
 
 class Lake(LakeQueries, LakeSnapshots, LakeImport):
-    """A root with topics: a path or URI (it holds a ``/``), or a catalog schema such as ``main.lakelog``.
+    """A collection of topics, stored under a path or in a catalog schema.
 
-    Opening a lake reads nothing; the first topic makes the root a lake.
+    Opening a lake reads nothing. Creating the first topic initializes the root.
 
-    ``Lake("./lake")``, without a session, answers what only reads, and starts no Java: `topics`, `topic`, `describe`, `snapshots`, `sql` by
-    DuckDB, and of its topics what `native.topic.NativeTopic` has, with rows as `native.rows.Rows`. Every other verb is refused (NotReady, NEEDS_SPARK),
-    whatever else is wrong with the call. Needs the extra ``native``.
+    Without a Spark session, as in ``Lake("./lake")``, the lake is read-only and starts no JVM. This requires the
+    ``native`` extra. It supports `topics`, `topic`, `describe`, `snapshots`, `sql` with DuckDB, and the read
+    methods of topics, which then return `Rows` instead of DataFrames. Every other method raises `NotReady`
+    (NEEDS_SPARK) before it validates its arguments.
 
     Args:
-        spark: the session that does the work; on Databricks the one given, else for example `local_session`'s. None, or the root in its place,
-            opens the lake without one.
-        root: the path or the schema.
-        clock: milliseconds since 1970; the machine's clock unless a test brings its own.
+        spark: The Spark session: your cluster's, or one from `local_session`. To open the lake without Spark, pass
+            None, or pass the root as the only argument.
+        root: A path or URI (it must contain a ``/``), or a catalog schema such as ``main.lakelog``.
+        clock: Returns the current time in epoch milliseconds. Intended for tests.
 
     Raises:
-        InvalidRequest: the root is neither a path nor a schema's name; or there is no session, and the root cannot be read without one.
+        InvalidRequest: The root is invalid, or it requires Spark and no session was given.
+
+    Example::
+
+        lake = Lake(local_session(), "./lake")
+        orders = lake.topic("orders")
     """
 
     def __init__(
@@ -67,17 +74,17 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
         *,
         clock: Callable[[], int] = system_clock,
     ) -> None:
-        session, place = (None, spark) if isinstance(spark, (str, os.PathLike)) and root is None else (spark, root)
-        if isinstance(place, os.PathLike) and scheme_of(os.fspath(place).replace(":/", "://", 1)):
+        session, location = (None, spark) if isinstance(spark, (str, os.PathLike)) and root is None else (spark, root)
+        if isinstance(location, os.PathLike) and scheme_of(os.fspath(location).replace(":/", "://", 1)):
             raise InvalidRequest(
-                f"{place} lost a / of its address as a path of Python's. Give the root as text: 's3a://bucket/lake'."
+                f"Invalid root {location}: pathlib collapses the // in a URI. Pass a string such as 's3a://bucket/lake'."
             )
-        # A folder, whether it looks like one or not.
-        place = os.path.join(os.curdir, os.fspath(place)) if isinstance(place, os.PathLike) else place
-        if not isinstance(place, str) or isinstance(session, (str, os.PathLike)):
-            raise InvalidRequest("Lake(session, root) opens a lake on a Spark session, Lake(root) without one.")
-        check_root(place)
-        self.root = absolute_root(place).rstrip("/") or "/"
+        # A path object always means a directory, even if it looks like a schema name.
+        location = os.path.join(os.curdir, os.fspath(location)) if isinstance(location, os.PathLike) else location
+        if not isinstance(location, str) or isinstance(session, (str, os.PathLike)):
+            raise InvalidRequest("Invalid arguments. Use Lake(spark, root), or Lake(root) to read without Spark.")
+        check_root(location)
+        self.root = absolute_root(location).rstrip("/") or "/"
         self.clock = clock
         if session is None:
             require_native(self.root)
@@ -89,85 +96,103 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
 
     def _repr_html_(self) -> str:
         columns = ["topic", "key", "value", "partitions", "rule"]
-        facts = [topic.describe() for topic in (self._there(self._topic) if self.is_lake() else [])]
-        return html_table(columns, [[one.topic, one.key, one.value, str(one.partitions), one.rule] for one in facts])
+        descriptions = [topic.describe() for topic in (self._there(self._topic) if self.is_lake() else [])]
+        return html_table(
+            columns, [[info.topic, info.key, info.value, str(info.partitions), info.rule] for info in descriptions]
+        )
 
-    # ---- the lake itself ----
+    # ---- lake settings and format ----
 
     def configure(self, settings: Mapping[str, Any]) -> None:
-        """Set lake-wide defaults under Kafka's broker names (None removes one); topics that do not say otherwise follow.
+        """Set lake-wide defaults. They apply to every topic that does not override them.
+
+        Args:
+            settings: Values by Kafka broker setting name. None removes a default.
 
         Raises:
-            InvalidConfig: an unknown name, an illegal value, or a combination under which a topic without settings of its own could not
-                work (the strategy ``column``, whose fields each topic names for itself); nothing was set.
-            LogIncomplete: a topic that follows would get another ordering rule than its latest table was made under, but its log no longer holds
-                every record; nothing was set.
+            InvalidConfig: A name or value is invalid, or the defaults would not work for a topic with no settings
+                of its own (the ``column`` strategy needs per-topic fields). Nothing was written.
+            LogIncomplete: A topic's ordering rule would change, but its log no longer has all the records needed to
+                rebuild the latest table. Nothing was written.
 
-        Cost: one commit; for `silver.SHAPING` a look at every topic, and a commit on each silver that follows.
+        Cost: one commit and a metadata read per topic. A setting that maps to a Delta table property adds one
+        commit per affected latest table.
+
+        Example::
+
+            lake.configure({"log.cleanup.policy": "compact,delete"})
         """
         self._require_session("configure")
         table_properties.require_writable(self.root, self._own.opened())
         parsed = parse({name: value for name, value in settings_in(settings).items() if value is not None}, lake=True)
-        known = {setting.lake_name for setting in SETTINGS.values() if not setting.fixed}
+        valid_names = {setting.lake_name for setting in SETTINGS.values() if not setting.fixed}
         for name in settings:
-            if name not in known:
-                raise InvalidConfig(f"There is no lake-wide default {name!r}.{did_you_mean(name, known)}", setting=name)
-        after = {**self._own.defaults(), **parsed}
-        after_all = {name: text for name, text in after.items() if settings.get(name, text) is not None}
-        TopicConfig({}, after_all).check()
+            if name not in valid_names:
+                raise InvalidConfig(
+                    f"There is no lake-wide default {name!r}.{did_you_mean(name, valid_names)}", setting=name
+                )
+        merged = {**self._own.defaults(), **parsed}
+        new_defaults = {name: text for name, text in merged.items() if settings.get(name, text) is not None}
+        TopicConfig({}, new_defaults).check()
         for topic in self._there(self._topic):
-            topic.require_whole_for(after_all)
+            topic.require_whole_for(new_defaults)
         self._own.set_defaults({name: parsed.get(name) for name in settings})
         if silver.SHAPING & set(settings):
             for topic in self._there(self._topic):
                 keeping.follow(topic.log, topic.config, now=self.clock())
 
     def upgrade(self) -> Upgraded:
-        """Bring the lake's tables up to this lakelog's format, and a catalog's views; again, and nothing changes.
+        """Upgrade the lake's tables and catalog views to the current storage format.
 
-        A lake of an older format is read as it is and not written. Upgrade when no older lakelog writes it any more: from then on it refuses.
-        Cut off, the next call goes on.
+        A lake in an older format is read-only until it is upgraded. Stop writers that run an older lakelog first,
+        because they reject an upgraded lake. The call is idempotent and resumes an interrupted upgrade.
 
-        Gives: what was done, a sentence each.
+        Returns:
+            The format version and a description of each change.
 
         Raises:
-            NotFound: the root is not a lake.
-            Conflict: a writer was first again and again; try again.
+            NotFound: The root is not a lake.
+            Conflict: Concurrent writers caused repeated commit conflicts. Retry.
 
-        Cost: per topic two commits on each table, for the lake one.
+        Cost: two commits on each table of each topic, and one for the lake.
         """
         self._require_session("upgrade")
         stored = self._own.opened()
         from lakelog.operations import upgrade
 
-        done = [
-            sentence for topic in self._there(self._topic) for sentence in upgrade.upgrade(topic.log, now=self.clock())
+        changes = [
+            change for topic in self._there(self._topic) for change in upgrade.upgrade(topic.log, now=self.clock())
         ]
         if int(stored[FORMAT]) < FORMAT_VERSION:
             table_properties.change(self.spark, self._own.table, {FORMAT: str(FORMAT_VERSION)})
-            done.append(f"{self._own.table}: format {FORMAT_VERSION}")
-        return Upgraded(self.root, FORMAT_VERSION, done)
+            changes.append(f"{self._own.table}: format {FORMAT_VERSION}")
+        return Upgraded(self.root, FORMAT_VERSION, changes)
 
     def describe(self) -> list[dict[str, Any]]:
-        """The lake-wide defaults: Kafka's broker name, value, origin (lake or default) and what it means. No Spark job."""
+        """List the lake-wide defaults. Starts no Spark job.
+
+        Returns:
+            One dict per setting: ``name`` (Kafka's broker name), ``value``, ``origin`` (``lake`` or ``default``)
+            and ``says`` (a description).
+        """
         self._own.opened()
         stored = self._own.defaults()
-        shown = []
+        defaults = []
         for setting in SETTINGS.values():
             if not setting.fixed:
-                set_here = setting.lake_name in stored
-                value = setting.parse(stored[setting.lake_name]) if set_here else setting.default
-                shown.append(
+                is_set = setting.lake_name in stored
+                value = setting.parse(stored[setting.lake_name]) if is_set else setting.default
+                defaults.append(
                     {
                         "name": setting.lake_name,
                         "value": value,
-                        "origin": "lake" if set_here else "default",
+                        "origin": "lake" if is_set else "default",
                         "says": setting.says,
                     }
                 )
-        return shown
+        return defaults
 
-    # ---- topics (those there are: `LakeTopics`) ----
+    # ---- creating and deleting topics ----
 
     def create_topic(
         self,
@@ -180,40 +205,49 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
         like: Any = None,
         key_columns: Sequence[str] = (),
     ) -> Topic:
-        """Create a topic: its log, its latest table, its views.
+        """Create a topic with its log, latest table and views.
 
         Args:
-            name: ``[a-z][a-z0-9_]*``.
-            key: type of the keys: BINARY (the default), an atomic type, or a list of fields (``order_id BIGINT, region STRING``).
-            value: type of the values, likewise; any type.
-            partitions: how many partitions the log has, for good.
-            config: settings by Kafka's names; a legal setting that cannot be meant is a Python warning.
-            like: a file or frame from which `lakelog.types_like` takes the types of key and value that are not given.
-            key_columns: with ``like``: the columns that are the key.
+            name: The topic name, matching ``[a-z][a-z0-9_]*``.
+            key: The key type: an atomic type, or a field list such as ``order_id BIGINT, region STRING``.
+                Defaults to BINARY.
+            value: The value type: any type or a field list. Defaults to BINARY.
+            partitions: The number of log partitions. It cannot be changed later.
+            config: Settings by Kafka name. A valid but probably unintended setting produces a Python warning.
+            like: A file or DataFrame from which to infer the types that are not given. See `lakelog.types_like`.
+            key_columns: The columns of ``like`` that form the key.
+
+        Returns:
+            The new topic.
 
         Raises:
-            InvalidRequest: the name is none, or taken; a creation that was cut off is completed first.
-            InvalidConfig: types or settings are wrong; nothing was created.
-            Damaged: the topic is listed, its log is gone, and files of it are there; nothing was changed.
-            Conflict: another process is creating it; try again.
+            InvalidRequest: The name is invalid or taken. An interrupted creation of that topic is completed first.
+            InvalidConfig: A type or setting is invalid. Nothing was written.
+            Damaged: The topic is registered and has files, but its log is missing. Nothing was written.
+            Conflict: Another process is creating the topic. Retry.
 
-        Cost: three small Delta tables, one commit each.
+        Cost: one commit on each of three small Delta tables.
+
+        Example::
+
+            orders = lake.create_topic("orders", key="order_id BIGINT", value="status STRING", partitions=4)
         """
         self._require_session("create_topic")
         from lakelog.operations import create
 
         check_topic_name(name)
         if not is_whole(partitions) or not 1 <= partitions <= 10_000:
-            raise InvalidConfig(f"partitions={partitions!r}: a topic has 1 to 10000 partitions.")
+            option = choose_hint("partitions=", "--partitions ")
+            raise InvalidConfig(f"{option}{partitions!r}: must be an integer from 1 to 10000.")
         stored, is_lake = parse(settings_in(config or {})), self.is_lake()
         settings = TopicConfig(stored, self._own.defaults())
         settings.check()
         if like is not None:
-            seen = types_like(self.spark, like, key_columns)
-            key, value = key or seen["key"], value or seen["value"]
+            inferred = types_like(self.spark, like, key_columns)
+            key, value = key or inferred["key"], value or inferred["value"]
         elif key_columns:
             raise InvalidRequest(
-                "key_columns names columns of what like= is given. Without it, declare the key: key='order_id BIGINT'."
+                "key_columns requires like=. Pass sample data as like=, or declare the key: key='order_id BIGINT'."
             )
         key, value = key or "BINARY", value or "BINARY"
         types = Types(frames.declared(self.spark, key, what="key"), frames.declared(self.spark, value, what="value"))
@@ -225,29 +259,27 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
             table_properties.require_writable(self.root, self._own.opened())
             if name in self._own.topics():
                 create.require_not_lost(self.spark, self.root, name)
-        made = create.make_log(
+        created = create.make_log(
             self.spark, self.root, name, types, partitions=partitions, settings=stored, now=self.clock()
         )
         topic = self._topic(name)
-        if not made and self._finish_deletion(topic):
-            made = create.make_log(
+        if not created and self._finish_deletion(topic):
+            created = create.make_log(
                 self.spark, self.root, name, types, partitions=partitions, settings=stored, now=self.clock()
             )
             topic = self._topic(name)
-        # Whoever made it is given the time to complete it.
-        if made or not self._own.is_listed(name, topic.uuid):
+        # If another process created the log, give it time to complete the topic.
+        if created or not self._own.is_listed(name, topic.uuid):
             self._complete(topic)
-        if not made:
-            raise InvalidRequest(
-                f"The topic {name} exists already in {self.root}. Open it with topic({name!r}), or choose another name.",
-                name="TOPIC_ALREADY_EXISTS",
-            )
+        if not created:
+            hint = choose_hint(f"Open it with topic({name!r}), or choose another name.", "Choose another name.")
+            raise InvalidRequest(f"The topic {name} already exists in {self.root}. {hint}", name="TOPIC_ALREADY_EXISTS")
         for setting, warning in settings.warnings().items():
             warnings.warn(f"{setting}: {warning}", stacklevel=2)
         return topic
 
     def _finish_deletion(self, topic: Topic) -> bool:
-        """Finish a deletion of a topic that was cut off. Returns whether there was one."""
+        """Complete an interrupted deletion of the topic, and return whether there was one."""
         from lakelog.operations import intents
 
         end = true_end(topic.log)
@@ -258,45 +290,47 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
         return True
 
     def delete_topic(self, name: str, *, dry_run: bool = False) -> TopicDeleted:
-        """Delete a topic: its tables with all files, and its views in a catalog. There is no way back; ask before you call.
+        """Permanently delete a topic's tables, files and catalog views.
 
-        What a creation or deletion that was cut off left can be deleted as well. Temporary views of the session are the caller's and stay.
+        This also removes the remains of an interrupted creation or deletion. Temporary views are not dropped.
+
+        The deletion is recorded in the log first, so that running appends fail and the next write completes an
+        interrupted deletion. If another process deletes and recreates the topic meanwhile, the new topic is kept.
 
         Args:
-            name: the topic.
-            dry_run: tell what would be deleted, and delete nothing.
+            name: The topic name.
+            dry_run: Only report what would be deleted.
 
-        Gives: the tables that stood there.
+        Returns:
+            The tables that were deleted, or would be.
 
         Raises:
-            TopicNotFound: there is no such topic.
-            Invalid: a table of that name is not lakelog's; nothing was deleted. Or nothing here can remove folders at that place.
+            TopicNotFound: The topic does not exist.
+            Invalid: One of the tables was not created by lakelog, or this process cannot remove directories at that
+                location. Nothing was deleted.
 
-        An intent is written first: appends under way fail, and a deletion that is cut off is finished by the next writing verb. Where another
-        process deletes the topic at the same time, and one of that name is made anew, the new topic stays.
-
-        Cost: under a path three small Spark jobs; every file is removed.
+        Cost: removes every file. Under a path, starts three small Spark jobs.
         """
         self._require_session("delete_topic")
         from lakelog.operations import delete
 
-        listed = self._identity(name)
+        registered_uuid = self._identity(name)
         tables = delete.own(self.spark, self.root, name)
-        if listed is None and not tables:
+        if registered_uuid is None and not tables:
             raise self._not_found(name)
         deleted = TopicDeleted(name, [str(table) for table in tables], dry_run)
         if dry_run:
             return deleted
-        # From here on another process may delete the topic first, and make it anew: what bears another identity stays.
-        identity = delete.identity(self.spark, self.root, name)
+        # Another process may delete and recreate the topic from here on, so delete only tables with this UUID.
+        log_uuid = delete.identity(self.spark, self.root, name)
         delete.require_droppable(self.spark, self.root, tables)
         with contextlib.suppress(NotFound, Damaged):
             topic = self._topic(name)
-            if topic.uuid == identity:
+            if topic.uuid == log_uuid:
                 delete.announce(topic.log, now=self.clock())
-        delete.drop(self.spark, self.root, name, identity)
-        still = self._identity(name)
-        if still is not None and still in (listed, identity):
+        delete.drop(self.spark, self.root, name, log_uuid)
+        remaining_uuid = self._identity(name)
+        if remaining_uuid is not None and remaining_uuid in (registered_uuid, log_uuid):
             self._own.list_topic(name, None)
-            registry.forget(self.spark, self.root, still)
+            registry.forget(self.spark, self.root, remaining_uuid)
         return deleted

@@ -1,4 +1,4 @@
-"""The verb of a lake that makes a topic of an export; `lakelog.lake.lake.Lake` has it."""
+"""`Lake.import_topic`: create a topic from an export."""
 
 from __future__ import annotations
 
@@ -16,83 +16,97 @@ if TYPE_CHECKING:
 
 
 class LakeImport(LakeTopics):
-    """What `Lake` does with exports."""
+    """The import methods of `Lake`."""
 
     def import_topic(self, directory: str | os.PathLike[str], *, name: str | None = None) -> Topic:
-        """Make a topic of an export (`Topic.export`), in this lake, under its name or another one.
+        """Create a topic from a directory written by `Topic.export`.
 
-        The latest table, the log from the snapshot's end on, offsets, epochs and settings are those of the original; the identity is a new one,
-        tokens are forgotten, and registered readers are not in it. The snapshot is registered, so that the log is covered from its start.
+        The import keeps the latest table, the log after the snapshot, offsets, epochs and settings, and registers
+        the snapshot at which the log starts. The topic gets a new UUID. Idempotency tokens and consumer positions
+        are not imported.
+
+        After an interruption, repeat the call. It completes the import if the log already exists (as does
+        `create_topic`), and starts over otherwise. Of two concurrent imports, one succeeds. The other waits and
+        raises `InvalidRequest` on a local disk, or raises `Conflict` elsewhere.
 
         Args:
-            directory: the export.
-            name: of the new topic; the original's by default.
+            directory: The export directory.
+            name: The new topic's name. Defaults to the exported topic's name.
+
+        Returns:
+            The new topic.
 
         Raises:
-            NotFound: the directory is no export, or one that was cut off (NOT_AN_EXPORT).
-            Damaged: files of the export are missing or changed; nothing was imported. Or the import was cut off before, and its latest table is
-                gone since; the remedy is named.
-            InvalidRequest: a topic of that name is there already.
-            Conflict: another process is making one.
+            NotFound: The directory is not a complete export (NOT_AN_EXPORT).
+            Damaged: Exported files are missing or modified, in which case nothing was imported. Also raised if an
+                interrupted import has since lost its latest table.
+            InvalidRequest: The topic already exists.
+            Conflict: Another process is creating the topic.
 
-        Cut off, the same call begins anew; once there is a log it completes it, as `create_topic` of that name does. Of two at once one makes the
-        topic: on a disk of this machine the other waits for it, and finds the topic there; elsewhere it is told of the conflict.
+        Cost: reads every file twice (once for its checksum) and writes both tables once.
 
-        Cost: every file is read twice, once for its checksum; both tables are written once.
+        Example::
+
+            copy = lake.import_topic("./exports/orders", name="orders_copy")
         """
         self._require_session("import_topic")
         from lakelog.transfer import load, manifest
 
-        place = absolute_root(os.fspath(directory))
-        if "/" not in place:
-            place = os.path.abspath(place)
-        said = manifest.read(place)
-        called = said.topic if name is None else name
-        check_topic_name(called)
+        path = absolute_root(os.fspath(directory))
+        if "/" not in path:
+            path = os.path.abspath(path)
+        export = manifest.read(path)
+        topic_name = export.topic if name is None else name
+        check_topic_name(topic_name)
         if not self.is_lake():
             self._own.create()
-        if called in self._own.topics():
+        if topic_name in self._own.topics():
             raise InvalidRequest(
-                f"The topic {called} exists already in {self.root}. Import under another name.",
+                f"The topic {topic_name} already exists in {self.root}. Import under another name.",
                 name="TOPIC_ALREADY_EXISTS",
             )
-        if not self._was_cut_off(called, said.identity):
+        if not self._was_cut_off(topic_name, export.identity):
             try:
-                load.load(self.spark, self.root, called, place, said, self._own.defaults(), now=self.clock())
+                load.load(self.spark, self.root, topic_name, path, export, self._own.defaults(), now=self.clock())
             except Conflict:
-                self._give_way(called)
+                self._give_way(topic_name)
                 raise
-        topic = self._topic(called)
+        topic = self._topic(topic_name)
         self._complete(topic)
         return topic
 
-    def _was_cut_off(self, name: str, export: str) -> bool:
-        """Whether there is a log of that name that was made of the same export, and nobody lists it."""
+    def _was_cut_off(self, name: str, export_id: str) -> bool:
+        """Return whether an interrupted import of the same export left an unregistered log with this name."""
         from lakelog.operations import create
 
         stored = table_properties.read(self.spark, TableRef.of(self.root, name, "bronze")) or {}
-        known = create.imported(stored)
-        return known is not None and known[1] == export and not self._own.is_listed(name, stored[IDENTITY])
+        import_info = create.imported(stored)
+        return (
+            import_info is not None and import_info[1] == export_id and not self._own.is_listed(name, stored[IDENTITY])
+        )
 
     def _give_way(self, name: str) -> None:
-        """Bring back the latest table of the topic that somebody else made first, where the import that lost has replaced it."""
+        """After losing a race to create the topic, restore the winner's latest table if this import replaced it."""
         from lakelog.operations import create
 
         if table_properties.appears(self.spark, TableRef.of(self.root, name, "bronze"), IDENTITY):
             create.bring_back(self._topic(name).log, now=self.clock())
 
     def _complete(self, topic: Topic) -> None:
-        """Make what a topic has beside its log, and list it; again, and nothing changes. An imported one has the snapshot at which its log begins."""
+        """Create the latest table and views, then register the topic. Idempotent.
+
+        For an imported topic, also register the snapshot at which its log starts.
+        """
         from lakelog.operations import create
 
-        known = create.imported(table_properties.read(self.spark, topic.bronze) or {})
+        import_info = create.imported(table_properties.read(self.spark, topic.bronze) or {})
         try:
             create.complete(topic.log, now=self.clock())
         except Damaged:
-            if known is None:
-                # Its log is no new one. Listed, it can be opened and repaired.
+            if import_info is None:
+                # The log is not new. Register the topic anyway, so that it can be opened and repaired.
                 self._own.list_topic(topic.name, topic.uuid)
             raise
-        if known is not None:
-            topic.snapshot(at=known[0])
+        if import_info is not None:
+            topic.snapshot(at=import_info[0])
         self._own.list_topic(topic.name, topic.uuid)

@@ -1,4 +1,4 @@
-"""Queries of a lake's topics in SQL; `lakelog.lake.lake.Lake` has them."""
+"""`Lake.sql`: query topics with Spark or DuckDB."""
 
 from __future__ import annotations
 
@@ -24,25 +24,33 @@ if TYPE_CHECKING:
 
 
 class LakeQueries(LakeTopics):
-    """What `Lake` answers in SQL: by Spark, or by DuckDB without it."""
+    """The SQL methods of `Lake`."""
 
     def sql(self, query: str, *, at: At = None, engine: str = "spark") -> DataFrame:
-        """Run a query that knows the views of every topic: ``orders``, ``orders_deleted``, ``orders_log``.
+        """Run a read-only SQL query against the lake's topics.
 
-        They are known to this query alone and go before views of the session; that has its own views afterwards as before
-        (`Topic.register` gives it a topic's).
+        A topic ``orders`` has the views ``orders`` (live rows), ``orders_deleted`` (tombstones) and ``orders_log``.
+        They exist only for this query, in which they shadow session views of the same name. Use `Topic.register`
+        to add them to the session.
 
         Args:
-            query: one SELECT, WITH … SELECT, VALUES, SHOW, DESCRIBE or EXPLAIN.
-            at: a snapshot's name, a version of silver or a time, for the views of the latest tables; topics without it are left out.
-            engine: ``duckdb`` answers without Spark, in DuckDB's dialect, with rows as `native.rows.Rows`; the views that the query names are
-                read into this process' memory.
+            query: A single SELECT, WITH ... SELECT, VALUES, SHOW, DESCRIBE or EXPLAIN statement.
+            at: The snapshot name, version or timestamp at which to read latest tables. Topics without it are skipped.
+            engine: ``spark`` or ``duckdb``. DuckDB needs no Spark session, uses its own SQL dialect, and loads the
+                referenced views into memory.
+
+        Returns:
+            A DataFrame, or `Rows` with DuckDB.
 
         Raises:
-            InvalidRequest: the query is wrong, or is another statement; nothing was run.
-            NotFound: it names a table or view that is not there; the views are listed.
-            Damaged: it names a topic whose latest table is not as lakelog left it.
-            NotReady: DuckDB is not installed; or Spark is to answer, and the Lake has no session.
+            InvalidRequest: The statement is invalid or is not a query. Nothing was run.
+            NotFound: A referenced table or view does not exist. The message lists the available views.
+            Damaged: A referenced latest table is damaged.
+            NotReady: The engine is unavailable: DuckDB is not installed, or the lake has no Spark session.
+
+        Example::
+
+            lake.sql("SELECT status, count(*) FROM orders GROUP BY status").show()
         """
         if engine == "duckdb":
             require_native(self.root)
@@ -50,86 +58,92 @@ class LakeQueries(LakeTopics):
         if engine != "spark":
             raise InvalidRequest(f"engine={engine!r}: must be one of spark, duckdb.")
         if self._session is None:
-            raise needs_spark("lake.sql, but with engine='duckdb',", self.root)
+            raise needs_spark("lake.sql without engine='duckdb'", self.root)
         query = checked_query(self.spark, query)
-        return views.with_computed(lambda also: self._answer(query, at, also))
+        return views.with_computed(lambda computed_views: self._answer(query, at, computed_views))
 
-    def _answer(self, query: str, at: At, also: Set[str]) -> DataFrame:
-        """The rows of a query that Spark can ask; ``also``: views whose names it computes."""
+    def _answer(self, query: str, at: At, computed_views: Set[str]) -> DataFrame:
+        """Plan a validated query in Spark. ``computed_views`` are referenced by computed names."""
         from pyspark.errors import AnalysisException
 
-        known: dict[str, str] = {}
+        definitions: dict[str, str] = {}
         existing: list[str] = []
-        # By view: what has no such version, and a topic whose deletion was cut off, which is still listed.
-        lacking: dict[str, NotFound] = {}
-        gone: dict[str, str] = {}
+        # Unavailable views: the version does not exist, or the topic is still listed after an interrupted deletion.
+        version_errors: dict[str, NotFound] = {}
+        missing_topics: dict[str, str] = {}
         for name in self.topics():
-            named = views.named(name, query, also)
-            if not named:
+            referenced = views.named(name, query, computed_views)
+            if not referenced:
                 existing += views.names(name)
                 continue
             try:
-                # Spark looks at the tables of all views that it is given.
-                known |= {view: select for view, select in self._selects(name, at).items() if view in named}
+                # Pass only the referenced views, because Spark resolves the tables of every view it is given.
+                definitions |= {view: select for view, select in self._selects(name, at).items() if view in referenced}
                 existing += views.names(name)
-                if at is None and {name, f"{name}_deleted"}.intersection(named):
+                if at is None and {name, f"{name}_deleted"}.intersection(referenced):
                     self._topic(name).require_sound()
             except TopicNotFound:
-                gone |= dict.fromkeys(named, name)
+                missing_topics |= dict.fromkeys(referenced, name)
             except NotFound as error:
                 if at is None:
                     raise
-                lacking |= dict.fromkeys(named, error)
-        if lacking and not known:
-            raise next(iter(lacking.values()))
-        whole = views.over(known, query)
+                version_errors |= dict.fromkeys(referenced, error)
+        if version_errors and not definitions:
+            raise next(iter(version_errors.values()))
+        statement = views.over(definitions, query)
         try:
-            # A snapshot is read however old it is (`_selects`).
+            # A snapshot stays readable beyond Delta's retention. `_selects` has already validated the version.
             with planned_beyond_retention(self.spark):
-                frame = self.spark.sql(whole)
-                # Spark Connect analyses a query only when it is asked for something.
+                frame = self.spark.sql(statement)
+                # Spark Connect analyzes lazily, so force the analysis here.
                 frame.schema  # noqa: B018
             return frame
         except AnalysisException as error:
-            # Where in the statement that it is a part of tells nothing.
-            first = re.sub(r" *\(line \d+, pos \d+\)", "", str(error).strip().splitlines()[0])
-            if "TABLE_OR_VIEW_NOT_FOUND" in first:
-                refused = views.unknown(first, existing)
-                view = refused.details["table"].lower()
-                raise (self._lost(gone[view]) if view in gone else lacking.get(view, refused)) from error
-            raise InvalidRequest(f"The query is wrong: {first}", name="INVALID_QUERY") from error
+            # Drop the position: it refers to the generated statement, not to the user's query.
+            first_line = re.sub(r" *\(line \d+, pos \d+\)", "", str(error).strip().splitlines()[0])
+            if "TABLE_OR_VIEW_NOT_FOUND" in first_line:
+                not_found = views.unknown(first_line, existing)
+                view = not_found.details["table"].lower()
+                raise (
+                    self._lost(missing_topics[view]) if view in missing_topics else version_errors.get(view, not_found)
+                ) from error
+            raise InvalidRequest(f"Invalid query: {first_line}", name="INVALID_QUERY") from error
 
     @contextmanager
     def reading(self, at: At = None) -> Iterator[None]:
-        """Around what is done with rows of `sql` at a point, which are read only then: as `LatestTable.reading`, for every topic."""
+        """Translate read errors from actions on a `sql` result into lakelog errors. See `Topic.reading`.
+
+        Args:
+            at: The value that was passed to `sql`.
+        """
         with point.reading(self._beside, [at], self.root):
             yield
 
     def _beside(self, path: str) -> Iterator[TopicLog]:
-        """The topics that a file may belong to: by its path; under a catalog, which has paths of its own, all of them."""
+        """Yield the topics that may own a file. In a catalog, which chooses its own paths, that is every topic."""
         for name in self.topics():
             if f"/{name}/silver/" in path or "/" not in self.root:
                 log = None
-                # Of a topic that cannot be opened nothing was read.
+                # A topic that cannot be opened was not read by the query.
                 with suppress(LakelogError):
                     log = self._topic(name).log
                 if log is not None:
                     yield log
 
     def _listed_native(self, name: str) -> NativeTopic:
-        """A topic that is listed, opened without Spark."""
+        """Open a registered topic without Spark."""
         try:
             return self._native(name)
         except TopicNotFound as error:
             raise self._lost(name) from error
 
     def _selects(self, name: str, at: At) -> dict[str, str]:
-        """A topic's views as SELECTs, by name; a version of silver that cannot be read is not found."""
+        """Return the SELECT statement for each view of a topic. Raise `NotFound` if ``at`` is not readable."""
         topic = self._topic(name)
-        place = point.find(topic.log, at)
-        if place.copy is None and place.version is None:
+        target = point.find(topic.log, at)
+        if target.copy is None and target.version is None:
             return views.selects(name, topic.silver, topic.bronze, topic.types)
-        silver = place.copy or topic.silver
-        version = None if place.copy is not None else place.version
-        have = point.stored(topic.log, place).schema["value"].dataType
-        return views.selects(name, silver, topic.bronze, topic.types, version, have)
+        silver = target.copy or topic.silver
+        version = None if target.copy is not None else target.version
+        stored_type = point.stored(topic.log, target).schema["value"].dataType
+        return views.selects(name, silver, topic.bronze, topic.types, version, stored_type)

@@ -1,8 +1,6 @@
-"""The verbs of a lake on the snapshots of all its topics; `lakelog.lake.lake.Lake` has them."""
+"""Snapshot and restore all topics of a lake."""
 
 from __future__ import annotations
-
-from typing import TYPE_CHECKING
 
 from lakelog.errors import NotFound, Refused
 from lakelog.lake.lake_topics import LakeTopics
@@ -12,73 +10,85 @@ from lakelog.results import Restored, Snapshot
 from lakelog.snapshots import registry
 from lakelog.snapshots.plan import TRUNCATE
 
-if TYPE_CHECKING:
-    pass
-
 
 class LakeSnapshots(LakeTopics):
-    """What `Lake` does with the snapshots of all topics."""
+    """The snapshot methods of `Lake`."""
 
     def snapshot(self, name: str, *, keep: Keep = None, note: str | None = None) -> list[Snapshot]:
-        """Take a snapshot of every topic under one name, one topic after the other; each is a cut of its own.
+        """Take a snapshot of every topic under the same name.
 
-        Cut off, the same call goes on: a topic that has a snapshot of that name keeps it as it is (``created`` False).
+        Topics are processed one by one, so the snapshots are not consistent across topics. After an interruption or
+        an error from `Topic.snapshot`, repeat the call. Topics that already have the snapshot keep it.
 
         Args:
-            name: as for `Topic.snapshot`, as are ``keep`` and ``note``.
-            keep: until when the name is kept.
-            note: a text for people.
+            name: The snapshot name. See `Topic.snapshot` for all three arguments.
+            keep: How long to keep the snapshots.
+            note: A free-text description.
+
+        Returns:
+            One snapshot per topic. ``created`` is False for those that already existed.
 
         Raises:
-            InvalidRequest: the name or the keep is none.
-            Refused: every topic has a snapshot of that name already (SNAPSHOT_EXISTS): nothing was created.
-            What `Topic.snapshot` raises; the topics before have their snapshots, the next call goes on.
+            InvalidRequest: ``name`` or ``keep`` is invalid.
+            Refused: Every topic already has this snapshot (SNAPSHOT_EXISTS). Nothing was written.
 
-        Cost: a `Topic.snapshot` for each topic.
+        Cost: one `Topic.snapshot` per topic.
+
+        Example::
+
+            lake.snapshot("before_migration", keep="30 days")
         """
         self._require_session("snapshot")
         check_name(name)
         keep_ms(keep)
-        have = {one.uuid: one for one in registry.entries(self.spark, self.root) if one.name == name}
+        existing = {entry.uuid: entry for entry in registry.entries(self.spark, self.root) if entry.name == name}
         topics = self._there(self.topic)
-        if topics and all(topic.uuid in have for topic in topics):
+        if topics and all(topic.uuid in existing for topic in topics):
             raise Refused(
-                f"{self.root}: every topic has a snapshot {name} already. Nothing was created. Choose another name, or delete those first.",
+                f"{self.root}: every topic already has a snapshot named {name}. Nothing was written."
+                " Choose another name, or delete those snapshots first.",
                 name="SNAPSHOT_EXISTS",
             )
         return [
-            have[topic.uuid].result(self.root) if topic.uuid in have else topic.snapshot(name, keep=keep, note=note)
+            existing[topic.uuid].result(self.root)
+            if topic.uuid in existing
+            else topic.snapshot(name, keep=keep, note=note)
             for topic in topics
         ]
 
     def restore(self, name: str, *, log: str = TRUNCATE, dry_run: bool = False) -> list[Restored]:
-        """Restore every topic that has a snapshot of this name, one after the other; topics without one stay as they are.
+        """Restore every topic that has the named snapshot. Other topics are not changed.
 
-        Cut off, the same call goes on: a topic that is as its restore left it, with nothing appended since, is passed over (``repeated``).
+        Topics are restored one by one. After an interruption or an error from `Topic.restore`, repeat the call. It
+        skips topics that are already restored and have had no appends since.
 
         Args:
-            name: the snapshot's.
-            log: as for `Topic.restore`, as is ``dry_run``.
-            dry_run: tell what it would do, and change nothing.
+            name: The snapshot name.
+            log: What to do with log records after the snapshot. See `Topic.restore`.
+            dry_run: Only report what would change.
+
+        Returns:
+            One result per topic that has the snapshot. ``repeated`` is True for skipped topics.
 
         Raises:
-            NotFound: no topic has such a snapshot (SNAPSHOT_NOT_FOUND).
-            What `Topic.restore` raises; the topics before are restored, the next call goes on.
+            NotFound: No topic has the snapshot (SNAPSHOT_NOT_FOUND).
 
-        Cost: a `Topic.restore` for each topic.
+        Cost: one `Topic.restore` per topic.
         """
         self._require_session("restore")
-        have = {one.uuid for one in registry.entries(self.spark, self.root) if one.name == name}
-        topics = [topic for topic in self._there(self.topic) if topic.uuid in have]
+        uuids = {entry.uuid for entry in registry.entries(self.spark, self.root) if entry.name == name}
+        topics = [topic for topic in self._there(self.topic) if topic.uuid in uuids]
         if not topics:
             raise NotFound(
-                f"{self.root}: no topic has a snapshot {name}. Nothing was changed.", name="SNAPSHOT_NOT_FOUND"
+                f"{self.root}: no topic has a snapshot named {name}. Nothing was written.", name="SNAPSHOT_NOT_FOUND"
             )
         return [topic.restore(name, log=log, dry_run=dry_run, unless_there=True) for topic in topics]
 
     def snapshots(self) -> list[Snapshot]:
-        """The snapshots of all topics, by topic, then lowest epoch and lowest end offsets first. Cost: one small Spark job, or none without a
-        session."""
-        there = {topic.uuid for topic in self._there(self.topic)}
+        """List the snapshots of all topics, sorted by topic, epoch and end offsets.
+
+        Cost: one small Spark job, or none without a session.
+        """
+        uuids = {topic.uuid for topic in self._there(self.topic)}
         entries = registry.entries(self.spark, self.root) if self.has_session else native.entries(self.root)
-        return [one.result(self.root) for one in registry.listed(entries) if one.uuid in there]
+        return [entry.result(self.root) for entry in registry.listed(entries) if entry.uuid in uuids]

@@ -1,5 +1,7 @@
-"""A lake's own table: what makes a root a lake. Its rows are runs and their leases (``verb``: run, lease); its properties hold the lake's
-defaults and list its topics.
+"""The metadata table that marks a root as a lake.
+
+Its properties hold the lake-wide defaults and the list of topics. Its rows record runs and their leases, which the
+``verb`` column distinguishes.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from lakelog.errors import Conflict, InvalidRequest, NotFound
 from lakelog.model.config import SETTINGS
 from lakelog.model.names import TableRef, quoted
 from lakelog.native.topic import needs_spark
+from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -27,7 +30,7 @@ RUNS = "started_at TIMESTAMP, ended_at TIMESTAMP, run_id STRING, verb STRING, to
 
 @dataclass(frozen=True)
 class LakeTable:
-    """The table of a root: a path or a catalog schema; ``read`` reads a table's properties where there is no session."""
+    """A lake's metadata table. Without a Spark session, ``read`` is used to read table properties."""
 
     session: SparkSession | None
     root: str
@@ -35,30 +38,26 @@ class LakeTable:
 
     @property
     def spark(self) -> SparkSession:
-        """The session.
-
-        Raises:
-            NotReady: there is none.
-        """
+        """The Spark session. Raises `NotReady` if there is none."""
         if self.session is None:
-            raise needs_spark("This verb", self.root)
+            raise needs_spark("This operation", self.root)
         return self.session
 
     @property
     def table(self) -> TableRef:
-        """Where it is."""
+        """The table's location."""
         return TableRef.of(self.root, "_lakelog", "runs")
 
     def _stored(self) -> dict[str, str] | None:
-        """The table's properties."""
+        """Read the table's properties without validating them."""
         return self.read(self.table) if self.read else table_properties.read(self.spark, self.table)
 
     def properties(self) -> dict[str, str] | None:
-        """What it holds; None where the root is no lake. No Spark job.
+        """Return the table's properties, or None if the root is not a lake. Starts no Spark job.
 
         Raises:
-            InvalidConfig: a newer lakelog wrote it.
-            Damaged: its format is no number.
+            InvalidConfig: The lake was written by a newer version of lakelog.
+            Damaged: The stored format version is not a number.
         """
         stored = self._stored()
         if stored is None or FORMAT not in stored:
@@ -67,41 +66,39 @@ class LakeTable:
         return stored
 
     def opened(self) -> dict[str, str]:
-        """`properties` of a lake.
-
-        Raises:
-            NotFound: the root is not one.
-        """
+        """Return the table's properties. Raise `NotFound` if the root is not a lake."""
         stored = self.properties()
         if stored is None:
+            create = choose_hint("create_topic()", "`lakelog topic create`")
             raise NotFound(
-                f"{self.root} is not a lake: there is no table {self.table}. create_topic makes it one.",
+                f"{self.root} is not a lake: there is no table {self.table}."
+                f" Check the root, or create the first topic with {create}.",
                 name="NOT_A_LAKE",
             )
         return stored
 
     def topics(self) -> dict[str, str]:
-        """The topics that are listed, by name: their identities; else as `opened`."""
+        """Return the UUID of each registered topic by name. Raise `NotFound` if the root is not a lake."""
         stored = self.opened()
         return {
             name.removeprefix(LISTED): identity for name, identity in sorted(stored.items()) if name.startswith(LISTED)
         }
 
     def defaults(self) -> dict[str, str]:
-        """The lake-wide defaults that were set, under their broker names. No Spark job.
+        """Return the explicitly set lake-wide defaults by broker setting name. Starts no Spark job.
 
         Raises:
-            Damaged: one of them is no value of its setting.
+            Damaged: A stored value is invalid.
         """
-        known = {setting.lake_name: setting for setting in SETTINGS.values()}
-        return table_properties.settings(self.table, self._stored() or {}, known)
+        settings = {setting.lake_name: setting for setting in SETTINGS.values()}
+        return table_properties.settings(self.table, self._stored() or {}, settings)
 
     def set_defaults(self, defaults: Mapping[str, str | None]) -> None:
-        """Set defaults, or remove those given as None; one commit, or two."""
+        """Set defaults and remove those given as None, in at most two commits."""
         table_properties.change(self.spark, self.table, {PREFIX + name: text for name, text in defaults.items()})
 
     def list_topic(self, name: str, identity: str | None) -> None:
-        """List a topic, or take it off the list; another writer's change at the same time is no reason to fail."""
+        """Register a topic, or unregister it if ``identity`` is None. Retries on commit conflicts."""
         for attempt in range(20):
             try:
                 return table_properties.change(self.spark, self.table, {LISTED + name: identity})
@@ -109,22 +106,22 @@ class LakeTable:
                 if attempt == 19:
                     raise
                 logging.getLogger("lakelog").warning(
-                    "%s: another writer changed the list of topics; try %d of 20", self.root, attempt + 2
+                    "%s: commit conflict while updating the topic list; attempt %d of 20", self.root, attempt + 2
                 )
                 time.sleep(0.1 * attempt)
         return None
 
     def is_listed(self, name: str, identity: str) -> bool:
-        """Whether a topic that another process is creating comes to be listed in a few seconds."""
+        """Wait a few seconds for another process to register a topic, and return whether it did."""
         return table_properties.appears(self.spark, self.table, LISTED + name, identity)
 
     def create(self) -> None:
-        """Make the root a lake; of several at the same time one does.
+        """Initialize the root as a lake. Safe to call from several processes at once.
 
         Raises:
-            InvalidRequest: the folder holds something else.
-            NotFound: there is no such schema.
-            Conflict: another process is at it, and takes too long.
+            InvalidRequest: The directory contains unrelated files.
+            NotFound: The catalog schema does not exist.
+            Conflict: Timed out waiting for another process to initialize the lake.
         """
         if "/" in self.root:
             self._refuse_foreign_files()
@@ -145,11 +142,14 @@ class LakeTable:
             table_properties.wait_for(self.spark, self.table, FORMAT)
 
     def _refuse_foreign_files(self) -> None:
-        # A first topic whose creation was cut off, or is under way, left nothing else.
-        found = [name for name in names_in(self.spark, self.root) if not name.startswith(".") and name != "_lakelog"]
-        # Another process may have made the lake since we looked.
-        if found and self.properties() is None:
+        # An interrupted or running initialization leaves only the _lakelog directory.
+        unrelated = [
+            name for name in names_in(self.spark, self.root) if not name.startswith(".") and name != "_lakelog"
+        ]
+        # Check again, because another process may have created the lake in the meantime.
+        if unrelated and self.properties() is None:
             raise InvalidRequest(
-                f"{self.root} is not a lake and not empty (it holds {sorted(found)[0]}). Name a new or empty folder as root.",
+                f"{self.root} is not a lake and not empty (it contains {sorted(unrelated)[0]})."
+                " Use a new or empty directory as the root.",
                 name="NOT_A_LAKE",
             )

@@ -1,4 +1,4 @@
-"""The topics of a lake: which there are, and one of them opened; `lakelog.lake.lake.Lake` has them."""
+"""List and open the topics of a lake."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from lakelog.lake.lake_table import LakeTable
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.native.topic import NativeTopic, needs_spark
+from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class LakeTopics:
-    """What `Lake` knows of its topics: through Spark where it has a session, else natively."""
+    """The topic lookup methods of `Lake`. They use Spark if there is a session, and delta-rs otherwise."""
 
     root: str
     clock: Callable[[], int]
@@ -31,47 +32,46 @@ class LakeTopics:
 
     @property
     def spark(self) -> SparkSession:
-        """The session.
+        """The Spark session.
 
         Raises:
-            NotReady: there is none: the verb that asks for it needs one.
+            NotReady: The lake was opened without a session (NEEDS_SPARK).
         """
         if self._session is None:
-            raise needs_spark("This verb", self.root)
+            raise needs_spark("This operation", self.root)
         return self._session
 
-    def _require_session(self, verb: str) -> None:
-        """Refuse a verb that Spark carries out, before anything of the call or the lake is looked at.
-
-        Raises:
-            NotReady: there is no session (NEEDS_SPARK).
-        """
+    def _require_session(self, method: str) -> None:
+        """Raise `NotReady` (NEEDS_SPARK) if there is no session. Call this before any other validation."""
         if self._session is None:
-            raise needs_spark(f"lake.{verb}", self.root)
+            raise needs_spark(f"lake.{method}", self.root)
 
     @property
     def has_session(self) -> bool:
-        """Whether Spark answers; else this process does, without Java."""
+        """Whether the lake was opened with a Spark session."""
         return self._session is not None
 
     def is_lake(self) -> bool:
-        """Whether the root holds a lake. No Spark job."""
+        """Return whether the root contains a lake. Starts no Spark job."""
         return self._own.properties() is not None
 
     def topics(self) -> list[str]:
-        """The names of the lake's topics, sorted. No Spark job.
+        """Return the sorted names of the lake's topics. Starts no Spark job.
 
         Raises:
-            NotFound: the root is not a lake.
+            NotFound: The root is not a lake.
         """
         return list(self._own.topics())
 
     def topic(self, name: str) -> Topic:
-        """An existing topic.
+        """Open an existing topic.
+
+        Args:
+            name: The topic name.
 
         Raises:
-            TopicNotFound: there is none; lists what there is.
-            Damaged: it is listed, and its log cannot be read.
+            TopicNotFound: The topic does not exist. The message lists the existing topics.
+            Damaged: The topic is registered, but its log cannot be read.
         """
         identity = self._identity(name)
         try:
@@ -79,14 +79,16 @@ class LakeTopics:
         except TopicNotFound as error:
             raise (self._not_found(name) if identity is None else self._lost(name)) from error
         if topic.uuid != identity:
+            create = choose_hint("create_topic()", "`lakelog topic create`")
+            delete = choose_hint("delete_topic()", "`lakelog topic delete`")
             raise TopicNotFound(
-                f"The topic {name} of {self.root} is being created or deleted, or that was cut off: create_topic completes it, delete_topic"
-                " removes it."
+                f"The topic {name} in {self.root} is being created or deleted, or that operation was interrupted."
+                f" Run {create} to complete the topic, or {delete} to remove it."
             )
         return topic
 
     def _identity(self, name: str) -> str | None:
-        """The identity a topic is listed with, if it is; a name that could be none's is not found."""
+        """Return a topic's registered UUID, or None. Raise `TopicNotFound` if the name is invalid."""
         listed = self._own.topics()
         try:
             check_topic_name(name)
@@ -103,17 +105,18 @@ class LakeTopics:
         )
 
     def _lost(self, name: str) -> LakelogError:
-        """Of a topic that is listed, and whose log cannot be opened: it is broken, or gone."""
+        """Build the error for a registered topic whose log is corrupt or missing."""
+        delete = choose_hint("delete_topic()", "`lakelog topic delete`")
         bronze = TableRef.of(self.root, name, "bronze")
         if self._session is not None and bronze.path is not None and table_properties.read(self.spark, bronze) is None:
             if names_in(self.spark, f"{bronze.path}/_delta_log"):
                 return Damaged(
-                    f"{bronze}: its Delta log cannot be read: a file of it is missing or broken. Put it back from a copy. If the topic's deletion"
-                    " was cut off, delete_topic ends it."
+                    f"{bronze}: its Delta log cannot be read. A file is missing or corrupt. Restore it from a backup."
+                    f" If a deletion of the topic was interrupted, run {delete} to complete it."
                 )
         return TopicNotFound(
-            f"The topic {name} is listed in {self.root}, but its log is not at {bronze}: its deletion was cut off, or its folder was taken away or"
-            " replaced. Put it back from a copy, or take it off the list: delete_topic."
+            f"The topic {name} is listed in {self.root}, but its log is not at {bronze}. A deletion was interrupted,"
+            f" or the directory was removed or replaced. Restore it from a backup, or remove the topic with {delete}."
         )
 
     def _topic(self, name: str) -> Topic:
@@ -123,21 +126,23 @@ class LakeTopics:
 
         return Topic(self.spark, self.root, name, self.clock, self._own.defaults)
 
-    def _there(self, opened: Callable[[str], Topic]) -> list[Topic]:
-        """The topics that are listed and that can be opened; one whose deletion was cut off may be listed still."""
-        found = []
+    def _there(self, open_topic: Callable[[str], Topic]) -> list[Topic]:
+        """Open all registered topics, skipping those left on the list by an interrupted deletion."""
+        topics = []
         for name in self.topics():
             with contextlib.suppress(TopicNotFound):
-                found.append(opened(name))
-        return found
+                topics.append(open_topic(name))
+        return topics
 
     def _native(self, name: str) -> NativeTopic:
         return NativeTopic(self.root, name, self.clock, self._own.defaults, _verbs)
 
 
 def _verbs() -> frozenset[str]:
-    """What a topic with a session answers."""
-    # All the verbs that write are imported with it.
+    """Return the names of `Topic`'s public attributes."""
+    # Imported lazily because it loads all the write paths.
     from lakelog.topic import Topic
 
-    return frozenset(verb for verb in (*dir(Topic), *(one.name for one in fields(Topic))) if not verb.startswith("_"))
+    return frozenset(
+        name for name in (*dir(Topic), *(field.name for field in fields(Topic))) if not name.startswith("_")
+    )

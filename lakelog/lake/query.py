@@ -1,7 +1,7 @@
-"""A query: the one kind of statement that `Lake.sql` runs. All else is refused, and nothing of it is run.
+"""Check that a Spark SQL statement is read-only, without running it.
 
-Spark's own parser decides. Its grammar allows nothing but a query between the parentheses of a common table expression, and EXPLAIN runs
-nothing; so a text for which ``EXPLAIN WITH q AS (text) SELECT 1`` can be parsed is a query when it is run alone, or cannot be parsed alone.
+Spark's parser makes the decision. Its grammar allows only a query inside a common table expression, and EXPLAIN
+executes nothing. So if ``EXPLAIN WITH q AS (text) SELECT 1`` parses, ``text`` alone is a query or a syntax error.
 """
 
 from __future__ import annotations
@@ -17,30 +17,30 @@ if TYPE_CHECKING:
 
 
 def query(spark: SparkSession, text: str) -> str:
-    """The query of a text, as it may be run.
+    """Check that ``text`` is a single read-only statement, and return the text to execute.
 
     Raises:
-        InvalidRequest: the text is another statement (NOT_A_QUERY), several of them, or cannot be parsed (INVALID_QUERY).
+        InvalidRequest: It is not a single query (NOT_A_QUERY), or has a syntax error (INVALID_QUERY).
 
-    Cost: one small plan; no Spark job.
+    Cost: one small query plan and no Spark job.
     """
-    # What is returned begins with the word that was looked at: whatever Spark takes for a comment, a word behind it is not run in its place.
-    text, word = begun(text)
-    if word in TELLING:
+    # Strip leading comments from the result, so that a statement cannot hide in one that Spark parses differently.
+    text, keyword = begun(text)
+    if keyword in TELLING:
         return text
-    if word == "EXPLAIN":
-        how, inner = explained(text)
-        return f"EXPLAIN {how} {query(spark, inner)}"
-    without_end = BEHIND.sub("", text)
-    for one in dict.fromkeys((text, without_end)):
-        if _is_query(spark, one):
-            return one
-    error = _parse_error(spark, f"EXPLAIN {without_end}")
+    if keyword == "EXPLAIN":
+        mode, inner = explained(text)
+        return f"EXPLAIN {mode} {query(spark, inner)}"
+    trimmed = BEHIND.sub("", text)
+    for candidate in dict.fromkeys((text, trimmed)):
+        if _is_query(spark, candidate):
+            return candidate
+    error = _parse_error(spark, f"EXPLAIN {trimmed}")
     if error is None:
-        raise refusal(f"A statement that begins with {word}, but does more than ask, is")
+        raise refusal(f"This {keyword} statement is not read-only")
     if any(_is_query(spark, text[: end.start()]) for end in re.finditer(";", text)):
-        raise refusal("More than one statement is")
-    raise InvalidRequest(f"The query is wrong: {error}", name="INVALID_QUERY")
+        raise refusal("The SQL text contains more than one statement")
+    raise InvalidRequest(f"Invalid query: {error}", name="INVALID_QUERY")
 
 
 def _is_query(spark: SparkSession, text: str) -> bool:
@@ -48,12 +48,12 @@ def _is_query(spark: SparkSession, text: str) -> bool:
 
 
 def _parse_error(spark: SparkSession, statement: str) -> str | None:
-    """What the parser says about an EXPLAIN, without the position, which is not the user's; None where it can be parsed."""
+    """Return the syntax error in an EXPLAIN statement, or None. Omit the position, which is not the user's."""
     from pyspark.errors import ParseException
 
     try:
         spark.sql(statement)
     except ParseException as error:
-        first = next((line for line in str(error).splitlines() if line.strip()), "")
-        return re.sub(r"\s*\(line \d+, pos \d+\)", "", first).strip()
+        first_line = next((line for line in str(error).splitlines() if line.strip()), "")
+        return re.sub(r"\s*\(line \d+, pos \d+\)", "", first_line).strip()
     return None

@@ -1,4 +1,4 @@
-"""Conditions on an append as values: the offsets a request expects (KIP-27), checked against the log's end without touching it."""
+"""Expected offsets for conditional appends (KIP-27). No I/O."""
 
 from __future__ import annotations
 
@@ -6,15 +6,17 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from lakelog.errors import InvalidRequest
+from lakelog.text import choose_hint
 
 UNCONDITIONAL = -1
 
 
 @dataclass(frozen=True)
 class Expectation:
-    """What a request expects of one partition: the log end that its conditions imply, as least and most; they differ where it contradicts itself.
+    """The lowest and highest log end offset implied by a request's conditions on one partition.
 
-    A record that expects offset e at position i of its partition's share implies the log end e - i.
+    If the partition's record at index i expects offset e, it implies the log end e - i. ``least`` and ``most``
+    differ only if the conditions contradict each other.
     """
 
     partition: int
@@ -22,36 +24,40 @@ class Expectation:
     most: int
 
     def holds(self, end: int) -> bool:
-        """Whether every condition on the partition holds for a log that ends at ``end`` (SEMANTICS 70)."""
+        """Return whether every record would get its expected offset in a log that ends at ``end``."""
         return self.least == self.most == end
 
     def and_end(self, end: int) -> Expectation:
-        """The expectation with the condition added that the log ends at ``end``."""
+        """Return a copy that also requires the log to end at ``end``."""
         return Expectation(self.partition, min(self.least, end), max(self.most, end))
 
 
 def stated(expected_offset: Mapping[int, int] | None, partitions: int) -> dict[int, int]:
-    """The per-partition conditions of a call, without the unconditional ones.
+    """Validate the ``expected_offset`` argument and drop its unconditional (-1) entries.
 
     Raises:
-        InvalidRequest: a partition that does not exist, or an expected offset below -1 (SEMANTICS Q12).
+        InvalidRequest: A partition does not exist, or an offset is below -1.
     """
     conditions = {}
     for partition, offset in (expected_offset or {}).items():
         if not 0 <= partition < partitions:
-            raise InvalidRequest(f"expected_offset names partition {partition}; partitions are 0 to {partitions - 1}.")
+            option = choose_hint("expected_offset", f"--expected-offset {partition}:…")
+            raise InvalidRequest(f"{option} names partition {partition}; partitions are 0 to {partitions - 1}.")
         if offset < UNCONDITIONAL:
-            raise InvalidRequest(
-                f"expected_offset={offset} for partition {partition}: an offset is 0 or more, -1 is unconditional."
+            option = choose_hint(
+                f"expected_offset={offset} for partition {partition}", f"--expected-offset {partition}:{offset}"
             )
+            raise InvalidRequest(f"{option}: the offset must be 0 or more, or -1 for an unconditional append.")
         if offset != UNCONDITIONAL:
             conditions[partition] = offset
     return conditions
 
 
-def combined(of_records: Mapping[int, Expectation], of_call: Mapping[int, int]) -> dict[int, Expectation]:
-    """The conditions of the records and those of the call together, by partition."""
-    every = dict(of_records)
-    for partition, end in of_call.items():
-        every[partition] = every[partition].and_end(end) if partition in every else Expectation(partition, end, end)
-    return every
+def combined(from_records: Mapping[int, Expectation], from_argument: Mapping[int, int]) -> dict[int, Expectation]:
+    """Combine the per-record conditions with the ``expected_offset`` argument, by partition."""
+    conditions = dict(from_records)
+    for partition, end in from_argument.items():
+        conditions[partition] = (
+            conditions[partition].and_end(end) if partition in conditions else Expectation(partition, end, end)
+        )
+    return conditions

@@ -1,4 +1,4 @@
-"""Values of rows as JSON has them, the same everywhere: what the command line prints, and what answers carry."""
+"""The JSON representation of row values, shared by CLI output and result objects."""
 
 from __future__ import annotations
 
@@ -10,51 +10,52 @@ from decimal import Context, Decimal, localcontext
 from typing import Any
 
 EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)
-# In which a DECIMAL of Spark's, of 38 digits at most, is never rounded.
+# Enough precision never to round a Spark DECIMAL, which has at most 38 digits.
 EXACT = Context(prec=40)
 
 
-def plain(value: Any, kind: Any) -> Any:
-    """A value of a row as JSON has it: times ISO 8601 in UTC, octets as text where they are text, else ``{"hex": …}``.
+def plain(value: Any, data_type: Any) -> Any:
+    """Convert a value for JSON. Timestamps become ISO 8601 in UTC, and bytes become text or ``{"hex": ...}``.
 
     Args:
-        value: as Python has it; a MAP is a dict, or its entries; a time may be its microseconds since 1970 (`frames.in_python`).
-        kind: its type.
+        value: The Python value. A MAP may be a dict or a list of entries, and a timestamp may be epoch microseconds.
+        data_type: Its Spark or Delta type.
     """
     if value is None:
         return None
-    name = kind.typeName()
-    if name == "timestamp":
+    type_name = data_type.typeName()
+    if type_name == "timestamp":
         return instant(value).isoformat().replace("+00:00", "Z")
-    if name == "variant" and hasattr(value, "toPython"):
-        # PySpark multiplies its decimals, which in the caller's context may be rounded.
+    if type_name == "variant" and hasattr(value, "toPython"):
+        # PySpark decodes decimals by multiplication, which the caller's decimal context could round.
         with localcontext(EXACT):
             return _untyped(value.toPython())
-    if name == "struct":
-        return {field.name: plain(value[index], field.dataType) for index, field in enumerate(kind.fields)}
-    if name == "array":
-        return [plain(item, kind.elementType) for item in value]
-    if name == "map":
-        # A map has no order, and each engine one of its own.
+    if type_name == "struct":
+        return {field.name: plain(value[index], field.dataType) for index, field in enumerate(data_type.fields)}
+    if type_name == "array":
+        return [plain(item, data_type.elementType) for item in value]
+    if type_name == "map":
+        # Sort by key, because Spark and delta-rs return the entries in different orders.
         entries = value.items() if isinstance(value, dict) else value
-        named = {_name(plain(key, kind.keyType)): plain(item, kind.valueType) for key, item in entries}
-        return dict(sorted(named.items()))
-    if name == "binary":
+        converted = {_name(plain(key, data_type.keyType)): plain(item, data_type.valueType) for key, item in entries}
+        return dict(sorted(converted.items()))
+    if type_name == "binary":
         return octets(bytes(value))
     if isinstance(value, Decimal):
-        # As text, all of them: not every reader of JSON keeps the digits of a number. Of PySpark's 0.00000001 has a digit more than its type.
-        return f"{value:.{kind.scale}f}" if name == "decimal" else f"{value:f}"
+        # Always a string, because JSON parsers may lose digits. Use the declared scale, because PySpark returns
+        # values such as 0.00000001 with an extra digit.
+        return f"{value:.{data_type.scale}f}" if type_name == "decimal" else f"{value:f}"
     if isinstance(value, float) and not math.isfinite(value):
         return _no_number(value)
     return value if isinstance(value, (str, int, float)) else str(value)
 
 
 def _untyped(value: Any) -> Any:
-    """A value within a VARIANT: as the number it is, where JSON's readers keep all of its digits, a decimal is no text here, for none is declared."""
+    """Convert a value inside a VARIANT. A decimal becomes a JSON number unless that would lose digits."""
     if isinstance(value, dict):
-        return {name: _untyped(one) for name, one in value.items()}
+        return {name: _untyped(item) for name, item in value.items()}
     if isinstance(value, list):
-        return [_untyped(one) for one in value]
+        return [_untyped(item) for item in value]
     if isinstance(value, Decimal):
         number = int(value) if value == value.to_integral_value() and value.as_tuple().exponent == 0 else float(value)
         return number if Decimal(repr(number)) == value else f"{value:f}"
@@ -68,24 +69,24 @@ def _untyped(value: Any) -> Any:
 
 
 def _no_number(value: float) -> str:
-    """A number that JSON does not have, as `append` takes it."""
+    """Format NaN or an infinity as the string that `append` accepts."""
     return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
 
 
 def instant(value: datetime.datetime | int) -> datetime.datetime:
-    """A time in UTC, given as Python has it or as microseconds since 1970."""
+    """Convert a datetime or epoch microseconds to a UTC datetime."""
     if isinstance(value, int):
         return EPOCH + datetime.timedelta(microseconds=value)
     return value.astimezone(datetime.timezone.utc)
 
 
 def _name(key: Any) -> str:
-    """A key of a map as JSON has it: a text."""
+    """Format a map key as a JSON object key."""
     return key if isinstance(key, str) else json.dumps(key, ensure_ascii=False)
 
 
 def octets(value: bytes) -> Any:
-    """Octets as the record format has them: text where they are printable UTF-8, else ``{"hex": …}``."""
+    """Encode bytes as text if they are printable UTF-8, and as ``{"hex": ...}`` otherwise."""
     with contextlib.suppress(UnicodeDecodeError):
         text = value.decode("utf-8")
         if text.isprintable():

@@ -1,4 +1,4 @@
-"""Types as Delta's schema JSON has them, with the words of Spark's own types, for where Spark is not there to name them."""
+"""Delta schema types with the interface of ``pyspark.sql.types``, for use without PySpark."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
-# What SQL calls the atomic types whose name in JSON is another.
+# SQL names of the atomic types that have a different name in the schema JSON.
 SQL_WORDS = {"long": "bigint", "integer": "int", "short": "smallint", "byte": "tinyint"}
 
 
@@ -22,9 +22,9 @@ class Field:
 
 @dataclass(frozen=True)
 class Kind:
-    """A type: its name in Delta's JSON without arguments, those (``10,2`` of a decimal), and the types within it.
+    """A Delta data type. It mirrors ``pyspark.sql.types``, so that formatting code accepts either.
 
-    Names and methods are those of ``pyspark.sql.types``, so that what prints values takes either.
+    ``word`` is the type name in the schema JSON. ``arguments`` holds its parameters, such as ``10,2`` for a decimal.
     """
 
     word: str
@@ -35,11 +35,11 @@ class Kind:
     valueType: Kind | None = None
 
     def typeName(self) -> str:
-        """The name of the type, without what is within it."""
+        """Return the type name, without parameters or nested types."""
         return self.word
 
     def simpleString(self) -> str:
-        """The type as SQL writes it."""
+        """Return the type in SQL syntax."""
         if self.word == "struct":
             return f"struct<{','.join(f'{field.name}:{field.dataType.simpleString()}' for field in self.fields)}>"
         if self.elementType is not None:
@@ -55,7 +55,7 @@ class Kind:
 
     @property
     def scale(self) -> int:
-        """The digits behind the point, of a decimal."""
+        """The scale of a DECIMAL."""
         return int(self.arguments.split(",")[1])
 
     def __getitem__(self, name: str) -> Field:
@@ -63,23 +63,23 @@ class Kind:
 
 
 def struct(fields: list[tuple[str, Kind]]) -> Kind:
-    """A STRUCT of these fields."""
-    return Kind("struct", fields=tuple(Field(name, kind) for name, kind in fields))
+    """Build a STRUCT type from (name, type) pairs."""
+    return Kind("struct", fields=tuple(Field(name, data_type) for name, data_type in fields))
 
 
 def from_json(text: str) -> Kind:
-    """The type that a schema in Delta's JSON names."""
+    """Parse a Delta schema JSON string."""
     return _of(json.loads(text))
 
 
-def _of(said: Any) -> Kind:
-    if isinstance(said, str):
-        found = re.fullmatch(r"(\w+)(?:\(([^)]*)\))?", said.strip())
-        return Kind(found[1], found[2] or "") if found else Kind(said)
-    if said["type"] == "struct":
-        return struct([(field["name"], _of(field["type"])) for field in said["fields"]])
-    if said["type"] == "array":
-        return Kind("array", elementType=_of(said["elementType"]))
-    if said["type"] == "map":
-        return Kind("map", keyType=_of(said["keyType"]), valueType=_of(said["valueType"]))
-    return Kind(str(said["type"]))
+def _of(node: Any) -> Kind:
+    if isinstance(node, str):
+        match = re.fullmatch(r"(\w+)(?:\(([^)]*)\))?", node.strip())
+        return Kind(match[1], match[2] or "") if match else Kind(node)
+    if node["type"] == "struct":
+        return struct([(field["name"], _of(field["type"])) for field in node["fields"]])
+    if node["type"] == "array":
+        return Kind("array", elementType=_of(node["elementType"]))
+    if node["type"] == "map":
+        return Kind("map", keyType=_of(node["keyType"]), valueType=_of(node["valueType"]))
+    return Kind(str(node["type"]))

@@ -1,7 +1,7 @@
-"""What a partition's log says of itself: epochs, log start, what was cleaned, an open intent. Values; no I/O.
+"""The state of a log partition: epochs, log start offset, cleaning progress and pending operation. No I/O.
 
-The newest state row of a partition says everything (it does not add to older ones), so a reader looks at one row, however often the state
-changed. ``sequence`` counts the changes from 1 on; 0 is a log of format 1, whose state is what that format assumed.
+Each state row holds the complete state, so readers need only the latest one. ``sequence`` numbers the rows from 1.
+Sequence 0 stands for a format 1 log, which stores only the epoch and uses defaults for the rest.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ CONFIGURE, REPAIR, DELETE, RESTORE, TRUNCATE, ERASE = "configure", "repair", "de
 
 @dataclass(frozen=True)
 class Intent:
-    """An operation over several tables that was begun and is not finished: its name, an identity of its own, and what it needs to go on."""
+    """A pending multi-table operation: its name, a unique ID, and the arguments needed to resume it."""
 
     operation: str
     id: str
@@ -28,22 +28,23 @@ class PartitionState:
     """The state of one partition's log.
 
     Attributes:
-        partition: its number.
-        sequence: counts the state rows of the partition.
-        batch: the identity of the write that made the row; two rows with one sequence (after a RESTORE by hand) differ in it.
-        epoch: the generation of the log.
-        epochs: (epoch, first offset of it), oldest first.
-        origin: the first offset the log ever had; above 0 where a source is mirrored.
-        start: the log start offset: the first offset that can be read.
-        cleaned: below this offset, records may have been removed.
-        deletes_from: from this offset on, the log still holds every delete that its other records do not tell: tombstones that were the latest of
-            their keys, and barriers.
-        records_from: from this offset on, the log still holds every record that no later one replaced; above ``origin`` where a repair found
-            records missing that a snapshot holds.
-        intent: an operation that was begun and not finished.
-        rolled: segments that begin below this offset are closed, although no append has begun a new one.
-        forgotten: up to this offset, epochs that are not among ``epochs`` may have had other records; 0 where none had.
-        mirror: the source whose offsets the records keep (model/mirroring.py); None where the log gives its own.
+        partition: The partition number.
+        sequence: The sequence number of the state row.
+        batch: The ID of the write that added the row. It distinguishes rows that share a sequence number after a
+            manual RESTORE.
+        epoch: The current log epoch.
+        epochs: The (epoch, start offset) history, oldest first.
+        origin: The log's original start offset. It can be above 0 in a mirrored log.
+        start: The log start offset: the first readable offset.
+        cleaned: Records below this offset may have been removed.
+        deletes_from: From this offset on, the log still has every delete that cannot be inferred from its other
+            records: barriers, and tombstones that were the latest record of their key.
+        records_from: From this offset on, the log still has every record that was not superseded. It is above
+            ``origin`` if a repair found that records contained in a snapshot are missing from the log.
+        intent: The pending operation, if any.
+        rolled: Segments that start below this offset are closed, even if no append has opened a new one yet.
+        forgotten: Up to this offset, epochs missing from ``epochs`` may have had different records. 0 if none did.
+        mirror: The source whose offsets the log preserves, or None if the log assigns its own.
     """
 
     partition: int
@@ -63,27 +64,28 @@ class PartitionState:
 
     @classmethod
     def first(cls, partition: int, batch: str, *, origin: int = 0) -> PartitionState:
-        """The state of a log that is created empty."""
+        """Create the state of a new, empty log."""
         return cls(partition, 1, batch, 0, ((0, origin),), origin, origin, origin, origin)
 
     @property
     def tells_from(self) -> int:
-        """From which offset on the log tells everything but the deletes that expired (``deletes_from``)."""
+        """The offset from which the log is complete, except for expired tombstones (see ``deletes_from``)."""
         return max(self.start, self.records_from)
 
     @property
     def lacks(self) -> bool:
-        """Whether the log alone does not give the latest table: what came below `tells_from` is in snapshots."""
+        """Whether rebuilding the latest table requires a snapshot, because early records are missing."""
         return self.tells_from > self.origin
 
     @property
     def gone(self) -> str:
-        """What it lacks, in words that begin a sentence."""
+        """A clause for error messages that describes the missing records."""
         if self.start > self.origin and self.start >= self.records_from:
-            return f"the log of partition {self.partition} starts at offset {self.start}, its records from {self.origin} on are gone"
-        return (
-            f"the log of partition {self.partition} lacks records below offset {self.records_from}, as a repair found"
-        )
+            return (
+                f"the log of partition {self.partition} starts at offset {self.start}"
+                f" (earlier records, from offset {self.origin}, were deleted)"
+            )
+        return f"the log of partition {self.partition} lacks records below offset {self.records_from} (found by repair)"
 
     @property
     def whole(self) -> bool:
@@ -91,15 +93,15 @@ class PartitionState:
         return self.start == self.origin and self.cleaned <= self.origin
 
     def epoch_at(self, offset: int) -> int:
-        """The generation of the log that an offset belongs to."""
+        """Return the epoch that contains an offset."""
         return max((number for number, first in self.epochs if first <= offset), default=self.epochs[0][0])
 
     def next(self, batch: str, **changes: Any) -> PartitionState:
-        """The state after a change."""
+        """Return the next state, with ``changes`` applied."""
         return replace(self, sequence=self.sequence + 1, batch=batch, **changes)
 
     def cut_below(self, start: int, intent: Intent) -> PartitionState:
-        """The state in which an operation is open that moves the log start up to an offset; one that lies below the present start moves nothing."""
+        """Return the next state, with ``intent`` pending and the log start offset raised to at least ``start``."""
         if start <= self.start:
             return self.next(intent.id, intent=intent)
         return self.next(
@@ -111,7 +113,7 @@ class PartitionState:
         )
 
     def mirroring(self, batch: str, source: str, first: int) -> PartitionState:
-        """The state of an empty log that begins to mirror a source at an offset."""
+        """Return the next state of an empty log that starts mirroring ``source`` at offset ``first``."""
         return self.next(
             batch,
             mirror=source,
@@ -123,7 +125,7 @@ class PartitionState:
         )
 
     def next_epoch(self, batch: str, first: int, *, number: int | None = None, **changes: Any) -> PartitionState:
-        """The state in which a new generation of the log begins, at offset ``first``; generations that began there or beyond are no more."""
+        """Return the next state, with a new epoch at offset ``first``. Drop epochs that start at or after it."""
         changes.setdefault("rolled", min(self.rolled, first))
         before = tuple(pair for pair in self.epochs if pair[1] < first)
         epoch = self.epoch + 1 if number is None else number
@@ -132,15 +134,15 @@ class PartitionState:
     def begun_anew(
         self, batch: str, first: int, *, number: int, last: int, taken: int, **changes: Any
     ) -> PartitionState:
-        """The state of a log that begins anew behind a snapshot, whose records it does not hold: its history is the snapshot's.
+        """Return the next state of a log that restarts at a snapshot's end and adopts the snapshot's history.
 
         Args:
-            batch: the identity of the write.
-            first: the snapshot's end offset.
-            number: the new generation.
-            last: the generation of the snapshot's last record.
-            taken: the one in which the snapshot was taken.
-            changes: of other attributes.
+            batch: The ID of the write.
+            first: The snapshot's end offset.
+            number: The new epoch.
+            last: The epoch of the snapshot's last record.
+            taken: The epoch in which the snapshot was taken.
+            changes: Other attributes to change.
         """
         before = [pair for pair in self.epochs if pair[0] <= last and pair[1] < first]
         if first > self.origin and (not before or before[-1][0] != last):
@@ -153,11 +155,11 @@ class PartitionState:
 
     @property
     def row_offset(self) -> int:
-        """The offset that the state row carries: below 0, and the newest row has the least."""
+        """The state row's ``offset`` value. It is negative, and lowest for the latest row."""
         return -1 - self.sequence
 
     def to_json(self, topic: str) -> str:
-        """The control row's content, with the topic's identity."""
+        """Serialize the state for the ``control`` column. ``topic`` is the topic's UUID."""
         content: dict[str, Any] = {
             "type": "state",
             "topic": topic,
@@ -183,7 +185,7 @@ class PartitionState:
 
     @classmethod
     def from_row(cls, partition: int, epoch: int, batch: str | None, control: str) -> PartitionState:
-        """The state that a control row of segment -1 says; a row of format 1 says the epoch alone."""
+        """Parse a state row (a control row in segment -1). A format 1 row provides only the epoch."""
         content = json.loads(control)
         if content["type"] != "state":
             return cls(partition, 0, batch or "", epoch, ((epoch, content.get("start", 0)),))

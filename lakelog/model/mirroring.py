@@ -1,7 +1,7 @@
-"""Records that keep the partitions, offsets and timestamps of the log that they come from. Values; no I/O.
+"""Offset assignment for mirrored logs, which keep their source's partitions, offsets and timestamps. No I/O.
 
-A mirrored log ends where the reading of its source ended: that is the reader's checkpoint, committed with the records. Between its records there may
-be holes: what a source's cleaner removed, markers of transactions, records that were put aside.
+The log end offset doubles as the source checkpoint and is committed atomically with the records. Offsets may have
+gaps, caused by compaction at the source, transaction markers or quarantined records.
 """
 
 from __future__ import annotations
@@ -15,9 +15,12 @@ from lakelog.model.segments import Piece, Share, Tail, place
 
 @dataclass(frozen=True)
 class Mirrored:
-    """What was read of a source: ``spans`` are partition to [first offset, end offset); a record's own offset is its place in the log.
+    """The offset ranges read from a source for one append.
 
-    ``source`` is the identity that the log knows it by. ``ends``: where the log ended, in partitions of which nothing was read too.
+    Attributes:
+        source: The source's ID, as stored in the log state.
+        spans: The [start, end) offsets read from each partition.
+        ends: The log end offsets before the append, including partitions that were not read.
     """
 
     source: str
@@ -26,86 +29,89 @@ class Mirrored:
 
     @property
     def token(self) -> str:
-        """A name for the append: the same for each try on the same log, whichever partitions have moved at the source since, and wherever it ends."""
-        places = {**self.ends, **{index: first for index, (first, _) in self.spans.items()}}
-        return f"mirror of {self.source} from {','.join(f'{index}:{first}' for index, first in sorted(places.items()))}"
+        """The idempotency token. It depends only on start offsets, so a retry that reads further has the same one."""
+        starts = {**self.ends, **{partition: first for partition, (first, _) in self.spans.items()}}
+        return f"mirror of {self.source} from {','.join(f'{partition}:{first}' for partition, first in sorted(starts.items()))}"
 
     def pieces(
-        self, tails: Mapping[int, Tail], shares: Mapping[int, Share], *, segment_bytes: int, segment_ms: int
+        self, tails: Mapping[int, Tail], batches: Mapping[int, Share], *, segment_bytes: int, segment_ms: int
     ) -> dict[int, Piece]:
-        """Where the records go: each partition that was read ends at its span's end, with or without records.
+        """Assign segments, and advance each partition to the end of its range even if it has no records.
 
         Raises:
-            ExpectedOffsetMismatch: a partition's log does not end where the reading began: another process was first.
-            InvalidRequest: there are records of a partition that was not read.
+            ExpectedOffsetMismatch: Another process appended first, so a range does not start at the log end.
+            InvalidRequest: There are records for a partition that has no range.
         """
-        strange = sorted(set(shares) - set(self.spans))
-        if strange:
+        unexpected = sorted(set(batches) - set(self.spans))
+        if unexpected:
             raise InvalidRequest(
-                f"There are records of partition {strange[0]}, of which nothing was to be read. Nothing was written."
+                f"The batch contains records for partition {unexpected[0]}, which was not requested from the source."
+                " Nothing was written."
             )
-        found = {}
-        for index, (first, end) in sorted(self.spans.items()):
-            tail = tails[index]
+        assignments = {}
+        for partition, (first, end) in sorted(self.spans.items()):
+            tail = tails[partition]
             if tail.end != first:
                 raise ExpectedOffsetMismatch(
-                    f"partition {index} of the log ends at {tail.end}, what was read of its source begins at {first}: another process was first."
-                    " Nothing was written; run again.",
-                    partition=index,
+                    f"partition {partition} of the log ends at {tail.end}, but the source was read from offset {first}:"
+                    " another process appended first. Nothing was written. Run it again.",
+                    partition=partition,
                     record=0,
                     expected=first,
                     actual=tail.end,
                     duplicate_of=None,
                 )
             if end > first:
-                share = shares.get(index, Share(index, 0, 0, 0, 0))
-                piece = place(tail, share, segment_bytes=segment_bytes, segment_ms=segment_ms)
-                if not share.records:
-                    # Its times are those of no record.
-                    piece = replace(piece, first_ms=None if piece.rolls or tail.first_ms is None else tail.first_ms)
-                found[index] = replace(piece, end=end, holes=end - first - share.records)
-        return found
+                batch = batches.get(partition, Share(partition, 0, 0, 0, 0))
+                assignment = place(tail, batch, segment_bytes=segment_bytes, segment_ms=segment_ms)
+                if not batch.records:
+                    # An empty batch must not set the segment's first timestamp.
+                    assignment = replace(
+                        assignment, first_ms=None if assignment.rolls or tail.first_ms is None else tail.first_ms
+                    )
+                assignments[partition] = replace(assignment, end=end, holes=end - first - batch.records)
+        return assignments
 
 
 def placed(
     tails: Mapping[int, Tail],
-    shares: Mapping[int, Share],
+    batches: Mapping[int, Share],
     mirrored: Mirrored | None,
     *,
     segment_bytes: int,
     segment_ms: int,
 ) -> dict[int, Piece]:
-    """Where a batch's share of each partition goes: behind the log's end, or to the offsets of its source."""
+    """Assign offsets to a batch: the next offsets of each partition, or the source's offsets when mirroring."""
     if mirrored is not None:
-        return mirrored.pieces(tails, shares, segment_bytes=segment_bytes, segment_ms=segment_ms)
+        return mirrored.pieces(tails, batches, segment_bytes=segment_bytes, segment_ms=segment_ms)
     return {
-        index: place(tails[index], share, segment_bytes=segment_bytes, segment_ms=segment_ms)
-        for index, share in sorted(shares.items())
+        partition: place(tails[partition], batch, segment_bytes=segment_bytes, segment_ms=segment_ms)
+        for partition, batch in sorted(batches.items())
     }
 
 
 def require_writer(log: object, tails: Mapping[int, Tail], mirrored: Mirrored | None) -> None:
-    """Refuse what would give a mirrored log offsets that its source gives too, and records of one source in the mirror of another.
+    """Check that a mirrored log is written only from its source, and that no other log is written as a mirror.
 
     Raises:
-        Refused: LOG_MIRRORED.
+        Refused: The append could produce conflicting offsets (LOG_MIRRORED).
     """
     for tail in tails.values():
-        known = tail.state.mirror
-        if known == (None if mirrored is None else mirrored.source):
+        current_source = tail.state.mirror
+        if current_source == (None if mirrored is None else mirrored.source):
             continue
-        if known is None:
+        if current_source is None:
             raise Refused(
-                f"{log}: the log is no mirror of {mirrored.source if mirrored else ''}: its records have offsets of their own. Nothing was written."
-                " Mirror the source into a topic that is new and empty.",
+                f"{log}: the log is not a mirror of {mirrored.source if mirrored else ''} and assigns its own offsets."
+                " Nothing was written. Mirror the source into a new, empty topic.",
                 name="LOG_MIRRORED",
                 expected=None,
                 actual=None,
             )
         raise Refused(
-            f"{log}: the log mirrors {known}, whose offsets its records keep: other records would take offsets that the source gives too. Nothing was"
-            " written. Append at the source, or to another topic.",
+            f"{log}: the log mirrors {current_source} and keeps its offsets, so it cannot accept other records."
+            " Nothing was written. Append at the source, or to another topic.",
             name="LOG_MIRRORED",
-            expected=known,
+            expected=current_source,
             actual=None if mirrored is None else mirrored.source,
         )

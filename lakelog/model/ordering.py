@@ -1,11 +1,11 @@
-"""The ordering rule: which of two records of a key is the latest.
+"""The ordering rule, which decides the latest record of a key.
 
-The whole rule in one sentence: **the record with the greatest (has_version, version, offset) is the latest, absent below present**
-(KIP-280; SEMANTICS 20). Under ``tombstone.unversioned=win_by_offset`` a delete without a version is a *barrier*: of the records of its
-key only those after it count, so the tuple is led by the offset of the key's last barrier.
+The record with the greatest (has_version, version, offset) wins, so a versioned record beats an unversioned one
+(KIP-280). With ``tombstone.unversioned=win_by_offset``, an unversioned tombstone is a *barrier*: it discards all
+earlier records of its key. The tuple then starts with the offset of the key's last barrier.
 
-It is a total order, so any cut of the log into batches and any order of merges ends in the same winner. One `OrderingRule` gives the
-version and the rank used by the fold of a batch and by the comparison with silver alike.
+This is a total order, so the winner does not depend on how the log is batched or in which order batches are merged.
+The same `OrderingRule` ranks records within a batch and against the latest table.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ UNORDERABLE = ("map", "variant", "interval")
 
 @dataclass(frozen=True)
 class OrderingRule:
-    """A topic's rule: the strategy after fall-back, the header or the value's fields that carry the version, and what an unversioned delete does."""
+    """A topic's effective compaction strategy, its version header or columns, and its unversioned-delete policy."""
 
     strategy: str
     header: str = ""
@@ -36,7 +36,7 @@ class OrderingRule:
 
     @classmethod
     def from_config(cls, config: TopicConfig) -> OrderingRule:
-        """The rule a configuration describes; ``header`` with a blank name is ``offset`` (SEMANTICS Q6)."""
+        """Build the rule from a configuration. ``header`` with a blank header name falls back to ``offset``."""
         strategy = config.text("compaction.strategy")
         if strategy == "header" and config.text("compaction.strategy.header").strip():
             return cls(
@@ -54,22 +54,22 @@ class OrderingRule:
 
     @classmethod
     def from_json(cls, text: str) -> OrderingRule:
-        """The rule as `to_json` wrote it."""
+        """Parse the output of `to_json`."""
         stored = json.loads(text)
         return cls(**{**stored, "columns": tuple(stored.get("columns", ()))})
 
     def to_json(self) -> str:
-        """The rule as stored in silver's control rows: a silver table knows the rule it was made under."""
+        """Serialize the rule. The latest table stores the rule it was built with in its control rows."""
         return json.dumps(asdict(self), sort_keys=True)
 
     def __str__(self) -> str:
-        """The rule as people write it: ``offset``, ``timestamp``, ``header(seq)``, ``column(updated_at, revision)``."""
-        inside = self.header or ", ".join(self.columns)
-        return f"{self.strategy}({inside})" if inside else self.strategy
+        """Format the rule: ``offset``, ``timestamp``, ``header(seq)`` or ``column(updated_at, revision)``."""
+        source = self.header or ", ".join(self.columns)
+        return f"{self.strategy}({source})" if source else self.strategy
 
     @property
     def versioned(self) -> bool:
-        """Whether records carry versions at all; under ``offset`` no record can be late."""
+        """Whether the rule compares versions. With the ``offset`` strategy, no record can be late."""
         return self.strategy != "offset"
 
     @property
@@ -78,10 +78,10 @@ class OrderingRule:
         return self.strategy in ("header", "column") and self.unversioned == "win_by_offset"
 
     def version_type(self, value: DataType) -> DataType:
-        """The type of silver's ``version`` column for a topic whose value has the given type.
+        """Return the type of the latest table's ``version`` column for a given value type.
 
         Raises:
-            InvalidConfig: under ``column``, a field that the value does not have or whose type has no order.
+            InvalidConfig: A version column is missing from the value type or is not orderable.
         """
         from pyspark.sql.types import LongType, StructField, StructType, TimestampType
 
@@ -92,10 +92,10 @@ class OrderingRule:
         fields = [_orderable(name, value) for name in self.columns]
         if len(fields) == 1:
             return fields[0]
-        return StructType([StructField(f"v{index}", kind) for index, kind in enumerate(fields)])
+        return StructType([StructField(f"v{index}", data_type) for index, data_type in enumerate(fields)])
 
     def version(self) -> Column:
-        """The version of a log record (columns ``timestamp``, ``headers``, ``value`` as in bronze); NULL where it has none."""
+        """Extract a log record's version from ``timestamp``, ``headers`` or ``value``. NULL means unversioned."""
         from pyspark.sql import functions as F
 
         if self.strategy == "timestamp":
@@ -106,14 +106,14 @@ class OrderingRule:
             fields = [F.col("value").getField(name) for name in self.columns]
             if len(fields) == 1:
                 return fields[0]
-            absent = fields[0].isNull()
+            all_null = fields[0].isNull()
             for field in fields[1:]:
-                absent = absent & field.isNull()
-            return F.when(~absent, F.struct(*[field.alias(f"v{index}") for index, field in enumerate(fields)]))
+                all_null = all_null & field.isNull()
+            return F.when(~all_null, F.struct(*[field.alias(f"v{index}") for index, field in enumerate(fields)]))
         return F.lit(None).cast("bigint")
 
     def invalid_version(self) -> Column:
-        """Whether a log record carries a version header that cannot be used (null, empty, wrong length; SEMANTICS Q3)."""
+        """Test for a version header that is NULL, empty or malformed. Such a record counts as unversioned."""
         from pyspark.sql import functions as F
 
         if self.strategy != "header":
@@ -122,86 +122,92 @@ class OrderingRule:
         return present & self.version().isNull()
 
     def rank(self, row: str = "", *, barrier: Column | None = None) -> Column:
-        """The value by which two records of a key are compared as a whole: the greater one is the latest.
+        """Build the sort key for the records of one key. The record with the greatest rank is the latest.
 
         Args:
-            row: the alias of the side whose ``version`` and ``offset`` are meant.
-            barrier: offset of the key's last barrier, -1 for none; leads the tuple where the rule has barriers.
+            row: The table alias that qualifies ``version`` and ``offset``.
+            barrier: The offset of the key's last barrier, or -1. Used only if the rule has barriers.
         """
         from pyspark.sql import functions as F
 
         prefix = f"{row}." if row else ""
         version, offset = F.col(f"{prefix}version"), F.col(f"{prefix}offset")
-        tail = [version.isNotNull().alias("has_version"), version.alias("version"), offset.alias("offset")]
+        fields = [version.isNotNull().alias("has_version"), version.alias("version"), offset.alias("offset")]
         if not self.versioned:
             return offset
         if self.barriers:
-            return F.struct((barrier if barrier is not None else F.lit(-1).cast("bigint")).alias("barrier"), *tail)
-        return F.struct(*tail)
+            return F.struct((barrier if barrier is not None else F.lit(-1).cast("bigint")).alias("barrier"), *fields)
+        return F.struct(*fields)
 
 
 def _orderable(name: str, value: DataType) -> DataType:
     from pyspark.sql.types import StructType
 
     if not isinstance(value, StructType) or name not in value.names:
-        has = f"its fields are {', '.join(value.names)}" if isinstance(value, StructType) else "it has no fields"
-        raise InvalidConfig(f"compaction.strategy.column: the value has no field {name!r}; {has}.")
-    kind = value[name].dataType
-    if _has_no_order(kind):
-        raise InvalidConfig(f"compaction.strategy.column: {name} is {kind.simpleString()}, which has no order.")
-    return kind
+        available = f"its fields are {', '.join(value.names)}" if isinstance(value, StructType) else "it has no fields"
+        raise InvalidConfig(f"compaction.strategy.column: the value has no field {name!r}; {available}.")
+    data_type = value[name].dataType
+    if _has_no_order(data_type):
+        raise InvalidConfig(
+            f"compaction.strategy.column: {name} is {data_type.simpleString()}, which is not orderable."
+        )
+    return data_type
 
 
-def _has_no_order(kind: DataType) -> bool:
-    """Whether a type, or one within it, cannot be compared."""
+def _has_no_order(data_type: DataType) -> bool:
+    """Return whether a type is or contains a type that cannot be ordered."""
     from pyspark.sql.types import ArrayType, StructType
 
-    if isinstance(kind, StructType):
-        return any(_has_no_order(field.dataType) for field in kind.fields)
+    if isinstance(data_type, StructType):
+        return any(_has_no_order(field.dataType) for field in data_type.fields)
     return (
-        _has_no_order(kind.elementType) if isinstance(kind, ArrayType) else kind.simpleString().startswith(UNORDERABLE)
+        _has_no_order(data_type.elementType)
+        if isinstance(data_type, ArrayType)
+        else data_type.simpleString().startswith(UNORDERABLE)
     )
 
 
 def _last_header(name: str) -> Column:
-    """The value of the last header of exactly that name (SEMANTICS Q1, Q5); NULL when there is none."""
+    """Select the value of the last header with this exact, case-sensitive name, or NULL if there is none."""
     from pyspark.sql import functions as F
 
-    named = F.filter(F.coalesce(F.col("headers"), F.array()), lambda header: header["key"] == F.lit(name))
-    return F.try_element_at(named, F.lit(-1))["value"]
+    matching = F.filter(F.coalesce(F.col("headers"), F.array()), lambda header: header["key"] == F.lit(name))
+    return F.try_element_at(matching, F.lit(-1))["value"]
 
 
-def _decoded(octets: Column, encoding: str) -> Column:
-    """A header value as a signed 64-bit version; NULL where it is none in that encoding (SEMANTICS Q2)."""
+def _decoded(data: Column, encoding: str) -> Column:
+    """Decode a header value as a signed 64-bit version, or NULL if it is malformed."""
     from pyspark.sql import functions as F
 
     if encoding == "text":
-        text = octets.cast("string")
+        text = data.cast("string")
         return F.when(text.rlike(r"\A[+-]?[0-9]{1,19}\z"), text.try_cast("bigint"))
     if encoding == "varlong":
-        return _varlong(octets)
-    digits = F.hex(octets)
-    # conv() reads 16 hexadecimal digits as an unsigned 64-bit number; a negative target base gives it back signed.
-    return F.when(F.octet_length(octets) == 8, F.conv(digits, 16, -10).cast("bigint"))
+        return _varlong(data)
+    digits = F.hex(data)
+    # conv() parses 16 hex digits as an unsigned 64-bit number. A negative target base makes the result signed.
+    return F.when(F.octet_length(data) == 8, F.conv(digits, 16, -10).cast("bigint"))
 
 
-def _varlong(octets: Column) -> Column:
-    """Kafka's zig-zag varlong: groups of 7 bits, least first, the high bit set on all but the last; 1 to 10 octets."""
+def _varlong(data: Column) -> Column:
+    """Decode Kafka's zigzag varlong: 1 to 10 bytes of 7 bits, low bits first, with a continuation bit."""
     from pyspark.sql import functions as F
 
-    size = F.octet_length(octets)
+    size = F.octet_length(data)
 
-    def octet(index: Column) -> Column:
-        return F.conv(F.hex(F.substring(octets, index + 1, 1)), 16, 10).cast("bigint")
+    def byte_at(index: Column) -> Column:
+        return F.conv(F.hex(F.substring(data, index + 1, 1)), 16, 10).cast("bigint")
 
     indexes = F.sequence(F.lit(0), size - 1)
-    well_formed = F.forall(indexes, lambda index: (octet(index) >= 128) == (index < size - 1)) & (
-        (size < 10) | (octet(F.lit(9)) <= 1)
+    well_formed = F.forall(indexes, lambda index: (byte_at(index) >= 128) == (index < size - 1)) & (
+        (size < 10) | (byte_at(F.lit(9)) <= 1)
     )
     raw = F.aggregate(
         indexes,
         F.lit(0).cast("bigint"),
-        lambda sum, index: sum.bitwiseOR(F.call_function("shiftleft", octet(index).bitwiseAND(F.lit(127)), index * 7)),
+        lambda total, index: total.bitwiseOR(
+            F.call_function("shiftleft", byte_at(index).bitwiseAND(F.lit(127)), index * 7)
+        ),
     )
     zigzag = F.call_function("shiftrightunsigned", raw, F.lit(1)).bitwiseXOR(-(raw.bitwiseAND(F.lit(1))))
     return F.when((size >= 1) & (size <= 10), F.when(well_formed, zigzag))

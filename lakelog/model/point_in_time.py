@@ -1,4 +1,4 @@
-"""When a table is looked at: one of its versions, a time, or a snapshot."""
+"""Parse the ``at`` argument: a table version, a timestamp or a snapshot."""
 
 from __future__ import annotations
 
@@ -7,50 +7,52 @@ import datetime
 from lakelog.arguments import is_whole
 from lakelog.errors import InvalidRequest
 from lakelog.model.snapshot_id import ID, NAME
+from lakelog.text import choose_hint
 
-# A version, a time, a snapshot's name or id, text for any of them; None is now.
+# A version, a timestamp, or a snapshot name or ID. Each may be given as a string. None means the current version.
 At = int | str | datetime.date | datetime.datetime | None
-# A time as messages show one.
+# The example timestamp in error messages.
 TIME = "2026-05-06T12:00:00"
-# So many digits Python reads as a number whatever it is set to (``PYTHONINTMAXSTRDIGITS``); the default is 4300.
+# int() accepts this many digits under every PYTHONINTMAXSTRDIGITS setting.
 READABLE_DIGITS = 640
 
 
 def is_name(at: At) -> bool:
-    """Whether a text is a snapshot's name or id: neither a version nor a time, which begin with a digit and hold no ``@``."""
+    """Return whether ``at`` is a snapshot name or ID. Versions and timestamps start with a digit and have no ``@``."""
     return isinstance(at, str) and bool(NAME.fullmatch(at) or ID.fullmatch(at))
 
 
 def time_of(text: str, *, what: str, also: str = "") -> datetime.datetime:
-    """A text that must be a time, in the past or not, as `moment` reads it.
+    """Parse a past or future timestamp.
 
     Args:
-        text: the text.
-        what: what it was given as, for the message.
-        also: what else could have been given.
+        text: The timestamp in ISO 8601 format.
+        what: The argument's name, for the error message.
+        also: A suffix for the error message that lists other accepted values.
 
     Raises:
-        InvalidRequest: it is no time.
+        InvalidRequest: The text is not a timestamp.
     """
     try:
-        found = moment(text)
+        parsed = moment(text)
     except InvalidRequest:
-        found = None
-    if not isinstance(found, datetime.datetime):
-        raise InvalidRequest(f"{what} {text!r} is no time like {TIME}{also}.")
-    return found
+        parsed = None
+    if not isinstance(parsed, datetime.datetime):
+        raise InvalidRequest(f"{what} {text!r} is not a timestamp such as {TIME}{also}.")
+    return parsed
 
 
 def moment(at: At, *, now: int | None = None) -> int | datetime.datetime | None:
-    """A version as a number, a time with its zone (UTC where it has none); text that is a number is a version, a day is its first moment.
+    """Normalize ``at`` to a version number, a timezone-aware datetime, or None.
 
     Args:
-        at: when.
-        now: the clock in milliseconds, where a time in the future is to be refused.
+        at: The value to parse. A numeric string is a version, a date means midnight, and the default zone is UTC.
+        now: The current time in milliseconds. If given, future timestamps are rejected.
 
     Raises:
-        InvalidRequest: text that is neither, or a time in the future; or something else.
+        InvalidRequest: ``at`` is not a version or timestamp, or is in the future.
     """
+    option = choose_hint("at=", "--at ")
     if isinstance(at, str):
         if at.isdecimal() and len(at) <= READABLE_DIGITS:
             return int(at)
@@ -58,18 +60,18 @@ def moment(at: At, *, now: int | None = None) -> int | datetime.datetime | None:
             at = datetime.datetime.fromisoformat(at.replace("Z", "+00:00"))
         except ValueError as error:
             raise InvalidRequest(
-                f"at={at!r} is neither a version, nor a time like {TIME}, nor a snapshot's name."
+                f"{option}{at!r} is not a version, a timestamp such as {TIME}, or a snapshot name."
             ) from error
     if isinstance(at, datetime.date) and not isinstance(at, datetime.datetime):
         at = datetime.datetime(at.year, at.month, at.day)  # noqa: DTZ001
-    # What is unequal to itself is no time (pandas' NaT).
-    whole = is_whole(at) and int(at) >= 0  # type: ignore[arg-type]
-    if at != at or not (whole or isinstance(at, (datetime.datetime, type(None)))):
+    is_version = is_whole(at) and int(at) >= 0  # type: ignore[arg-type]
+    # `at != at` detects pandas' NaT.
+    if at != at or not (is_version or isinstance(at, (datetime.datetime, type(None)))):
         raise InvalidRequest(
-            f"at={at!r} is neither a version (a whole number, 0 or above), nor a time like {TIME}, nor a snapshot's name."
+            f"{option}{at!r} is not a version (a non-negative integer), a timestamp such as {TIME}, or a snapshot name."
         )
     if isinstance(at, datetime.datetime) and at.tzinfo is None:
         at = at.replace(tzinfo=datetime.timezone.utc)
     if isinstance(at, datetime.datetime) and now is not None and at.timestamp() * 1000 > now:
-        raise InvalidRequest(f"at={at.isoformat()} lies in the future: nothing can be known of it yet.")
+        raise InvalidRequest(f"{option}{at.isoformat()} is in the future. Use an earlier timestamp.")
     return at if at is None or isinstance(at, datetime.datetime) else int(at)

@@ -1,8 +1,10 @@
-"""Where a reader stands on a partition's log, and how far its next batch goes. Decisions as values; no I/O.
+"""Validate consumer positions and plan the next batch. No I/O.
 
-A reader is at (next offset, epoch). Three things can have happened to what it read before: nothing (VALID), a restore cut some of it away
-(DIVERGING: go back to where the histories part), or the log no longer tells all that came after it (SNAPSHOT: load one, then go on from its
-end offsets). SEMANTICS 95; the tests are the cases of FORMAT.md.
+A position is (next offset, epoch). As in KIP-630, validation has three outcomes:
+
+- VALID: continue reading.
+- DIVERGING: a restore removed records that the consumer has read. Rewind to where the histories diverge.
+- SNAPSHOT: the log no longer has everything after the position. Load a snapshot and continue from its end offsets.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ VALID, DIVERGING, SNAPSHOT = "VALID", "DIVERGING", "SNAPSHOT"
 
 @dataclass(frozen=True)
 class SnapshotPlace:
-    """A snapshot as readers need to know it: its epoch and end offsets (exclusive), silver's version; where it is registered its id and name."""
+    """A snapshot's epoch, exclusive end offsets and table version, plus its ID and name if it is registered."""
 
     epoch: int
     ends: Mapping[int, int]
@@ -27,24 +29,28 @@ class SnapshotPlace:
 
     @property
     def point(self) -> str | int | None:
-        """By what it is found: its name, its id, or silver's version."""
+        """The value to pass as ``at``: the name, the ID or the table version."""
         return self.name or self.id or self.version
 
     @property
     def order(self) -> tuple[int, list[int]]:
-        """Snapshots are ordered by epoch, then by end offsets (SEMANTICS 85)."""
+        """The sort key: epoch, then end offsets."""
         return self.epoch, [end for _, end in sorted(self.ends.items())]
 
     def __str__(self) -> str:
-        """The snapshot as messages name it."""
-        ends = ", ".join(f"{index}: {end}" for index, end in sorted(self.ends.items()))
-        called = f"the snapshot {self.point}" if self.id else f"version {self.version} of the latest table"
-        return f"{called} (epoch {self.epoch}, end offsets {ends})"
+        """Describe the snapshot for messages."""
+        ends = ", ".join(f"{partition}: {end}" for partition, end in sorted(self.ends.items()))
+        label = f"the snapshot {self.point}" if self.id else f"version {self.version} of the latest table"
+        return f"{label} (epoch {self.epoch}, end offsets {ends})"
 
 
 @dataclass(frozen=True)
 class Answer:
-    """Where a reader stands: ``answer``; of DIVERGING the offset and epoch to go back to; of SNAPSHOT the one to load, None where none will do."""
+    """The outcome of validating a position.
+
+    For DIVERGING, ``offset`` and ``epoch`` are the position to rewind to. For SNAPSHOT, ``snapshot`` is the one to
+    load, or None if none is usable.
+    """
 
     answer: str
     offset: int | None = None
@@ -53,75 +59,85 @@ class Answer:
 
 
 def epoch_end(state: PartitionState, log_end: int, epoch: int) -> int | None:
-    """The offset behind the last record of an epoch; None where the partition's log has no such epoch."""
-    for number, (known, _) in enumerate(state.epochs):
-        if known == epoch:
-            return state.epochs[number + 1][1] if number + 1 < len(state.epochs) else log_end
+    """Return an epoch's exclusive end offset, or None if the partition has no such epoch."""
+    for index, (candidate, _) in enumerate(state.epochs):
+        if candidate == epoch:
+            return state.epochs[index + 1][1] if index + 1 < len(state.epochs) else log_end
     return None
 
 
 def diverged(state: PartitionState, log_end: int, offset: int, epoch: int) -> tuple[int, int] | None:
-    """Where a reader's history and the log's part: (offset, epoch) of the largest place both have; None where they do not.
+    """Return the last (offset, epoch) that a consumer's history shares with the log, or None if they agree.
 
-    A reader that shares nothing with the log goes back to its origin.
+    A consumer that shares no epoch with the log rewinds to the log's origin.
     """
     end = epoch_end(state, log_end, epoch)
     if end is not None and offset <= end:
         return None
-    shared = [known for known, _ in state.epochs if known <= epoch]
+    shared = [candidate for candidate, _ in state.epochs if candidate <= epoch]
     if not shared:
         return state.epochs[0][1], state.epochs[0][0]
     return min(epoch_end(state, log_end, shared[-1]) or 0, offset), shared[-1]
 
 
 def cut_off(state: PartitionState, log_end: int, offset: int, epoch: int) -> tuple[int, int] | None:
-    """`diverged` of a partition of a topic whose epoch is ``epoch``: None where nothing that was read of it is gone.
+    """Like `diverged` for a topic-wide epoch, but return None if no record read from this partition was removed.
 
-    A restore leaves an epoch out of a partition's history in which it got no records that stand: who has read no further than its predecessor's
-    end has lost nothing, unless there may have been other records in it (`forgotten`).
+    A restore drops an epoch from a partition's history if none of its records survive there. A consumer that has not
+    read past the previous epoch has lost nothing, unless the history is incomplete (see `forgotten`).
     """
-    back = diverged(state, log_end, offset, epoch)
-    return None if back is None or (back[0] == offset and not forgotten(state, offset, epoch)) else back
+    rewind_to = diverged(state, log_end, offset, epoch)
+    return None if rewind_to is None or (rewind_to[0] == offset and not forgotten(state, offset, epoch)) else rewind_to
 
 
 def forgotten(state: PartitionState, offset: int, epoch: int) -> bool:
-    """Whether what a reader of an epoch read below an offset may be other records than the log has, or had, there."""
+    """Return whether records read below ``offset`` in ``epoch`` may belong to a history that the log has discarded."""
     return 0 < offset <= state.forgotten and epoch not in dict(state.epochs)
 
 
 def on_history(states: Mapping[int, PartitionState], log_ends: Mapping[int, int], snapshot: SnapshotPlace) -> bool:
-    """Whether a snapshot holds records of the log as it is, and none that a restore cut away."""
+    """Return whether a snapshot is on the log's current history, with no records that a restore removed."""
     return all(
-        index in snapshot.ends and cut_off(state, log_ends[index], snapshot.ends[index], snapshot.epoch) is None
-        for index, state in states.items()
+        partition in snapshot.ends
+        and cut_off(state, log_ends[partition], snapshot.ends[partition], snapshot.epoch) is None
+        for partition, state in states.items()
     )
 
 
 def usable(
     states: Mapping[int, PartitionState], log_ends: Mapping[int, int], snapshots: Sequence[SnapshotPlace]
 ) -> list[SnapshotPlace]:
-    """The snapshots from whose end offsets on the log tells everything, oldest first.
+    """Return the snapshots that a consumer can start from, oldest first.
 
-    They are `covering`, and end above every delete that left the log and that its other records do not tell.
+    These are the `covering` snapshots that also include every delete that has expired from the log.
     """
-    found = covering(states, log_ends, snapshots)
-    return [one for one in found if all(one.ends[index] >= state.deletes_from for index, state in states.items())]
+    candidates = covering(states, log_ends, snapshots)
+    return [
+        snapshot
+        for snapshot in candidates
+        if all(snapshot.ends[partition] >= state.deletes_from for partition, state in states.items())
+    ]
 
 
 def covering(
     states: Mapping[int, PartitionState], log_ends: Mapping[int, int], snapshots: Sequence[SnapshotPlace]
 ) -> list[SnapshotPlace]:
-    """The snapshots that hold every record that the log does not, oldest first: they are on this history, and end where it tells all, or above."""
-    found = [one for one in snapshots if on_history(states, log_ends, one)]
-    found = [one for one in found if all(one.ends[index] >= state.tells_from for index, state in states.items())]
-    return sorted(found, key=lambda one: one.order)
+    """Return the snapshots on the current history that cover all records missing from the log, oldest first."""
+    candidates = [snapshot for snapshot in snapshots if on_history(states, log_ends, snapshot)]
+    candidates = [
+        snapshot
+        for snapshot in candidates
+        if all(snapshot.ends[partition] >= state.tells_from for partition, state in states.items())
+    ]
+    return sorted(candidates, key=lambda snapshot: snapshot.order)
 
 
 def missed(state: PartitionState, offset: int, *, versioned: bool) -> bool:
-    """Whether the log no longer tells all that came at or after an offset: records are gone there, or a delete at or after the offset left it.
+    """Return whether a consumer at ``offset`` would miss removed records or expired tombstones.
 
-    A reader at the very beginning of a whole log has seen nothing that could have been deleted. Under a rule with versions that does not help it:
-    a record that is older than such a delete may come after it, and the log alone does not tell that it lost.
+    Expired tombstones do not matter at the very start of an untruncated log, where the consumer has nothing to
+    delete. They still matter with a versioned rule: a stale record may follow the tombstone, and the log no longer
+    shows that it lost.
     """
     if offset == state.origin == state.start and not versioned:
         return offset < state.tells_from
@@ -129,68 +145,70 @@ def missed(state: PartitionState, offset: int, *, versioned: bool) -> bool:
 
 
 def stands(state: PartitionState, log_end: int, offset: int, epoch: int, *, versioned: bool) -> Answer:
-    """Where a reader at a position stands, by all that the log says of itself; ``versioned``: whether the topic's rule compares versions.
+    """Validate a consumer's position. ``versioned`` is whether the topic's ordering rule compares versions.
 
-    Unlike Kafka's log, which forgets the epochs below its start, lakelog's keeps all of them: whoever stands at the log start with an epoch
-    whose history is the log's goes on, whatever epoch the oldest snapshot is of (compare `fetch`). SNAPSHOT comes without one: which it is, is
-    asked when it is needed.
+    Unlike Kafka (see `fetch`), lakelog keeps the epochs below the log start offset. A consumer at the log start can
+    therefore continue if its epoch is on the log's history, whatever the epoch of the oldest snapshot.
+
+    A SNAPSHOT result does not include the snapshot. The caller looks it up if needed.
     """
     if missed(state, offset, versioned=versioned):
         return Answer(SNAPSHOT)
     if offset == state.origin == state.start:
         return Answer(VALID)
-    back = cut_off(state, log_end, offset, epoch)
-    if back is None:
+    rewind_to = cut_off(state, log_end, offset, epoch)
+    if rewind_to is None:
         return Answer(VALID)
     return (
         Answer(SNAPSHOT)
-        if missed(state, back[0], versioned=versioned) or forgotten(state, back[0], epoch)
-        else Answer(DIVERGING, *back)
+        if missed(state, rewind_to[0], versioned=versioned) or forgotten(state, rewind_to[0], epoch)
+        else Answer(DIVERGING, *rewind_to)
     )
 
 
 def fetch(
     state: PartitionState, log_end: int, offset: int, epoch: int, snapshots: Callable[[], Sequence[SnapshotPlace]]
 ) -> Answer:
-    """Where a replica at (next offset, epoch of its last record) stands, as KIP-630 has it (SEMANTICS 95).
+    """Validate a replica's fetch position exactly as KIP-630 specifies.
 
-    By its letter a replica at the very beginning of a whole log is VALID, whatever the topic's rule (compare `missed`).
+    The very start of an untruncated log is VALID under every ordering rule (compare `missed`). The replica needs
+    the latest snapshot if it is below the log start, if its epoch precedes the oldest snapshot's, or if it is at the
+    log start with a different epoch than that snapshot.
 
     Args:
-        state: of the partition.
-        log_end: of the partition.
-        offset: the next offset it would read.
-        epoch: of the last record it read.
-        snapshots: those that are `usable`, oldest first; called where they matter.
-
-    Returns:
-        The answer; SNAPSHOT without one where none will do.
+        state: The partition's state.
+        log_end: The partition's log end offset.
+        offset: The next offset to fetch.
+        epoch: The epoch of the last fetched record.
+        snapshots: Returns the `usable` snapshots, oldest first. Called only if needed.
     """
     if missed(state, offset, versioned=False):
         return Answer(SNAPSHOT, snapshot=next(reversed(snapshots()), None))
     if offset == state.origin == state.start:
         return Answer(VALID)
-    if (offset == state.start or epoch < state.epoch) and (known := snapshots()):
-        oldest = known[0].epoch
-        if epoch < oldest or (offset == state.start and epoch != oldest):
-            return Answer(SNAPSHOT, snapshot=known[-1])
-    back = diverged(state, log_end, offset, epoch)
-    if back is not None and forgotten(state, back[0], epoch):
+    if (offset == state.start or epoch < state.epoch) and (available := snapshots()):
+        oldest_epoch = available[0].epoch
+        if epoch < oldest_epoch or (offset == state.start and epoch != oldest_epoch):
+            return Answer(SNAPSHOT, snapshot=available[-1])
+    rewind_to = diverged(state, log_end, offset, epoch)
+    if rewind_to is not None and forgotten(state, rewind_to[0], epoch):
         return Answer(SNAPSHOT, snapshot=next(reversed(snapshots()), None))
-    return Answer(VALID) if back is None else Answer(DIVERGING, *back)
+    return Answer(VALID) if rewind_to is None else Answer(DIVERGING, *rewind_to)
 
 
 def next_ends(starts: Mapping[int, int], log_ends: Mapping[int, int], most: int | None) -> dict[int, int]:
-    """Where the next batch of a reader ends: at the log's end, or after at most ``most`` offsets, shared evenly among partitions that wait.
+    """Return the end offsets of a consumer's next batch, dividing ``most`` offsets evenly among lagging partitions.
 
-    Where records were removed an offset holds none, so that a batch may have fewer.
+    If ``most`` is None, the batch extends to the log end. A compacted range has fewer records than offsets.
     """
-    waiting = {index: log_ends[index] - start for index, start in starts.items() if log_ends[index] > start}
-    if most is None or sum(waiting.values()) <= most:
-        return {index: max(log_ends[index], start) for index, start in starts.items()}
-    given, left = dict.fromkeys(waiting, 0), most
-    for place, (index, size) in enumerate(sorted(waiting.items(), key=lambda item: (item[1], item[0]))):
-        share = -(-left // (len(waiting) - place))
-        given[index] = min(size, share)
-        left -= given[index]
-    return {index: start + given.get(index, 0) for index, start in starts.items()}
+    backlog = {
+        partition: log_ends[partition] - start for partition, start in starts.items() if log_ends[partition] > start
+    }
+    if most is None or sum(backlog.values()) <= most:
+        return {partition: max(log_ends[partition], start) for partition, start in starts.items()}
+    allocated, remaining = dict.fromkeys(backlog, 0), most
+    for position, (partition, size) in enumerate(sorted(backlog.items(), key=lambda item: (item[1], item[0]))):
+        share = -(-remaining // (len(backlog) - position))
+        allocated[partition] = min(size, share)
+        remaining -= allocated[partition]
+    return {partition: start + allocated.get(partition, 0) for partition, start in starts.items()}

@@ -1,4 +1,4 @@
-"""Which texts are queries, as far as their first word tells: one that begins so may be asked, all else is refused."""
+"""Classify SQL statements by their first keyword, and reject those that cannot be queries."""
 
 from __future__ import annotations
 
@@ -12,55 +12,55 @@ COMMENT = r"--[^\n]*(?:\n|\Z)|/\*.*?\*/"
 BEFORE = re.compile(rf"(?:\s|{COMMENT})*", re.DOTALL)
 BEHIND = re.compile(rf";(?:\s|;|{COMMENT})*\Z", re.DOTALL)
 QUERIES = ("SELECT", "WITH", "VALUES", "FROM", "TABLE", "(")
-# Statements that begin so only tell something.
+# Keywords of statements that only return metadata.
 TELLING = ("SHOW", "DESCRIBE", "DESC")
 BEGINNINGS = (*QUERIES, *TELLING, "EXPLAIN")
 KINDS = "SELECT, WITH … SELECT, VALUES, SHOW, DESCRIBE or EXPLAIN"
 
 
 def without_comments_before(text: str) -> str:
-    """A text from its first word on: without the blanks and comments before it."""
+    """Strip leading whitespace and comments."""
     return text[BEFORE.match(text).end() :]  # type: ignore[union-attr]
 
 
 def begun(text: str) -> tuple[str, str]:
-    """A statement without the comments before it, and its first word in upper case. Needs no Spark.
+    """Return a statement without its leading comments, and its first keyword in upper case.
 
     Raises:
-        InvalidRequest: no query begins so; or the text is not UTF-8.
+        InvalidRequest: The keyword cannot start a query, or the text is not valid UTF-8.
     """
     check_text("query", text)
     try:
         text.encode()
     except UnicodeEncodeError as error:
         raise refusal(
-            f"A text that is not UTF-8 ({text[: error.start]!r}, then {text[error.start : error.end]!a}) is"
+            f"The SQL text is not valid UTF-8 ({text[error.start : error.end]!a} after {text[: error.start]!r})"
         ) from error
     text = without_comments_before(text)
-    word = first_word(text)
-    if word == "EXPLAIN":
+    keyword = first_word(text)
+    if keyword == "EXPLAIN":
         begun(explained(text)[1])
-    elif word not in BEGINNINGS:
-        hint = "" if word in ("DELETE", "SET") else did_you_mean(word, BEGINNINGS)
-        raise refusal(f"{word} begins" if word else "An empty text is", hint)
-    return text, word
+    elif keyword not in BEGINNINGS:
+        hint = "" if keyword in ("DELETE", "SET") else did_you_mean(keyword, BEGINNINGS)
+        raise refusal(
+            f"A query cannot start with {keyword or repr(text[0])}" if text else "The SQL text is empty", hint
+        )
+    return text, keyword
 
 
 def first_word(text: str) -> str:
-    """The word, or the parenthesis, that a text begins with, in upper case; empty where it begins with neither."""
-    found = re.match(r"\w+|\(", text)
-    return found[0].upper() if found else ""
+    """Return the leading word in upper case or the leading parenthesis, or "" if there is neither."""
+    match = re.match(r"\w+|\(", text)
+    return match[0].upper() if match else ""
 
 
 def explained(text: str) -> tuple[str, str]:
-    """How EXPLAIN is to explain, and what."""
+    """Split an EXPLAIN statement into its mode and the statement to explain."""
     inner = without_comments_before(text[len("EXPLAIN") :])
-    how = re.match(r"(EXTENDED|FORMATTED|CODEGEN|COST)\b", inner, re.IGNORECASE)
-    return (how[0], inner[how.end() :]) if how else ("", inner)
+    mode = re.match(r"(EXTENDED|FORMATTED|CODEGEN|COST)\b", inner, re.IGNORECASE)
+    return (mode[0], inner[mode.end() :]) if mode else ("", inner)
 
 
-def refusal(what: str, hint: str = "") -> InvalidRequest:
-    """The error for what is no query."""
-    return InvalidRequest(
-        f"{what} no query.{hint} One statement can be asked: {KINDS}. Nothing was run.", name="NOT_A_QUERY"
-    )
+def refusal(problem: str, hint: str = "") -> InvalidRequest:
+    """Build the NOT_A_QUERY error. ``problem`` is a sentence without its final period."""
+    return InvalidRequest(f"{problem}.{hint} Nothing was run. Use a single {KINDS} statement.", name="NOT_A_QUERY")

@@ -1,7 +1,4 @@
-"""Records as columns: the types a topic declares, the size of a record, what is wrong with one.
-
-Everything here is a value or a Spark expression; nothing reads or writes.
-"""
+"""Key and value types, and Spark expressions for the size and validity of records. No I/O."""
 
 from __future__ import annotations
 
@@ -20,7 +17,7 @@ if TYPE_CHECKING:
 
 HEADERS = "array<struct<key:string,value:binary>>"
 RECORD_FIELDS = ("key", "value", "headers", "timestamp", "tombstone", "partition", "expected_offset")
-# Columns of Spark's Kafka source that a log gives itself.
+# Columns of Spark's Kafka source that the log assigns itself.
 KAFKA_FIELDS = ("topic", "offset", "timestampType")
 FLAT_FIELDS = ("_timestamp", "_headers", "_tombstone", "_partition", "_expected_offset")
 ROW_FIELDS = ("_partition", "_offset", "_timestamp", "_version")
@@ -37,34 +34,33 @@ FIXED_OCTETS = {
     "timestamp": 8,
     "timestamp_ntz": 8,
 }
-# The TIMESTAMP that is an instant, whatever a session means by that word (`spark.sql.timestampType`).
+# Spelled out because the meaning of TIMESTAMP depends on spark.sql.timestampType.
 LTZ = "timestamp_ltz"
 
 
 @dataclass(frozen=True)
 class Types:
-    """The types a topic declares."""
+    """A topic's key type and value type."""
 
     key: DataType
     value: DataType
 
 
-def columns(**kinds: str | DataType) -> StructType:
-    """A table's columns, in this order: types, or the names of atomic ones as Spark's JSON has them (``long``, ``timestamp``), or `HEADERS`."""
+def columns(**types: str | DataType) -> StructType:
+    """Build a schema. Each argument is a DataType, the JSON name of an atomic type (``long``), or `HEADERS`."""
     from pyspark.sql.types import ArrayType, StructType
 
     headers = ArrayType(StructType().add("key", "string").add("value", "binary"))
-    table = StructType()
-    for name, kind in kinds.items():
-        table.add(name, headers if kind == HEADERS else kind)
-    return table
+    schema = StructType()
+    for name, data_type in types.items():
+        schema.add(name, headers if data_type == HEADERS else data_type)
+    return schema
 
 
 def looked_up(numbers: Sequence[int], index: Column) -> Column:
-    """One of a few numbers, by the index a row has: what a broadcast join with a small frame would tell, without its Spark job.
+    """Select ``numbers[index]`` for each row. This replaces a small broadcast join and saves its Spark job.
 
-    The numbers are data to the code that Spark generates, not part of its text: a statement with other numbers runs code that is compiled
-    already.
+    The numbers are not inlined into Spark's generated code, so statements with different numbers share compiled code.
     """
     from pyspark.sql import functions as F
 
@@ -72,61 +68,66 @@ def looked_up(numbers: Sequence[int], index: Column) -> Column:
 
 
 def constant(number: int, any_row: str) -> Column:
-    """A number that differs from statement to statement, as `looked_up`; ``any_row`` is an integer column that is never NULL."""
+    """Build a constant that is not inlined into generated code. ``any_row`` is any non-null integer column."""
     return looked_up((number,), zero(any_row))
 
 
 def instant(ms: int, any_row: str) -> Column:
-    """A time in milliseconds that differs from statement to statement, as a timestamp; ``any_row`` as for `constant`."""
+    """Build a timestamp `constant` from epoch milliseconds."""
     from pyspark.sql import functions as F
 
     return F.timestamp_millis(constant(ms, any_row))
 
 
 def as_datetime(ms: int) -> datetime.datetime:
-    """A time in milliseconds since 1970 as a datetime in UTC."""
+    """Convert epoch milliseconds to a UTC datetime."""
     return EPOCH + datetime.timedelta(milliseconds=ms)
 
 
 def zero(any_row: str) -> Column:
-    """The number 0, which Spark does not fold into a literal, nor what is looked up by it; ``any_row`` as for `constant`."""
+    """Build a 0 that prevents constant folding. ``any_row`` is any non-null integer column."""
     from pyspark.sql import functions as F
 
     return F.col(any_row).bitwiseAND(F.lit(0)).cast("int")
 
 
 def floor_of(offset: int) -> int:
-    """A bound a little below an offset: its first six binary digits; 0 below 65536.
+    """Round an offset down to its six most significant bits, or to 0 if it is below 65536.
 
-    Its text stays the same for many statements, and with it the code that Spark generates for the scan. Not for reading the log, where it
-    would let a thirty-second of all files pass.
+    The bound rarely changes, so Spark can reuse the generated scan code. Do not use it to read the log, where it
+    would scan up to 1/32 of all files needlessly.
     """
     if offset < 65536:
         return 0
-    digits = offset.bit_length() - 6
-    return offset >> digits << digits
+    shift = offset.bit_length() - 6
+    return offset >> shift << shift
 
 
 def declared_type(text: str, *, what: str) -> DataType:
-    """The type that a topic declares for its key or value: ``BINARY``, any other type, or a list of fields (a STRUCT).
+    """Parse a key or value type, given as a SQL type or as a field list. ``what`` is ``key`` or ``value``.
 
     Raises:
-        InvalidConfig: the text is no type, or a type that cannot be that: keys are atomic or STRUCTs of those; VARCHAR and CHAR are STRING.
+        InvalidConfig: The type is invalid or unsupported. Keys must be atomic types or STRUCTs of them, and VARCHAR
+            and CHAR must be declared as STRING.
     """
     from pyspark.sql.types import StructType
 
     single = _parsed(f"`x` {text}")
-    kind = single[0].dataType if single is not None and len(single) == 1 else _parsed(text)
-    if kind is None or (isinstance(kind, StructType) and not kind.fields):
+    data_type = single[0].dataType if single is not None and len(single) == 1 else _parsed(text)
+    if data_type is None or (isinstance(data_type, StructType) and not data_type.fields):
         raise InvalidConfig(
-            f"{what}: {text!r} is no type. Write BINARY, STRING, another type, or a list of fields: order_id BIGINT, region STRING."
+            f"{what}: {text!r} is not a valid type. Use a SQL type such as BINARY or STRING,"
+            " or a field list such as: order_id BIGINT, region STRING."
         )
-    kind = nullable(kind)
-    for inside in kinds_within(kind):
-        _refuse_unusable(inside, kind, what)
-    if isinstance(kind, StructType) and what == "key" and "key" in [name.lower() for name in kind.names]:
-        raise InvalidConfig("key: a field cannot be called key: a table with a key column is taken as records.")
-    return kind
+    data_type = nullable(data_type)
+    for nested in kinds_within(data_type):
+        _refuse_unusable(nested, data_type, what)
+    if isinstance(data_type, StructType) and what == "key" and "key" in [name.lower() for name in data_type.names]:
+        raise InvalidConfig(
+            "key: a field cannot be called key, because input with a key column is read as key/value records."
+            " Rename the field."
+        )
+    return data_type
 
 
 def _parsed(ddl: str) -> StructType | None:
@@ -134,13 +135,13 @@ def _parsed(ddl: str) -> StructType | None:
     from pyspark.sql.types import StructType
 
     try:
-        found = StructType.fromDDL(ddl) if isinstance(ddl, str) else None
+        schema = StructType.fromDDL(ddl) if isinstance(ddl, str) else None
     except (PySparkException, ValueError):
         return None
-    return found if isinstance(found, StructType) else None
+    return schema if isinstance(schema, StructType) else None
 
 
-# Types that Delta tables hold, that have an equality, and that mean the same in every input format.
+# Types that Delta can store, that support equality, and that mean the same in every input format.
 ATOMIC = (
     "boolean",
     "tinyint",
@@ -160,74 +161,80 @@ BEYOND_KEYS = ("struct", "array", "map", "variant")
 NOT_IN_NAMES = " ,;{}()\n\t="
 
 
-def _refuse_unusable(inside: DataType, whole: DataType, what: str) -> None:
-    """Refuse a type within a declared one that a key or value cannot have, and names that its fields cannot have."""
+def _refuse_unusable(nested: DataType, declared: DataType, what: str) -> None:
+    """Reject an unsupported type or field name in ``nested``, which is part of the type ``declared``."""
     from pyspark.sql.types import StructType
 
-    spelled = inside.simpleString()
-    word = "string collate" if "collate" in spelled.split("<")[0] else spelled.split("<")[0].split("(")[0]
-    shown = spelled if inside is whole else f"{spelled} in {whole.simpleString()}"
-    if word in ("varchar", "char"):
+    sql_type = nested.simpleString()
+    type_name = "string collate" if "collate" in sql_type.split("<")[0] else sql_type.split("<")[0].split("(")[0]
+    label = sql_type if nested is declared else f"{sql_type} in {declared.simpleString()}"
+    if type_name in ("varchar", "char"):
         raise InvalidConfig(
-            f"{what}: {shown[:200]} is not supported: its length would not be enforced everywhere. Use STRING."
+            f"{what}: {label[:200]} is not supported: its length would not be enforced everywhere. Use STRING."
         )
-    if word not in ATOMIC and (what == "key" and word != "struct" or word not in BEYOND_KEYS):
-        raise InvalidConfig(f"{what}: {shown[:200]} cannot be used: {word} has no usable equality or file format.")
-    if isinstance(inside, StructType):
-        folded = [name.lower() for name in inside.names]
-        if len(set(folded)) < len(folded):
-            raise InvalidConfig(f"{what}: field names repeat (case does not count): {', '.join(inside.names)[:300]}.")
-        for name in inside.names:
-            if not name or any(sign in name for sign in NOT_IN_NAMES):
+    if type_name not in ATOMIC and (what == "key" and type_name != "struct" or type_name not in BEYOND_KEYS):
+        raise InvalidConfig(
+            f"{what}: {label[:200]} cannot be used: {type_name} values cannot be compared or stored reliably."
+            " Use another type."
+        )
+    if isinstance(nested, StructType):
+        lower_names = [name.lower() for name in nested.names]
+        if len(set(lower_names)) < len(lower_names):
+            raise InvalidConfig(f"{what}: duplicate field names (ignoring case): {', '.join(nested.names)[:300]}.")
+        for name in nested.names:
+            if not name or any(character in name for character in NOT_IN_NAMES):
                 raise InvalidConfig(
-                    f"{what}: the field name {name!r} cannot be used: Delta allows no blank, line break, tab or any of ,;{{}}()= in it."
+                    f"{what}: the field name {name!r} cannot be used: Delta does not allow spaces, line breaks, tabs"
+                    " or any of ,;{}()= in names."
                 )
 
 
-def kinds_within(kind: DataType) -> list[DataType]:
-    """The type and all types within it."""
+def kinds_within(data_type: DataType) -> list[DataType]:
+    """Return a type and all the types nested in it."""
     from pyspark.sql.types import ArrayType, MapType, StructType
 
-    if isinstance(kind, StructType):
-        return [kind, *[one for field in kind.fields for one in kinds_within(field.dataType)]]
-    if isinstance(kind, ArrayType):
-        return [kind, *kinds_within(kind.elementType)]
-    if isinstance(kind, MapType):
-        return [kind, *kinds_within(kind.keyType), *kinds_within(kind.valueType)]
-    return [kind]
+    if isinstance(data_type, StructType):
+        return [data_type, *[nested for field in data_type.fields for nested in kinds_within(field.dataType)]]
+    if isinstance(data_type, ArrayType):
+        return [data_type, *kinds_within(data_type.elementType)]
+    if isinstance(data_type, MapType):
+        return [data_type, *kinds_within(data_type.keyType), *kinds_within(data_type.valueType)]
+    return [data_type]
 
 
-def ddl(kind: DataType) -> str:
-    """The type as SQL reads it, whatever the names of its fields, and whatever the session means by TIMESTAMP."""
+def ddl(data_type: DataType) -> str:
+    """Format a type as DDL, with quoted field names and independent of ``spark.sql.timestampType``."""
     from pyspark.sql.types import ArrayType, MapType, StructType, TimestampType
 
-    if isinstance(kind, StructType):
-        return f"struct<{', '.join(f'{quoted(field.name)}: {ddl(field.dataType)}' for field in kind.fields)}>"
-    if isinstance(kind, ArrayType):
-        return f"array<{ddl(kind.elementType)}>"
-    if isinstance(kind, MapType):
-        return f"map<{ddl(kind.keyType)}, {ddl(kind.valueType)}>"
-    return LTZ if isinstance(kind, TimestampType) else kind.simpleString()
+    if isinstance(data_type, StructType):
+        return f"struct<{', '.join(f'{quoted(field.name)}: {ddl(field.dataType)}' for field in data_type.fields)}>"
+    if isinstance(data_type, ArrayType):
+        return f"array<{ddl(data_type.elementType)}>"
+    if isinstance(data_type, MapType):
+        return f"map<{ddl(data_type.keyType)}, {ddl(data_type.valueType)}>"
+    return LTZ if isinstance(data_type, TimestampType) else data_type.simpleString()
 
 
-def nullable(kind: DataType) -> DataType:
-    """The type with every field and element nullable, metadata dropped."""
+def nullable(data_type: DataType) -> DataType:
+    """Make every field and element of a type nullable, and drop field metadata."""
     from pyspark.sql.types import ArrayType, MapType, StructField, StructType
 
-    if isinstance(kind, StructType):
-        return StructType([StructField(field.name, nullable(field.dataType)) for field in kind.fields])
-    if isinstance(kind, ArrayType):
-        return ArrayType(nullable(kind.elementType))
-    if isinstance(kind, MapType):
-        return MapType(nullable(kind.keyType), nullable(kind.valueType))
-    return kind
+    if isinstance(data_type, StructType):
+        return StructType([StructField(field.name, nullable(field.dataType)) for field in data_type.fields])
+    if isinstance(data_type, ArrayType):
+        return ArrayType(nullable(data_type.elementType))
+    if isinstance(data_type, MapType):
+        return MapType(nullable(data_type.keyType), nullable(data_type.valueType))
+    return data_type
 
 
 def flat_columns(key: DataType, value: DataType) -> list[tuple[str, str, str]]:
-    """How a row is shown to people: (column, side, field) for each field of key and value; atomic ones are ``key`` and ``value``.
+    """List the flattened view's columns as (name, ``key`` or ``value``, field name).
+
+    A key or value that is not a STRUCT becomes a single column with an empty field name.
 
     Raises:
-        InvalidConfig: two columns would have one name.
+        InvalidConfig: Two columns would have the same name.
     """
     columns: list[tuple[str, str, str]] = []
     for side, kind in (("key", key), ("value", value)):
@@ -242,23 +249,26 @@ def flat_columns(key: DataType, value: DataType) -> list[tuple[str, str, str]]:
     return columns
 
 
-# From so many fields of one type on, they are taken together as an array: Spark follows expressions recursively and rewrites them many times
-# over, which takes minutes where each of two thousand fields has a few of its own.
+# Above this many fields of one type, process them as an array. With separate expressions for 2,000 fields, Spark's
+# recursive plan rewrites take minutes.
 MANY = 8
 
 
-def octets(path: str, kind: DataType) -> str:
-    """The size of a key or value, as SQL: octets of text and binary, fixed widths of numbers, the sum over a STRUCT, JSON of nested collections.
+def octets(path: str, data_type: DataType) -> str:
+    """Build a SQL expression for the size of a key or value in bytes.
+
+    Strings and binary values count their length, other atomic types a fixed width, a STRUCT the sum of its fields,
+    and a collection the length of its JSON.
 
     Args:
-        path: the column as SQL names it.
-        kind: its type.
+        path: The column's SQL name.
+        data_type: The column's type.
     """
     from pyspark.sql.types import StructType
 
-    if isinstance(kind, StructType):
-        return " + ".join(_octets_of_many(inside, paths) for inside, paths in _by_type(path, kind))
-    name = kind.simpleString()
+    if isinstance(data_type, StructType):
+        return " + ".join(_octets_of_many(field_type, paths) for field_type, paths in _by_type(path, data_type))
+    name = data_type.simpleString()
     if name in ("string", "binary"):
         return f"CAST(coalesce(octet_length({path}), 0) AS BIGINT)"
     width = FIXED_OCTETS.get(name, 16 if name.startswith("decimal") else None)
@@ -267,44 +277,46 @@ def octets(path: str, kind: DataType) -> str:
     return f"CAST(coalesce(octet_length(to_json(struct({path}))), 0) AS BIGINT)"
 
 
-def _by_type(path: str, kind: StructType) -> list[tuple[DataType, list[str]]]:
-    """The fields of a STRUCT by their type: (type, the columns of that type as SQL names them)."""
-    found: dict[str, tuple[DataType, list[str]]] = {}
-    for field in kind.fields:
-        found.setdefault(field.dataType.simpleString(), (field.dataType, []))[1].append(
+def _by_type(path: str, struct: StructType) -> list[tuple[DataType, list[str]]]:
+    """Group a STRUCT's fields by type, as (type, SQL names) pairs."""
+    groups: dict[str, tuple[DataType, list[str]]] = {}
+    for field in struct.fields:
+        groups.setdefault(field.dataType.simpleString(), (field.dataType, []))[1].append(
             f"{path}.{quoted(field.name)}".lstrip(".")
         )
-    return list(found.values())
+    return list(groups.values())
 
 
-def _octets_of_many(kind: DataType, paths: Sequence[str]) -> str:
+def _octets_of_many(data_type: DataType, paths: Sequence[str]) -> str:
     if len(paths) <= MANY:
-        return " + ".join(octets(path, kind) for path in paths)
-    return f"aggregate(array({', '.join(paths)}), 0L, (sum, one) -> sum + {octets('one', kind)})"
+        return " + ".join(octets(path, data_type) for path in paths)
+    return f"aggregate(array({', '.join(paths)}), 0L, (sum, one) -> sum + {octets('one', data_type)})"
 
 
-def any_set(path: str, kind: DataType) -> str:
-    """Whether a value is there, as SQL: for a STRUCT, whether any of its fields is; never NULL.
+def any_set(path: str, data_type: DataType) -> str:
+    """Build a SQL condition that a value, or any field of a STRUCT, is not NULL. The condition is never NULL.
 
-    ``path`` as for `octets`, empty for the columns of a frame.
+    ``path`` is the column's SQL name, or "" to treat a DataFrame's columns as the STRUCT.
     """
     from pyspark.sql.types import StructType
 
-    if not isinstance(kind, StructType):
+    if not isinstance(data_type, StructType):
         return f"{path} IS NOT NULL"
-    found = [
-        any_set(one, inside) if isinstance(inside, StructType) else f"coalesce({', '.join(paths)}) IS NOT NULL"
-        for inside, paths in _by_type(path, kind)
-        for one in (paths if isinstance(inside, StructType) else paths[:1])
+    conditions = [
+        any_set(field_path, field_type)
+        if isinstance(field_type, StructType)
+        else f"coalesce({', '.join(paths)}) IS NOT NULL"
+        for field_type, paths in _by_type(path, data_type)
+        for field_path in (paths if isinstance(field_type, StructType) else paths[:1])
     ]
-    return f"({' OR '.join(found or ['false'])})"
+    return f"({' OR '.join(conditions or ['false'])})"
 
 
 def header_octets(headers: Column) -> Column:
-    """Octets of header names and values."""
+    """Compute the total size of header names and values in bytes."""
     from pyspark.sql import functions as F
 
-    def one(total: Column, header: Column) -> Column:
+    def add_header(total: Column, header: Column) -> Column:
         return (
             total
             + F.coalesce(F.octet_length(header["key"]), F.lit(0))
@@ -312,30 +324,30 @@ def header_octets(headers: Column) -> Column:
         )
 
     return F.when(headers.isNull() | (F.size(headers) == 0), F.lit(0).cast("bigint")).otherwise(
-        F.aggregate(headers, F.lit(0).cast("bigint"), one)
+        F.aggregate(headers, F.lit(0).cast("bigint"), add_header)
     )
 
 
 def first_problem(problems: Sequence[Column]) -> Column:
-    """The first problem that is not NULL."""
+    """Select the first problem that is not NULL."""
     from pyspark.sql import functions as F
 
     return F.coalesce(*problems, F.lit(None).cast("string"))
 
 
 def timestamp_problem(problem: Column, ms: Column) -> Column:
-    """What is wrong with a timestamp in milliseconds: the problem it has already, or years that no log holds."""
+    """Report INVALID_TIMESTAMP for an existing ``problem``, or for milliseconds outside the years 1 to 9999."""
     from pyspark.sql import functions as F
 
-    far = ~ms.between(TIMESTAMP_MS_LEAST, TIMESTAMP_MS_MOST)
+    out_of_range = ~ms.between(TIMESTAMP_MS_LEAST, TIMESTAMP_MS_MOST)
     text = F.coalesce(
-        problem, F.when(far, F.concat(F.lit("timestamp is not in the years 1 to 9999: "), ms.cast("string")))
+        problem, F.when(out_of_range, F.concat(F.lit("timestamp is not in the years 1 to 9999: "), ms.cast("string")))
     )
     return F.concat(F.lit("INVALID_TIMESTAMP\t"), text)
 
 
 def from_ms(ms: Column) -> Column:
-    """Milliseconds since 1970 as a timestamp; NULL where `timestamp_problem` names one."""
+    """Convert epoch milliseconds to a timestamp, or to NULL if they are out of range."""
     from pyspark.sql import functions as F
 
     return F.when(ms.between(TIMESTAMP_MS_LEAST, TIMESTAMP_MS_MOST), F.timestamp_millis(ms))

@@ -1,4 +1,4 @@
-"""Where a batch goes in a partition's log: the next offsets, and the segment that takes them. Decisions as values; no I/O."""
+"""Assign offsets and a segment to the records of a batch. No I/O."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from lakelog.model.log_state import PartitionState
 
 @dataclass(frozen=True)
 class Tail:
-    """The end of a partition's log: log end offset, active segment, its octets and the time of its first record.
+    """A partition's log end offset, and the base offset, size in bytes and first timestamp of its last segment.
 
-    ``batch`` is the identity of the last append (None: nothing was appended since the log's start), ``state`` what the log says of itself.
+    ``batch`` is the ID of the last append, or None if nothing was appended after the log start offset.
     """
 
     partition: int
@@ -26,34 +26,34 @@ class Tail:
 
     @property
     def active(self) -> int:
-        """The base offset of the active segment: the last one, which no append may have begun yet."""
+        """The base offset of the active segment, which is still empty after a roll."""
         return max(self.segment, min(self.state.rolled, self.end))
 
     @property
     def epoch(self) -> int:
-        """The generation of the log."""
+        """The current log epoch."""
         return self.state.epoch
 
     def to_note(self) -> list[int | None]:
-        """What the note of the append that ended here says of it."""
+        """Serialize the tail for an append's commit metadata."""
         return [self.end, self.segment, self.octets, self.first_ms]
 
-    def appended(self, batch: str, noted: Sequence[int | None]) -> Tail:
-        """The end after an append, by its note; an append changes no state."""
-        end, segment, octets, first_ms = noted
-        return Tail(self.partition, end or 0, segment or 0, octets or 0, first_ms, batch, self.state)
+    def appended(self, batch: str, metadata: Sequence[int | None]) -> Tail:
+        """Return the tail after an append, given its commit metadata. An append never changes ``state``."""
+        end, segment, size, first_ms = metadata
+        return Tail(self.partition, end or 0, segment or 0, size or 0, first_ms, batch, self.state)
 
     @classmethod
     def empty(cls, state: PartitionState) -> Tail:
-        """The end of a log that holds no append: its start."""
+        """Create the tail of an empty log, which ends at its start offset."""
         return cls(state.partition, state.start, state.start, 0, None, None, state)
 
 
 @dataclass(frozen=True)
 class Share:
-    """A batch's share of one partition: records, octets, the time of the first record and the largest time (milliseconds).
+    """The part of a batch that goes to one partition: record count, bytes, and first and largest timestamp.
 
-    ``undated``: the first record has no timestamp of its own (-1); its time is that of its append.
+    ``undated`` means that the first record has no timestamp (-1), so the append time is used.
     """
 
     partition: int
@@ -66,9 +66,10 @@ class Share:
 
 @dataclass(frozen=True)
 class Piece:
-    """A share with its place: first offset, end offset (exclusive), segment, whether that segment begins here, the segment's new state.
+    """The offsets [start, end) and the segment assigned to a `Share`.
 
-    ``largest_ms`` and ``undated`` are the share's own. ``holes``: of a mirrored log, how many of the offsets hold no record.
+    ``rolls`` is whether it opens a new segment. ``octets`` and ``first_ms`` describe the segment after the append,
+    while ``largest_ms`` and ``undated`` describe the batch. ``holes`` counts a mirrored log's unused offsets.
     """
 
     partition: int
@@ -84,33 +85,32 @@ class Piece:
     holes: int = 0
 
     def row(self, after: int) -> dict[str, Any]:
-        """What the batch row says; ``after`` is the version of bronze that the append read."""
+        """Build the content of the batch's control row. ``after`` is the log table version that the append read."""
         sizes = {"octets": self.octets, "first": self.first_ms, "largest": self.largest_ms, "records": self.records}
-        more = {**({"undated": True} if self.undated else {}), **({"holes": self.holes} if self.holes else {})}
-        return {"type": "batch", "after": after, **sizes, **more}
+        optional = {**({"undated": True} if self.undated else {}), **({"holes": self.holes} if self.holes else {})}
+        return {"type": "batch", "after": after, **sizes, **optional}
 
 
-def place(tail: Tail, share: Share, *, segment_bytes: int, segment_ms: int) -> Piece:
-    """Give a share its offsets and its segment.
+def place(tail: Tail, batch: Share, *, segment_bytes: int, segment_ms: int) -> Piece:
+    """Assign offsets and a segment to one partition's records. A batch never spans segments.
 
-    A non-empty active segment is closed first when it would grow past ``segment_bytes``, when the share's largest time is more than
-    ``segment_ms`` after the segment's first record (Kafka's roll at append), or where it was closed by a roll. A batch is never split over
-    segments.
+    As in Kafka, a non-empty active segment rolls first if it would exceed ``segment_bytes``, or if the batch's largest
+    timestamp is more than ``segment_ms`` after the segment's first. It also rolls if it was closed explicitly.
     """
     empty = tail.first_ms is None or tail.end == tail.segment
-    too_large = tail.octets + share.octets > segment_bytes
-    too_old = tail.first_ms is not None and share.largest_ms - tail.first_ms > segment_ms
+    too_large = tail.octets + batch.octets > segment_bytes
+    too_old = tail.first_ms is not None and batch.largest_ms - tail.first_ms > segment_ms
     rolls = not empty and (too_large or too_old or tail.active > tail.segment)
-    fresh = rolls or empty
+    new_segment = rolls or empty
     return Piece(
-        partition=share.partition,
+        partition=batch.partition,
         start=tail.end,
-        end=tail.end + share.records,
+        end=tail.end + batch.records,
         segment=tail.end if rolls else tail.segment,
         rolls=rolls,
-        octets=share.octets + (0 if fresh else tail.octets),
-        first_ms=share.first_ms if fresh or tail.first_ms is None else tail.first_ms,
-        records=share.records,
-        largest_ms=share.largest_ms,
-        undated=share.undated,
+        octets=batch.octets + (0 if new_segment else tail.octets),
+        first_ms=batch.first_ms if new_segment or tail.first_ms is None else tail.first_ms,
+        records=batch.records,
+        largest_ms=batch.largest_ms,
+        undated=batch.undated,
     )

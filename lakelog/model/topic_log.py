@@ -1,4 +1,4 @@
-"""A topic's log as the wings pass it round: where its tables are, its types, its configuration, its rule."""
+"""The description of a topic that is passed to internal functions."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class TopicLog:
-    """A topic: its name and root, its identity, its tables (``table`` is bronze), and what is needed to write them."""
+    """A topic's identity, session, tables, types and configuration. ``table`` is the log (bronze)."""
 
     name: str
     root: str
@@ -31,5 +31,5 @@ class TopicLog:
 
     @property
     def quarantine(self) -> TableRef:
-        """The table of its records that are not in the log."""
+        """The topic's quarantine table."""
         return TableRef.of(self.root, self.name, "quarantine")

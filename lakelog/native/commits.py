@@ -1,4 +1,4 @@
-"""A table's commit files: what their names say, on this machine, and what each commit says of itself."""
+"""Read commit files directly from a table's ``_delta_log`` directory."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from lakelog.errors import Damaged, NotFound
 from lakelog.model.names import TableRef, local_path
 from lakelog.native.stores import location, options
 
-# So many are asked of a store at once.
+# Number of commit files fetched from an object store in parallel.
 AT_ONCE = 16
 
 
 class Commit(NamedTuple):
-    """What a commit says of itself, when it was made (milliseconds), and whether its file is there."""
+    """A commit's version, ``commitInfo`` and time in milliseconds, and whether its file exists."""
 
     version: int
     info: Mapping[str, Any] = MappingProxyType({})
@@ -29,16 +29,17 @@ class Commit(NamedTuple):
 
 
 def newest(ref: TableRef, version: int, limit: int) -> list[Commit]:
-    """The commits up to a version, newest first: as many as are wanted and there are without a gap, the first one in any case.
+    """Read up to ``limit`` consecutive commits, from ``version`` backwards.
 
-    Each by the name of its file: delta-rs numbers those that say something from the opened version on, whatever was committed since.
+    The result always has an entry for ``version``, even if its file is missing. Files are read by name because
+    delta-rs's ``history`` assigns wrong versions when there are later commits or commits without ``commitInfo``.
 
-    Cost: a file is opened for each.
+    Cost: opens one file per commit.
     """
     versions = range(version, max(-1, version - max(1, limit)), -1)
     path = local_path(ref.path or "")
-    found = _elsewhere(ref, versions) if path is None else (_local(path, one) for one in versions)
-    return list(takewhile(lambda one: one.is_there, found)) or [Commit(version)]
+    commits = _elsewhere(ref, versions) if path is None else (_local(path, number) for number in versions)
+    return list(takewhile(lambda commit: commit.is_there, commits)) or [Commit(version)]
 
 
 def _local(folder: str, version: int) -> Commit:
@@ -62,24 +63,28 @@ def _elsewhere(ref: TableRef, versions: Sequence[int]) -> Iterator[Commit]:
         except FileNotFoundError:
             return Commit(version)
 
-    with ThreadPoolExecutor(AT_ONCE) as several:
-        for begin in range(0, len(versions), AT_ONCE):
-            yield from several.map(read, versions[begin : begin + AT_ONCE])
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        for start in range(0, len(versions), AT_ONCE):
+            yield from pool.map(read, versions[start : start + AT_ONCE])
 
 
 def _commit(version: int, content: bytes, modified_ms: int | None) -> Commit:
-    """A commit by its file. Its time on this machine is the file's, as Delta has it, elsewhere what it says; of a table that keeps times, that one."""
+    """Parse a commit file.
+
+    The commit time is the in-commit timestamp if there is one. Otherwise it is the modification time of a local
+    file, as in Delta, or the ``commitInfo`` timestamp in an object store.
+    """
     info = info_of(content.splitlines()) or {}
-    kept = info.get("inCommitTimestamp", modified_ms)
-    return Commit(version, info, int((info.get("timestamp") or 0) if kept is None else kept), is_there=True)
+    commit_ms = info.get("inCommitTimestamp", modified_ms)
+    return Commit(version, info, int((info.get("timestamp") or 0) if commit_ms is None else commit_ms), is_there=True)
 
 
 def require_whole(ref: TableRef, version: int, at: int | None) -> None:
-    """Refuse a table of this machine whose Delta log lacks commits behind its newest checkpoint: delta-rs takes what is there for all.
+    """Check that a local Delta log has no gaps after its latest checkpoint. delta-rs does not detect them.
 
     Raises:
-        Damaged: commits are missing.
-        NotFound: so they are for a version that was named.
+        Damaged: A commit is missing.
+        NotFound: A commit is missing and a specific version (``at``) was requested.
     """
     path = local_path(ref.path or "")
     if path is None:
@@ -87,22 +92,20 @@ def require_whole(ref: TableRef, version: int, at: int | None) -> None:
     names = os.listdir(os.path.join(path, "_delta_log"))
     checkpoints = {int(name[:20]) for name in names if re.match(r"\d{20}\.checkpoint\.", name)}
     commits = {int(name[:20]) for name in names if re.fullmatch(r"\d{20}\.json", name)}
-    base = max((one for one in checkpoints if one <= version), default=-1)
-    missing = next((one for one in range(base + 1, version + 1) if one not in commits), None)
+    base = max((number for number in checkpoints if number <= version), default=-1)
+    missing = next((number for number in range(base + 1, version + 1) if number not in commits), None)
     if missing is None:
         return
     if at is not None:
         raise NotFound(
-            f"{ref}: that version cannot be read any more or does not exist: commit {missing} is gone.",
+            f"{ref}: the requested version does not exist or is no longer readable: commit {missing} is missing.",
             name="SNAPSHOT_NOT_FOUND",
         )
-    raise Damaged(
-        f"{ref}: commit {missing} of its Delta log is missing. Look at it, or restore the table, before going on."
-    )
+    raise Damaged(f"{ref}: commit {missing} of its Delta log is missing. Restore the file or the table from a backup.")
 
 
 def newest_version(folder: str) -> int | None:
-    """The newest version of which there is a commit or a checkpoint; None where there is none."""
+    """Return the highest version that has a commit or checkpoint file, or None."""
     return max(
         (int(name[:20]) for name in os.listdir(folder) if re.match(r"\d{20}\.(json\Z|checkpoint\.)", name)),
         default=None,
@@ -110,7 +113,7 @@ def newest_version(folder: str) -> int | None:
 
 
 def oldest(folder: str) -> int:
-    """The oldest version that can be read: the first one, or that of the oldest checkpoint."""
+    """Return the oldest readable version: 0 if its commit file exists, otherwise the oldest checkpoint."""
     names = os.listdir(folder)
     first = 0 if f"{0:020}.json" in names else None
     checkpoints = (int(name[:20]) for name in names if re.match(r"\d{20}\.checkpoint\.", name))

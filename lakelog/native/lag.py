@@ -1,4 +1,4 @@
-"""How far registered readers are behind the log's end, without a JVM."""
+"""Compute consumer lag without Spark."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from lakelog.readers.positions import Registration
 
 
 def registrations(root: str, topic: str, uuid: str, config: TopicConfig) -> list[Registration]:
-    """As `readers.positions.registered`."""
+    """Read a topic's committed consumer positions, like `readers.positions.registered`."""
     table = registered(positions.table_of(root))
     if table is None:
         return []
@@ -25,6 +25,6 @@ def registrations(root: str, topic: str, uuid: str, config: TopicConfig) -> list
 
 
 def of(topic: str, bronze: Table, end: LogEnd, groups: Sequence[Registration], *, versioned: bool, now: int) -> Lag:
-    """As `readers.lag.lag`. Cost: as `log.within`."""
-    behind = within(bronze, lag.unread(end, groups))
-    return lag.told(topic, end, groups, behind, versioned=versioned, now=now)
+    """Compute the lag of each consumer group, like `readers.lag.lag`. Runs one query on the log."""
+    backlog = within(bronze, lag.unread(end, groups))
+    return lag.told(topic, end, groups, backlog, versioned=versioned, now=now)

@@ -1,4 +1,4 @@
-"""The latest table without a JVM: how far it is, its rows as people see them, where the topic stands."""
+"""Read the latest table (silver) without Spark: merge progress, row counts and rows."""
 
 from __future__ import annotations
 
@@ -22,52 +22,53 @@ from lakelog.quality_results import PASSED
 if TYPE_CHECKING:
     import pyarrow
 
-# How a row's own columns are shown.
+# Metadata columns: user-facing name to stored name.
 SHOWN = {"_partition": "partition", "_offset": "offset", "_timestamp": "timestamp", "_version": "version"}
 
 
 def opened(ref: TableRef) -> Table:
-    """Silver at its newest version.
+    """Open the current version of the latest table.
 
     Raises:
-        Damaged: there is none.
+        Damaged: The table is missing.
     """
     try:
         return Table(ref)
     except NotFound as error:
-        raise Damaged(f"{ref}: the latest table is gone. {REBUILD}") from error
+        raise Damaged(f"{ref}: the latest table is missing. {REBUILD}") from error
 
 
 def progress(table: Table, topic: TopicLog) -> Progress:
-    """How far silver is, by its newest commit; by its control rows where that is not a merge.
+    """Read merge progress from the last commit's metadata, or from the control rows if it was not a merge.
 
     Raises:
-        Damaged: it is another log's, or its control rows are not as merges leave them.
+        Damaged: The table was built from a different log, or its control rows are invalid.
     """
-    newest = table.history(1)[0]
-    found = noted_progress(newest)  # type: ignore[arg-type]
-    if found is None:
-        found = from_control_rows(table.ref, control_rows(table), table.version)  # type: ignore[arg-type]
-    return own(topic, found)
+    last_commit = table.history(1)[0]
+    merge_progress = noted_progress(last_commit)  # type: ignore[arg-type]
+    if merge_progress is None:
+        merge_progress = from_control_rows(table.ref, control_rows(table), table.version)  # type: ignore[arg-type]
+    return own(topic, merge_progress)
 
 
 def control_rows(table: Table) -> list[dict[str, Any]]:
-    """The control rows of a state of silver."""
+    """Read the control rows of one version of the latest table."""
     query = f'SELECT partition, "offset", epoch, control FROM t WHERE bucket = {CONTROL_BUCKET}'
     return table.records(query) if has_control(table.schema.names) else []
 
 
 def held(table: Table, now: int) -> tuple[dict[bool, int], int]:
-    """How many rows silver holds, by their tombstone flag, and how many of the tombstones are at their delete horizon."""
+    """Return row counts by tombstone flag, and the number of tombstones that have reached their delete horizon."""
     due = f"sum(CASE WHEN arrow_cast(delete_horizon, 'Int64') <= {1000 * now} THEN 1 ELSE 0 END)"
     rows = table.records(
-        f"SELECT tombstone, count(*) AS n, {due} AS due FROM t WHERE bucket > {CONTROL_BUCKET} AND control IS NULL GROUP BY tombstone"
+        f"SELECT tombstone, count(*) AS n, {due} AS due FROM t"
+        f" WHERE bucket > {CONTROL_BUCKET} AND control IS NULL GROUP BY tombstone"
     )
     return {row["tombstone"]: row["n"] for row in rows}, sum(row["due"] or 0 for row in rows)
 
 
 def last_verdict(root: str, uuid: str) -> tuple[dict[str, Any] | None, int | None]:
-    """As `quality.verdicts.last`, of the newest verdict what a status tells."""
+    """Return a summary of the latest verdict, and the last table version that passed an audit."""
     ref = verdicts.table_of(root)
     try:
         table = Table(ref)
@@ -76,49 +77,57 @@ def last_verdict(root: str, uuid: str) -> tuple[dict[str, Any] | None, int | Non
     table_properties.require_readable(str(ref), table.properties)
     runs = f"FROM t WHERE rule IS NULL AND uuid = '{uuid}'"
     newest = table.records(f"SELECT {', '.join(verdicts.SAID)} {runs} ORDER BY at DESC LIMIT 1")
-    good = table.records(f"SELECT max(version) AS version {runs} AND door = 'table' AND outcome = '{PASSED}'")
-    return next(iter(newest), None), good[0]["version"]
+    passed = table.records(f"SELECT max(version) AS version {runs} AND door = 'table' AND outcome = '{PASSED}'")
+    return next(iter(newest), None), passed[0]["version"]
 
 
 def shown(table: Table, key: Kind, value: Kind, *, deleted: bool) -> Rows:
-    """Silver's live rows, or its tombstones, as people see them: struct keys and values flattened, values in the type that the topic has now."""
-    have, flat = table.schema, flat_columns(key, value)  # type: ignore[arg-type]
-    if not has_control(have.names):
+    """Return the live rows or the tombstones, cast to the current types, with struct keys and values flattened."""
+    stored_schema, flat = table.schema, flat_columns(key, value)  # type: ignore[arg-type]
+    if not has_control(stored_schema.names):
         raise not_as_left(table.ref)
-    sides = {"key": key, "value": value}
-    places = {name: f'"{column}"' for name, column in SHOWN.items()}
-    # A field that was added since is NULL in every row: it orders nothing.
-    places |= {
-        name: _place(side, field) for name, side, field in flat if not field or field in have[side].dataType.names
+    column_types = {"key": key, "value": value}
+    sort_expressions = {name: f'"{column}"' for name, column in SHOWN.items()}
+    # A field added after this version is NULL in every row, so it does not affect the sort order.
+    sort_expressions |= {
+        name: _place(source, field)
+        for name, source, field in flat
+        if not field or field in stored_schema[source].dataType.names
     }
 
-    def kind_of(side: str, field: str) -> Kind:
-        return sides[side][field].dataType if field else sides[side]
+    def resolve_type(source: str, field: str) -> Kind:
+        return column_types[source][field].dataType if field else column_types[source]
 
-    def read(ordered: Sequence[str], most: int | None) -> Iterator[pyarrow.RecordBatch]:
+    def read(order_by: Sequence[str], limit: int | None) -> Iterator[pyarrow.RecordBatch]:
         import pyarrow
 
-        by = ", ".join(f"{places[name]} ASC NULLS FIRST" for name in ordered if name in places)
+        sort_keys = ", ".join(
+            f"{sort_expressions[name]} ASC NULLS FIRST" for name in order_by if name in sort_expressions
+        )
         query = (
-            f'SELECT key, value, partition, "offset", timestamp, version FROM t WHERE bucket > {CONTROL_BUCKET} AND control IS NULL'
-            f" AND {'' if deleted else 'NOT '}tombstone{f' ORDER BY {by}' if by else ''}{'' if most is None else f' LIMIT {most}'}"
+            'SELECT key, value, partition, "offset", timestamp, version FROM t'
+            f" WHERE bucket > {CONTROL_BUCKET} AND control IS NULL AND {'' if deleted else 'NOT '}tombstone"
+            f"{f' ORDER BY {sort_keys}' if sort_keys else ''}{'' if limit is None else f' LIMIT {limit}'}"
         )
         for batch in table.batches(query):
-            columns = {side: shaped(batch.column(side), have[side].dataType, kind) for side, kind in sides.items()}
-            # Flattened, a field is NULL where the whole is.
+            columns = {
+                source: shaped(batch.column(source), stored_schema[source].dataType, data_type)
+                for source, data_type in column_types.items()
+            }
+            # flatten() propagates a NULL struct to its fields.
             arrays = [
-                columns[side].flatten()[sides[side].names.index(field)] if field else columns[side]
-                for _, side, field in flat
+                columns[source].flatten()[column_types[source].names.index(field)] if field else columns[source]
+                for _, source, field in flat
             ]
             names = [name for name, _, _ in flat]
             yield pyarrow.RecordBatch.from_arrays(
                 [*arrays, *(batch.column(name) for name in SHOWN.values())], names=[*names, *SHOWN]
             )
 
-    kinds = [(name, kind_of(side, field)) for name, side, field in flat]
-    return Rows(struct([*kinds, *((name, have[column].dataType) for name, column in SHOWN.items())]), read)
+    fields = [(name, resolve_type(source, field)) for name, source, field in flat]
+    return Rows(struct([*fields, *((name, stored_schema[column].dataType) for name, column in SHOWN.items())]), read)
 
 
-def _place(side: str, field: str) -> str:
-    """A key or value, or a field of it, in DataFusion's SQL."""
-    return f"get_field({side}, '{field.replace(chr(39), chr(39) * 2)}')" if field else side
+def _place(column: str, field: str) -> str:
+    """Return the DataFusion SQL expression for the key or value column, or for one of its fields."""
+    return f"get_field({column}, '{field.replace(chr(39), chr(39) * 2)}')" if field else column

@@ -1,4 +1,4 @@
-"""The log without a JVM: its end and state as its newest rows say, and its records."""
+"""Read the log (bronze) without Spark: end offsets, state, segments and records."""
 
 from __future__ import annotations
 
@@ -22,35 +22,36 @@ if TYPE_CHECKING:
     import pyarrow
 
 PLACE = ("partition", "offset")
-# So many rows, or octets of files, are put in order at once, and more where a single file has more.
+# Target size, in rows and file bytes, of a slice that is sorted in memory. A single file may exceed it.
 SLICE, SLICE_OCTETS = 200_000, 64 << 20
 IS_RECORD = '"partition" >= 0 AND "segment" >= 0 AND "control" IS NULL'
 
 
 def log_end(table: Table, partitions: int) -> LogEnd:
-    """The end of each partition's log at the version of bronze that was opened, as `log.tail.log_end` has it.
+    """Read each partition's log end at the opened version, like `log.tail.log_end`.
 
     Raises:
-        Damaged: another writer changed the log, or its control rows are missing.
+        Damaged: The log was modified outside lakelog, or its control rows are missing.
 
-    Cost: the newest commit file; of the table the files behind the noted ends. After a RESTORE to a time, one pass over the log's offsets.
+    Cost: reads the last commit file, and the data files from its recorded end offsets on. After a RESTORE to a
+    timestamp, scans the log's offsets once.
     """
-    everyone = list(range(partitions))
+    all_partitions = list(range(partitions))
 
-    def is_whole(said: Mapping[str, Any]) -> bool:
-        return not inspection.problems(table, partitions) and is_newest(_tails(table, everyone, {}), said)
+    def is_intact(candidate: Mapping[str, Any]) -> bool:
+        return not inspection.problems(table, partitions) and is_newest(_tails(table, all_partitions, {}), candidate)
 
-    version, found = newest_note(table.ref, table.history, is_whole)  # type: ignore[arg-type]
-    hints = {int(index): int(end) for index, end in found.get("ends", {}).items()}
-    tails = _tails(table, everyone, hints)
-    wrong = [index for index in everyone if tails[index].end < hints.get(index, 0)]
-    if wrong:
-        tails |= _tails(table, wrong, {})
-    return LogEnd(version, tails, hints, found.get("batch"))
+    version, metadata = newest_note(table.ref, table.history, is_intact)  # type: ignore[arg-type]
+    hints = {int(partition): int(end) for partition, end in metadata.get("ends", {}).items()}
+    tails = _tails(table, all_partitions, hints)
+    below_hint = [partition for partition in all_partitions if tails[partition].end < hints.get(partition, 0)]
+    if below_hint:
+        tails |= _tails(table, below_hint, {})
+    return LogEnd(version, tails, hints, metadata.get("batch"))
 
 
 def _tails(table: Table, partitions: Sequence[int], hints: Mapping[int, int]) -> dict[int, Tail]:
-    """The tails as their newest rows say."""
+    """Read each partition's tail from its last control rows, skipping files below the offsets in ``hints``."""
     states = table.records(
         f'SELECT "partition", "offset", "epoch", "batch", "control" FROM t WHERE "segment" = {STATE_SEGMENT}'
         f' AND "partition" IN ({listed(partitions)}) AND "control" IS NOT NULL'
@@ -62,20 +63,22 @@ def _tails(table: Table, partitions: Sequence[int], hints: Mapping[int, int]) ->
         order = (-row["offset"], row["epoch"], row["batch"] or "", row["control"])
         newest[row["partition"]] = max(newest.get(row["partition"], order), order)
     rows: list[tuple[Any, ...]] = [
-        (index, epoch, -1, {"offset": 0, "segment": 0, "batch": batch or None, "control": control})
-        for index, (_, epoch, batch, control) in newest.items()
+        (partition, epoch, -1, {"offset": 0, "segment": 0, "batch": batch or None, "control": control})
+        for partition, (_, epoch, batch, control) in newest.items()
     ]
-    for least, group in clusters({index: hints.get(index, 0) for index in partitions}):
-        behind = f'FROM t WHERE "partition" IN ({listed(group)}) AND "segment" >= 0 AND "offset" >= {least - 1}'
-        tops = table.records(f'SELECT "partition", max("offset") AS top {behind} GROUP BY "partition"')
+    for min_offset, group in clusters({partition: hints.get(partition, 0) for partition in partitions}):
+        from_clause = (
+            f'FROM t WHERE "partition" IN ({listed(group)}) AND "segment" >= 0 AND "offset" >= {min_offset - 1}'
+        )
+        max_offsets = table.records(f'SELECT "partition", max("offset") AS top {from_clause} GROUP BY "partition"')
         last: dict[int, dict[str, Any]] = {}
         for row in table.records(
-            f'SELECT "partition", "offset", "segment", "batch", "control" {behind} AND "control" IS NOT NULL'
+            f'SELECT "partition", "offset", "segment", "batch", "control" {from_clause} AND "control" IS NOT NULL'
         ):
-            kept = last.get(row["partition"])
-            if kept is None or _place(row) > _place(kept):
+            previous = last.get(row["partition"])
+            if previous is None or _place(row) > _place(previous):
                 last[row["partition"]] = row
-        rows += [(row["partition"], None, row["top"], last.get(row["partition"])) for row in tops]
+        rows += [(row["partition"], None, row["top"], last.get(row["partition"])) for row in max_offsets]
     return tails_of(table.ref, partitions, rows)
 
 
@@ -84,36 +87,36 @@ def _place(row: Mapping[str, Any]) -> tuple[int, int, str, str]:
 
 
 def require_partition(table: Table, partition: int, partitions: int) -> None:
-    """Refuse a partition that the log does not have.
-
-    Raises:
-        InvalidRequest: naming those it has.
-    """
+    """Raise `InvalidRequest` if the partition does not exist."""
     if not 0 <= partition < partitions:
         raise InvalidRequest(f"{table.ref}: there is no partition {partition}; partitions are 0 to {partitions - 1}.")
 
 
 def records(table: Table, value: Kind, *, partition: int | None = None, offset: int | None = None) -> Rows:
-    """The log's records from an offset, with the columns of `RECORD_COLUMNS`; values in the type that the topic has now."""
-    have = table.schema
-    wheres = [IS_RECORD]
-    wheres += [] if partition is None else [f'"partition" = {partition}']
-    wheres += [] if offset is None else [f'"offset" >= {offset}']
+    """Return log records from ``offset`` on, with `RECORD_COLUMNS` and values cast to the current type."""
+    stored_schema = table.schema
+    filters = [IS_RECORD]
+    filters += [] if partition is None else [f'"partition" = {partition}']
+    filters += [] if offset is None else [f'"offset" >= {offset}']
 
-    def read(ordered: Sequence[str], most: int | None) -> Iterator[pyarrow.RecordBatch]:
+    def read(order_by: Sequence[str], limit: int | None) -> Iterator[pyarrow.RecordBatch]:
         names = ", ".join(f'"{name}"' for name in RECORD_COLUMNS)
-        query = f"SELECT {names} FROM t WHERE {' AND '.join(wheres)}"
-        left = most
-        for part in slices(table.places(), most, partition, offset) if tuple(ordered) == PLACE else [""]:
-            for batch in table.batches(query + part + _ending(ordered, left)):
+        query = f"SELECT {names} FROM t WHERE {' AND '.join(filters)}"
+        remaining = limit
+        for slice_filter in slices(table.places(), limit, partition, offset) if tuple(order_by) == PLACE else [""]:
+            for batch in table.batches(query + slice_filter + _ending(order_by, remaining)):
                 yield batch.set_column(
-                    RECORD_COLUMNS.index("value"), "value", shaped(batch.column("value"), have["value"].dataType, value)
+                    RECORD_COLUMNS.index("value"),
+                    "value",
+                    shaped(batch.column("value"), stored_schema["value"].dataType, value),
                 )
-                left = left if left is None else left - batch.num_rows
-            if left is not None and left <= 0:
+                remaining = remaining if remaining is None else remaining - batch.num_rows
+            if remaining is not None and remaining <= 0:
                 return
 
-    return Rows(struct([(name, value if name == "value" else have[name].dataType) for name in RECORD_COLUMNS]), read)
+    return Rows(
+        struct([(name, value if name == "value" else stored_schema[name].dataType) for name in RECORD_COLUMNS]), read
+    )
 
 
 def slices(
@@ -122,91 +125,104 @@ def slices(
     partition: int | None = None,
     offset: int | None = None,
 ) -> Iterator[str]:
-    """Conditions that cut a log into slices one after the other, each put in order by itself: none of many more rows than `SLICE`, or octets.
+    """Yield filters that split the log into consecutive slices, each small enough to sort in memory.
 
     Args:
-        files: (partition, least offset, rows, octets) of each, in that order.
-        most: how many records are wanted; None for all. The first slice has files of twice as many rows, since some rows are none, and each later
-            one of more: whoever wants the first records opens no other files.
-        partition: the only one that is wanted.
-        offset: the least one that is wanted.
+        files: Sorted (partition, minimum offset, rows, bytes) of each data file.
+        most: The number of records requested, or None for all. The first slice covers twice as many rows, to allow
+            for control rows, and later slices grow. A small limit therefore opens only the first files.
+        partition: The only partition to read, if any.
+        offset: The first offset to read, if any.
     """
     after: tuple[int, int] | None = None
-    rows, octets, enough, last = 0, 0, SLICE if most is None else min(2 * most, SLICE), None
-    for index, least, count, size in files:
-        if partition is not None and index != partition:
+    rows, total_bytes, target_rows, last = 0, 0, SLICE if most is None else min(2 * most, SLICE), None
+    for file_partition, min_offset, count, size in files:
+        if partition is not None and file_partition != partition:
             continue
-        place = (index, least)
-        if (rows >= enough or octets >= SLICE_OCTETS) and place != last:
-            yield _between(after, place)
-            after, rows, octets, enough = place, 0, 0, min(4 * enough, SLICE)
-        # Where offsets below are not wanted, the rows of a file that may hold some do not count.
-        wanted = offset is None or least >= offset
-        rows, octets, last = rows + wanted * count, octets + wanted * size, place
+        position = (file_partition, min_offset)
+        if (rows >= target_rows or total_bytes >= SLICE_OCTETS) and position != last:
+            yield _between(after, position)
+            after, rows, total_bytes, target_rows = position, 0, 0, min(4 * target_rows, SLICE)
+        # A file that starts below the requested offset may contribute no rows, so do not count it.
+        wanted = offset is None or min_offset >= offset
+        rows, total_bytes, last = rows + wanted * count, total_bytes + wanted * size, position
     yield _between(after, None)
 
 
 def _between(after: tuple[int, int] | None, before: tuple[int, int] | None) -> str:
-    """Conditions on the place of a record, as more of a WHERE."""
-    found = ""
+    """Build the ``AND`` conditions for ``after <= (partition, offset) < before``."""
+    conditions = ""
     if after is not None:
-        found += f' AND ("partition" > {after[0]} OR ("partition" = {after[0]} AND "offset" >= {after[1]}))'
+        conditions += f' AND ("partition" > {after[0]} OR ("partition" = {after[0]} AND "offset" >= {after[1]}))'
     if before is not None:
-        found += f' AND ("partition" < {before[0]} OR ("partition" = {before[0]} AND "offset" < {before[1]}))'
-    return found
+        conditions += f' AND ("partition" < {before[0]} OR ("partition" = {before[0]} AND "offset" < {before[1]}))'
+    return conditions
 
 
-def _ending(ordered: Sequence[str], most: int | None) -> str:
-    """How a query ends that gives rows in the order of these columns, at most so many."""
-    by = ", ".join(f'"{name}" ASC NULLS FIRST' for name in ordered)
-    return f"{f' ORDER BY {by}' if by else ''}{'' if most is None else f' LIMIT {most}'}"
+def _ending(order_by: Sequence[str], limit: int | None) -> str:
+    """Build the ORDER BY and LIMIT clauses."""
+    sort_keys = ", ".join(f'"{name}" ASC NULLS FIRST' for name in order_by)
+    return f"{f' ORDER BY {sort_keys}' if sort_keys else ''}{'' if limit is None else f' LIMIT {limit}'}"
 
 
 def held_segments(table: Table, end: LogEnd) -> tuple[Segments, int]:
-    """The log's segments with their sizes and times, as `cleaning.segments.read` has them, by its control rows; and how many records it holds.
+    """Return the log's segments, derived from its control rows, and its record count.
 
-    Cost: one look at the control column of every file.
+    Counterpart of `cleaning.segments.read`. Cost: reads the control column of every file.
     """
-    place = ", ".join(f'CASE WHEN "control" IS NOT NULL THEN "{name}" END AS "{name}"' for name in ("offset", "epoch"))
+    control_columns = ", ".join(
+        f'CASE WHEN "control" IS NOT NULL THEN "{name}" END AS "{name}"' for name in ("offset", "epoch")
+    )
     rows = table.records(
-        f'SELECT "partition", "segment", "control", {place}, count(*) AS n FROM t WHERE "partition" >= 0'
+        f'SELECT "partition", "segment", "control", {control_columns}, count(*) AS n FROM t WHERE "partition" >= 0'
         f' AND ("segment" >= 0 OR "segment" = {CLEANER_SEGMENT}) GROUP BY 1, 2, 3, 4, 5'
     )
-    said = [row for row in rows if row["control"] is not None for _ in range(row["n"])]
+    control_rows = [row for row in rows if row["control"] is not None for _ in range(row["n"])]
     segments = of_control_rows(
-        ((row["partition"], row["segment"], row["offset"], row["epoch"], row["control"]) for row in said), end
+        ((row["partition"], row["segment"], row["offset"], row["epoch"], row["control"]) for row in control_rows), end
     )
     return segments, sum(row["n"] for row in rows if row["control"] is None and row["segment"] >= 0)
 
 
 def oldest_age(table: Table, start: Mapping[int, int], ends: Mapping[int, int], now: int) -> int | None:
-    """How long the oldest record that is not merged has waited, in milliseconds; None when none waits. Cost: as `within`."""
-    waiting = [("", index, start[index], end) for index, end in sorted(ends.items()) if end > start[index]]
-    _, first = within(table, waiting).get("", (0, None))
-    return None if first is None else now - first
+    """Return the age of the oldest unmerged record in milliseconds, or None if everything is merged."""
+    unmerged = [
+        ("", partition, start[partition], end) for partition, end in sorted(ends.items()) if end > start[partition]
+    ]
+    _, oldest_ms = within(table, unmerged).get("", (0, None))
+    return None if oldest_ms is None else now - oldest_ms
 
 
 def within(table: Table, spans: Sequence[tuple[str, int, int, int]]) -> dict[str, tuple[int, int | None]]:
-    """Name to how many records lie within its spans, and when the first of them was appended (milliseconds); names without any are left out.
+    """Count the records in named offset ranges.
 
     Args:
-        table: bronze.
-        spans: (name, partition, first offset, end) each, of one name several.
+        table: The log.
+        spans: (name, partition, start offset, exclusive end offset) tuples. A name may have several ranges.
 
-    Cost: one query, of the offsets and append times from the first offsets on: files before them are skipped by their statistics.
+    Returns:
+        For each name that has records: their count and earliest append time in milliseconds.
+
+    Cost: one query on offsets and append times. Data skipping excludes files below the start offsets.
     """
     if not spans:
         return {}
     names = sorted({name for name, *_ in spans})
-    lows: dict[int, int] = {}
-    for _, index, low, _ in spans:
-        lows[index] = min(low, lows.get(index, low))
-    # What skips files, a few conditions: of one for each of thousands of partitions delta-rs makes no plan.
-    near = " OR ".join(f'("partition" IN ({listed(group)}) AND "offset" >= {least})' for least, group in clusters(lows))
-    exact = ", ".join(f"({names.index(name)}, {index}, {low}, {high})" for name, index, low, high in spans)
+    start_offsets: dict[int, int] = {}
+    for _, partition, low, _ in spans:
+        start_offsets[partition] = min(low, start_offsets.get(partition, low))
+    # Use a few coarse filters for data skipping. delta-rs cannot plan one filter each for thousands of partitions.
+    skipping_filter = " OR ".join(
+        f'("partition" IN ({listed(group)}) AND "offset" >= {min_offset})'
+        for min_offset, group in clusters(start_offsets)
+    )
+    range_values = ", ".join(
+        f"({names.index(name)}, {partition}, {low}, {high})" for name, partition, low, high in spans
+    )
     rows = table.records(
         f"SELECT s.column1 AS name, count(*) AS records, arrow_cast(min(t.appended_at), 'Int64') AS us FROM t"
-        f' JOIN (VALUES {exact}) AS s ON t."partition" = s.column2 AND t."offset" >= s.column3 AND t."offset" < s.column4'
-        f" WHERE {IS_RECORD} AND ({near}) GROUP BY 1"
+        f' JOIN (VALUES {range_values}) AS s ON t."partition" = s.column2'
+        ' AND t."offset" >= s.column3 AND t."offset" < s.column4'
+        f" WHERE {IS_RECORD} AND ({skipping_filter}) GROUP BY 1"
     )
     return {names[row["name"]]: (row["records"], None if row["us"] is None else int(row["us"]) // 1000) for row in rows}

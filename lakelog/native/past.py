@@ -1,4 +1,4 @@
-"""A table as it was, while the files of that version are kept."""
+"""Time travel with delta-rs, limited to the table's file retention as in Spark."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from lakelog.errors import Damaged, NotFound
 from lakelog.model.names import TableRef
 from lakelog.native.table import Table
 
-# For how long a table keeps the files that were removed from it, and what Delta takes where it does not say.
+# The table property for the retention of removed files, and Delta's default.
 RETENTION, DEFAULT = "delta.deletedFileRetentionDuration", "interval 1 week"
 SECONDS = {
     "week": 604_800.0,
@@ -24,36 +24,41 @@ STEP = re.compile(rf"(\d+)\s+({'|'.join(SECONDS)})s?\s*")
 
 
 def table_at(ref: TableRef, point: int | datetime.datetime, *, now: int) -> Table:
-    """A table at a version or a time that no snapshot was registered for.
+    """Open a table at a version or timestamp that is not protected by a snapshot.
 
     Args:
-        ref: the table.
-        point: when.
-        now: the clock in milliseconds.
+        ref: The table.
+        point: The version or timestamp.
+        now: The current time in milliseconds.
 
     Raises:
-        NotFound: there is no such version, or it is older than removed files are kept, and not the newest one (SNAPSHOT_NOT_FOUND).
+        NotFound: The version does not exist, or is a past version older than the retention (SNAPSHOT_NOT_FOUND).
 
-    Cost: the newest version is opened too, and the commit file of the version that is asked for.
+    Cost: also opens the current version, and the commit file of the requested one.
     """
-    found = Table(ref, Table(ref).version_at(point) if isinstance(point, datetime.datetime) else point)
+    table = Table(ref, Table(ref).version_at(point) if isinstance(point, datetime.datetime) else point)
     try:
-        newest = Table(ref)
+        current = Table(ref)
     except Damaged:
-        return found
-    said = newest.properties.get(RETENTION, DEFAULT)
-    kept, committed = seconds(said), found.committed()
-    if found.version >= newest.version or kept is None or committed is None or committed >= now / 1000 - kept:
-        return found
+        return table
+    retention = current.properties.get(RETENTION, DEFAULT)
+    retention_seconds, committed = seconds(retention), table.committed()
+    if (
+        table.version >= current.version
+        or retention_seconds is None
+        or committed is None
+        or committed >= now / 1000 - retention_seconds
+    ):
+        return table
     raise NotFound(
-        f"{ref}: that version cannot be read any more or does not exist: version {found.version} is older than {RETENTION} ({said}), and not the"
-        " newest one. Name a snapshot, or a later version or time.",
+        f"{ref}: version {table.version} is older than {RETENTION} ({retention}) and is no longer readable."
+        " Use a snapshot, or a later version or timestamp.",
         name="SNAPSHOT_NOT_FOUND",
     )
 
 
 def seconds(interval: str) -> float | None:
-    """The length of an interval as Delta's properties have it; None where it is written in another way."""
+    """Convert a Delta interval such as ``interval 1 week`` to seconds. Return None if it cannot be parsed."""
     text = re.sub(r"^\s*interval\s+", "", interval.lower())
     if not re.fullmatch(rf"(?:{STEP.pattern})+", text):
         return None

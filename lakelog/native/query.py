@@ -1,4 +1,4 @@
-"""SQL without a JVM: the views of topics in DuckDB, over the same versions as through Spark; the dialect is DuckDB's."""
+"""Query topic views with DuckDB. Reads the same table versions as Spark, but uses DuckDB's SQL dialect."""
 
 from __future__ import annotations
 
@@ -20,17 +20,19 @@ if TYPE_CHECKING:
     import duckdb
     import pyarrow
 
-# DuckDB's types of which Arrow or Python has no such values.
+# DuckDB types with no Arrow or Python equivalent. They are returned as strings.
 AS_TEXT = ("INTERVAL", "TIME WITH TIME ZONE", "TIME_NS", "BIT", "BIGNUM", "VARINT", "UHUGEINT")
 NAMES_ONE = re.compile(rf"\b(?:{'|'.join(AS_TEXT)})\b")
 NESTED = ("list", "array", "map", "struct", "tuple", "union")
 OFFSET = re.compile(r"(?i)(?<![\"'\w])offset(?![\"'\w])")
-# How EXPLAIN is to explain, in DuckDB's dialect.
+# The option list of DuckDB's EXPLAIN.
 HOW = re.compile(r"\(\s*(?:ANALYZE|FORMAT)\b[\w\s,]*\)", re.IGNORECASE)
 
 
 def connection() -> duckdb.DuckDBPyConnection:
-    """A DuckDB of this process, in UTC as Spark's sessions are, that takes no variable of Python for a table and fetches no extension.
+    """Open an in-memory DuckDB connection that uses UTC, like lakelog's Spark sessions.
+
+    It does not resolve Python variables as tables or download extensions.
 
     Raises:
         NotReady: DuckDB is not installed.
@@ -38,90 +40,96 @@ def connection() -> duckdb.DuckDBPyConnection:
     try:
         import duckdb
     except ImportError as error:
-        raise NotReady("duckdb is not installed: pip install 'lakelog[native]'.") from error
-    made = duckdb.connect(":memory:")
-    made.execute("SET TimeZone = 'UTC'")
-    made.execute("SET python_enable_replacements = false")
-    made.execute("SET autoinstall_known_extensions = false")
-    return made
+        raise NotReady("duckdb is not installed. Run `pip install '.[native]'` in a lakelog checkout.") from error
+    db = duckdb.connect(":memory:")
+    db.execute("SET TimeZone = 'UTC'")
+    db.execute("SET python_enable_replacements = false")
+    db.execute("SET autoinstall_known_extensions = false")
+    return db
 
 
 def ask(topics: Sequence[str], opened: Callable[[str], NativeTopic], query: str, at: At) -> Rows:
-    """The rows of one query that knows the views of topics.
+    """Run a read-only query against the topics' views.
 
-    SHOW and DESCRIBE know the views of every topic without a row of them, but those that they do not name and that cannot be read.
+    SHOW and DESCRIBE see the views of all topics and read no rows. They skip unreadable views they do not name.
 
     Args:
-        topics: all there are.
-        opened: opens one.
-        query: what DuckDB can answer; the views that it names are read.
-        at: a version of silver or a time, for the views of the latest tables; topics that have no such version are left out.
+        topics: The names of all topics in the lake.
+        opened: Opens a topic by name.
+        query: DuckDB SQL. Only the views it references are read.
+        at: The snapshot, version or timestamp at which to read latest tables. Topics without it are skipped.
 
     Raises:
-        InvalidRequest: the query is wrong, or is another statement; nothing was run.
-        NotFound: it names a table or view that is not there; the views are listed. Or none of the topics that it names has such a version
-            (SNAPSHOT_NOT_FOUND).
-        Damaged: it names a topic whose latest table is not as lakelog left it.
+        InvalidRequest: The statement is invalid or is not a query. Nothing was run.
+        NotFound: A referenced view does not exist, or no referenced topic has that version (SNAPSHOT_NOT_FOUND).
+        Damaged: A referenced latest table is damaged.
     """
-    return views.with_computed(lambda also: _ask(topics, opened, query, at, also))
+    return views.with_computed(lambda computed_views: _ask(topics, opened, query, at, computed_views))
 
 
-def _ask(topics: Sequence[str], opened: Callable[[str], NativeTopic], query: str, at: At, also: Set[str]) -> Rows:
-    """As `ask`; ``also``: views whose names the query computes."""
-    known = connection()
-    _, word = begun(query)
-    own = _of_duckdb(known) if word in TELLING else frozenset()
+def _ask(
+    topics: Sequence[str], open_topic: Callable[[str], NativeTopic], query: str, at: At, computed_views: Set[str]
+) -> Rows:
+    """Register the referenced views and run the query. ``computed_views`` are referenced by computed names."""
+    db = connection()
+    _, keyword = begun(query)
+    internal_views = _of_duckdb(db) if keyword in TELLING else frozenset()
     existing: list[str] = []
-    found = False
-    # By view: why it is not there. What has no such version is left out.
-    absent: dict[str, NotFound] = {}
+    any_registered = False
+    # The error to raise for each unavailable view, if the query turns out to need it.
+    view_errors: dict[str, NotFound] = {}
     for name in topics:
-        said = views.named(name, query, also)
+        referenced = views.named(name, query, computed_views)
         try:
-            if said or word in TELLING:
-                topic = opened(name)
-                if said:
-                    register(known, topic, at, said, empty=word in TELLING, behind=own.difference(said))
-                    found = True
-                if word in TELLING:
-                    rest = [view for view in views.names(name) if view not in said]
-                    # What the query does not name stops nothing.
+            if referenced or keyword in TELLING:
+                topic = open_topic(name)
+                if referenced:
+                    register(
+                        db,
+                        topic,
+                        at,
+                        referenced,
+                        empty=keyword in TELLING,
+                        behind=internal_views.difference(referenced),
+                    )
+                    any_registered = True
+                if keyword in TELLING:
+                    unreferenced = [view for view in views.names(name) if view not in referenced]
+                    # A view that the query does not reference must not make it fail.
                     with contextlib.suppress(NotFound, Damaged, InvalidConfig, NotReady):
-                        register(known, topic, at, rest, empty=True, behind=own)
+                        register(db, topic, at, unreferenced, empty=True, behind=internal_views)
         except TopicNotFound as error:
-            # A topic whose deletion was cut off is still listed.
-            absent |= dict.fromkeys(said, error)
+            # A topic whose deletion was interrupted is still listed.
+            view_errors |= dict.fromkeys(referenced, error)
             continue
         except NotFound as error:
-            if at is None and said:
+            if at is None and referenced:
                 raise
-            absent |= dict.fromkeys(said, error)
+            view_errors |= dict.fromkeys(referenced, error)
             continue
         except (Damaged, InvalidConfig, NotReady):
-            if said:
+            if referenced:
                 raise
             continue
         existing += views.names(name)
-    lacking = next((error for error in absent.values() if not isinstance(error, TopicNotFound)), None)
-    if lacking is not None and not found:
-        raise lacking
-    if own:
-        known.execute("SET search_path = 'system.main,memory.main'")
+    version_error = next((error for error in view_errors.values() if not isinstance(error, TopicNotFound)), None)
+    if version_error is not None and not any_registered:
+        raise version_error
+    if internal_views:
+        db.execute("SET search_path = 'system.main,memory.main'")
     try:
-        return asked(known, query, existing)
+        return asked(db, query, existing)
     except NotFound as error:
-        raise absent.get(error.details.get("table", "").lower(), error) from error
+        raise view_errors.get(error.details.get("table", "").lower(), error) from error
 
 
-def _of_duckdb(known: duckdb.DuckDBPyConnection) -> frozenset[str]:
-    """The names of DuckDB's own views, with which it answers SHOW and DESCRIBE."""
-    return frozenset(
-        name for (name,) in known.execute("SELECT view_name FROM duckdb_views() WHERE internal").fetchall()
-    )
+def _of_duckdb(db: duckdb.DuckDBPyConnection) -> frozenset[str]:
+    """List DuckDB's internal views, which it uses for SHOW and DESCRIBE."""
+    return frozenset(name for (name,) in db.execute("SELECT view_name FROM duckdb_views() WHERE internal").fetchall())
 
 
 def register(
-    known: duckdb.DuckDBPyConnection,
+    db: duckdb.DuckDBPyConnection,
     topic: NativeTopic,
     at: At,
     names: Sequence[str],
@@ -129,116 +137,123 @@ def register(
     empty: bool = False,
     behind: Set[str] = frozenset(),
 ) -> None:
-    """Make those of a topic's views known that are named; their rows are read now, and kept in this process' memory.
+    """Load views of a topic into memory and register them with DuckDB.
 
     Args:
-        known: where.
-        topic: the topic, opened just now.
-        at: a version of silver or a time, for the views of the latest table.
-        names: of views.
-        empty: with their columns alone; no rows are read.
-        behind: names of DuckDB's own views, which are to go before a topic's.
+        db: The connection.
+        topic: A freshly opened topic.
+        at: The snapshot, version or timestamp at which to read the latest table.
+        names: The views to register.
+        empty: Register only the schemas and read no rows.
+        behind: Names of DuckDB's internal views that a topic's view must not shadow.
 
     Raises:
-        Damaged: the latest table is not as lakelog left it.
-        NotFound: it has no such version; none of the views is known then.
+        Damaged: The latest table is damaged.
+        NotFound: The version does not exist. No view is registered.
     """
-    found = topic.views_of(names, at)
-    for name, rows in [(name, (rows.limit(0) if empty else rows).toArrow()) for name, rows in found.items()]:
+    topic_views = topic.views_of(names, at)
+    for name, rows in [(name, (rows.limit(0) if empty else rows).toArrow()) for name, rows in topic_views.items()]:
         if name in behind:
-            known.from_arrow(rows).create(f"memory.main.{_quoted(name)}")
+            db.from_arrow(rows).create(f"memory.main.{_quoted(name)}")
         else:
-            # As a temporary view, which goes before all others.
-            known.register(name, rows)
+            # A temporary view takes precedence over all others.
+            db.register(name, rows)
 
 
-def asked(known: duckdb.DuckDBPyConnection, query: str, existing: Sequence[str]) -> Rows:
-    """The rows of one query.
+def asked(db: duckdb.DuckDBPyConnection, query: str, existing: Sequence[str]) -> Rows:
+    """Validate and execute a query on a connection whose views are already registered.
 
     Raises:
-        InvalidRequest: it is wrong, or more than a query; nothing was run.
-        NotFound: it names a table or view that is not there; the views are listed.
+        InvalidRequest: The statement is invalid or is not a query. Nothing was run.
+        NotFound: A referenced view does not exist. The message lists the ``existing`` views.
     """
     with door(existing, query):
-        found = _answered(known, _only_asking(known, query))
+        result = _answered(db, _only_asking(db, query))
 
-    def read(ordered: Sequence[str], most: int | None) -> Iterator[pyarrow.RecordBatch]:
-        rows = in_order(found, ordered)
-        yield from (rows if most is None else rows.slice(0, most)).to_batches(max_chunksize=10_000)
+    def read(order_by: Sequence[str], limit: int | None) -> Iterator[pyarrow.RecordBatch]:
+        rows = in_order(result, order_by)
+        yield from (rows if limit is None else rows.slice(0, limit)).to_batches(max_chunksize=10_000)
 
-    return Rows(struct([(field.name, kind_of(field.type)) for field in found.schema]), read)
+    return Rows(struct([(field.name, kind_of(field.type)) for field in result.schema]), read)
 
 
-def _only_asking(known: duckdb.DuckDBPyConnection, query: str) -> str:
-    """A query as it may be run: DuckDB itself takes it, or what it explains (EXPLAIN (ANALYZE) runs that), for one that only reads.
+def _only_asking(db: duckdb.DuckDBPyConnection, query: str) -> str:
+    """Check with DuckDB's parser that a statement is read-only, and return the text to execute.
 
-    DuckDB allows a statement that writes as a common table expression, but at the top level alone: so the query is planned within another.
+    The statement inside an EXPLAIN is checked too, because EXPLAIN (ANALYZE) runs it. DuckDB allows a writing
+    common table expression only at the top level, so planning the query as a subquery detects one.
 
     Raises:
-        InvalidRequest: it is another statement, or more than one.
+        InvalidRequest: The text is not exactly one read-only query.
     """
     import duckdb
 
-    text, word = begun(query)
-    how = ""
-    if word == "EXPLAIN":
-        text = without_comments_before(text[len(word) :])
-        if found := HOW.match(text):
-            how, text = found[0], text[found.end() :]
+    text, keyword = begun(query)
+    explain_options = ""
+    if keyword == "EXPLAIN":
+        text = without_comments_before(text[len(keyword) :])
+        if match := HOW.match(text):
+            explain_options, text = match[0], text[match.end() :]
     statements = duckdb.extract_statements(text)
     if len(statements) != 1:
-        raise refusal(f"{'No' if not statements else 'More than one'} statement is")
+        raise refusal("The SQL text is empty" if not statements else "The SQL text contains more than one statement")
     if statements[0].type != duckdb.StatementType.SELECT:
-        raise refusal("The statement is")
+        raise refusal("The statement is not a query")
     try:
-        known.execute("EXPLAIN SELECT 1 FROM query(?)", [text])
+        db.execute("EXPLAIN SELECT 1 FROM query(?)", [text])
     except duckdb.BinderException as error:
         if "must be at the top level" in str(error):
-            raise refusal("A WITH that writes is") from error
+            raise refusal("The WITH clause modifies data") from error
         raise
-    # What is run begins with what was looked at: whatever DuckDB takes for a comment, a statement behind it is not run in its place.
-    return f"EXPLAIN {how} {text}" if word == "EXPLAIN" else text
+    # Return exactly the validated text, so that a statement cannot hide in a comment that DuckDB parses differently.
+    return f"EXPLAIN {explain_options} {text}" if keyword == "EXPLAIN" else text
 
 
-def _answered(known: duckdb.DuckDBPyConnection, query: str) -> pyarrow.Table:
-    """A query's rows. DuckDB works in another thread, so that a signal finds this one; then what it does is ended."""
+def _answered(db: duckdb.DuckDBPyConnection, query: str) -> pyarrow.Table:
+    """Run a query in a worker thread, so that this thread can receive a signal and interrupt it."""
     with ThreadPoolExecutor(1) as pool:
-        waiting = pool.submit(lambda: _told(known.sql(query)).to_arrow_table())
+        future = pool.submit(lambda: _told(db.sql(query)).to_arrow_table())
         try:
-            return waiting.result()
+            return future.result()
         except BaseException:
-            known.interrupt()
+            db.interrupt()
             raise
 
 
 def _told(rows: duckdb.DuckDBPyRelation) -> duckdb.DuckDBPyRelation:
-    """Rows with the values of types in `AS_TEXT` as DuckDB writes them, also within other values."""
-    kinds = [_with_texts(kind) if NAMES_ONE.search(str(kind)) else "" for kind in rows.types]
-    if not any(kinds):
+    """Cast values of the `AS_TEXT` types to strings, including nested values."""
+    cast_types = [_with_texts(data_type) if NAMES_ONE.search(str(data_type)) else "" for data_type in rows.types]
+    if not any(cast_types):
         return rows
-    shown = [f"#{place}{f'::{kind}' if kind else ''}" for place, kind in enumerate(kinds, start=1)]
-    return rows.project(", ".join(f"{one} AS {_quoted(name)}" for one, name in zip(shown, rows.columns, strict=True)))
-
-
-def _with_texts(kind: Any) -> str:
-    """A type of DuckDB's as SQL writes it, with VARCHAR for each of `AS_TEXT` within it."""
-    if kind.id not in NESTED:
-        return "VARCHAR" if str(kind) in AS_TEXT else str(kind)
-    inner = dict(kind.children)
-    if kind.id == "struct" and "" in inner:
-        # What row(…) made before DuckDB 2; SQL cannot write its type.
-        return "VARCHAR"
-    if kind.id in ("list", "array"):
-        return f"{_with_texts(inner['child'])}[{inner.get('size', '')}]"
-    if kind.id == "map":
-        return f"MAP({_with_texts(inner['key'])}, {_with_texts(inner['value'])})"
-    # A UNION has its tag among them, without a name; a TUPLE's have none.
-    fields = [
-        (f"{_quoted(name)} " if name else "") + _with_texts(one)
-        for name, one in kind.children
-        if name or kind.id != "union"
+    expressions = [
+        f"#{position}{f'::{data_type}' if data_type else ''}" for position, data_type in enumerate(cast_types, start=1)
     ]
-    return f"{kind.id}({', '.join(fields)})"
+    return rows.project(
+        ", ".join(
+            f"{expression} AS {_quoted(name)}" for expression, name in zip(expressions, rows.columns, strict=True)
+        )
+    )
+
+
+def _with_texts(data_type: Any) -> str:
+    """Format a DuckDB type as SQL, replacing every `AS_TEXT` type in it with VARCHAR."""
+    if data_type.id not in NESTED:
+        return "VARCHAR" if str(data_type) in AS_TEXT else str(data_type)
+    children = dict(data_type.children)
+    if data_type.id == "struct" and "" in children:
+        # Before DuckDB 2, row(...) returns a struct with unnamed fields, a type that SQL cannot express.
+        return "VARCHAR"
+    if data_type.id in ("list", "array"):
+        return f"{_with_texts(children['child'])}[{children.get('size', '')}]"
+    if data_type.id == "map":
+        return f"MAP({_with_texts(children['key'])}, {_with_texts(children['value'])})"
+    # Skip a UNION's unnamed tag. Keep a TUPLE's fields, which are all unnamed.
+    fields = [
+        (f"{_quoted(name)} " if name else "") + _with_texts(child)
+        for name, child in data_type.children
+        if name or data_type.id != "union"
+    ]
+    return f"{data_type.id}({', '.join(fields)})"
 
 
 def _quoted(name: str) -> str:
@@ -247,7 +262,7 @@ def _quoted(name: str) -> str:
 
 
 def _is_about_offset(query: str) -> bool:
-    """Whether a query that cannot be parsed can, once the word offset in it is quoted."""
+    """Return whether quoting the reserved word ``offset`` fixes a syntax error."""
     import duckdb
 
     try:
@@ -258,7 +273,7 @@ def _is_about_offset(query: str) -> bool:
 
 @contextlib.contextmanager
 def door(existing: Sequence[str], query: str = "") -> Iterator[None]:
-    """Turn what DuckDB says of a user's query into lakelog's errors."""
+    """Translate DuckDB errors from a user's query into lakelog errors."""
     import duckdb
 
     try:
@@ -268,14 +283,14 @@ def door(existing: Sequence[str], query: str = "") -> Iterator[None]:
     except duckdb.InterruptException:
         raise KeyboardInterrupt from None
     except duckdb.CatalogException as error:
-        first = str(error).strip().splitlines()[0]
-        if re.match(r"Catalog Error: Table with name", first):
-            # DuckDB proposes tables of its own.
-            raise views.unknown(re.split(r"[!.]* ?Did you mean", first)[0].rstrip("!.") + ".", existing) from error
-        raise InvalidRequest(f"The query is wrong: {first}", name="INVALID_QUERY") from error
+        first_line = str(error).strip().splitlines()[0]
+        if re.match(r"Catalog Error: Table with name", first_line):
+            # Drop DuckDB's suggestion, which may be one of its internal tables.
+            raise views.unknown(re.split(r"[!.]* ?Did you mean", first_line)[0].rstrip("!.") + ".", existing) from error
+        raise InvalidRequest(f"Invalid query: {first_line}", name="INVALID_QUERY") from error
     except duckdb.Error as error:
         lines = str(error).strip().splitlines() or [type(error).__name__]
-        near = next((f" {line.strip()}." for line in lines[1:] if line.startswith("Candidate bindings")), "")
+        hint = next((f" {line.strip()}." for line in lines[1:] if line.startswith("Candidate bindings")), "")
         if isinstance(error, duckdb.ParserException) and _is_about_offset(query):
-            near = '. A column called offset needs quotes in DuckDB: "offset".'
-        raise InvalidRequest(f"The query is wrong: {lines[0]}{near}", name="INVALID_QUERY") from error
+            hint = '. A column called offset needs quotes in DuckDB: "offset".'
+        raise InvalidRequest(f"Invalid query: {lines[0]}{hint}", name="INVALID_QUERY") from error

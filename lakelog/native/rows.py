@@ -1,4 +1,4 @@
-"""Rows of this process with the names that lakelog uses of a Spark DataFrame, over an Arrow table: what the reading verbs answer without Spark."""
+"""The result of a read without Spark: Arrow-backed rows with a small subset of the DataFrame API."""
 
 from __future__ import annotations
 
@@ -37,9 +37,9 @@ ATOMIC = {
 }
 
 
-# No answer has more rows; larger numbers Arrow and DataFusion do not take.
+# Upper bound for limits. Arrow and DataFusion reject much larger numbers.
 MOST = 2**62
-# What whoever knows Spark looks for.
+# Unsupported DataFrame attributes that get an explanatory error.
 OF_FRAMES = (
     "select",
     "filter",
@@ -63,13 +63,13 @@ OF_FRAMES = (
     "alias",
     "dropDuplicates",
 )
-# Gives the rows: in the order of these columns, or in none; at most so many.
+# Yields record batches, given the sort columns (possibly none) and an optional limit.
 Reader = Callable[[Sequence[str], int | None], "Iterator[pyarrow.RecordBatch]"]
 
 
 @dataclass(frozen=True)
 class Rows:
-    """Rows that are read when they are asked for, each time anew: the types of their columns, and what reads them."""
+    """Lazily evaluated rows. As with a DataFrame, every action reads them again."""
 
     schema: Kind
     read: Reader
@@ -87,47 +87,47 @@ class Rows:
     def __getattr__(self, name: str) -> Any:
         if name in OF_FRAMES:
             raise AttributeError(
-                f"These rows are not a DataFrame of Spark's and have no {name}: ask in SQL, lake.sql(…, engine='duckdb'), or take toArrow(),"
-                " toPandas(), collect(). Lake(session, root) gives DataFrames."
+                f"Rows is not a Spark DataFrame and has no attribute {name!r}. Use lake.sql(..., engine='duckdb'),"
+                " or convert with toArrow(), toPandas() or collect(). For DataFrames, use Lake(spark, root)."
             )
         raise AttributeError(f"'Rows' object has no attribute {name!r}")
 
     def count(self) -> int:
-        """How many rows there are; they are read."""
+        """Read the rows and return their count."""
         return sum(batch.num_rows for batch in self._batches())
 
     def limit(self, number: int) -> Rows:
-        """At most so many rows.
+        """Return at most ``number`` rows.
 
         Raises:
-            InvalidRequest: it is no number, or below 0.
+            InvalidRequest: ``number`` is not a non-negative integer.
         """
         check_whole("limit", number, least=0, needed=True)
         return replace(self, most=min(number, MOST if self.most is None else self.most))
 
     def orderBy(self, *columns: str) -> Rows:
-        """The rows in the order of columns, NULL first; where there is a `limit` already, the rows that it leaves.
+        """Sort in ascending order, NULLs first. An earlier `limit` is applied before the sort.
 
         Raises:
-            InvalidRequest: there is no such column, or its values have no order (STRUCT, MAP, ARRAY).
+            InvalidRequest: A column does not exist or is not sortable (STRUCT, MAP, ARRAY).
         """
-        able = [field.name for field in self.schema.fields if not _is_nested(field.dataType)]
+        sortable = [field.name for field in self.schema.fields if not _is_nested(field.dataType)]
         for name in columns:
-            if able.count(name) != 1:
-                hint = "" if name in self.columns else did_you_mean(name, able)
+            if sortable.count(name) != 1:
+                hint = "" if name in self.columns else did_you_mean(name, sortable)
                 raise InvalidRequest(
-                    f"The rows cannot be ordered by {name}.{hint} Order by one or more of: {', '.join(able)}."
+                    f"The rows cannot be ordered by {name}.{hint} Order by one or more of: {', '.join(sortable)}."
                 )
         if self.most is None:
             return replace(self, ordered=columns)
         return Rows(self.schema, self._sorted, columns)
 
     def collect(self) -> list[Record]:
-        """The rows as tuples whose values have names too; a STRUCT is one, a MAP a dict, an ARRAY that is a key of one a tuple."""
+        """Return all rows. A STRUCT becomes a `Record`, a MAP a dict, and an ARRAY used as a map key a tuple."""
         return list(self)
 
     def toLocalIterator(self) -> Iterator[Record]:
-        """The rows, one after the other."""
+        """Return an iterator over the rows."""
         return iter(self)
 
     def __iter__(self) -> Iterator[Record]:
@@ -138,7 +138,7 @@ class Rows:
                 yield Record(values, names)
 
     def toArrow(self) -> pyarrow.Table:
-        """The rows as an Arrow table, in types that every reader of Arrow knows."""
+        """Return the rows as an Arrow table, without the view types that some Arrow readers do not support."""
         import pyarrow
 
         batches = list(self._batches())
@@ -149,34 +149,34 @@ class Rows:
         return _plain(pyarrow.Table.from_batches(batches))
 
     def toPandas(self) -> pandas.DataFrame:
-        """The rows as a pandas DataFrame, in the types of `Topic.to_pandas`."""
+        """Return the rows as a pandas DataFrame, with the same dtypes as `Topic.to_pandas`."""
         return as_pandas(self.toArrow())
 
     def _batches(self) -> Iterator[pyarrow.RecordBatch]:
         return (batch for batch in self.read(self.ordered, self.most) if batch.num_rows)
 
-    def _sorted(self, ordered: Sequence[str], most: int | None) -> Iterator[pyarrow.RecordBatch]:
-        """A `Reader` of these rows, which are taken as they are first, and then put in order."""
+    def _sorted(self, order_by: Sequence[str], limit: int | None) -> Iterator[pyarrow.RecordBatch]:
+        """Load these rows and sort them in memory. This is the `Reader` for a sort that follows a limit."""
         import pyarrow
 
         batches = list(self._batches())
         if batches:
-            found = in_order(pyarrow.Table.from_batches(batches), ordered)
-            yield from (found if most is None else found.slice(0, most)).to_batches(max_chunksize=10_000)
+            table = in_order(pyarrow.Table.from_batches(batches), order_by)
+            yield from (table if limit is None else table.slice(0, limit)).to_batches(max_chunksize=10_000)
 
 
 class Record(tuple):  # type: ignore[type-arg]
-    """A row: a tuple whose values have names too."""
+    """A tuple whose values are also accessible by name, like a Spark ``Row``."""
 
     names: Sequence[str]
 
     def __new__(cls, values: Sequence[Any], names: Sequence[str]) -> Record:  # noqa: D102
-        made = super().__new__(cls, values)
-        made.names = names
-        return made
+        record = super().__new__(cls, values)
+        record.names = names
+        return record
 
-    def __getitem__(self, place: Any) -> Any:
-        return super().__getitem__(self.names.index(place) if isinstance(place, str) else place)
+    def __getitem__(self, key: Any) -> Any:
+        return super().__getitem__(self.names.index(key) if isinstance(key, str) else key)
 
     def __getattr__(self, name: str) -> Any:
         names = self.__dict__.get("names", ())
@@ -188,32 +188,32 @@ class Record(tuple):  # type: ignore[type-arg]
         return Record, (tuple(self), list(self.names))
 
     def asDict(self) -> dict[str, Any]:
-        """The row's values by name."""
+        """Return the row as a dict."""
         return dict(zip(self.names, self, strict=True))
 
 
-def in_order(rows: pyarrow.Table, ordered: Sequence[str]) -> pyarrow.Table:
-    """Rows in the order of columns as Spark has it: NULL first, NaN after every other number."""
+def in_order(rows: pyarrow.Table, order_by: Sequence[str]) -> pyarrow.Table:
+    """Sort an Arrow table as Spark does: NULL first, NaN after all other numbers."""
     import pyarrow
     from pyarrow import compute
 
-    if not ordered:
+    if not order_by:
         return rows
     rows, keys = _plain(rows), []
-    for column in (rows.column(name) for name in ordered):
+    for column in (rows.column(name) for name in order_by):
         if not pyarrow.types.is_null(column.type):
-            # Arrow puts NULL and NaN at the same end; a column of its own says which rows are NULL.
+            # Arrow sorts NULL and NaN to the same end, so sort by validity first.
             keys += [compute.is_valid(column), column]
     if not keys:
         return rows
-    names = [str(place) for place in range(len(keys))]
+    names = [str(index) for index in range(len(keys))]
     return rows.take(
         compute.sort_indices(pyarrow.table(keys, names), sort_keys=[(name, "ascending") for name in names])
     )
 
 
 def kind_of(arrow: pyarrow.DataType) -> Kind:
-    """A type of Arrow in Spark's words."""
+    """Convert an Arrow type to a Delta type."""
     from pyarrow import types
 
     if types.is_struct(arrow):
@@ -243,7 +243,7 @@ def _plain(rows: pyarrow.Table) -> pyarrow.Table:
 
 
 def plain_type(arrow: pyarrow.DataType) -> pyarrow.DataType:
-    """A type without views, which not every reader of Arrow knows."""
+    """Replace Arrow view types and list variants with the basic types that all readers support."""
     import pyarrow
     from pyarrow import types
 
@@ -261,28 +261,28 @@ def plain_type(arrow: pyarrow.DataType) -> pyarrow.DataType:
 EPOCH = datetime.datetime(1970, 1, 1)  # noqa: DTZ001
 
 
-def _values(column: pyarrow.Array, kind: Kind) -> list[Any]:
-    """A column's values as Spark's Python has them, but for a TIMESTAMP, which names its zone, UTC: Spark's is in this process' one, unnamed.
+def _values(column: pyarrow.Array, data_type: Kind) -> list[Any]:
+    """Convert a column to Python values as PySpark does, except that a TIMESTAMP is in UTC, not naive local time.
 
-    Times are taken as numbers: Arrow's own way to Python's times imports pandas, which takes longer than all else; its casts import all that it
-    computes, a twentieth of a second.
+    Timestamps are read as integers, because Arrow's own conversion imports pandas, which would dominate the run
+    time. Casts are avoided where possible, because importing ``pyarrow.compute`` takes about 50 ms.
     """
     import pyarrow
 
     if pyarrow.types.is_timestamp(column.type) and column.type.unit == "us":
         column = column.view(pyarrow.int64())
-    elif "timestamp" in kind.simpleString():
+    elif "timestamp" in data_type.simpleString():
         from pyarrow.compute import CastOptions
 
         micros = CastOptions(_with_times(column.type, pyarrow.timestamp("us")), allow_time_truncate=True)
         column = column.cast(options=micros).cast(_with_times(column.type, pyarrow.int64()))
-    elif not _is_nested(kind):
+    elif not _is_nested(data_type):
         return list(column.to_pylist())
-    return [_value(value, kind) for value in column.to_pylist()]
+    return [_value(value, data_type) for value in column.to_pylist()]
 
 
 def _with_times(arrow: pyarrow.DataType, time: pyarrow.DataType) -> pyarrow.DataType:
-    """A type with another one for its times."""
+    """Replace every timestamp type in ``arrow`` with ``time``."""
     import pyarrow
     from pyarrow import types
 
@@ -297,30 +297,30 @@ def _with_times(arrow: pyarrow.DataType, time: pyarrow.DataType) -> pyarrow.Data
     return time if types.is_timestamp(arrow) else plain_type(arrow)
 
 
-def _is_nested(kind: Kind) -> bool:
-    return kind.word in ("struct", "map", "array")
+def _is_nested(data_type: Kind) -> bool:
+    return data_type.word in ("struct", "map", "array")
 
 
-def _value(value: Any, kind: Kind) -> Any:
+def _value(value: Any, data_type: Kind) -> Any:
     if value is None:
         return None
-    if kind.word == "timestamp":
+    if data_type.word == "timestamp":
         return (EPOCH + datetime.timedelta(microseconds=value)).replace(tzinfo=datetime.timezone.utc)
-    if kind.word == "timestamp_ntz":
+    if data_type.word == "timestamp_ntz":
         return EPOCH + datetime.timedelta(microseconds=value)
-    if kind.word == "struct":
-        return Record([_value(value[field.name], field.dataType) for field in kind.fields], kind.names)
-    if kind.elementType is not None:
-        return [_value(one, kind.elementType) for one in value]
-    if kind.keyType is not None and kind.valueType is not None:
-        return {_as_key(_value(key, kind.keyType)): _value(one, kind.valueType) for key, one in value}
+    if data_type.word == "struct":
+        return Record([_value(value[field.name], field.dataType) for field in data_type.fields], data_type.names)
+    if data_type.elementType is not None:
+        return [_value(item, data_type.elementType) for item in value]
+    if data_type.keyType is not None and data_type.valueType is not None:
+        return {_as_key(_value(key, data_type.keyType)): _value(item, data_type.valueType) for key, item in value}
     return value
 
 
 def _as_key(value: Any) -> Any:
-    """A value as the key of a dict: an ARRAY as a tuple, a MAP as one of its entries, also within a STRUCT."""
+    """Make a map key hashable by recursively converting arrays and maps to tuples."""
     if isinstance(value, dict):
-        return tuple((key, _as_key(one)) for key, one in value.items())
+        return tuple((key, _as_key(item)) for key, item in value.items())
     if isinstance(value, Record):
-        return Record([_as_key(one) for one in value], value.names)
-    return tuple(_as_key(one) for one in value) if isinstance(value, list) else value
+        return Record([_as_key(item) for item in value], value.names)
+    return tuple(_as_key(item) for item in value) if isinstance(value, list) else value

@@ -1,4 +1,4 @@
-"""Types of Spark's as Arrow's, and columns of one type as another that a topic was given since."""
+"""Convert Delta types to Arrow types, and cast Arrow columns to an evolved schema."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from lakelog.model.kinds import Kind
 if TYPE_CHECKING:
     import pyarrow
 
-# The types of Arrow by their name in Delta's JSON; times are UTC, with microseconds.
+# Delta type name to pyarrow factory function.
 ARROWS = {
     "boolean": "bool_",
     "byte": "int8",
@@ -25,38 +25,38 @@ ARROWS = {
 }
 
 
-def arrow_of(kind: Kind) -> pyarrow.DataType:
-    """A type of Spark's as Arrow's."""
+def arrow_of(data_type: Kind) -> pyarrow.DataType:
+    """Convert a Delta type to an Arrow type. Timestamps have microsecond precision."""
     import pyarrow
 
-    if kind.word == "struct":
-        return pyarrow.struct([(field.name, arrow_of(field.dataType)) for field in kind.fields])
-    if kind.elementType is not None:
-        return pyarrow.list_(arrow_of(kind.elementType))
-    if kind.keyType is not None and kind.valueType is not None:
-        return pyarrow.map_(arrow_of(kind.keyType), arrow_of(kind.valueType))
-    if kind.word == "decimal":
-        precision, scale = kind.arguments.split(",")
+    if data_type.word == "struct":
+        return pyarrow.struct([(field.name, arrow_of(field.dataType)) for field in data_type.fields])
+    if data_type.elementType is not None:
+        return pyarrow.list_(arrow_of(data_type.elementType))
+    if data_type.keyType is not None and data_type.valueType is not None:
+        return pyarrow.map_(arrow_of(data_type.keyType), arrow_of(data_type.valueType))
+    if data_type.word == "decimal":
+        precision, scale = data_type.arguments.split(",")
         return pyarrow.decimal128(int(precision), int(scale))
-    if kind.word.startswith("timestamp"):
-        return pyarrow.timestamp("us", "UTC" if kind.word == "timestamp" else None)
-    return getattr(pyarrow, ARROWS[kind.word])()
+    if data_type.word.startswith("timestamp"):
+        return pyarrow.timestamp("us", "UTC" if data_type.word == "timestamp" else None)
+    return getattr(pyarrow, ARROWS[data_type.word])()
 
 
-def shaped(column: pyarrow.Array, have: Kind, want: Kind) -> pyarrow.Array:
-    """A column of one type as another that fields were added to or that is wider, as `model.widening.shaped` does in Spark."""
-    if have.simpleString() == want.simpleString():
+def shaped(column: pyarrow.Array, source_type: Kind, target_type: Kind) -> pyarrow.Array:
+    """Cast a column to a type with added fields or widened types, like `model.widening.shaped` in Spark."""
+    if source_type.simpleString() == target_type.simpleString():
         return column
     import pyarrow
     from pyarrow import compute
 
-    if have.word != "struct" or want.word != "struct":
-        return column.cast(arrow_of(want))
-    names = have.names
+    if source_type.word != "struct" or target_type.word != "struct":
+        return column.cast(arrow_of(target_type))
+    names = source_type.names
     fields = [
-        shaped(compute.struct_field(column, names.index(field.name)), have[field.name].dataType, field.dataType)
+        shaped(compute.struct_field(column, names.index(field.name)), source_type[field.name].dataType, field.dataType)
         if field.name in names
         else pyarrow.nulls(len(column), arrow_of(field.dataType))
-        for field in want.fields
+        for field in target_type.fields
     ]
-    return pyarrow.StructArray.from_arrays(fields, names=want.names, mask=column.is_null())
+    return pyarrow.StructArray.from_arrays(fields, names=target_type.names, mask=column.is_null())

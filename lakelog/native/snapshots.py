@@ -1,4 +1,4 @@
-"""Registered snapshots without a JVM: the lake's table of them, and silver as a snapshot has it."""
+"""Read the snapshot registry and open snapshots without Spark."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from lakelog.snapshots.registry import Entry
 
 
 def entries(root: str, uuid: str | None = None) -> list[Entry]:
-    """As `snapshots.registry.entries`."""
+    """Read the snapshots of one topic or of all topics, like `snapshots.registry.entries`."""
     table = registered(registry.table_of(root))
     if table is None:
         return []
@@ -27,10 +27,10 @@ def entries(root: str, uuid: str | None = None) -> list[Entry]:
 
 
 def registered(ref: TableRef) -> Table | None:
-    """A table of the lake's own; None where nothing was registered in it yet.
+    """Open one of the lake's metadata tables. Return None if it has not been created yet.
 
     Raises:
-        InvalidConfig: a newer lakelog wrote it.
+        InvalidConfig: The table was written by a newer version of lakelog.
     """
     try:
         table = Table(ref)
@@ -41,10 +41,10 @@ def registered(ref: TableRef) -> Table | None:
 
 
 def state(topic: str, root: str, silver: TableRef, entry: Entry) -> Table:
-    """Silver as a snapshot has it: a version of it, or the copy.
+    """Open a snapshot's data: a version of the latest table, or the snapshot's separate copy.
 
     Raises:
-        NotFound: it is no more, or the latest table was made anew since (SNAPSHOT_NOT_FOUND).
+        NotFound: The version has expired, or the latest table has been recreated (SNAPSHOT_NOT_FOUND).
     """
     copy = entry.table(root)
     if copy is not None:

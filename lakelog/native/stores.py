@@ -1,4 +1,4 @@
-"""Which stores delta-rs opens by itself, how it calls what lies there, and where it may write."""
+"""The storage locations that delta-rs can read and write, and their URIs and storage options."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from lakelog.delta.object_store import S3_SCHEMES, native_options
 from lakelog.errors import InvalidRequest
 from lakelog.model.names import TableRef, local_path, scheme_of
 
-# Object stores that delta-rs opens by itself, and how it calls those that Hadoop calls otherwise.
+# Supported URI schemes: Hadoop name to delta-rs name.
 SCHEMES = {
     "": "",
     "file": "file",
@@ -22,45 +22,46 @@ SCHEMES = {
     "gs": "gs",
     "az": "az",
 }
-# What delta-rs reads otherwise in the path of a folder, as parts of an address.
+# Characters that delta-rs interprets as URL syntax in a local path.
 UNREADABLE = ("#", "?", "%", "\\")
 PACKAGES = ("deltalake", "pyarrow")
-# What this process was told of S3, as delta-rs names it.
+# Process-wide delta-rs storage options for S3.
 _s3_options: dict[str, str] = {}
-UNKNOWN_WRITER = "which LogStore commits to S3 is not known"
-# Why only Spark may write on S3.
+UNKNOWN_WRITER = "the LogStore used for S3 commits is unknown"
+# The reason why only Spark may write to S3, or "" if delta-rs may write too.
 _s3_writer = [UNKNOWN_WRITER]
 
 
 def why_not(root: str) -> str:
-    """Why a root cannot be read without Spark; empty where it can. Looks at no file but links."""
+    """Return why a root cannot be read without Spark, or "" if it can. Resolves symlinks but reads no files."""
     if "/" not in root:
-        return "a catalog is known to Spark alone"
+        return "catalog tables require Spark"
     if scheme_of(root) not in SCHEMES:
-        return f"delta-rs does not know {scheme_of(root)}://"
+        return f"delta-rs does not support {scheme_of(root)}://"
     path = local_path(root)
-    if path is not None and (wrong := misread(path)):
-        return wrong
+    if path is not None and (problem := misread(path)):
+        return problem
     missing = [name for name in PACKAGES if importlib.util.find_spec(name) is None]
     return (
-        f"{' and '.join(missing)} {'is' if len(missing) == 1 else 'are'} not installed (pip install 'lakelog[native]')"
+        f"{' and '.join(missing)} {'is' if len(missing) == 1 else 'are'} not installed"
+        " (run `pip install '.[native]'` in a lakelog checkout)"
         if missing
         else ""
     )
 
 
 def misread(path: str) -> str:
-    """Why delta-rs would look for a folder of this machine elsewhere; empty where it does not. Looks at no file but links."""
-    # It follows links before it takes a folder for an address.
-    wrong = next((one for one in UNREADABLE if one in f"{path} {os.path.realpath(path)}"), None)
-    return f"delta-rs takes {wrong} in the name of a folder for part of an address" if wrong else ""
+    """Return why delta-rs would misinterpret a local path, or "" if it would not."""
+    # delta-rs resolves symlinks before it parses the path as a URL.
+    special = next((character for character in UNREADABLE if character in f"{path} {os.path.realpath(path)}"), None)
+    return f"delta-rs interprets {special} in a directory name as URL syntax" if special else ""
 
 
 def why_not_written(root: str) -> str:
-    """Why the lake's own bookkeeping cannot be written without Spark; empty where it can. Looks at no file.
+    """Return why the lake's metadata tables cannot be written without Spark, or "" if they can.
 
-    On S3 delta-rs lets the store refuse a commit that is there already. A LogStore that arbitrates by other means (a lock table, a service of
-    Databricks) does not see that, so it writes only where the session is known to have none (`use_settings`).
+    On S3, delta-rs commits with conditional puts. These bypass a LogStore that coordinates commits differently (a
+    lock table, the Databricks commit service), so delta-rs may write only if `use_settings` has ruled that out.
     """
     if reason := why_not(root):
         return reason
@@ -68,14 +69,14 @@ def why_not_written(root: str) -> str:
 
 
 def use_settings(spark: Mapping[str, str], *, s3_writer: str = UNKNOWN_WRITER) -> None:
-    """Open tables on S3 from now on as Spark's settings say (``spark.hadoop.fs.s3a.…``: endpoint, region, keys).
+    """Set this process's S3 endpoint, region and credentials from the ``spark.hadoop.fs.s3a.*`` settings.
 
-    What they do not say is taken from the environment (``AWS_ENDPOINT_URL``, ``AWS_ACCESS_KEY_ID`` and so on); so is all that concerns Azure and
-    Google Cloud Storage.
+    Anything not set comes from the environment (``AWS_ENDPOINT_URL``, ``AWS_ACCESS_KEY_ID`` and so on), as do all
+    options for Azure and Google Cloud Storage.
 
     Args:
-        spark: the settings.
-        s3_writer: why only Spark may write there; empty where delta-rs may too.
+        spark: The Spark settings.
+        s3_writer: The reason why only Spark may write to S3, or "" if delta-rs may write too.
     """
     _s3_options.clear()
     _s3_options.update(native_options(spark))
@@ -83,7 +84,7 @@ def use_settings(spark: Mapping[str, str], *, s3_writer: str = UNKNOWN_WRITER) -
 
 
 def location(ref: TableRef) -> str:
-    """Where a table is, as delta-rs names it."""
+    """Return a table's path or URI in the form that delta-rs expects."""
     path = ref.path or ""
     local = local_path(path)
     if local is not None:
@@ -93,18 +94,15 @@ def location(ref: TableRef) -> str:
 
 
 def options(ref: TableRef) -> dict[str, str]:
-    """What delta-rs is told to open a table."""
+    """Return the delta-rs storage options for a table."""
     return dict(_s3_options) if scheme_of(ref.path or "") in S3_SCHEMES else {}
 
 
 def require_native(root: str) -> None:
-    """Refuse a root that cannot be read without Spark.
-
-    Raises:
-        InvalidRequest: saying why, and what to do.
-    """
+    """Raise `InvalidRequest` if a root cannot be read without Spark."""
     reason = why_not(root)
     if reason:
         raise InvalidRequest(
-            f"{root} cannot be read without Spark: {reason}. Give the Lake a session: Lake(local_session(), {root!r})."
+            f"{root} cannot be read without Spark: {reason}."
+            f" Open the lake with a Spark session: Lake(local_session(), {root!r})."
         )

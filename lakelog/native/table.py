@@ -1,4 +1,4 @@
-"""A Delta table at one version, by delta-rs: its properties, its commits, its files, its rows by SQL."""
+"""One version of a Delta table, read with delta-rs: properties, history, files and SQL queries."""
 
 from __future__ import annotations
 
@@ -25,19 +25,19 @@ from lakelog.native.stores import why_not
 if TYPE_CHECKING:
     import pyarrow
 
-# Whether a table's commits keep their own times, and from which version on, where it is not the first one.
+# Table properties for in-commit timestamps. The second is set only if they were enabled after version 0.
 KEEPS_TIMES, KEPT_FROM = "delta.enableInCommitTimestamps", "delta.inCommitTimestampEnablementVersion"
-# How times of 96 bits are read, which Spark writes by default: an OPTIMIZE by hand, say. As nanoseconds, DataFusion's way, 64 bits overflow in
-# silence before 1677 and after 2262.
+# Spark writes INT96 timestamps by default, for example in a manual OPTIMIZE. DataFusion would read them as
+# nanoseconds, which overflow silently before 1677 and after 2262.
 MICROSECONDS = "SET datafusion.execution.parquet.coerce_int96 = 'us'"
 
 
 class Table:
-    """A Delta table at a version: the newest one, or the one named.
+    """A Delta table pinned to version ``at``, or to the version that was current when it was opened.
 
     Raises:
-        NotFound: there is no table, or (SNAPSHOT_NOT_FOUND) no such version.
-        Damaged: its Delta log cannot be read.
+        NotFound: The table or the version (SNAPSHOT_NOT_FOUND) does not exist.
+        Damaged: The Delta log cannot be read.
     """
 
     def __init__(self, ref: TableRef, at: int | None = None) -> None:
@@ -54,145 +54,147 @@ class Table:
 
     @cached_property
     def schema(self) -> Kind:
-        """The table's columns."""
+        """The table's schema."""
         return kinds.from_json(self._opened.schema().to_json())
 
     def history(self, limit: int) -> list[dict[str, Any]]:
-        """The newest commits up to this version, newest first, with the names and values of Spark's DESCRIBE HISTORY; this version's in any case.
+        """Return this version's commit and those before it, newest first, in the format of DESCRIBE HISTORY.
 
-        Cost: ``limit`` files are opened.
+        Cost: opens up to ``limit`` commit files.
         """
         with door(self.ref, self.at):
-            return [_commit(one) for one in commits.newest(self.ref, self.version, limit)]
+            return [_commit(commit) for commit in commits.newest(self.ref, self.version, limit)]
 
     def committed(self) -> float | None:
-        """When this version was committed, in seconds since 1970; None where its commit file is no more. Cost: that file is opened."""
+        """Read this version's commit time in epoch seconds. Return None if its commit file is missing."""
         with door(self.ref, self.at):
             (newest,) = commits.newest(self.ref, self.version, 1)
         return newest.ms / 1000 if newest.is_there else None
 
     def octets(self) -> int:
-        """Octets of the files that this version consists of. Reads the Delta log alone."""
+        """Return the total size of this version's data files in bytes. Reads only the Delta log."""
         with door(self.ref, self.at):
-            return sum(int(one or 0) for one in self._opened.get_add_actions(flatten=True)["size_bytes"].to_pylist())
+            return sum(int(size or 0) for size in self._opened.get_add_actions(flatten=True)["size_bytes"].to_pylist())
 
     def broken_files(self) -> list[str]:
-        """What is wrong with the files of data that this version consists of, on this machine; of tables elsewhere nothing is known. Looks at each.
+        """Describe each data file that is missing or has the wrong size. Only local tables are checked.
 
         Raises:
-            NotReady: they may not be looked at.
+            NotReady: Access to the files is denied.
         """
         path = local_path(self.ref.path or "")
         if path is None:
             return []
         with door(self.ref, self.at):
-            found = self._opened.get_add_actions(flatten=True)
-            files = zip(*(found[name].to_pylist() for name in ("path", "size_bytes")), strict=True)
-            return [wrong for name, size in files if (wrong := _wrong(path, unquote(name), size))]
+            actions = self._opened.get_add_actions(flatten=True)
+            files = zip(*(actions[name].to_pylist() for name in ("path", "size_bytes")), strict=True)
+            return [problem for name, size in files if (problem := _wrong(path, unquote(name), size))]
 
     def places(self) -> list[tuple[int, int, int, int]]:
-        """(partition, least offset, rows, octets) of each file of records, in that order; one that tells no offset begins at 0.
+        """Return the sorted (partition, minimum offset, rows, bytes) of each file that holds log records.
 
-        Reads the Delta log alone.
+        The minimum offset is 0 for a file without statistics. Reads only the Delta log.
         """
         with door(self.ref, self.at):
-            found = self._opened.get_add_actions(flatten=True)
-            told = dict(zip(found.schema.names, (column.to_pylist() for column in found.columns), strict=True))
-        unknown = [None] * found.num_rows
+            actions = self._opened.get_add_actions(flatten=True)
+            columns = dict(zip(actions.schema.names, (column.to_pylist() for column in actions.columns), strict=True))
+        unknown = [None] * actions.num_rows
         names = ("partition.partition", "partition.segment", "min.offset", "num_records", "size_bytes")
-        files = zip(*(told.get(name, unknown) for name in names), strict=True)
+        files = zip(*(columns.get(name, unknown) for name in names), strict=True)
         return sorted(
-            (int(index), int(least or 0), int(rows or 0), int(size or 0))
-            for index, segment, least, rows, size in files
-            if int(segment or 0) >= 0 and index is not None
+            (int(partition), int(min_offset or 0), int(rows or 0), int(size or 0))
+            for partition, segment, min_offset, rows, size in files
+            if int(segment or 0) >= 0 and partition is not None
         )
 
     def version_at(self, at: datetime.datetime) -> int:
-        """The version that the table had at a time; after the newest commit, that one.
+        """Return the last version committed at or before a timestamp.
 
         Raises:
-            NotFound: the table's history does not go back so far.
+            NotFound: The timestamp is before the earliest available commit.
         """
         ms = (at - EPOCH) // datetime.timedelta(milliseconds=1)
         times = self._commit_times()
-        known = [version for version, when in times if when <= ms]
-        if not known:
+        versions = [version for version, commit_ms in times if commit_ms <= ms]
+        if not versions:
             oldest = datetime.datetime.fromtimestamp(times[0][1] / 1000, tz=datetime.timezone.utc).isoformat()
             raise NotFound(
-                f"{self.ref}: there is nothing to read at {at.isoformat()}: its versions go back to {oldest}.",
+                f"{self.ref}: no version exists at {at.isoformat()}. The earliest available timestamp is {oldest}.",
                 name="SNAPSHOT_NOT_FOUND",
             )
-        return known[-1]
+        return versions[-1]
 
     def batches(self, query: str) -> Iterator[pyarrow.RecordBatch]:
-        """The rows of a query (DataFusion's SQL) in which this table is called ``t``.
+        """Run a DataFusion SQL query, in which this table is named ``t``, and yield the result in batches.
 
         Raises:
-            Damaged: a file is missing or broken.
-            NotFound: a file of an older version, which was named, is missing (SNAPSHOT_NOT_FOUND).
-            NotReady: the table has a feature that delta-rs does not know.
+            Damaged: A file is missing or corrupt.
+            NotFound: A file of the requested past version has been removed (SNAPSHOT_NOT_FOUND).
+            NotReady: The table uses a feature that delta-rs does not support.
         """
         import pyarrow
         from deltalake import QueryBuilder
 
         with door(self.ref, self.at):
-            asked = QueryBuilder()
-            asked.execute(MICROSECONDS)
-            yield from pyarrow.RecordBatchReader.from_stream(asked.register("t", self._opened).execute(query))
+            builder = QueryBuilder()
+            builder.execute(MICROSECONDS)
+            yield from pyarrow.RecordBatchReader.from_stream(builder.register("t", self._opened).execute(query))
 
     def records(self, query: str) -> list[dict[str, Any]]:
-        """The few rows of a query, as `batches` gives them, by column."""
+        """Run a query with a small result and return its rows as dicts. See `batches`."""
         return [row for batch in self.batches(query) for row in batch.to_pylist()]
 
     def _commit_times(self) -> list[tuple[int, int]]:
-        """(version, milliseconds) of every commit there is, oldest first, as Spark has them.
+        """Return (version, milliseconds) for every available commit, oldest first.
 
-        On this machine a commit's time is that of its file, later than the one before, or where the table keeps times in its commits, that one.
+        As in Spark, a local table uses in-commit timestamps where enabled, and otherwise file modification times,
+        adjusted to be strictly increasing.
 
-        Cost: the names of the files; those of commits that keep their time are opened.
+        Cost: lists ``_delta_log`` and opens the commits with in-commit timestamps (all commits in an object store).
         """
         path = local_path(self.ref.path or "")
         if path is None:
             with door(self.ref, self.at):
                 return [
-                    (one.version, one.ms) for one in reversed(commits.newest(self.ref, self.version, self.version + 1))
+                    (commit.version, commit.ms)
+                    for commit in reversed(commits.newest(self.ref, self.version, self.version + 1))
                 ]
         times: list[tuple[int, int]] = []
-        folder, kept = os.path.join(path, "_delta_log"), self._times_kept()
+        folder, enabled_from = os.path.join(path, "_delta_log"), self._times_kept()
         for name in sorted(
-            name for name in os.listdir(folder) if re.fullmatch(r"\d{20}\.json", name) and int(name[:20]) < kept
+            name for name in os.listdir(folder) if re.fullmatch(r"\d{20}\.json", name) and int(name[:20]) < enabled_from
         ):
-            when = os.stat(os.path.join(folder, name)).st_mtime_ns // 1_000_000
-            times.append((int(name[:20]), max(when, times[-1][1] + 1) if times else when))
-        if kept > self.version:
+            modified_ms = os.stat(os.path.join(folder, name)).st_mtime_ns // 1_000_000
+            times.append((int(name[:20]), max(modified_ms, times[-1][1] + 1) if times else modified_ms))
+        if enabled_from > self.version:
             return times
         with door(self.ref, self.at):
-            own = [
-                (one.version, one.ms)
-                for one in commits.newest(self.ref, self.version, self.version + 1 - kept)
-                if one.is_there
+            in_commit_times = [
+                (commit.version, commit.ms)
+                for commit in commits.newest(self.ref, self.version, self.version + 1 - enabled_from)
+                if commit.is_there
             ]
-        return times + own[::-1]
+        return times + in_commit_times[::-1]
 
     def _times_kept(self) -> int:
-        """The version from which on commits keep their own time; beyond every one where they do not."""
-        said = self.properties
-        if said.get(KEEPS_TIMES, "").lower() != "true":
+        """Return the first version with an in-commit timestamp, or ``sys.maxsize`` if they are disabled."""
+        stored = self.properties
+        if stored.get(KEEPS_TIMES, "").lower() != "true":
             return sys.maxsize
-        return int(said.get(KEPT_FROM, 0))
+        return int(stored.get(KEPT_FROM, 0))
 
 
 def _wrong(folder: str, name: str, size: int) -> str:
-    """What is wrong with a data file, as far as its size tells."""
+    """Describe a data file that is missing or has the wrong size. Return "" otherwise."""
     try:
-        have = os.stat(os.path.join(folder, name)).st_size
+        actual_size = os.stat(os.path.join(folder, name)).st_size
     except (FileNotFoundError, NotADirectoryError):
         return f"{name} is missing"
-    return "" if have == size else f"{name} is broken: it has {have} octets of {size}"
+    return "" if actual_size == size else f"{name} is corrupt: expected {size} bytes, found {actual_size}"
 
 
 def properties(ref: TableRef) -> dict[str, str] | None:
-    """The table's properties; None when there is no such Delta table."""
+    """Return a table's properties, or None if the table does not exist."""
     try:
         return Table(ref).properties
     except NotFound:
@@ -200,28 +202,30 @@ def properties(ref: TableRef) -> dict[str, str] | None:
 
 
 def _commit(commit: Commit) -> dict[str, Any]:
-    """A commit as Spark's DESCRIBE HISTORY tells it, as far as lakelog looks at it."""
+    """Convert a commit to a DESCRIBE HISTORY row with the columns that lakelog uses."""
     info = commit.info
-    said = {name: info.get(name) for name in ("userMetadata", "engineInfo", "userName", "userId")}
+    columns = {name: info.get(name) for name in ("userMetadata", "engineInfo", "userName", "userId")}
     metrics = info.get("operationMetrics")
     return {
-        **said,
+        **columns,
         "version": commit.version,
         "operation": info.get("operation") or "",
-        # As Spark's Python gives it: in the time zone of this process, without naming it.
+        # Naive local time, as PySpark returns it.
         "timestamp": datetime.datetime.fromtimestamp(commit.ms / 1000),  # noqa: DTZ006
         "operationParameters": parameters_of(info),
-        "operationMetrics": {name: str(one) for name, one in (metrics if isinstance(metrics, dict) else {}).items()},
+        "operationMetrics": {
+            name: str(value) for name, value in (metrics if isinstance(metrics, dict) else {}).items()
+        },
     }
 
 
 def append(ref: TableRef, rows: pyarrow.Table) -> None:
-    """Add rows to a table of lakelog's own bookkeeping in one commit; topics are written by Spark.
+    """Append rows to a lakelog metadata table in one commit. Topics are always written by Spark.
 
     Raises:
-        NotReady: delta-rs cannot reach it, or is not installed.
+        NotReady: delta-rs is not installed or cannot access the table.
     """
-    reason = "a catalog is known to Spark alone" if ref.path is None else why_not(ref.path)
+    reason = "catalog tables require Spark" if ref.path is None else why_not(ref.path)
     if reason:
         raise NotReady(f"{ref} cannot be written without Spark: {reason}.")
     from deltalake import write_deltalake

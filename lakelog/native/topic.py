@@ -1,4 +1,4 @@
-"""A topic with the reading verbs, without a JVM: what `lakelog.topic.Topic` answers, from the same tables."""
+"""The read-only methods of `Topic`, implemented without Spark."""
 
 from __future__ import annotations
 
@@ -43,30 +43,30 @@ if TYPE_CHECKING:
     import pyarrow
 
 
-def needs_spark(verb: str, root: str) -> NotReady:
-    """The refusal of a verb that Spark carries out, by a Lake without a session."""
+def needs_spark(operation: str, root: str) -> NotReady:
+    """Build the error for an operation that needs Spark, called on a `Lake` without a session."""
     return NotReady(
-        f"{verb} needs Spark, and this Lake was opened without a session. Give it one: Lake(local_session(), {root!r}), or on a cluster its own"
-        " session.",
+        f"{operation} needs Spark, and this Lake was opened without a session."
+        f" Use Lake(local_session(), {root!r}), or pass your cluster's session.",
         name="NEEDS_SPARK",
     )
 
 
 def _sides(text: str) -> tuple[Kind, Kind]:
-    """The types of key and value."""
-    sides = kinds.from_json(text)
-    return sides["key"].dataType, sides["value"].dataType
+    """Parse the stored schema into the key type and the value type."""
+    schema = kinds.from_json(text)
+    return schema["key"].dataType, schema["value"].dataType
 
 
 @dataclass(repr=False)
 class NativeTopic:
-    """A topic of a `Lake` without a session: the verbs that only read. Every verb reads the configuration anew."""
+    """A read-only topic of a `Lake` without a Spark session. Methods reload the configuration they depend on."""
 
     root: str
     name: str
     clock: Callable[[], int]
     lake_defaults: Callable[[], Mapping[str, str]]
-    # What a topic with a session answers.
+    # Returns the public attributes of `Topic`. Those not implemented here raise NEEDS_SPARK.
     verbs: Callable[[], frozenset[str]] = frozenset
 
     def __post_init__(self) -> None:
@@ -74,22 +74,22 @@ class NativeTopic:
         self.silver = TableRef.of(self.root, self.name, "silver")
         self.refresh()
 
-    def __getattr__(self, verb: str) -> Any:
-        if verb.startswith("_") or "verbs" not in self.__dict__ or verb not in self.verbs():
-            raise AttributeError(f"'Topic' object has no attribute {verb!r}")
-        raise needs_spark(f"topic.{verb}", self.root)
+    def __getattr__(self, attribute: str) -> Any:
+        if attribute.startswith("_") or "verbs" not in self.__dict__ or attribute not in self.verbs():
+            raise AttributeError(f"'Topic' object has no attribute {attribute!r}")
+        raise needs_spark(f"topic.{attribute}", self.root)
 
     def __repr__(self) -> str:
-        kinds_told = f"key {self.key.simpleString()}, value {self.value.simpleString()}"
-        return f"<Topic {self.name}: root {self.root}, {kinds_told}, partitions {self.partitions}, rule {self.rule}>"
+        types = f"key {self.key.simpleString()}, value {self.value.simpleString()}"
+        return f"<Topic {self.name}: root {self.root}, {types}, partitions {self.partitions}, rule {self.rule}>"
 
     def refresh(self) -> None:
-        """Read the topic's properties.
+        """Reload the topic's schema and configuration.
 
         Raises:
-            TopicNotFound: there is no such topic, or a table that is not lakelog's.
-            InvalidConfig: a newer lakelog wrote it.
-            Damaged: a property is not as lakelog writes it.
+            TopicNotFound: The topic does not exist, or the table was not created by lakelog.
+            InvalidConfig: The topic was written by a newer version of lakelog.
+            Damaged: A table property is invalid.
         """
         stored = properties(self.bronze)
         if stored is None or IDENTITY not in stored:
@@ -105,15 +105,15 @@ class NativeTopic:
 
     @property
     def columns(self) -> list[str]:
-        """The columns of `latest`, from what was last read."""
+        """The column names of `latest`, as of the last refresh."""
         return [name for name, _, _ in flat_columns(self.key, self.value)] + list(latest.SHOWN)  # type: ignore[arg-type]
 
     def describe(self) -> TopicDescription:
-        """As `Topic.describe`."""
+        """Return the topic's schema, tables and settings. See `Topic.describe`."""
         self.refresh()
         settings = [
-            {"name": one.name, "value": one.value, "origin": one.origin, "says": one.says}
-            for one in self.config.effective()
+            {"name": setting.name, "value": setting.value, "origin": setting.origin, "says": setting.says}
+            for setting in self.config.effective()
         ]
         return TopicDescription(
             self.name,
@@ -129,50 +129,53 @@ class NativeTopic:
         )
 
     def ends(self) -> dict[int, int]:
-        """As `Topic.ends`."""
+        """Return each partition's log end offset. See `Topic.ends`."""
         return log.log_end(Table(self.bronze), self.partitions).ends()
 
     def status(self) -> TopicStatus:
-        """As `Topic.status`. Cost: of silver the flags are read, of the log its control column, of the lake's verdicts those of runs."""
+        """Return the topic's status. See `Topic.status`.
+
+        Cost: reads the latest table's tombstone flags, the log's control column and the verdict summaries.
+        """
         self.refresh()
         now = self.clock()
-        # In this order: an end read first could lie before what a merge has folded meanwhile.
+        # Read the latest table first. Otherwise a concurrent merge could put its progress past the log end we read.
         silver = latest.opened(self.silver)
         state = latest.progress(silver, self._log())
         bronze = Table(self.bronze)
         end = log.log_end(bronze, self.partitions)
         age = log.oldest_age(bronze, state.next, end.ends(), now)
-        held, due = latest.held(silver, now)
+        row_counts, due = latest.held(silver, now)
         segments, records = log.held_segments(bronze, end)
-        found = status_of(self._log(), self.name, state, end, held, records, age)
-        said, good = latest.last_verdict(self.root, self.uuid)
+        result = status_of(self._log(), self.name, state, end, row_counts, records, age)
+        verdict, good_version = latest.last_verdict(self.root, self.uuid)
         cleaning = cleaning_status(segments, self.config, due=due, now=now)
-        return replace(found, last_verdict=said, good_version=good, cleaning=cleaning)
+        return replace(result, last_verdict=verdict, good_version=good_version, cleaning=cleaning)
 
     def latest(self, at: At = None) -> Rows:
-        """As `Topic.latest`, as rows of this process: ``toArrow()``, ``collect()``, or one after the other."""
+        """Return the latest row of each live key. See `Topic.latest`."""
         self.refresh()
         return latest.shown(self._silver(at), self.key, self.value, deleted=False)
 
     def deleted(self, at: At = None) -> Rows:
-        """As `Topic.deleted`, as rows of this process."""
+        """Return the tombstones in the latest table. See `Topic.deleted`."""
         self.refresh()
         return latest.shown(self._silver(at), self.key, self.value, deleted=True)
 
     def reading(self, *points: At) -> AbstractContextManager[None]:
-        """As `LatestTable.reading`; what is wrong with a file is told where it is read, here what Python cannot hold of its rows."""
+        """Translate errors from converting rows to Python. `Rows` translates file errors itself."""
         return door(self.name)
 
     def to_arrow(self, at: At = None) -> pyarrow.Table:
-        """`latest` as an Arrow table."""
+        """Return `latest` as an Arrow table."""
         return self.latest(at).toArrow()
 
     def to_pandas(self, at: At = None) -> pandas.DataFrame:
-        """As `Topic.to_pandas`."""
+        """Return `latest` as a pandas DataFrame. See `Topic.to_pandas`."""
         return as_pandas(self.to_arrow(at))
 
     def to_polars(self, at: At = None) -> polars.DataFrame:
-        """As `Topic.to_polars`."""
+        """Return `latest` as a Polars DataFrame. See `Topic.to_polars`."""
         return as_polars(self.to_arrow(at))
 
     def read(
@@ -184,13 +187,13 @@ class NativeTopic:
         since: Position | None = None,
         max_records: int | None = None,
     ) -> Rows:
-        """As `Topic.read` but from a position, as rows of this process.
+        """Return log records in partition and offset order. See `Topic.read`.
 
         Raises:
-            NotReady: ``since`` or ``max_records`` are given: Spark reads on from a position (NEEDS_SPARK).
-            OffsetOutOfRange: ``offset`` is beyond the log end or below the log start of the partition (of every partition, when none is named); below
-                the start it names the snapshot to load.
-            InvalidRequest: there is no such partition.
+            NotReady: ``since`` or ``max_records`` was passed. Both require Spark (NEEDS_SPARK).
+            OffsetOutOfRange: ``offset`` is outside the partition's log (outside every partition's, if none is
+                given). For an offset below the log start, the error names the snapshot to load.
+            InvalidRequest: The partition does not exist.
         """
         if since is not None or max_records is not None:
             raise needs_spark("topic.read from a position (since=)", self.root)
@@ -204,74 +207,74 @@ class NativeTopic:
         if offset is not None:
             end = log.log_end(bronze, self.partitions)
             validate.require_within(self._log(), end, partition, offset, self._places)
-        found = log.records(bronze, self.value, partition=partition, offset=offset).orderBy(*log.PLACE)
-        return found if limit is None else found.limit(limit)
+        rows = log.records(bronze, self.value, partition=partition, offset=offset).orderBy(*log.PLACE)
+        return rows if limit is None else rows.limit(limit)
 
     def views_of(self, names: Sequence[str], at: At = None) -> dict[str, Rows]:
-        """Those of the topic's views that are named, with the configuration that was last read; silver is opened once for both views of it.
+        """Return the named views, without reloading the configuration. Both latest-table views share one version.
 
         Raises:
-            Damaged: the latest table is not as lakelog left it.
-            NotFound: it has no such version, whichever view is named (SNAPSHOT_NOT_FOUND).
+            Damaged: The latest table is damaged.
+            NotFound: ``at`` does not exist, even if only the log view is requested (SNAPSHOT_NOT_FOUND).
         """
-        live, gone, records = views.names(self.name)
-        found: dict[str, Rows] = {}
-        # The latest table before the log: so the log holds what the latest table has of it.
-        if at is not None or live in names or gone in names:
+        live_view, deleted_view, log_view = views.names(self.name)
+        rows_by_view: dict[str, Rows] = {}
+        # Open the latest table first, so that it is never ahead of the log view.
+        if at is not None or live_view in names or deleted_view in names:
             silver = self._silver(at)
-            for view, deleted in ((live, False), (gone, True)):
-                found[view] = latest.shown(silver, self.key, self.value, deleted=deleted)
-        if records in names:
-            found[records] = log.records(Table(self.bronze), self.value).orderBy(*log.PLACE)
-        return {name: found[name] for name in names}
+            for view, deleted in ((live_view, False), (deleted_view, True)):
+                rows_by_view[view] = latest.shown(silver, self.key, self.value, deleted=deleted)
+        if log_view in names:
+            rows_by_view[log_view] = log.records(Table(self.bronze), self.value).orderBy(*log.PLACE)
+        return {name: rows_by_view[name] for name in names}
 
     def snapshots(self) -> list[Snapshot]:
-        """As `Topic.snapshots`."""
+        """List the topic's snapshots. See `Topic.snapshots`."""
         self.refresh()
-        return [one.result(self.root) for one in registry.listed(snapshots.entries(self.root, self.uuid))]
+        return [entry.result(self.root) for entry in registry.listed(snapshots.entries(self.root, self.uuid))]
 
     def describe_snapshot(self, name: str) -> Snapshot:
-        """As `Topic.describe_snapshot`."""
+        """Return one snapshot. See `Topic.describe_snapshot`."""
         self.refresh()
         return self._named(name).result(self.root)
 
     def lag(self, *, cleaning: bool = False) -> Lag:
-        """As `Topic.lag`."""
+        """Return the lag of each consumer group. See `Topic.lag`."""
         self.refresh()
         now, bronze = self.clock(), Table(self.bronze)
         end = log.log_end(bronze, self.partitions)
         groups = lag.registrations(self.root, self.name, self.uuid, self.config)
-        found = lag.of(self.name, bronze, end, groups, versioned=self.rule.versioned, now=now)
+        result = lag.of(self.name, bronze, end, groups, versioned=self.rule.versioned, now=now)
         if not cleaning:
-            return found
+            return result
         _, due = latest.held(Table(self.silver), now)
         return replace(
-            found, cleaning=cleaning_status(log.held_segments(bronze, end)[0], self.config, due=due, now=now)
+            result, cleaning=cleaning_status(log.held_segments(bronze, end)[0], self.config, due=due, now=now)
         )
 
     def require_sound(self) -> None:
-        """Raise `Damaged` where the latest table is not as lakelog left it."""
+        """Raise `Damaged` if the latest table is missing or its merge progress is invalid."""
         latest.progress(latest.opened(self.silver), self._log())
 
     def require_whole(self) -> None:
-        """Raise `Damaged` where a table is not as lakelog left it, or a file of its data is gone. Cost: on this machine each file is looked at."""
+        """Raise `Damaged` if either table is inconsistent or has lost a data file. Checks each local file's size."""
         silver = latest.opened(self.silver)
-        held = latest.progress(silver, self._log())
+        progress = latest.progress(silver, self._log())
         bronze = Table(self.bronze)
         for table in (bronze, silver):
             broken = table.broken_files()
             if broken:
                 more = f" (and {len(broken) - 1} more)" if len(broken) > 1 else ""
                 raise damaged(table.ref, f"{broken[0]}{more}")
-        require_held(self.name, held, log.log_end(bronze, self.partitions).ends())
+        require_held(self.name, progress, log.log_end(bronze, self.partitions).ends())
 
-    # ---- what the verbs share ----
+    # ---- helpers ----
 
     def _silver(self, at: Point) -> Table:
-        """Silver now, where it is sound; or at a version or time.
+        """Open the latest table at a snapshot, version or timestamp, or open and validate its current version.
 
         Raises:
-            NotFound: there is no such snapshot or version (SNAPSHOT_NOT_FOUND).
+            NotFound: The snapshot or version does not exist (SNAPSHOT_NOT_FOUND).
         """
         if isinstance(at, str) and at.lower() == "now":
             at = None
@@ -287,22 +290,22 @@ class NativeTopic:
         return past.table_at(self.silver, point, now=self.clock())
 
     def _places(self) -> list[SnapshotPlace]:
-        """The live snapshots; one made under another rule is no beginning for a reader of this one."""
+        """List the snapshots that a consumer can start from: those taken under the current ordering rule."""
         rule = self.rule.to_json()
-        return [place_of(one) for one in snapshots.entries(self.root, self.uuid) if one.rule == rule]
+        return [place_of(entry) for entry in snapshots.entries(self.root, self.uuid) if entry.rule == rule]
 
     def _named(self, name: str, *, any_point: bool = False) -> Entry:
         return registry.named(self.name, snapshots.entries(self.root, self.uuid), name, any_point=any_point)
 
     def _log(self) -> TopicLog:
-        """The topic as the decisions of log/ and latest/ take it; no session is in it."""
+        """Build a `TopicLog` without a session, for the logic shared with the Spark implementation."""
         types = Types(self.key, self.value)  # type: ignore[arg-type]
-        absent: Any = None
+        no_session: Any = None
         return TopicLog(
             self.name,
             self.root,
             self.uuid,
-            absent,
+            no_session,
             self.bronze,
             self.silver,
             types,
