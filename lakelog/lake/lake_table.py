@@ -106,7 +106,7 @@ class LakeTable:
                 if attempt == 19:
                     raise
                 logging.getLogger("lakelog").warning(
-                    "%s: commit conflict while updating the topic list; attempt %d of 20", self.root, attempt + 2
+                    "%s: commit conflict while updating the topic list; try %d of 20", self.root, attempt + 2
                 )
                 time.sleep(0.1 * attempt)
         return None

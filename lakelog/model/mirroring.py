@@ -31,7 +31,8 @@ class Mirrored:
     def token(self) -> str:
         """The idempotency token. It depends only on start offsets, so a retry that reads further has the same one."""
         starts = {**self.ends, **{partition: first for partition, (first, _) in self.spans.items()}}
-        return f"mirror of {self.source} from {','.join(f'{partition}:{first}' for partition, first in sorted(starts.items()))}"
+        offsets = ",".join(f"{partition}:{first}" for partition, first in sorted(starts.items()))
+        return f"mirror of {self.source} from {offsets}"
 
     def pieces(
         self, tails: Mapping[int, Tail], batches: Mapping[int, Share], *, segment_bytes: int, segment_ms: int

@@ -184,7 +184,7 @@ def _translated(error: Exception, ref: TableRef, at: int | None) -> LakelogError
         file = LOST.search(str(error))
         prefix = f"{_within(ref, file[0])}: " if file else ""
         return NotReady(
-            f"{ref} cannot be read ({prefix}Permission denied). Grant the current user read access, or use another root."
+            f"{ref} cannot be read ({prefix}Permission denied). Grant this user read access, or use another root."
         )
     if NO_TEXT.search(str(error)) or (
         isinstance(error, DeltaError) and BEYOND.search(first_line) and not MISSING.search(first_line)
