@@ -1,4 +1,4 @@
-"""``lakelog topic …`` and ``lakelog lake …``: what topics there are, and how they and the lake are set up."""
+"""The ``lakelog topic`` and ``lakelog lake`` command groups."""
 
 from __future__ import annotations
 
@@ -17,17 +17,15 @@ from lakelog.terminal.input import settings_of
 from lakelog.terminal.words import spoken
 
 topics = typer.Typer(
-    help="Create, list, describe, configure, delete topics.", no_args_is_help=True, rich_markup_mode=None
+    help="Create, list, describe, configure and delete topics.", no_args_is_help=True, rich_markup_mode=None
 )
 lakes = typer.Typer(
-    help="Describe, configure the lake's defaults; upgrade its tables.", no_args_is_help=True, rich_markup_mode=None
+    help="Manage the lake's defaults and upgrade its tables.", no_args_is_help=True, rich_markup_mode=None
 )
 
-Settings = Annotated[
-    list[str] | None, typer.Option("--config", metavar="NAME=VALUE", help="A setting; may be given again.")
-]
+Settings = Annotated[list[str] | None, typer.Option("--config", metavar="NAME=VALUE", help="A setting. Repeatable.")]
 Unset = Annotated[
-    list[str] | None, typer.Option("--unset", metavar="NAME", help="A setting to take back; may be given again.")
+    list[str] | None, typer.Option("--unset", metavar="NAME", help="A setting to reset to its default. Repeatable.")
 ]
 
 
@@ -40,28 +38,28 @@ def create(
     key: Annotated[
         str | None,
         typer.Option(
-            help="Type of the keys: an atomic type, or fields: 'order_id BIGINT, region STRING'. Default: BINARY."
+            help="Key type: an atomic type, or fields such as 'order_id BIGINT, region STRING'. Default: BINARY."
         ),
     ] = None,
-    value: Annotated[str | None, typer.Option(help="Type of the values, likewise.")] = None,
-    partitions: Annotated[int, typer.Option(help="How many partitions the log has, for good.")] = 1,
+    value: Annotated[str | None, typer.Option(help="Value type: any type, or fields. Default: BINARY.")] = None,
+    partitions: Annotated[int, typer.Option(help="Number of log partitions. Cannot be changed later.")] = 1,
     setting: Settings = None,
     like: Annotated[
-        str | None, typer.Option(metavar="FILE", help="Take the types from a file's columns; shows them, and asks.")
+        str | None, typer.Option(metavar="FILE", help="Infer the types from a file and ask for confirmation.")
     ] = None,
     key_columns: Annotated[
-        str | None, typer.Option(metavar="NAMES", help="With --like: the columns that are the key, a,b.")
+        str | None, typer.Option(metavar="NAMES", help="With --like: the key columns, separated by commas.")
     ] = None,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="With --like: show the types, and create nothing.")
     ] = False,
     format: Annotated[
-        str | None, typer.Option(metavar="ndjson|csv|parquet", help="What the file is; else by its name.")
+        str | None, typer.Option(metavar="ndjson|csv|parquet", help="File format. Default: by extension.")
     ] = None,
     delimiter: Delimiter = None,
     encoding: Encoding = None,
 ) -> None:
-    """Create a topic; the first one makes the root a lake."""
+    """Create a topic, and the lake if it does not exist."""
     from lakelog.inputs.inference import types_like
     from lakelog.terminal.input import as_files, require_files
 
@@ -69,7 +67,7 @@ def create(
     settings = parse(settings_of(setting))
     if like is None:
         if key_columns or dry_run:
-            raise InvalidRequest("--key-columns and --dry-run go with --like FILE.")
+            raise InvalidRequest("--decode, --key-columns and --dry-run require --like FILE.")
         lake = call.lake(creating=True)
     else:
         call.require_input_free([like])
@@ -77,14 +75,16 @@ def create(
         lake = call.lake(creating=True)
         names = [name.strip() for name in (key_columns or "").split(",") if name.strip()]
         with as_files([like], format) as paths:
-            seen = types_like(lake.spark, paths, names, format=format, **said(delimiter=delimiter, encoding=encoding))
-        key, value = key or seen["key"], value or seen["value"]
+            inferred = types_like(
+                lake.spark, paths, names, format=format, **said(delimiter=delimiter, encoding=encoding)
+            )
+        key, value = key or inferred["key"], value or inferred["value"]
         if dry_run:
-            return output.document(seen) if call.json else output.line(f'--key "{key}" --value "{value}"')
+            return output.document(inferred) if call.json else output.line(f'--key "{key}" --value "{value}"')
         output.say(f'--key "{key}" --value "{value}"')
         call.confirm(f"Create the topic {topic} in {lake.root} with these types")
-    made = lake.create_topic(topic, key=key, value=value, partitions=partitions, config=settings).describe()
-    return call.answer(made, output.created)
+    description = lake.create_topic(topic, key=key, value=value, partitions=partitions, config=settings).describe()
+    return call.answer(description, output.created)
 
 
 @verb(topics, "list", example="lakelog topic list")
@@ -100,7 +100,7 @@ def list_topics(call: Call, engine: Engine = "auto") -> None:
 
 @verb(topics, example="lakelog topic describe orders")
 def describe(call: Call, topic: Name, engine: Engine = "auto") -> None:
-    """Show a topic's types and tables, and every setting with its effective value and origin."""
+    """Show a topic's types, tables and effective settings."""
     call.answer(call.reading([topic], engine).topic(topic).describe(), output.described)
 
 
@@ -126,9 +126,9 @@ def configure(
 def delete(
     call: Call,
     topic: Name,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Tell what would be deleted, and delete nothing.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be deleted, and delete nothing.")] = False,
 ) -> None:
-    """Delete a topic with all its records; asks first."""
+    """Delete a topic and all its records, after confirmation."""
     lake = call.lake()
     planned = lake.delete_topic(topic, dry_run=True)
     if not dry_run:
@@ -148,7 +148,7 @@ def describe_lake(call: Call, engine: Engine = "auto") -> None:
 
 @verb(lakes, "configure", example="lakelog lake configure --config log.roll.ms=86400000")
 def configure_lake(call: Call, setting: Settings = None, unset: Unset = None) -> None:
-    """Change lake-wide defaults; topics that do not say otherwise follow."""
+    """Change lake-wide defaults. A topic's own settings take precedence."""
     changes = _changes(setting, unset)
     if not changes:
         raise InvalidRequest("Nothing to configure: give --config NAME=VALUE or --unset NAME.")
@@ -163,7 +163,7 @@ def configure_lake(call: Call, setting: Settings = None, unset: Unset = None) ->
 
 @verb(lakes, "upgrade", example="lakelog lake upgrade")
 def upgrade_lake(call: Call) -> None:
-    """Bring the tables of an older format up to this one; when no older lakelog writes them any more."""
+    """Upgrade the lake's tables to the current format. Stop all older lakelog writers first."""
     call.answer(call.lake().upgrade(), output.upgraded)
 
 

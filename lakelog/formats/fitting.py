@@ -1,4 +1,4 @@
-"""How columns of frames and files become those of a topic, where nothing can be lost."""
+"""Convert columns of DataFrames and files to a topic's types without losing data."""
 
 from __future__ import annotations
 
@@ -11,162 +11,234 @@ from lakelog.errors import InvalidRequest
 from lakelog.formats.texts import NO_ZONE, abbreviates_zone, has_more_places, instant_of, spells, spells_number
 from lakelog.model.config import did_you_mean
 from lakelog.model.records import LTZ, first_problem, from_ms, kinds_within, nullable, timestamp_problem
+from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
-    from pyspark.sql.types import DataType, StructType
+    from pyspark.sql.types import ArrayType, DataType, MapType, StructType
 
-# Types of numbers, beside DECIMAL; and what looks like one with a decimal comma.
+# The numeric types other than DECIMAL, and the pattern of a number with a decimal comma.
 NUMBERS, COMMA = ("tinyint", "smallint", "int", "bigint", "float", "double"), r"\A\s*[+-]?\d+,\d+\s*\z"
 WIDER = {"tinyint": 1, "smallint": 2, "int": 3, "bigint": 4}
 
 
+def build_unknown_column_error(unknown: Sequence[str], known: Sequence[str], parent: str = "") -> InvalidRequest:
+    """Build the error for columns that the topic lacks. ``parent`` is the path of their struct, with a final dot."""
+    setting = choose_hint(
+        "configure({'unknown.columns': 'add'})", "`lakelog topic configure TOPIC --config unknown.columns=add`"
+    )
+    remedy = f"To add new columns, run {setting}. To drop them, set unknown.columns=ignore."
+    if parent.startswith("key."):
+        remedy = "A topic's key cannot change."
+    return InvalidRequest(
+        f"Unknown column {parent}{unknown[0]}.{did_you_mean(unknown[0], known)} Known here: {', '.join(known)}."
+        f" Nothing was written. {remedy}",
+        columns=[parent + name for name in unknown],
+    )
+
+
 def in_utc(column: Column) -> Column:
-    """A time without a zone as one in UTC, whatever zone the session is in."""
+    """Interpret a timestamp without a time zone as UTC, regardless of the session's time zone."""
     from pyspark.sql import functions as F
 
     return F.concat(column.cast("string"), F.lit("Z")).try_cast(LTZ)
 
 
 def fitted(
-    column: Column, have: DataType, want: DataType | str, name: str, *, text: bool
+    column: Column,
+    source_type: DataType,
+    target_type: DataType | str,
+    name: str,
+    *,
+    text: bool,
+    ignore_unknown: bool = False,
 ) -> tuple[Column, Column | None]:
-    """A column as the topic's type, where nothing can be lost: (the column, a problem of single records where there can be one)."""
-    from pyspark.sql import functions as F
-    from pyspark.sql.types import DecimalType, StructType
+    """Convert a column to a topic's type. Nested fields match by name.
 
-    source, target = nullable(have).simpleString(), want if isinstance(want, str) else want.simpleString()
+    With ``text``, parse the column's strings as in CSV. With ``ignore_unknown``, drop nested fields the topic lacks.
+
+    Returns:
+        The converted column, and each record's problem (None if no record can have one).
+
+    Raises:
+        InvalidRequest: The types have no lossless conversion.
+    """
+    from pyspark.sql import functions as F
+    from pyspark.sql.types import ArrayType, DecimalType, MapType, StructType
+
+    source, target = (
+        nullable(source_type).simpleString(),
+        target_type if isinstance(target_type, str) else target_type.simpleString(),
+    )
     if source == target and not text:
-        wrong = no_text(column, have)
-        return _without_nulls(column, have), None if wrong is None else F.when(
-            wrong, F.lit(f"{name} is not UTF-8 text")
+        invalid = no_text(column, source_type)
+        return _without_nulls(column, source_type), None if invalid is None else F.when(
+            invalid, F.lit(f"{name} is not UTF-8 text")
         )
     if source in (target, "void"):
-        return column if source == target else column.cast(want), None
+        return column if source == target else column.cast(target_type), None
     if text and any(word in target for word in ("struct<", "array<", "map<", "variant")):
         raise InvalidRequest(
-            f"Column {name}: a field of CSV cannot be {target}. Give its fields columns of their own, or use NDJSON.",
+            f"Column {name}: a CSV field cannot be {target}. Give each field its own column, or use NDJSON.",
             column=name,
         )
     if text or (source == "string" and target == "binary"):
         if target == "binary":
             return F.encode(column, "UTF-8"), None
-        cast = instant_of(column) if target == "timestamp" else column.try_cast(want)
-        unread = cast.isNull() | ~spells(column, target)
+        cast = instant_of(column) if target == "timestamp" else column.try_cast(target_type)
+        unparsed = cast.isNull() | ~spells(column, target)
         rounded = (
-            spells(column, target) & has_more_places(column, want.scale)
-            if isinstance(want, DecimalType)
+            spells(column, target) & has_more_places(column, target_type.scale)
+            if isinstance(target_type, DecimalType)
             else F.lit(False)
         )
-        if isinstance(want, DecimalType):
-            unread = unread | rounded
+        if isinstance(target_type, DecimalType):
+            unparsed = unparsed | rounded
         elif target in ("float", "double"):
-            unread = unread | ~spells_number(column, cast)
+            unparsed = unparsed | ~spells_number(column, cast)
         hint = F.when(rounded, ": it has more decimal places than that")
         hint = hint.when(
-            F.lit(target in NUMBERS or isinstance(want, DecimalType)) & column.rlike(COMMA),
+            F.lit(target in NUMBERS or isinstance(target_type, DecimalType)) & column.rlike(COMMA),
             ": write a decimal point, not a comma",
         )
         if target == "timestamp":
             hint = hint.when(abbreviates_zone(column), NO_ZONE)
-        says = F.concat(
+        message = F.concat(
             F.lit(f"{name} should be {target} but is "), F.substring(column, 1, 60), F.coalesce(hint, F.lit(""))
         )
-        return cast, F.when(column.isNotNull() & unread, says)
+        return cast, F.when(column.isNotNull() & unparsed, message)
     if source == "binary" and target == "string":
         return column.cast("string"), F.when(
             ~F.is_valid_utf8(column.cast("string")), F.lit(f"{name} is not UTF-8 text")
         )
     if WIDER.get(source, 9) < WIDER.get(target, 0):
-        return column.cast(want), None
+        return column.cast(target_type), None
     if source in WIDER and target in WIDER:
-        cast = column.try_cast(want)
-        says = F.concat(F.lit(f"{name} should be {target} but is "), column.cast("string"))
-        return cast, F.when(column.isNotNull() & cast.isNull(), says)
+        cast = column.try_cast(target_type)
+        message = F.concat(F.lit(f"{name} should be {target} but is "), column.cast("string"))
+        return cast, F.when(column.isNotNull() & cast.isNull(), message)
     if (source, target) == ("timestamp_ntz", "timestamp"):
         return in_utc(column), None
     if (source, target) == ("float", "double"):
-        return column.cast(want), None
+        return column.cast(target_type), None
     if (
-        isinstance(have, DecimalType)
-        and isinstance(want, DecimalType)
-        and have.scale <= want.scale
-        and have.precision - have.scale <= want.precision - want.scale
+        isinstance(source_type, DecimalType)
+        and isinstance(target_type, DecimalType)
+        and source_type.scale <= target_type.scale
+        and source_type.precision - source_type.scale <= target_type.precision - target_type.scale
     ):
-        return column.cast(want), None
-    if isinstance(have, StructType) and isinstance(want, StructType):
-        return _fitted_struct(column, have, want, name)
-    gaps = (
-        " pandas makes double of whole numbers where one is missing: astype('Int64')."
-        if source == "double" and target in WIDER
-        else ""
-    )
-    raise InvalidRequest(
-        f"Column {name} is {source}, the topic has {target}. Cast it before the append.{gaps}", column=name
-    )
+        return column.cast(target_type), None
+    if isinstance(source_type, StructType) and isinstance(target_type, StructType):
+        return _fitted_struct(column, source_type, target_type, name, ignore_unknown)
+    if isinstance(source_type, ArrayType) and isinstance(target_type, ArrayType):
+        return _convert_array(column, source_type, target_type, name, ignore_unknown)
+    if isinstance(source_type, MapType) and isinstance(target_type, MapType):
+        return _convert_map(column, source_type, target_type, name, ignore_unknown)
+    advice = "Cast it before the append."
+    if "." in name or "[" in name:
+        advice = "Cast only this field before the append: Spark casts a whole struct by position, not by name."
+    if source == "double" and target in WIDER:
+        advice += " pandas stores integers with missing values as double: use astype('Int64')."
+    raise InvalidRequest(f"Column {name} is {source}, the topic has {target}. {advice}", column=name)
 
 
-def _without_nulls(column: Column, kind: DataType) -> Column:
-    """A column in which a null where any value may stand (VARIANT) is none, as in a line of NDJSON."""
+def _convert_array(
+    column: Column, source: ArrayType, target: ArrayType, name: str, ignore_unknown: bool
+) -> tuple[Column, Column]:
+    from pyspark.sql import functions as F
+
+    def convert(element: Column) -> tuple[Column, Column]:
+        value, problem = fitted(
+            element, source.elementType, target.elementType, f"{name}[]", text=False, ignore_unknown=ignore_unknown
+        )
+        return value, F.lit(None).cast("string") if problem is None else problem
+
+    problems = F.transform(column, lambda element: convert(element)[1])
+    return F.transform(column, lambda element: convert(element)[0]), F.get(F.array_compact(problems), 0)
+
+
+def _convert_map(
+    column: Column, source: MapType, target: MapType, name: str, ignore_unknown: bool
+) -> tuple[Column, Column]:
+    from pyspark.sql import functions as F
+    from pyspark.sql.types import ArrayType
+
+    keys, key_problem = _convert_array(
+        F.map_keys(column), ArrayType(source.keyType), ArrayType(target.keyType), f"{name}.keys", False
+    )
+    values, value_problem = _convert_array(
+        F.map_values(column), ArrayType(source.valueType), ArrayType(target.valueType), name, ignore_unknown
+    )
+    return F.when(key_problem.isNull(), F.map_from_arrays(keys, values)), F.coalesce(key_problem, value_problem)
+
+
+def _without_nulls(column: Column, data_type: DataType) -> Column:
+    """Replace VARIANT nulls with SQL NULL, as when reading NDJSON."""
     from pyspark.sql import functions as F
     from pyspark.sql.types import ArrayType, MapType, StructType
 
-    if "variant" not in (one.simpleString() for one in kinds_within(kind)):
+    if "variant" not in (inner.simpleString() for inner in kinds_within(data_type)):
         return column
-    if isinstance(kind, StructType):
+    if isinstance(data_type, StructType):
         fields = [
-            _without_nulls(column.getField(field.name), field.dataType).alias(field.name) for field in kind.fields
+            _without_nulls(column.getField(field.name), field.dataType).alias(field.name) for field in data_type.fields
         ]
         return F.when(column.isNotNull(), F.struct(*fields))
-    if isinstance(kind, ArrayType):
-        return F.transform(column, lambda one: _without_nulls(one, kind.elementType))
-    if isinstance(kind, MapType):
-        return F.transform_values(column, lambda _, one: _without_nulls(one, kind.valueType))
+    if isinstance(data_type, ArrayType):
+        return F.transform(column, lambda inner: _without_nulls(inner, data_type.elementType))
+    if isinstance(data_type, MapType):
+        return F.transform_values(column, lambda _, inner: _without_nulls(inner, data_type.valueType))
     return F.when(~F.is_variant_null(column), column)
 
 
-def no_text(column: Column, kind: DataType) -> Column | None:
-    """Whether a text in a value is not UTF-8: Spark keeps it, and no other reader of the table reads on from there. None where it holds no text."""
+def no_text(column: Column, data_type: DataType) -> Column | None:
+    """Test whether a value contains invalid UTF-8. Return None if its type contains no strings.
+
+    Spark would store such a string, and other readers of the table would fail on it.
+    """
     from pyspark.sql import functions as F
     from pyspark.sql.types import ArrayType, MapType, StringType, StructType
 
-    if isinstance(kind, StringType):
+    if isinstance(data_type, StringType):
         return ~F.is_valid_utf8(column)
-    if isinstance(kind, StructType):
-        found = [no_text(column.getField(field.name), field.dataType) for field in kind.fields]
-        return _any([one for one in found if one is not None])
-    if isinstance(kind, MapType):
-        sides = [(F.map_keys(column), kind.keyType), (F.map_values(column), kind.valueType)]
-        return _any([one for one in (no_text(part, ArrayType(of)) for part, of in sides) if one is not None])
-    if isinstance(kind, ArrayType):
-        element = kind.elementType
+    if isinstance(data_type, StructType):
+        checks = [no_text(column.getField(field.name), field.dataType) for field in data_type.fields]
+        return _any([item for item in checks if item is not None])
+    if isinstance(data_type, MapType):
+        sides = [(F.map_keys(column), data_type.keyType), (F.map_values(column), data_type.valueType)]
+        return _any(
+            [item for item in (no_text(part, ArrayType(part_type)) for part, part_type in sides) if item is not None]
+        )
+    if isinstance(data_type, ArrayType):
+        element = data_type.elementType
         if no_text(column, element) is not None:
-            return F.exists(column, lambda one: no_text(one, element))  # type: ignore[arg-type, return-value]
+            return F.exists(column, lambda item: no_text(item, element))  # type: ignore[arg-type, return-value]
     return None
 
 
 def _any(conditions: Sequence[Column]) -> Column | None:
-    """Whether one of the conditions holds; NULL ones do not."""
+    """Combine conditions with OR, or return None if there are none."""
     return reduce(operator.or_, conditions) if conditions else None
 
 
-def _fitted_struct(column: Column, have: StructType, want: StructType, name: str) -> tuple[Column, Column | None]:
+def _fitted_struct(
+    column: Column, source: StructType, target: StructType, name: str, ignore_unknown: bool
+) -> tuple[Column, Column | None]:
     from pyspark.sql import functions as F
 
-    unknown = [field for field in have.names if field not in want.names]
-    if unknown:
-        raise InvalidRequest(
-            f"Unknown column {name}.{unknown[0]}.{did_you_mean(unknown[0], want.names)} Known here: {', '.join(want.names)}."
-        )
+    unknown = [field for field in source.names if field not in target.names]
+    if unknown and not ignore_unknown:
+        raise build_unknown_column_error(unknown, target.names, f"{name}.")
     values, problems = [], []
-    for field in want.fields:
-        if field.name in have.names:
+    for field in target.fields:
+        if field.name in source.names:
             value, problem = fitted(
                 column.getField(field.name),
-                have[field.name].dataType,
+                source[field.name].dataType,
                 field.dataType,
                 f"{name}.{field.name}",
                 text=False,
+                ignore_unknown=ignore_unknown,
             )
             problems.extend([] if problem is None else [problem])
         else:
@@ -175,18 +247,20 @@ def _fitted_struct(column: Column, have: StructType, want: StructType, name: str
     return F.when(column.isNotNull(), F.struct(*values)), first_problem(problems) if problems else None
 
 
-def fitted_timestamp(column: Column, kind: DataType | None, name: str, *, text: bool) -> tuple[Column, Column]:
-    """A record's timestamp, and its problem: TIMESTAMP as it is, whole numbers as milliseconds since 1970, in CSV (``text``) either of the two as
-    text; ``kind`` is None where there is no such column.
+def fitted_timestamp(column: Column, data_type: DataType | None, name: str, *, text: bool) -> tuple[Column, Column]:
+    """Convert a column to a record's timestamp, and return it with its problem.
+
+    Accepts TIMESTAMP or integer milliseconds since 1970, and with ``text`` either one as a string. The type is None
+    if the input has no such column.
 
     Raises:
-        InvalidRequest: the column is of another type.
+        InvalidRequest: The column has any other type.
     """
     from pyspark.sql import functions as F
 
-    if kind is None:
+    if data_type is None:
         return F.lit(None).cast(LTZ), F.lit(None).cast("string")
-    source = kind.simpleString()
+    source = data_type.simpleString()
     if source in ("timestamp", "timestamp_ntz"):
         stamp = column if source == "timestamp" else in_utc(column)
         return stamp, timestamp_problem(F.lit(None).cast("string"), F.unix_millis(stamp))
@@ -196,10 +270,10 @@ def fitted_timestamp(column: Column, kind: DataType | None, name: str, *, text: 
     if source == "string" and text:
         ms = column.try_cast("bigint")
         stamp = F.coalesce(from_ms(ms), F.when(spells(column, "timestamp"), instant_of(column)))
-        unread = F.when(
+        unparsed = F.when(
             column.isNotNull() & ms.isNull() & stamp.isNull(), F.concat(F.lit("timestamp cannot be read: "), column)
         )
-        return stamp, timestamp_problem(unread, ms)
+        return stamp, timestamp_problem(unparsed, ms)
     raise InvalidRequest(
-        f"Column {name} is {source}; a timestamp is a TIMESTAMP or a whole number of milliseconds since 1970."
+        f"Column {name} is {source}; a timestamp must be a TIMESTAMP or integer milliseconds since 1970."
     )

@@ -1,4 +1,4 @@
-"""A directory of files as a source: what lies in it, by name, and what a file's content is."""
+"""List the files of a source directory and fingerprint their contents."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ from lakelog.model.names import local_path, scheme_of
 if TYPE_CHECKING:
     from pyarrow import fs
 
-# So much of a text file may be its first line.
+# The longest first line that is kept, in bytes.
 HEAD_MOST = 1 << 16
-# Stores without directories: one without files is not there.
+# Object stores where a directory exists only while it contains files.
 FLAT = (*S3_SCHEMES, "gs")
-# What a Delta table has, and a directory of files has not.
+# The subdirectory that identifies a Delta table.
 LOG = "_delta_log"
 
 
 @dataclass(frozen=True)
 class File:
-    """A file: its name below the directory, its path as Spark reads it, octets, and the time of its last change in nanoseconds."""
+    """A file's name relative to the directory, its Spark path, its size in bytes and its mtime in nanoseconds."""
 
     name: str
     path: str
@@ -40,52 +40,55 @@ class File:
 
 @dataclass(frozen=True)
 class Content:
-    """What a file holds: the SHA-256 digest of all of it, and its first line (None: it has none, or it cannot be told)."""
+    """A file's SHA-256 digest, and its first line if that is complete within the size limit."""
 
     digest: str
     head: bytes | None
 
 
 def listed(directory: str, *, recursive: bool) -> list[File]:
-    """The files of a directory, by name. Links to files are files; links to folders are not followed, so that no file is met twice.
+    """List a directory's files in name order.
 
-    On S3 and Google Cloud Storage what holds no files is an empty directory, whatever its name.
+    Symbolic links to files are included. Links to directories are not followed, so no file is listed twice. On S3
+    and Google Cloud Storage, a prefix without files is an empty directory.
 
     Raises:
-        NotFound: there is no such directory, or bucket.
-        InvalidRequest: its file system cannot be opened, it is a Delta table, or a file's name is no text.
-        NotReady: it, a folder in it or a file's size cannot be read; that is named.
+        NotFound: The directory or bucket does not exist.
+        InvalidRequest: The file system cannot be opened, the directory is a Delta table, or a name is not UTF-8.
+        NotReady: A directory or a file's size cannot be read.
     """
     path = local_path(directory)
     try:
-        found = _in_store(directory, recursive) if path is None else _on_this_machine(directory, path, recursive)
+        files = _in_store(directory, recursive) if path is None else _on_this_machine(directory, path, recursive)
     except OSError as error:
-        place = directory if error.filename in (None, path) else os.fsdecode(error.filename)
-        shown = place if _is_text(place) else ascii(place)
-        raise NotReady(f"{shown} cannot be read: {error.strerror or error}. Nothing was written.") from error
-    return sorted(found, key=lambda one: one.name)
+        location = directory if error.filename in (None, path) else os.fsdecode(error.filename)
+        printable = location if _is_text(location) else ascii(location)
+        raise NotReady(f"{printable} cannot be read: {error.strerror or error}. Nothing was written.") from error
+    return sorted(files, key=lambda file: file.name)
 
 
 def _in_store(directory: str, recursive: bool) -> list[File]:
-    """The files of a directory of an object store."""
+    """List the files of a directory in an object store."""
     from pyarrow import fs
 
     system, path = filesystem(directory)
     path = path.rstrip("/")
-    kind = system.get_file_info(path or "/").type
-    if kind == fs.FileType.NotFound and scheme_of(directory) in FLAT and _has_bucket(system, path):
+    file_type = system.get_file_info(path or "/").type
+    if file_type == fs.FileType.NotFound and scheme_of(directory) in FLAT and _has_bucket(system, path):
         return []
-    if kind != fs.FileType.Directory:
+    if file_type != fs.FileType.Directory:
         raise _missing(directory)
-    found = system.get_file_info(fs.FileSelector(path or "/", recursive=recursive))
-    if any(one.base_name == LOG for one in found):
+    entries = system.get_file_info(fs.FileSelector(path or "/", recursive=recursive))
+    if any(entry.base_name == LOG for entry in entries):
         raise _table(directory)
-    names = {one.path[len(path) :].lstrip("/"): one for one in found if one.type == fs.FileType.File}
-    return [File(name, _below(directory, name), int(one.size), int(one.mtime_ns or 0)) for name, one in names.items()]
+    names = {entry.path[len(path) :].lstrip("/"): entry for entry in entries if entry.type == fs.FileType.File}
+    return [
+        File(name, _below(directory, name), int(entry.size), int(entry.mtime_ns or 0)) for name, entry in names.items()
+    ]
 
 
 def _has_bucket(system: fs.FileSystem, path: str) -> bool:
-    """Whether a path is one below a bucket that is there, as far as the store tells."""
+    """Return whether a path is inside an existing bucket. A bucket that cannot be checked is assumed to exist."""
     from pyarrow import fs
 
     bucket, _, below = path.partition("/")
@@ -96,18 +99,18 @@ def _has_bucket(system: fs.FileSystem, path: str) -> bool:
 
 
 def _on_this_machine(directory: str, path: str, recursive: bool) -> list[File]:
-    """The files of a directory of this machine's disk."""
+    """List the files of a local directory."""
     try:
-        found_there = stat.S_ISDIR(os.stat(path).st_mode)
+        is_directory = stat.S_ISDIR(os.stat(path).st_mode)
     except ValueError:
-        found_there = False
+        is_directory = False
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG):
             raise
-        found_there = False
-    if not found_there:
+        is_directory = False
+    if not is_directory:
         raise _missing(directory)
-    found = []
+    files = []
     for folder, folders, names in os.walk(path, onerror=_raise, followlinks=False):
         if LOG in folders:
             raise _table(directory)
@@ -117,20 +120,20 @@ def _on_this_machine(directory: str, path: str, recursive: bool) -> list[File]:
                 "%s: links to folders are not followed: %s", folder, ", ".join(sorted(linked))
             )
         for file in names:
-            whole = os.path.join(folder, file)
-            name = os.path.relpath(whole, path)
+            full_path = os.path.join(folder, file)
+            name = os.path.relpath(full_path, path)
             if not _is_text(name):
                 raise InvalidRequest(
-                    f"{whole!r}: the name of this file is no UTF-8 text. Nothing was written. Give it another name."
+                    f"{full_path!r}: the file name is not valid UTF-8. Nothing was written. Rename the file."
                 )
-            # A link to nothing, or to itself, and what was removed meanwhile are no files; neither are pipes and sockets.
+            # Skip broken and circular links, files removed since the listing, pipes and sockets.
             with contextlib.suppress(FileNotFoundError, NotADirectoryError):
-                said = _stat(whole)
-                if said is not None and stat.S_ISREG(said.st_mode):
-                    found.append(File(name, _below(directory, name), said.st_size, said.st_mtime_ns))
+                status = _stat(full_path)
+                if status is not None and stat.S_ISREG(status.st_mode):
+                    files.append(File(name, _below(directory, name), status.st_size, status.st_mtime_ns))
         if not recursive:
             break
-    return found
+    return files
 
 
 def _stat(path: str) -> os.stat_result | None:
@@ -164,35 +167,37 @@ def _missing(directory: str) -> NotFound:
 
 def _table(directory: str) -> InvalidRequest:
     return InvalidRequest(
-        f"{directory} is a Delta table, and its files are not what it holds: name it as a table. Nothing was written."
+        f"{directory} is a Delta table and cannot be read as plain files. Nothing was written."
+        " Configure it as a table source."
     )
 
 
 def content_of(file: File) -> Content:
-    """A file's content. Cost: the file is read once, as a stream.
+    """Fingerprint a file in one streaming read.
 
     Raises:
-        NotFound: it is gone.
+        NotFound: The file no longer exists.
+        NotReady: The file cannot be read.
     """
     system, path = filesystem(file.path)
-    whole, head = hashlib.sha256(), b""
+    digest, head = hashlib.sha256(), b""
     try:
         with system.open_input_stream(path, compression=None) as stream:
             while block := stream.read(BLOCK):
                 head = head or block[:HEAD_MOST]
-                whole.update(block)
+                digest.update(block)
     except FileNotFoundError as error:
         raise NotFound(
-            f"{file.path}: the file is gone since the directory was listed. Nothing of it was written; run again."
+            f"{file.path} was removed after the directory was listed. The file was not appended. Run again."
         ) from error
     except OSError as error:
-        raise NotReady(f"{file.path} cannot be read: {error}. Nothing of it was written.") from error
+        raise NotReady(f"{file.path} cannot be read: {error}. The file was not appended.") from error
     line, end, _ = head.partition(b"\n")
-    return Content(whole.hexdigest(), line if end else None)
+    return Content(digest.hexdigest(), line if end else None)
 
 
 def is_still(file: File) -> bool:
-    """Whether a file has the size and the time of its last change that it had when it was listed."""
+    """Return whether a file's size and modification time are unchanged since it was listed."""
     from pyarrow import fs
 
     system, path = filesystem(file.path)

@@ -1,8 +1,8 @@
-"""The types of a topic taken from data that it is to hold: a file, a folder of them, or a frame.
+"""Infer a topic's types from sample files or a DataFrame.
 
-Frames and Parquet files say their types. CSV and NDJSON are read as a whole: a column gets the narrowest of BIGINT, DECIMAL, DOUBLE, BOOLEAN,
-DATE, TIMESTAMP that holds each of its texts and gives them back as they were (``007`` is STRING; Python's ``True`` is BOOLEAN), else STRING;
-one without a value is STRING.
+DataFrames and Parquet files have a schema. CSV and NDJSON are read in full, and each column gets the narrowest of
+BIGINT, DECIMAL, DOUBLE, BOOLEAN, DATE and TIMESTAMP that preserves all its values (``007`` is a STRING; Python's
+``True`` is a BOOLEAN). All other columns, including empty ones, are STRING.
 """
 
 from __future__ import annotations
@@ -23,12 +23,13 @@ from lakelog.inputs.sources import FileOptions, file_format, readable
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import quoted, shown
 from lakelog.model.records import FLAT_FIELDS, KAFKA_FIELDS, LTZ, RECORD_FIELDS
+from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession
     from pyspark.sql.types import DataType, StructType
 
-# What a text must look like to be taken for a number or a time; numbers as JSON writes them, so that leading zeros and plus signs stay text.
+# Patterns of numbers and times. Numbers follow JSON, so text with leading zeros or a plus sign stays a string.
 WHOLE, FRACTION = r"^-?(0|[1-9]\d*)$", r"^-?(0|[1-9]\d*)(\.\d+)?$"
 FLOATING = r"^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$"
 DAY = r"^\d{4}-\d{2}-\d{2}$"
@@ -44,37 +45,39 @@ def types_like(
     delimiter: str = ",",
     encoding: str = "utf-8",
 ) -> dict[str, str]:
-    """The ``key`` and ``value`` of a topic that can hold a source's records, as `Lake.create_topic` takes them. Nothing is created.
+    """Infer the key and value types of a topic for a source. Nothing is created.
+
+    CSV and NDJSON are read in full, in one or two Spark jobs. For DataFrames and Parquet, only the schema is read.
 
     Args:
-        spark: the session.
-        source: a Spark DataFrame, a frame of pandas or polars, an Arrow table, a path or a list of paths (NDJSON, CSV, Parquet).
-        key_columns: the columns that become the key's fields; all others become the value's. None for records (a column or field ``key``).
-        format: of files whose names do not tell it: ``ndjson``, ``csv`` or ``parquet``.
-        delimiter: of CSV.
-        encoding: of CSV, as Python names it.
+        spark: The Spark session.
+        source: A Spark, pandas or polars DataFrame, an Arrow table, or one or more paths (NDJSON, CSV, Parquet).
+        key_columns: The columns of the key; all others form the value. Omit it if the source has a ``key`` column.
+        format: ``ndjson``, ``csv`` or ``parquet``. By default, the file extension decides.
+        delimiter: The CSV delimiter.
+        encoding: The CSV encoding, by its Python name.
 
-    Gives: the types of frames and Parquet files; those of CSV and NDJSON as this module says.
+    Returns:
+        The ``key`` and ``value`` arguments for `Lake.create_topic`.
 
     Raises:
-        InvalidRequest: the source is none of these, is empty or cannot be read, or has no such columns.
-
-    Cost: CSV and NDJSON are read as a whole, in one or two Spark jobs; no data of frames and Parquet files is read.
+        InvalidRequest: The source is unsupported, empty or unreadable, or lacks a key column.
     """
     key_columns = [key_columns] if isinstance(key_columns, str) else list(key_columns)
     schema = _schema(spark, source, FileOptions(format, CsvOptions(delimiter, encoding)))
-    moment = _moment(spark)
+    instant_type = _moment(spark)
     if "key" in schema.names:
         if key_columns:
             raise InvalidRequest(
-                "The source has a column key: its records have their key already. Leave out key_columns."
+                f"The source already has a column named key. Leave out {choose_hint('key_columns', '--key-columns')}."
             )
         _require_known(schema.names, (*RECORD_FIELDS, *KAFKA_FIELDS))
-        value = _declared(schema["value"].dataType, moment) if "value" in schema.names else "BINARY"
-        return {"key": _declared(schema["key"].dataType, moment), "value": value}
+        value = _declared(schema["value"].dataType, instant_type) if "value" in schema.names else "BINARY"
+        return {"key": _declared(schema["key"].dataType, instant_type), "value": value}
     if not key_columns:
         raise InvalidRequest(
-            f"Name the columns that are the key (key_columns=[…]). Columns: {', '.join(schema.names)}."
+            f"Name the key columns ({choose_hint('key_columns=[…]', '--key-columns a,b')})."
+            f" Columns: {', '.join(schema.names)}."
         )
     missing = [name for name in key_columns if name not in schema.names]
     if missing:
@@ -84,8 +87,11 @@ def types_like(
         )
     fields = [field for field in schema.fields if field.name not in (*key_columns, *FLAT_FIELDS)]
     if not fields:
-        raise InvalidRequest("All columns are the key's: a topic has a value too.")
-    return {"key": _fields([schema[name] for name in key_columns], moment), "value": _fields(fields, moment)}
+        raise InvalidRequest("All columns are key columns. A topic needs at least one value column.")
+    return {
+        "key": _fields([schema[name] for name in key_columns], instant_type),
+        "value": _fields(fields, instant_type),
+    }
 
 
 def _require_known(names: Sequence[str], known: Sequence[str]) -> None:
@@ -98,41 +104,39 @@ def _require_known(names: Sequence[str], known: Sequence[str]) -> None:
 
 
 def _moment(spark: SparkSession) -> str:
-    """What this session calls the type of an instant: TIMESTAMP, where that word is not TIMESTAMP_NTZ to it (`spark.sql.timestampType`)."""
-    kind = frames.declared(spark, "TIMESTAMP", what="value")
-    return "TIMESTAMP" if kind.simpleString() == "timestamp" else LTZ.upper()
+    """Return the SQL name of an instant in this session; ``spark.sql.timestampType`` can redefine TIMESTAMP."""
+    data_type = frames.declared(spark, "TIMESTAMP", what="value")
+    return "TIMESTAMP" if data_type.simpleString() == "timestamp" else LTZ.upper()
 
 
-def _fields(fields: Sequence[Any], moment: str) -> str:
-    return ", ".join(f"{_name(field.name)} {_declared(field.dataType, moment)}" for field in fields)
+def _fields(fields: Sequence[Any], instant_type: str) -> str:
+    return ", ".join(f"{_name(field.name)} {_declared(field.dataType, instant_type)}" for field in fields)
 
 
 def _name(name: str) -> str:
     return name if re.fullmatch(r"[a-z_][a-z0-9_]*", name) else quoted(name)
 
 
-def _declared(kind: DataType, moment: str) -> str:
-    """A type as its owner would declare it; what has no type is STRING, a time without a zone one in UTC (``moment``: the word for an instant)."""
+def _declared(data_type: DataType, instant_type: str) -> str:
+    """Format a type as a user would declare it. VOID becomes STRING, and all timestamps become instants."""
     from pyspark.sql.types import ArrayType, MapType, NullType, StructType, TimestampNTZType, TimestampType
 
-    if isinstance(kind, StructType):
-        return (
-            f"STRUCT<{', '.join(f'{_name(field.name)}: {_declared(field.dataType, moment)}' for field in kind.fields)}>"
-        )
-    if isinstance(kind, ArrayType):
-        return f"ARRAY<{_declared(kind.elementType, moment)}>"
-    if isinstance(kind, MapType):
-        return f"MAP<{_declared(kind.keyType, moment)}, {_declared(kind.valueType, moment)}>"
-    if isinstance(kind, (TimestampType, TimestampNTZType)):
-        return moment
-    return "STRING" if isinstance(kind, NullType) else kind.simpleString().upper()
+    if isinstance(data_type, StructType):
+        return f"STRUCT<{', '.join(f'{_name(field.name)}: {_declared(field.dataType, instant_type)}' for field in data_type.fields)}>"
+    if isinstance(data_type, ArrayType):
+        return f"ARRAY<{_declared(data_type.elementType, instant_type)}>"
+    if isinstance(data_type, MapType):
+        return f"MAP<{_declared(data_type.keyType, instant_type)}, {_declared(data_type.valueType, instant_type)}>"
+    if isinstance(data_type, (TimestampType, TimestampNTZType)):
+        return instant_type
+    return "STRING" if isinstance(data_type, NullType) else data_type.simpleString().upper()
 
 
-def _schema(spark: SparkSession, source: Any, how: FileOptions) -> StructType:
+def _schema(spark: SparkSession, source: Any, options: FileOptions) -> StructType:
     if isinstance(source, (str, os.PathLike)):
         source = [source]
     if isinstance(source, (list, tuple)) and source and all(isinstance(item, (str, os.PathLike)) for item in source):
-        return _of_files(spark, [os.fspath(item) for item in source], how)
+        return _of_files(spark, [os.fspath(item) for item in source], options)
     if hasattr(source, "sparkSession"):
         return _own(source)
     if arrow.is_arrow(source):
@@ -146,29 +150,29 @@ def _own(frame: DataFrame) -> StructType:
     return StructType([field for field in frame.schema.fields if field.name not in (arrow.SRC, arrow.PROBLEM)])
 
 
-def _of_files(spark: SparkSession, paths: Sequence[str], how: FileOptions) -> StructType:
+def _of_files(spark: SparkSession, paths: Sequence[str], options: FileOptions) -> StructType:
     from pyspark.errors import AnalysisException
 
-    form, exact = file_format(paths, how.form), [readable(path) for path in paths]
+    form, exact = file_format(paths, options.form), [readable(path) for path in paths]
     with tables.door(", ".join(paths[:3])), tables.source_door(), frames.as_active(spark):
         if form == "parquet":
             try:
                 return spark.read.parquet(*exact).schema
             except AnalysisException as error:
-                refused = parquet.refusal(error, exact)
-                if refused is not None:
-                    raise refused from error
+                translated = parquet.refusal(error, exact)
+                if translated is not None:
+                    raise translated from error
                 if "PARQUET_TYPE_ILLEGAL" not in str(error):
                     raise
                 return _own(arrow.parquet(spark, exact))
-        return _of_csv(spark, exact, how) if form == "csv" else _of_ndjson(spark, exact)
+        return _of_csv(spark, exact, options) if form == "csv" else _of_ndjson(spark, exact)
 
 
-def _of_csv(spark: SparkSession, paths: Sequence[str], how: FileOptions) -> StructType:
+def _of_csv(spark: SparkSession, paths: Sequence[str], options: FileOptions) -> StructType:
     from pyspark.sql import functions as F
     from pyspark.sql.types import StructType
 
-    frame, names = csv.frame(spark, paths, how.csv)
+    frame, names = csv.frame(spark, paths, options.csv)
     texts = {name: F.when(F.col(f"c{index}") != "", F.col(f"c{index}")) for index, name in enumerate(names)}
     problem = F.min(
         F.when(
@@ -176,18 +180,20 @@ def _of_csv(spark: SparkSession, paths: Sequence[str], how: FileOptions) -> Stru
             F.concat("src", F.lit(", line "), F.col("line").cast("string"), F.lit(": "), "problem"),
         )
     )
-    found = frame.agg(problem.alias("problem"), *_facts(texts.values())).collect()[0]
-    if found["problem"] is not None:
-        raise InvalidRequest(f"{shown(found['problem'])}.")
-    kinds = [_narrowest(found, index).replace("timestamp", LTZ) for index in range(len(names))]
+    summary = frame.agg(problem.alias("problem"), *_facts(texts.values())).collect()[0]
+    if summary["problem"] is not None:
+        raise InvalidRequest(f"{shown(summary['problem'])}.")
+    type_names = [_narrowest(summary, index).replace("timestamp", LTZ) for index in range(len(names))]
     return cast(
         StructType,
-        StructType.fromDDL(", ".join(f"{quoted(name)} {kind}" for name, kind in zip(names, kinds, strict=True))),
+        StructType.fromDDL(
+            ", ".join(f"{quoted(name)} {type_name}" for name, type_name in zip(names, type_names, strict=True))
+        ),
     )
 
 
 def _facts(texts: Any) -> Iterator[Column]:
-    """What has to be known of columns of text to type them, an aggregate column of counts for each: see `_narrowest`."""
+    """Yield, for each string column, the aggregate counts from which `_narrowest` picks a type."""
     from pyspark.sql import functions as F
 
     for index, text in enumerate(texts):
@@ -207,20 +213,20 @@ def _facts(texts: Any) -> Iterator[Column]:
         ).alias(f"f{index}")
 
 
-def _narrowest(found: Any, index: int) -> str:
-    """The narrowest type that holds all texts of a column."""
-    facts = found[f"f{index}"]
-    for kind in ("bigint", "decimal", "double", "boolean", "date", "timestamp"):
-        if facts["texts"] and facts[kind] == facts["texts"]:
-            if kind != "decimal":
-                return kind
-            if facts["digits"] + facts["scale"] <= 38:
-                return f"decimal({facts['digits'] + facts['scale']},{facts['scale']})"
+def _narrowest(summary: Any, index: int) -> str:
+    """Return the narrowest type that holds every value of a column."""
+    counts = summary[f"f{index}"]
+    for type_name in ("bigint", "decimal", "double", "boolean", "date", "timestamp"):
+        if counts["texts"] and counts[type_name] == counts["texts"]:
+            if type_name != "decimal":
+                return type_name
+            if counts["digits"] + counts["scale"] <= 38:
+                return f"decimal({counts['digits'] + counts['scale']},{counts['scale']})"
     return "string"
 
 
 def _of_ndjson(spark: SparkSession, paths: Sequence[str]) -> StructType:
-    """The schema that Spark sees in the lines, with fields in the order of the first lines and texts that are all dates or times typed so."""
+    """Infer the schema of NDJSON records, detecting dates and times. Fields are ordered as in the first lines."""
     from pyspark.sql import functions as F
     from pyspark.sql.types import StringType, StructType
 
@@ -229,20 +235,20 @@ def _of_ndjson(spark: SparkSession, paths: Sequence[str]) -> StructType:
         F.try_parse_json("value").alias("json"), F.col("value").alias("text"), F.col("_metadata.file_path").alias("src")
     )
     broken = F.min(F.when(F.col("json").isNull(), F.concat("src", F.lit(": "), F.substring("text", 1, 60))))
-    found = lines.agg(broken.alias("broken"), F.schema_of_variant_agg("json").alias("seen")).collect()[0]
-    if found["broken"] is not None:
-        raise InvalidRequest(f"{shown(found['broken'])} is not a line of JSON.")
-    if not str(found["seen"]).startswith("OBJECT<"):
-        raise InvalidRequest(f"{shown(paths[0])}: NDJSON is a JSON object a line; here is {found['seen']}.")
-    seen = str(found["seen"]).replace("OBJECT<", "STRUCT<")
+    summary = lines.agg(broken.alias("broken"), F.schema_of_variant_agg("json").alias("seen")).collect()[0]
+    if summary["broken"] is not None:
+        raise InvalidRequest(f"{shown(summary['broken'])} is not a line of JSON.")
+    if not str(summary["seen"]).startswith("OBJECT<"):
+        raise InvalidRequest(f"{shown(paths[0])}: NDJSON needs one JSON object per line, got {summary['seen']}.")
+    seen = str(summary["seen"]).replace("OBJECT<", "STRUCT<")
     schema = cast(StructType, cast(StructType, StructType.fromDDL(f"x {seen}"))["x"].dataType)
     if "key" not in schema.names:
         raise InvalidRequest(
-            f"{shown(paths[0])}: a record in NDJSON has a field key, with the key in it. {FORM} Fields: {', '.join(schema.names)}."
+            f"{shown(paths[0])}: an NDJSON record needs a field named key. {FORM} Fields: {', '.join(schema.names)}."
         )
     schema = StructType([field for field in schema.fields if field.name in ("key", "value")])
     schema = _in_order(schema, [json.loads(row["text"]) for row in lines.limit(100).collect()])
-    leaves = [path for path, kind in _leaves(schema, ()) if isinstance(kind, StringType)]
+    leaves = [path for path, leaf_type in _leaves(schema, ()) if isinstance(leaf_type, StringType)]
     typed: dict[tuple[str, ...], Any] = {}
     if leaves:
         texts = [
@@ -251,15 +257,15 @@ def _of_ndjson(spark: SparkSession, paths: Sequence[str]) -> StructType:
         ]
         facts = lines.agg(*_facts(texts)).collect()[0]
         typed = {
-            path: kind
+            path: leaf_type
             for index, path in enumerate(leaves)
-            if (kind := _narrowest(facts, index)) in ("date", "timestamp")
+            if (leaf_type := _narrowest(facts, index)) in ("date", "timestamp")
         }
     return _typed(schema, (), typed)
 
 
 def _leaves(schema: StructType, above: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], DataType]]:
-    """The fields that are no STRUCTs, with their names from the top."""
+    """Yield the path and type of each field that is not a struct."""
     from pyspark.sql.types import StructType
 
     for field in schema.fields:
@@ -271,32 +277,34 @@ def _leaves(schema: StructType, above: tuple[str, ...]) -> Iterator[tuple[tuple[
 
 
 def _in_order(schema: StructType, examples: Sequence[Any]) -> StructType:
-    """The schema with its fields in the order in which examples name them first."""
+    """Order a schema's fields by their first appearance in the examples."""
     from pyspark.sql.types import StructField, StructType
 
-    objects = [one for one in examples if isinstance(one, Mapping)]
+    objects = [example for example in examples if isinstance(example, Mapping)]
     order = list(dict.fromkeys(itertools.chain.from_iterable(objects)))
     fields = []
     for field in sorted(
         schema.fields, key=lambda field: order.index(field.name) if field.name in order else len(order)
     ):
-        kind = field.dataType
-        if isinstance(kind, StructType):
-            kind = _in_order(kind, [one.get(field.name) for one in objects])
-        fields.append(StructField(field.name, kind))
+        data_type = field.dataType
+        if isinstance(data_type, StructType):
+            data_type = _in_order(data_type, [example.get(field.name) for example in objects])
+        fields.append(StructField(field.name, data_type))
     return StructType(fields)
 
 
-def _typed(schema: StructType, above: tuple[str, ...], typed: Mapping[tuple[str, ...], str]) -> StructType:
-    """The schema with texts that are dates or times typed so, and octets written as ``{"hex": …}`` as BINARY."""
+def _typed(schema: StructType, parent: tuple[str, ...], typed: Mapping[tuple[str, ...], str]) -> StructType:
+    """Apply the detected date and time types, and turn ``{"hex": …}`` objects into BINARY."""
     from pyspark.sql.types import BinaryType, DateType, StructField, StructType, TimestampType
 
     fields = []
     for field in schema.fields:
-        kind, path = field.dataType, (*above, field.name)
-        if isinstance(kind, StructType):
-            kind = BinaryType() if kind.simpleString() == "struct<hex:string>" else _typed(kind, path, typed)
+        data_type, path = field.dataType, (*parent, field.name)
+        if isinstance(data_type, StructType):
+            data_type = (
+                BinaryType() if data_type.simpleString() == "struct<hex:string>" else _typed(data_type, path, typed)
+            )
         elif path in typed:
-            kind = DateType() if typed[path] == "date" else TimestampType()
-        fields.append(StructField(field.name, kind))
+            data_type = DateType() if typed[path] == "date" else TimestampType()
+        fields.append(StructField(field.name, data_type))
     return StructType(fields)

@@ -13,7 +13,7 @@ from lakelog.delta.filesystem import is_file
 from lakelog.errors import InvalidRequest
 from lakelog.formats import arrow, csv, parquet, values
 from lakelog.formats.csv import CsvOptions
-from lakelog.formats.fitting import fitted, fitted_timestamp
+from lakelog.formats.fitting import build_unknown_column_error, fitted, fitted_timestamp
 from lakelog.formats.ndjson import from_lines, from_records
 from lakelog.inputs.identity import is_hidden
 from lakelog.inputs.plans import repeats
@@ -21,6 +21,7 @@ from lakelog.inputs.request import REST_OF_FILE, Request, Requesting
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import local_path
 from lakelog.model.records import FLAT_FIELDS, HEADERS, KAFKA_FIELDS, RECORD_FIELDS, Types, any_set, first_problem
+from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession
@@ -59,7 +60,7 @@ def requested(spark: SparkSession, source: Any, how: FileOptions | None, types: 
     if isinstance(source, (list, tuple)) and source and all(isinstance(item, (str, os.PathLike)) for item in source):
         return _of_files(spark, [os.fspath(item) for item in source], how, types, raw)
     if how != FileOptions():
-        raise InvalidRequest("format, delimiter, encoding and null are for files; the source is none.")
+        raise InvalidRequest("format, delimiter, encoding and null are for files, but the source is not a file.")
     if isinstance(source, Requesting):
         return source.request(types, raw=raw)
     if hasattr(source, "sparkSession"):
@@ -67,7 +68,7 @@ def requested(spark: SparkSession, source: Any, how: FileOptions | None, types: 
         with tables.source_door():
             if source.isStreaming:
                 raise InvalidRequest(
-                    "append takes no streaming frame: append each batch of it, in foreachBatch. Nothing was written."
+                    "append does not accept a streaming DataFrame. Nothing was written. Append in foreachBatch."
                 )
             level = source.storageLevel
             return Request(
@@ -80,15 +81,15 @@ def requested(spark: SparkSession, source: Any, how: FileOptions | None, types: 
         records = [source] if isinstance(source, Mapping) else source
         return Request(from_records(spark, records, types, raw=raw), repeatable=True, held=True)
     raise InvalidRequest(
-        f"append takes no {type(source).__name__}, but a frame (Spark, pandas, polars, Arrow), a path or a list of paths, or records: a dict, or"
-        " a list or any other iterable of dicts."
+        f"append does not accept {type(source).__name__}. Pass a DataFrame (Spark, pandas, polars, Arrow), a path,"
+        " a list of paths, a dict, or an iterable of dicts."
     )
 
 
 def _of_files(spark: SparkSession, paths: Sequence[str], how: FileOptions, types: Types, raw: bool) -> Request:
     named = file_format(paths, how.form)
     if named != "csv" and how.csv != CsvOptions():
-        raise InvalidRequest(f"delimiter, encoding and null say how CSV is written; these files are {named}.")
+        raise InvalidRequest(f"delimiter, encoding and null apply only to CSV; these files are {named}.")
     exact = [readable(path) for path in paths]
     with tables.door(", ".join(paths[:3])), tables.source_door():
         if named == "csv":
@@ -110,40 +111,40 @@ def _require_json(types: Types) -> None:
 
 
 def file_format(paths: Sequence[str], stated: str | None) -> str:
-    """``ndjson``, ``csv`` or ``parquet``: as stated, else by the files' names.
+    """Return ``ndjson``, ``csv`` or ``parquet``: the stated format, or else that of the file extensions.
 
     Raises:
-        InvalidRequest: a name that tells no format, or files of different formats.
+        InvalidRequest: An extension is unknown, or the files have different formats.
     """
     if stated is not None:
         if not isinstance(stated, str) or stated not in FORMATS:
             raise InvalidRequest(
-                f"There is no file format {stated!r}.{did_you_mean(str(stated), FORMATS)} Formats: ndjson, csv, parquet."
+                f"There is no file format {stated!r}.{did_you_mean(str(stated), FORMATS)}"
+                " Formats: ndjson, csv, parquet."
             )
         return FORMATS[stated]
-    found = set()
+    formats = set()
     for path in paths:
-        ending = path.rstrip("/").removesuffix(".gz").rsplit(".", 1)[-1].lower()
-        if ending not in FORMATS:
-            raise InvalidRequest(
-                f"{path}: the name does not tell the format. Name it: format='ndjson', 'csv' or 'parquet'."
-            )
-        found.add(FORMATS[ending])
-    if len(found) != 1:
-        raise InvalidRequest(f"Files of one append have one format, these have {', '.join(sorted(found)) or 'none'}.")
-    return found.pop()
+        extension = path.rstrip("/").removesuffix(".gz").rsplit(".", 1)[-1].lower()
+        if extension not in FORMATS:
+            option = choose_hint("format='ndjson', 'csv' or 'parquet'", "--format ndjson, csv or parquet")
+            raise InvalidRequest(f"{path}: cannot detect the format from the file name. Specify {option}.")
+        formats.add(FORMATS[extension])
+    if len(formats) != 1:
+        raise InvalidRequest(f"Files of one append must have one format, got {', '.join(sorted(formats)) or 'none'}.")
+    return formats.pop()
 
 
 def readable(path: str) -> str:
-    """A path as Spark reads exactly this one, where there is a file or folder of that name; else it may be a pattern.
+    """Escape glob characters if the path exists literally. Otherwise leave it as a pattern.
 
     Raises:
-        InvalidRequest: a name that Spark takes for hidden: it would read nothing, and say nothing.
+        InvalidRequest: Spark treats the name as hidden and would silently read nothing.
     """
     name = os.path.basename(path.rstrip("/"))
     if is_hidden(name) and name.strip("."):
         raise InvalidRequest(
-            f"{path}: Spark passes over files whose names begin with _ or a dot, or end in ._COPYING_. Give it another name."
+            f"{path}: Spark skips files whose names begin with _ or a dot, or end in ._COPYING_. Rename the file."
         )
     escaped = PATTERN.sub(r"\\\1", path)
     return escaped if escaped != path and (os.path.exists(local_path(path) or "") or is_file(path)) else path
@@ -222,19 +223,18 @@ def _require_known(names: Sequence[str], types: Types, *, flat: bool) -> None:
             near = [name for name in names if name.strip().lower() == missing[0].lower()]
             hint = f" The column {near[0]!r} must be called {missing[0]!r}." if near else ""
             raise InvalidRequest(
-                f"The records have no column {', '.join(missing)}: every record of a topic has a key.{hint} Columns: {', '.join(names)}."
-                " Nothing was written."
+                f"The records have no column {', '.join(missing)}, which the key requires.{hint}"
+                f" Columns: {', '.join(names)}. Nothing was written."
             )
         known = (*keys, *values, *FLAT_FIELDS)
     unknown = [name for name in names if name not in known]
     if unknown and all(name in TOLD for name in unknown):
         raise InvalidRequest(
-            f"Columns that lakelog gives are no part of a record: leave out {', '.join(unknown)}. Nothing was written.",
+            f"lakelog assigns these columns itself: leave out {', '.join(unknown)}. Nothing was written.",
             columns=unknown,
         )
     if unknown:
-        hint = did_you_mean(unknown[0], known)
-        raise InvalidRequest(f"Unknown column {unknown[0]}.{hint} Known here: {', '.join(known)}.", columns=unknown)
+        raise build_unknown_column_error(unknown, known)
 
 
 def _request(
@@ -319,10 +319,11 @@ def _guessed_delete(value: Column, flag: Column, columns: list[str]) -> Column:
 
     if not columns:
         raise InvalidRequest(
-            "The file has neither a column value nor a column that flags tombstones: every record would be a delete."
+            "The file has neither a value column nor a tombstone column: every record would be a delete."
         )
-    says = (
-        'the value is empty: a delete is not guessed. Quote an empty text (""), flag deletes in a column tombstone,'
-        " or say what means NULL: null=''"
+    option = choose_hint("null=''", "--null ''")
+    message = (
+        'the value is empty, which is ambiguous. Quote an empty string (""), flag deletes in a tombstone column,'
+        f" or specify the NULL text: {option}"
     )
-    return F.when(value.isNull() & ~flag, F.lit(says))
+    return F.when(value.isNull() & ~flag, F.lit(message))

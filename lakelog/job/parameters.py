@@ -1,4 +1,4 @@
-"""The parameters of a job: ``VERB --topic orders …``. Wrong ones raise; nothing here ends the process."""
+"""Parse a job's arguments (``VERB --topic orders …``). Invalid ones raise an error; nothing exits the process."""
 
 from __future__ import annotations
 
@@ -12,35 +12,27 @@ VERBS = ("run", "append", "merge", "snapshot", "restore", "check", "clean", "mai
 
 
 class HelpShown(Exception):
-    """The help was asked for, and was printed."""
+    """Raised after ``--help`` has been printed."""
 
 
 class Parser(argparse.ArgumentParser):
-    """A parser that raises where argparse ends the process: Databricks takes any `SystemExit` for a failure."""
+    """A parser that never exits, because Databricks treats any `SystemExit` as a failure."""
 
     def error(self, message: str) -> NoReturn:
-        """Refuse the arguments.
-
-        Raises:
-            InvalidRequest: with the usage.
-        """
+        """Raise `InvalidRequest` with the message and the usage."""
         raise InvalidRequest(f"{message[:1].upper()}{message[1:]}. {' '.join(self.format_usage().split())}")
 
     def exit(self, status: int = 0, message: str | None = None) -> NoReturn:
-        """Called by ``--help``, after it was printed.
-
-        Raises:
-            HelpShown: always.
-        """
+        """Raise `HelpShown`. argparse calls this after printing ``--help``."""
         raise HelpShown
 
 
 def parse(arguments: Sequence[str]) -> argparse.Namespace:
-    """A job's arguments, ``verb`` and ``topic`` among them.
+    """Parse a job's arguments. The result always has ``verb`` and ``topic``.
 
     Raises:
-        InvalidRequest: there is no such verb or option, a value is missing or of the wrong kind.
-        HelpShown: ``--help`` was among them.
+        InvalidRequest: A command or option is unknown, or a value is missing or invalid.
+        HelpShown: ``--help`` was given.
     """
     return _parser().parse_args(list(arguments))
 
@@ -48,46 +40,39 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
 def _parser() -> Parser:
     parser = Parser(
         prog="lakelog-job",
-        description="Run one verb on one topic, and report it as one line of JSON.",
+        description="Run one command on one topic and print the result as one line of JSON.",
         allow_abbrev=False,
     )
     verbs = parser.add_subparsers(dest="verb", metavar="VERB", required=True, parser_class=Parser)
 
-    def verb(name: str, says: str) -> Parser:
-        one = verbs.add_parser(name, help=says, description=says, allow_abbrev=False)
-        one.add_argument("--root", help="the lake; else LAKELOG_ROOT, else lakelog.toml")
-        one.add_argument("--config", help="a lakelog.toml; else the nearest one upward")
-        one.add_argument("--topic", required=True, type=_stated)
-        return one
+    def add_command(name: str, summary: str) -> Parser:
+        command = verbs.add_parser(name, help=summary, description=summary, allow_abbrev=False)
+        command.add_argument("--root", help="the lake (default: LAKELOG_ROOT, then lakelog.toml)")
+        command.add_argument("--config", help="path of lakelog.toml (default: the nearest in this or a parent folder)")
+        command.add_argument("--topic", required=True, type=_stated)
+        return command
 
-    run = verb("run", "All that is due: append from the sources of lakelog.toml, merge, snapshot, clean, check.")
-    run.add_argument("--report", type=_stated, help="a file that gets the report too")
-    run.add_argument("--metrics-file", type=_stated, help="a file that gets figures for node-exporter")
+    run = add_command("run", "Run every step that is due: append from sources, merge, snapshot, clean, check.")
+    run.add_argument("--report", type=_stated, help="also write the report to this file")
+    run.add_argument("--metrics-file", type=_stated, help="write metrics for node-exporter to this file")
     run.add_argument(
-        "--wait",
-        type=_stated,
-        help="how long to wait where another run is under way: '10 minutes'; else refused with 75",
+        "--wait", type=_stated, help="how long to wait for another run, such as '10 minutes' (default: exit with 75)"
     )
 
-    _takes_records(
-        verb(
-            "append",
-            "Append what is new in the topic's sources, each file once for good; or files, as one batch, once however often it is run.",
-        )
-    )
+    _takes_records(add_command("append", "Append new data from sources, or files as one batch. Safe to repeat."))
 
-    merge = verb("merge", "Fold what was appended into the latest table.")
-    merge.add_argument("--max-records", type=int, help="at most so many, rounded up to whole batches")
+    merge = add_command("merge", "Merge new log records into the latest table.")
+    merge.add_argument("--max-records", type=int, help="record limit, rounded up to whole batches")
     merge.add_argument(
-        "--rebuild", action="store_true", help="fold the whole log anew, once after a change of the ordering rule"
+        "--rebuild", action="store_true", help="rebuild from the whole log; needed after changing the ordering rule"
     )
 
-    snapshot = verb("snapshot", "Merge, and take a snapshot of the latest table.")
+    snapshot = add_command("snapshot", "Merge, and take a snapshot of the latest table.")
     snapshot.add_argument("--name", type=_stated, help="its name; without one, retention may remove it")
     snapshot.add_argument("--keep", help="how long the name is kept: '90 days', '12 hours', forever")
-    snapshot.add_argument("--note", help="a text for people")
+    snapshot.add_argument("--note", help="a description")
 
-    restore = verb("restore", "Bring the topic back to a snapshot; it does not ask.")
+    restore = add_command("restore", "Restore the topic to a snapshot, without asking for confirmation.")
     restore.add_argument(
         "--to", required=True, type=_stated, help="a snapshot's name or id, a silver version, or a time"
     )
@@ -95,55 +80,48 @@ def _parser() -> Parser:
         "--log",
         choices=["truncate", "keep"],
         default="truncate",
-        help="what lies beyond leaves the log, or is replayed",
+        help="remove later records from the log, or keep them to be merged again",
     )
-    restore.add_argument("--dry-run", action="store_true", help="tell what would be done")
+    restore.add_argument("--dry-run", action="store_true", help="report what would be done, write nothing")
 
-    check = verb("check", "Audit the latest table with the topic's expectations.")
-    check.add_argument("--page", help="an HTML file that gets the newest verdicts")
+    check = add_command("check", "Audit the latest table with the topic's expectations.")
+    check.add_argument("--page", help="write the latest quality results to this HTML file")
 
-    clean = verb("clean", "Merge, then remove from the log what nobody needs.")
-    clean.add_argument("--force", action="store_true", help="whatever the dirty ratio")
-    clean.add_argument("--max-bytes", type=int, help="octets of dirty segments to clean at most")
+    clean = add_command("clean", "Merge, then remove superseded and expired records from the log.")
+    clean.add_argument("--force", action="store_true", help="clean regardless of the dirty ratio")
+    clean.add_argument("--max-bytes", type=int, help="maximum bytes of dirty segments to clean")
     clean.add_argument("--dry-run", action="store_true", help="report what would be done, write nothing")
 
-    verb("maintain", "Keep the tables in shape, never past a kept snapshot.")
+    add_command("maintain", "Optimize and vacuum the tables, preserving retained snapshots.")
     return parser
 
 
 def _takes_records(append: Parser) -> None:
-    """Where an append takes its records from, and how they are written."""
+    """Add the input, format and mapping options of ``append``."""
     append.add_argument(
         "--from",
         dest="sources",
         action="append",
         type=_stated,
         metavar="SOURCE",
-        help="a directory, or kafka://HOST:PORT/TOPIC; else lakelog.toml's",
+        help="a directory or kafka://HOST:PORT/TOPIC (default: the sources in lakelog.toml)",
     )
+    append.add_argument("--mirror", action="store_true", help="keep Kafka's partitions, offsets and timestamps")
     append.add_argument(
-        "--mirror", action="store_true", help="of Kafka: keep partitions, offsets and timestamps of the messages"
+        "--decode", type=_stated, metavar="FORMAT", help="decode messages: debezium, json, or key=FORMAT,value=FORMAT"
     )
+    append.add_argument("--format", choices=["ndjson", "csv", "parquet"], help="file format (default: by extension)")
+    append.add_argument("--delimiter", help="CSV delimiter (default: a comma)")
+    append.add_argument("--encoding", help="CSV encoding (default: utf-8)")
+    append.add_argument("--null", help="the unquoted CSV text that means NULL")
+    append.add_argument("--token", help="the batch's name (default: derived from file names, sizes and contents)")
     append.add_argument(
-        "--decode",
-        type=_stated,
-        metavar="key=FORM,value=FORM",
-        help="of Kafka: json, debezium, avro:FILE, avro:ID=FILE;ID=FILE",
-    )
-    append.add_argument("--format", choices=["ndjson", "csv", "parquet"], help="of files; else by their names")
-    append.add_argument("--delimiter", help="of CSV; else a comma")
-    append.add_argument("--encoding", help="of CSV; else utf-8")
-    append.add_argument("--null", help="of CSV: the unquoted text that means NULL")
-    append.add_argument(
-        "--token", help="the batch's name; else made of the files' names, sizes and contents, never of the time"
-    )
-    append.add_argument(
-        "files", nargs="*", type=_stated, metavar="FILE", help="one batch; else what is new in the sources"
+        "files", nargs="*", type=_stated, metavar="FILE", help="files to append as one batch, instead of the sources"
     )
 
 
 def _stated(text: str) -> str:
-    """A value that must be there: a scheduler that fills in nothing gives an empty one."""
+    """Reject an empty value, which is what a scheduler passes for an unset parameter."""
     if not text.strip():
         raise argparse.ArgumentTypeError("the value is empty")
     return text

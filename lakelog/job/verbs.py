@@ -1,4 +1,4 @@
-"""The verbs of jobs: parsed parameters in, the verb of `Topic`, and what to report."""
+"""Job commands: call the `Topic` method for the parsed arguments and build the report."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Outcome:
-    """What a job reports: a line of JSON and an exit code; where that is not 0, the error's name and message."""
+    """A job's JSON report and exit code, with the error's name and message if it failed."""
 
     report: str
     exit_code: int = 0
@@ -36,7 +36,7 @@ class Outcome:
 
 @dataclass(frozen=True)
 class Work:
-    """What a verb works with: its parameters, the lake, and where an append takes its records from."""
+    """A command's arguments (``given``), the lake, and the sources to append from."""
 
     given: Namespace
     lake: Lake
@@ -48,90 +48,90 @@ class Work:
         return self.lake.topic(self.given.topic)
 
 
-def perform(given: Namespace, signals: Signals | None = None) -> Outcome:
-    """Open the lake and run the verb; an error of lakelog's is an outcome too."""
-    if given.verb == "run":
-        return _run(given, signals or Signals())
+def perform(args: Namespace, signals: Signals | None = None) -> Outcome:
+    """Open the lake and run the command. A `LakelogError` is returned as an outcome."""
+    if args.verb == "run":
+        return _run(args, signals or Signals())
     try:
-        settings = load(root=given.root, config=given.config)
-        sources = _sources(given, settings) if given.verb == "append" else []
-        return _VERBS[given.verb](Work(given, settings.reading(sources).open_lake(), sources))
+        settings = load(root=args.root, config=args.config)
+        sources = _sources(args, settings) if args.verb == "append" else []
+        return _VERBS[args.verb](Work(args, settings.reading(sources).open_lake(), sources))
     except LakelogError as error:
-        return failed(error, given.topic)
+        return failed(error, args.topic)
 
 
 def failed(error: LakelogError, topic: str | None = None, report: str | None = None) -> Outcome:
-    """An error as a report, or with the ``report`` that there is, in the words of the command line: a job's parameters are its options."""
+    """Build the outcome of an error. The error itself is the report unless one is given."""
     error = in_cli(error, topic)
     return Outcome(report or json.dumps(error.to_dict(), default=str), error.exit_code, error.name, str(error))
 
 
-def _run(given: Namespace, signals: Signals) -> Outcome:
-    """All that is due; reported by the run itself, where it could not begin too."""
+def _run(args: Namespace, signals: Signals) -> Outcome:
+    """Run every step that is due. A run that cannot start also produces a report."""
     from lakelog.lake.lake import system_clock
     from lakelog.running import report_files
     from lakelog.running.run import not_begun, run
 
     def as_error(error: BaseException) -> LakelogError:
-        # A defect: whoever mends it needs to know where.
+        # An unexpected exception is a bug, so keep its traceback.
         if isinstance(error, Exception) and not isinstance(error, LakelogError) and signals.received is None:
             traceback.print_exception(error)
-        return in_cli(signals.as_error(error), given.topic)
+        return in_cli(signals.as_error(error), args.topic)
 
-    files = {"report": given.report, "metrics": given.metrics_file}
-    root = stated_root(given.root)
+    files = {"report": args.report, "metrics": args.metrics_file}
+    root = stated_root(args.root)
     try:
-        settings = load(root=given.root, config=given.config)
+        settings = load(root=args.root, config=args.config)
         root = settings.root or root
-        report_files.require_writable("report=", given.report)
-        report_files.require_writable("metrics=", given.metrics_file)
-        wait_ms = keep_ms(given.wait, what="--wait") or 0
-        sources = settings.sources.get(given.topic, ())
+        report_files.require_writable("--report", args.report)
+        report_files.require_writable("--metrics-file", args.metrics_file)
+        wait_ms = keep_ms(args.wait, what="--wait") or 0
+        sources = settings.sources.get(args.topic, ())
         lake = settings.reading(sources).open_lake()
         signals.started(lake.spark)
         for sentence in settings.unknown_topics(lake):
             sys.stderr.write(f"Warning: {sentence}\n")
     except BaseException as error:
         signals.defer()
-        made = not_begun(root, given.topic, as_error(error), clock=system_clock, **files)
+        report = not_begun(root, args.topic, as_error(error), clock=system_clock, **files)
     else:
-        made = run(
+        report = run(
             lake,
-            given.topic,
+            args.topic,
             sources,
             signals=signals,
             as_error=as_error,
             wait_ms=wait_ms,
-            lookup=settings.lookup(given.topic),
+            lookup=settings.lookup(args.topic),
             **files,
         )
-    said = made.error or {}
-    return Outcome(made.to_json(), made.exit_code, str(said.get("error", "")), str(said.get("message", "")))
+    failure = report.error or {}
+    return Outcome(report.to_json(), report.exit_code, str(failure.get("error", "")), str(failure.get("message", "")))
 
 
-def _written(given: Namespace) -> dict[str, Any]:
-    """How files are written, where the parameters say it."""
+def _written(args: Namespace) -> dict[str, Any]:
+    """Return the file options that were given."""
     return {
-        name: getattr(given, name)
+        name: getattr(args, name)
         for name in ("format", "delimiter", "encoding", "null")
-        if getattr(given, name) is not None
+        if getattr(args, name) is not None
     }
 
 
-def _sources(given: Namespace, settings: Settings) -> list[Source]:
-    """Where an append takes its records from; none where it is files that are named."""
-    if given.files and given.sources:
-        raise InvalidRequest("--from takes the files or messages of a source once each: name no FILE beside it.")
-    messages = messages_of(given.mirror, given.decode)
-    if given.files and messages:
-        raise InvalidRequest("--mirror and --decode are about messages of Kafka: name no FILE beside them.")
-    if given.files:
+def _sources(args: Namespace, settings: Settings) -> list[Source]:
+    """Return the sources to append from, or an empty list if files were given."""
+    if args.files and args.sources:
+        raise InvalidRequest("--from cannot be combined with FILE. Give one or the other.")
+    messages = messages_of(args.mirror, args.decode)
+    if args.files and messages:
+        raise InvalidRequest("--mirror requires a Kafka source and cannot be combined with FILE.")
+    if args.files:
         return []
-    if given.token is not None:
+    if args.token is not None:
         raise InvalidRequest(
-            "--token is the name of a batch of files: name some. What sources hold is appended once without it."
+            "--token names a batch of files and requires FILE. Sources are appended exactly once without a token."
         )
-    return sources_of(settings, given.topic, given.sources or (), _written(given), messages)
+    return sources_of(settings, args.topic, args.sources or (), _written(args), messages)
 
 
 def _append(work: Work) -> Outcome:
@@ -139,51 +139,51 @@ def _append(work: Work) -> Outcome:
     from lakelog.log.ledger import InputToken
     from lakelog.sources.append import append_from
 
-    topic, given = work.topic, work.given
-    if not given.files:
-        return Outcome(json.dumps({"sources": [one.to_dict() for one in append_from(topic, work.sources)]}))
-    files = [path for named in given.files for path in matched(named)]
-    token = given.token or InputToken.of(of_files(files))
-    return Outcome(topic.append(files, **_written(given), token=token).to_json())
+    topic, args = work.topic, work.given
+    if not args.files:
+        return Outcome(json.dumps({"sources": [result.to_dict() for result in append_from(topic, work.sources)]}))
+    files = [path for named in args.files for path in matched(named)]
+    token = args.token or InputToken.of(of_files(files))
+    return Outcome(topic.append(files, **_written(args), token=token).to_json())
 
 
 def _merge(work: Work) -> Outcome:
-    topic, given = work.topic, work.given
-    return Outcome(topic.merge(max_records=given.max_records, rebuild=given.rebuild).to_json())
+    topic, args = work.topic, work.given
+    return Outcome(topic.merge(max_records=args.max_records, rebuild=args.rebuild).to_json())
 
 
 def _snapshot(work: Work) -> Outcome:
-    topic, given = work.topic, work.given
-    return Outcome(topic.snapshot(given.name, keep=given.keep, note=given.note).to_json())
+    topic, args = work.topic, work.given
+    return Outcome(topic.snapshot(args.name, keep=args.keep, note=args.note).to_json())
 
 
 def _restore(work: Work) -> Outcome:
-    topic, given = work.topic, work.given
-    return Outcome(topic.restore(given.to, log=given.log, dry_run=given.dry_run, unless_there=True).to_json())
+    topic, args = work.topic, work.given
+    return Outcome(topic.restore(args.to, log=args.log, dry_run=args.dry_run, unless_there=True).to_json())
 
 
 def _check(work: Work) -> Outcome:
     from lakelog.quality.judgement import of_audit
 
-    topic, given = work.topic, work.given
-    verdict = topic.check(page=given.page)
+    topic, args = work.topic, work.given
+    verdict = topic.check(page=args.page)
     error = of_audit(verdict)
-    return Outcome(verdict.to_json()) if error is None else failed(error, given.topic, verdict.to_json())
+    return Outcome(verdict.to_json()) if error is None else failed(error, args.topic, verdict.to_json())
 
 
 def _clean(work: Work) -> Outcome:
-    topic, given = work.topic, work.given
-    cleaned = topic.clean(dry_run=given.dry_run, force=given.force, max_bytes=given.max_bytes, roll_idle=True)
-    # A partition that could not be cleaned is named in the report; where others were first, a run again goes on with it.
-    stopped = cleaned.failure
-    return Outcome(cleaned.to_json()) if stopped is None else failed(stopped, given.topic, cleaned.to_json())
+    topic, args = work.topic, work.given
+    cleaned = topic.clean(dry_run=args.dry_run, force=args.force, max_bytes=args.max_bytes, roll_idle=True)
+    # The report names any partition that failed. After a commit conflict, the next run resumes it.
+    failure = cleaned.failure
+    return Outcome(cleaned.to_json()) if failure is None else failed(failure, args.topic, cleaned.to_json())
 
 
 def _maintain(work: Work) -> Outcome:
     return Outcome(work.topic.maintain().to_json())
 
 
-# Beside `_run`.
+# ``run`` is dispatched separately, because it reports its own failure to open the lake.
 _VERBS: dict[str, Callable[[Work], Outcome]] = {
     "append": _append,
     "merge": _merge,

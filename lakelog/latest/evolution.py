@@ -1,14 +1,16 @@
-"""A topic's tables are given a wider value type, and silver the types that its topic has."""
+"""Evolve the schemas of a topic's tables to match its declared types."""
 
 from __future__ import annotations
 
 import contextlib
+import re
 from typing import TYPE_CHECKING
 
 from lakelog.delta import past, table_properties, tables
 from lakelog.delta.statement import committing
 from lakelog.errors import Damaged, InvalidConfig
 from lakelog.latest import silver
+from lakelog.model.hints import repair_hint
 from lakelog.model.names import TableRef, quoted
 from lakelog.model.records import ddl
 from lakelog.model.topic_log import TopicLog
@@ -18,11 +20,14 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
     from pyspark.sql.types import DataType, StructType
 
+# Types whose Delta table feature is enabled by CREATE TABLE but not by ALTER TABLE.
+TYPE_FEATURES = {"timestamp_ntz": "delta.feature.timestampNtz", "variant": "delta.feature.variantType"}
+
 
 def apply(spark: SparkSession, table: TableRef, changes: list[Change]) -> None:
-    """Run the changes on a table, passing over those it already has; each is one metadata commit, no file is rewritten.
+    """Apply the changes that a table still lacks, one metadata commit each.
 
-    Several may do so at once, as those do who finish a change of types: whose statement fails since another one was first has what it wants.
+    Safe to run concurrently: a failed statement is ignored if another process made the same change.
     """
     for change in changes:
         try:
@@ -35,17 +40,27 @@ def apply(spark: SparkSession, table: TableRef, changes: list[Change]) -> None:
 
 
 def _has(spark: SparkSession, table: TableRef, change: Change) -> bool:
-    from pyspark.sql.types import StructType
+    from pyspark.sql.types import ArrayType, MapType, StructType
 
-    kind: DataType | None = tables.read(spark, table).schema
+    data_type: DataType | None = tables.read(spark, table).schema
     for name in change.path:
-        kind = kind[name].dataType if isinstance(kind, StructType) and name in kind.names else None
-    return kind is not None and ddl(kind) == change.kind
+        if isinstance(data_type, ArrayType):
+            data_type = data_type.elementType
+        elif isinstance(data_type, MapType):
+            data_type = data_type.valueType
+        else:
+            data_type = (
+                data_type[name].dataType if isinstance(data_type, StructType) and name in data_type.names else None
+            )
+    return data_type is not None and ddl(data_type) == change.kind
 
 
 def _run(spark: SparkSession, table: TableRef, change: Change) -> None:
     column = ".".join(quoted(name) for name in change.path)
     if change.added:
+        type_names = re.sub("`[^`]*`", "", change.kind)
+        if features := {feature: "supported" for name, feature in TYPE_FEATURES.items() if name in type_names}:
+            table_properties.change(spark, table, features)
         spark.sql(f"ALTER TABLE {table.sql()} ADD COLUMNS ({column} {change.kind})")
     else:
         table_properties.change(spark, table, {"delta.enableTypeWidening": "true"})
@@ -53,46 +68,47 @@ def _run(spark: SparkSession, table: TableRef, change: Change) -> None:
 
 
 def reconcile(log: TopicLog, schema: StructType) -> bool:
-    """Give silver the columns that its topic's types and rule ask for, where it lacks them: the value's, and the version's under ``column``.
+    """Widen the latest table's value and version columns to the topic's types.
 
-    Silver falls behind when a change of types was cut off, or when it was restored to before one. A version of another kind, as after a
-    change of the rule, is left to a rebuild.
+    The table falls behind if a type change is interrupted or it is restored to before one. An incompatible version
+    type, as after a change of ordering rule, is left for a rebuild.
 
     Args:
-        log: the topic.
-        schema: silver's columns as they are.
+        log: The topic.
+        schema: The latest table's current schema.
 
     Returns:
-        Whether anything was changed; then each change was one metadata commit.
+        Whether anything changed. Each change is one metadata commit.
     """
     wanted = {"value": log.types.value, "version": log.rule.version_type(log.types.value)}
     changes: list[Change] = []
-    for name, kind in wanted.items():
+    for name, data_type in wanted.items():
         with contextlib.suppress(InvalidConfig):
-            changes += plan(schema[name].dataType, kind, (name,))
+            changes += plan(schema[name].dataType, data_type, (name,))
     apply(log.spark, log.silver, changes)
     return bool(changes)
 
 
 def require_own(log: TopicLog, at: int | None = None) -> StructType:
-    """Refuse a silver with columns of another writer: a merge has nothing to put there. Gives its columns, at a version or as it is.
+    """Return the latest table's schema, currently or at a version.
 
     Raises:
-        Damaged: naming them.
+        Damaged: Another writer added columns, which a merge cannot fill.
     """
     schema = past.pinned(log.spark, log.silver, at).schema
-    own = silver.schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
-    strange = [name for name in schema.names if name not in own]
-    if strange:
+    expected = silver.schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
+    foreign = [name for name in schema.names if name not in expected]
+    if foreign:
         raise Damaged(
-            f"{log.silver}: the latest table has columns that are not lakelog's: {', '.join(strange)}. A merge has nothing to put there. Run"
-            " verify with repair: it computes the latest table anew, without them. Keep such columns in a table of your own."
+            f"{log.silver}: the latest table has columns that are not lakelog's: {', '.join(foreign)}. A merge cannot"
+            f" fill them. Run {repair_hint(log.name)} to rebuild the table without them, and keep such columns in a"
+            " table of your own."
         )
     return schema
 
 
 def types_json(key: DataType, value: DataType) -> str:
-    """The declared types as a topic stores them."""
+    """Serialize the declared types for the topic's table property."""
     from pyspark.sql.types import StructField, StructType
 
     return str(StructType([StructField("key", key), StructField("value", value)]).json())

@@ -1,4 +1,4 @@
-"""The append: what a request asks beside its records, whether it may be written, and what it is answered."""
+"""The steps of an append on the log: look up the token, capture the log end, stage, check quality, commit."""
 
 from __future__ import annotations
 
@@ -38,41 +38,48 @@ from lakelog.model.segments import Piece
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Appended
 
-# Stages a request with rules, or without; whether those that keep records out are left to the write (`staging.staged`).
+# Stages a request with optional rules. The flag defers the rejecting rules to the write (`staging.staged`).
 Stage = Callable[[RowRules | None, bool], Batch]
 
 
 class Gate(Protocol):
-    """What stands before the log: the rules that each record is judged by, and a decision on the batch (`lakelog.quality`)."""
+    """The quality checks of an append: row rules and a decision on the batch. `lakelog.quality` implements it."""
 
     @property
     def rules(self) -> RowRules:
-        """The rules of single records."""
+        """The row rules."""
 
     def staged(self, stage: Stage, *, assume: bool = True) -> Batch:
-        """Stage the request with the rules; tells rules that cannot be evaluated from a request that cannot be read.
+        """Stage the request with the rules, distinguishing broken rules from unreadable input.
 
-        With ``assume`` it may leave rules to the write, which fails where a record breaks one: then the request is to be staged again without.
+        With ``assume``, rules may be deferred to the write. If a record then fails one, stage again without it.
         """
 
     def admit(self, batch: Batch, *, token: str | None, end: LogEnd, since: int | None = None) -> str | None:
-        """Let a judged batch in, or raise `GateFailed`; puts aside what is kept out. Returns the identity of the batch, where it is to have one.
+        """Accept a staged batch and quarantine its failing records, or raise `GateFailed`.
 
-        ``token``: the batch's name; before ``since`` the same name was another batch's.
+        Return the id that the batch must use, if any. Uses of ``token`` before ``since`` belong to another batch.
         """
 
     def withdraw(self, batch_id: str, *, answered: bool = False) -> None:
-        """Take back what was put aside of a batch that is not written; ``answered``: for the log holds another one with its token."""
+        """Remove the quarantined records of an unwritten batch. ``answered`` means another batch has its token."""
 
     def written(self, answer: Appended) -> Appended:
-        """Record that the batch was written; gives the answer with what became of the rest of it."""
+        """Record the verdict of a committed batch and add it to the result."""
 
 
 @dataclass(frozen=True)
 class AppendOptions:
-    """The conditions of an append: log ends that must hold (partition to offset), a token (a text, or one that says more: ledger.py), the
-    generation of the log the writer knows; how many bad records its refusal lists; the gate that it has to pass. ``as_of``: the log that the append
-    was decided on, of which no partition may have got records or another state since."""
+    """The conditions of an append.
+
+    Attributes:
+        expected_offset: Partition to its required log end offset.
+        token: The batch's idempotency token.
+        epoch: The log epoch that the writer expects.
+        problems: The number of invalid records that an error lists.
+        gate: The quality checks to pass.
+        as_of: A log end that must be unchanged, in offsets and state, in every partition.
+    """
 
     expected_offset: Mapping[int, int] | None = None
     token: str | Token | None = None
@@ -82,12 +89,12 @@ class AppendOptions:
     as_of: LogEnd | None = None
 
     def __post_init__(self) -> None:
-        """Refuse what is of another type (InvalidRequest)."""
+        """Raise `InvalidRequest` for an argument of the wrong type."""
         check_offsets("expected_offset", self.expected_offset)
         check_whole("epoch", self.epoch)
         check_whole("problems", self.problems, least=1, needed=True)
         if not isinstance(self.token, (str, Token, type(None))):
-            raise InvalidRequest(f"token={self.token!r}: it is a text, the name of this batch. Nothing was written.")
+            raise InvalidRequest(f"token must be a string, got {self.token!r}. Nothing was written.")
 
 
 def append(
@@ -186,11 +193,11 @@ def _captured(log: TopicLog, name: str, options: AppendOptions, seen: LogEnd | N
 
 
 def _end_anew(log: TopicLog, name: str, epoch: int | None) -> LogEnd:
-    """The log's end, read anew for a writer that knows an epoch, under the settings that it knows.
+    """Reread the log end and check that the writer's epoch and settings are still current.
 
     Raises:
-        FencedEpoch: the log has a newer epoch.
-        Conflict: settings that decide what is let in were changed.
+        FencedEpoch: The log has a newer epoch.
+        Conflict: Validation settings have changed.
     """
     end = log_end(log)
     _check_epoch(name, epoch, end.epoch)
@@ -207,15 +214,17 @@ def _request(log: TopicLog, source: Any, how: FileOptions, mark: Token | None, g
 def _admitted(
     log: TopicLog, gate: Gate | None, batch: Batch, terms: bronze.Terms, captured: LogEnd, now: int
 ) -> tuple[str, bronze.Terms]:
-    """A batch past its gate: its identity, and its terms. One of which records were put aside bears a mark."""
+    """Pass a batch through its gate and return its id and conditions. One with quarantined records gets a marker."""
     if gate is None:
         return uuid.uuid4().hex, terms
     token, mirrored = terms.token, terms.mirrored
-    named = token.text if token is not None else None if mirrored is None else mirrored.token
-    parted = gate.admit(batch, token=named, end=captured, since=None if token is None else token.forgotten(log, now))
-    if parted is None:
+    token_text = token.text if token is not None else None if mirrored is None else mirrored.token
+    batch_id = gate.admit(
+        batch, token=token_text, end=captured, since=None if token is None else token.forgotten(log, now)
+    )
+    if batch_id is None:
         return uuid.uuid4().hex, terms
-    return parted, replace(terms, token=BatchMark.of(parted) if token is None else MarkedToken.of(token, parted))
+    return batch_id, replace(terms, token=BatchMark.of(batch_id) if token is None else MarkedToken.of(token, batch_id))
 
 
 def _written(
@@ -224,33 +233,36 @@ def _written(
     batch: Batch,
     terms: bronze.Terms,
     captured: LogEnd,
-    answer_checked: bool | None,
+    offsets_checked: bool | None,
     now: int,
     batch_id: str,
 ) -> tuple[Appended, LogEnd | None]:
-    """A staged batch in the log, or the refusal. A batch of no records is written for its token or mark, or for the offsets of its source, alone."""
+    """Commit a staged batch. An empty one is committed only to record a token, a marker or source offsets."""
     mark = terms.token
     if not batch.records and mark is None and terms.mirrored is None:
         conditions.check(log, batch, terms.expectations, captured.ends(), per_key=False)
-        return Appended(name, {}, None, 0, None, None, False, answer_checked), captured
+        return Appended(name, {}, None, 0, None, None, False, offsets_checked), captured
     try:
-        version, pieces, end = in_turn(log, batch, batch_id=batch_id, now=now, terms=terms, captured=captured)
+        version, assignments, end = in_turn(log, batch, batch_id=batch_id, now=now, terms=terms, captured=captured)
     except TokenKnown as first:
         if mark is None or not first.answer:
             raise
         return _repeated(log, name, mark, first.answer), None
-    offsets = {index: (piece.start, piece.end) for index, piece in sorted(pieces.items())}
+    offsets = {partition: (assignment.start, assignment.end) for partition, assignment in sorted(assignments.items())}
     token = None if mark is None or isinstance(mark, BatchMark) else mark.text
-    return Appended(name, offsets, version, batch.records, batch_id, token, False, answer_checked), end
+    return Appended(name, offsets, version, batch.records, batch_id, token, False, offsets_checked), end
 
 
 def fence(log: TopicLog, batch: str, *, now: int) -> bool:
-    """Keep an append that was cut off, or is slow, from writing a batch of which it has put records aside; False where it has written it.
+    """Prevent an interrupted or slow append from committing a batch that has quarantined records.
+
+    Costs a read of the log end, one small commit and one small Spark query.
+
+    Returns:
+        False if the batch is already committed.
 
     Raises:
-        Conflict: others changed the log again and again.
-
-    Cost: a look at the log's end, one small commit, a small Spark query.
+        Conflict: Every attempt hit a commit conflict.
     """
     for _ in range(bronze.ATTEMPTS):
         end = log_end(log)
@@ -265,41 +277,40 @@ def fence(log: TopicLog, batch: str, *, now: int) -> bool:
         except Conflict as error:
             if error.name == LOCKED:
                 raise
-    raise Conflict(
-        f"{log.table}: other writers were first {bronze.ATTEMPTS} times in a row. Nothing was written; try again later."
-    )
+    raise Conflict(f"{log.table}: gave up after {bronze.ATTEMPTS} commit conflicts. Nothing was written. Retry later.")
 
 
 def in_turn(
     log: TopicLog, batch: Batch, *, batch_id: str, now: int, terms: bronze.Terms, captured: LogEnd
 ) -> tuple[int, dict[int, Piece], LogEnd | None]:
-    """`bronze.append` when this writer's turn has come. A token that another writer wrote since it was looked up answers before anything is refused.
+    """Append under the table lock.
 
-    Cost: as `bronze.append`; where it refuses a batch with a token, one small Spark query more.
+    If the append raises `Refused` and its token is already committed, raise `TokenKnown` with the original result
+    instead. That check costs one small Spark query.
     """
     try:
         with _turn(log, captured) as current:
             return bronze.append(log, batch, batch_id=batch_id, now=now, terms=terms, captured=current)
-    except Refused as refusal:
-        answer = None if terms.token is None else terms.token.remembered(log, now)
-        if answer is None:
+    except Refused as error:
+        original = None if terms.token is None else terms.token.remembered(log, now)
+        if original is None:
             raise
-        raise TokenKnown(answer) from refusal
+        raise TokenKnown(original) from error
 
 
 @contextlib.contextmanager
 def _turn(log: TopicLog, captured: LogEnd) -> Iterator[LogEnd]:
-    """The table's lock, and the log's end as it is now: writers queue, in place of failing at each other's commits.
+    """Take the table lock and yield the current log end, so that writers queue instead of conflicting.
+
+    The log end is reread only if something other than appends was committed since it was captured.
 
     Raises:
-        FencedEpoch: the log was restored since its end was looked at.
-        Conflict: settings that decide what is let in were changed since.
-
-    Cost: next to nothing where there were other appends at most meanwhile; else a look at the log's end.
+        FencedEpoch: The log has been restored since then.
+        Conflict: Validation settings have changed since then.
     """
     with held(log.spark, log.table):
         current, seen = captured, None
-        # Where the table is gone or was changed, the statement that writes says what that means.
+        # If the table was dropped or replaced, the write statement reports it.
         with contextlib.suppress(Conflict, NotFound):
             if captured.file is not None:
                 seen = followed(log, captured)
@@ -308,8 +319,8 @@ def _turn(log: TopicLog, captured: LogEnd) -> Iterator[LogEnd]:
             require_same_settings(log)
         if current.epoch != captured.epoch:
             raise FencedEpoch(
-                f"{log.table}: the log was restored while the append ran: epoch {current.epoch} instead of {captured.epoch}. Nothing was"
-                " written. Read again, then decide.",
+                f"{log.table}: the log was restored while the append ran: epoch {current.epoch} instead of"
+                f" {captured.epoch}. Nothing was written. Read the log again before retrying.",
                 expected=captured.epoch,
                 actual=current.epoch,
             )
@@ -317,20 +328,20 @@ def _turn(log: TopicLog, captured: LogEnd) -> Iterator[LogEnd]:
 
 
 def _check_epoch(name: str, epoch: int | None, current: int) -> None:
-    """Refuse a writer of another generation than the log's."""
+    """Reject a writer whose epoch differs from the log's."""
     if epoch is None or epoch == current:
         return
     if epoch > current:
         raise InvalidRequest(f"{name}: epoch {epoch} is beyond the topic's epoch {current}.")
     raise FencedEpoch(
-        f"{name}: the writer knows epoch {epoch}, the topic is in epoch {current}: the log was restored. Nothing was written. Read the log"
-        " again, then decide.",
+        f"{name}: the writer expects epoch {epoch}, but the log was restored and is in epoch {current}."
+        " Nothing was written. Read the log again before retrying.",
         expected=epoch,
         actual=current,
     )
 
 
-def _repeated(log: TopicLog, name: str, token: Token, answer: Mapping[str, Any]) -> Appended:
-    """The first answer to a token, once more."""
-    version = bronze.version_of(log, answer["batch"])
-    return Appended(name, answer["offsets"], version, answer["records"], answer["batch"], token.text, True, None)
+def _repeated(log: TopicLog, name: str, token: Token, original: Mapping[str, Any]) -> Appended:
+    """Rebuild the original result of a committed token."""
+    version = bronze.version_of(log, original["batch"])
+    return Appended(name, original["offsets"], version, original["records"], original["batch"], token.text, True, None)

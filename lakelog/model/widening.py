@@ -1,8 +1,10 @@
-"""How a type may change: nullable fields are added, types are widened; and values of an older type as the newer one."""
+"""Allowed type changes (adding nullable fields, widening numbers), and conversion of values between such types."""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import reduce
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidConfig
@@ -11,7 +13,7 @@ from lakelog.model.records import ddl
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
-    from pyspark.sql.types import DataType
+    from pyspark.sql.types import DataType, StructType
 
 WIDENINGS = {
     ("tinyint", "smallint"),
@@ -23,10 +25,12 @@ WIDENINGS = {
     ("int", "bigint"),
 }
 
+ALLOWED = "Fields can be added and types widened; any other change needs a new topic."
+
 
 @dataclass(frozen=True)
 class Change:
-    """One statement's worth: a field ``path`` (below ``value``) that gets a type (``kind``, as SQL reads it), added or widened."""
+    """One added or widened field and its new SQL type. As in Delta, ``element`` enters an array and ``value`` a map."""
 
     path: tuple[str, ...]
     kind: str
@@ -34,21 +38,23 @@ class Change:
 
 
 def plan(old: DataType, new: DataType, path: tuple[str, ...] = ("value",)) -> list[Change]:
-    """The changes that lead from one value type to another.
+    """List the changes that turn one value type into another.
 
     Raises:
-        InvalidConfig: a field is missing or its type is not wider; nothing was changed.
+        InvalidConfig: A field is missing or its type is not wider.
     """
-    from pyspark.sql.types import DecimalType, StructType
+    from pyspark.sql.types import ArrayType, DecimalType, MapType, StructType
 
     where = ".".join(path)
+    if isinstance(old, ArrayType) and isinstance(new, ArrayType):
+        return plan(old.elementType, new.elementType, (*path, "element"))
+    if isinstance(old, MapType) and isinstance(new, MapType) and ddl(old.keyType) == ddl(new.keyType):
+        return plan(old.valueType, new.valueType, (*path, "value"))
     if isinstance(old, StructType) and isinstance(new, StructType):
         changes = []
         for name in old.names:
             if name not in new.names:
-                raise InvalidConfig(
-                    f"{where}: the field {name} is missing. Fields can be added and types widened; all else is a new topic."
-                )
+                raise InvalidConfig(f"{where}: the field {name} is missing. {ALLOWED}")
             changes += plan(old[name].dataType, new[name].dataType, (*path, name))
         return changes + [
             Change((*path, field.name), ddl(field.dataType), True)
@@ -62,46 +68,93 @@ def plan(old: DataType, new: DataType, path: tuple[str, ...] = ("value",)) -> li
     if isinstance(old, DecimalType) and isinstance(new, DecimalType):
         wider = new.scale >= old.scale and new.precision - new.scale >= old.precision - old.scale
     if not wider:
-        raise InvalidConfig(
-            f"{where}: {old.simpleString()} cannot become {new.simpleString()}. Fields can be added and types widened; all else is a new topic."
-        )
+        raise InvalidConfig(f"{where}: {old.simpleString()} cannot become {new.simpleString()}. {ALLOWED}")
     return [Change(path, after, False)]
 
 
-def shaped(column: Column, have: DataType, want: DataType) -> Column:
-    """A column of one type as another that fields were added to or that is wider; as it is where the types are equal.
+def add_fields(declared: DataType, seen: DataType) -> DataType:
+    """Append the fields that only ``seen`` has to ``declared``, at every depth. Declared types never change."""
+    from pyspark.sql.types import ArrayType, MapType, NullType, StructType
 
-    Fields that are missing become NULL, fields that are not wanted are dropped.
-    """
+    if isinstance(declared, StructType) and isinstance(seen, StructType):
+        fields = {field.name: field.dataType for field in declared.fields}
+        for field in seen.fields:
+            fields[field.name] = add_fields(fields.get(field.name, NullType()), field.dataType)
+        return build_struct(fields)
+    if isinstance(declared, ArrayType) and isinstance(seen, ArrayType):
+        return ArrayType(add_fields(declared.elementType, seen.elementType))
+    if isinstance(declared, MapType) and isinstance(seen, (MapType, StructType)):
+        # A JSON object is inferred as a struct even where the topic declares a map.
+        entries = [seen.valueType] if isinstance(seen, MapType) else [field.dataType for field in seen.fields]
+        return MapType(declared.keyType, reduce(add_fields, entries, declared.valueType))
+    return seen if isinstance(declared, NullType) else declared
+
+
+def build_struct(fields: Mapping[str, DataType]) -> StructType:
+    """Build a struct type with nullable fields."""
+    from pyspark.sql.types import StructField, StructType
+
+    return StructType([StructField(name, data_type) for name, data_type in fields.items()])
+
+
+def map_leaves(data_type: DataType, convert: Callable[[DataType], DataType | None]) -> DataType | None:
+    """Convert each atomic type within a type. None removes the leaf, and any container that this leaves empty."""
+    from pyspark.sql.types import ArrayType, MapType, StructType
+
+    if isinstance(data_type, StructType) and data_type.fields:
+        converted = {field.name: map_leaves(field.dataType, convert) for field in data_type.fields}
+        fields = {name: inner for name, inner in converted.items() if inner is not None}
+        return build_struct(fields) if fields else None
+    if isinstance(data_type, ArrayType):
+        element = map_leaves(data_type.elementType, convert)
+        return None if element is None else ArrayType(element)
+    if isinstance(data_type, MapType):
+        value = map_leaves(data_type.valueType, convert)
+        return None if value is None else MapType(data_type.keyType, value)
+    return convert(data_type)
+
+
+def shaped(column: Column, source: DataType, target: DataType) -> Column:
+    """Convert a column to a wider type, matching fields by name. Missing fields are NULL and extra ones are dropped."""
     from pyspark.sql import functions as F
-    from pyspark.sql.types import StructType
+    from pyspark.sql.types import ArrayType, MapType, StructType
 
-    if have.simpleString() == want.simpleString():
+    if source.simpleString() == target.simpleString():
         return column
-    if not (isinstance(have, StructType) and isinstance(want, StructType)):
-        return column.cast(want)
+    if isinstance(source, ArrayType) and isinstance(target, ArrayType):
+        return F.transform(column, lambda element: shaped(element, source.elementType, target.elementType))
+    if isinstance(source, MapType) and isinstance(target, MapType):
+        return F.transform_values(column, lambda _, value: shaped(value, source.valueType, target.valueType))
+    if not (isinstance(source, StructType) and isinstance(target, StructType)):
+        return column.cast(target)
     fields = [
-        shaped(column.getField(field.name), have[field.name].dataType, field.dataType).alias(field.name)
-        if field.name in have.names
+        shaped(column.getField(field.name), source[field.name].dataType, field.dataType).alias(field.name)
+        if field.name in source.names
         else F.lit(None).cast(field.dataType).alias(field.name)
-        for field in want.fields
+        for field in target.fields
     ]
     return F.when(column.isNotNull(), F.struct(*fields))
 
 
-def shaped_in_sql(column: str, have: DataType, want: DataType) -> str:
-    """`shaped` as an expression of Spark SQL; ``column`` is one, its names quoted."""
-    from pyspark.sql.types import StructType
+def shaped_in_sql(column: str, source: DataType, target: DataType) -> str:
+    """Return `shaped` as Spark SQL. ``column`` is a SQL expression with quoted names."""
+    from pyspark.sql.types import ArrayType, MapType, StructType
 
-    if have.simpleString() == want.simpleString():
+    if source.simpleString() == target.simpleString():
         return column
-    if not (isinstance(have, StructType) and isinstance(want, StructType)):
-        return f"CAST({column} AS {ddl(want)})"
+    if isinstance(source, ArrayType) and isinstance(target, ArrayType):
+        return f"transform({column}, item -> {shaped_in_sql('item', source.elementType, target.elementType)})"
+    if isinstance(source, MapType) and isinstance(target, MapType):
+        return (
+            f"transform_values({column}, (name, item) -> {shaped_in_sql('item', source.valueType, target.valueType)})"
+        )
+    if not (isinstance(source, StructType) and isinstance(target, StructType)):
+        return f"CAST({column} AS {ddl(target)})"
     fields = [
-        shaped_in_sql(f"{column}.{quoted(field.name)}", have[field.name].dataType, field.dataType)
-        if field.name in have.names
+        shaped_in_sql(f"{column}.{quoted(field.name)}", source[field.name].dataType, field.dataType)
+        if field.name in source.names
         else f"CAST(NULL AS {ddl(field.dataType)})"
-        for field in want.fields
+        for field in target.fields
     ]
-    named = ", ".join(f"{field} AS {quoted(name)}" for field, name in zip(fields, want.names, strict=True))
+    named = ", ".join(f"{field} AS {quoted(name)}" for field, name in zip(fields, target.names, strict=True))
     return f"CASE WHEN {column} IS NOT NULL THEN struct({named}) END"

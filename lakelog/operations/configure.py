@@ -1,4 +1,4 @@
-"""A topic's settings and types changed: what may be changed, and the steps of a change of types."""
+"""Change a topic's settings or widen its value type."""
 
 from __future__ import annotations
 
@@ -32,13 +32,12 @@ ATTEMPTS = 20
 
 
 def require_rule(log: TopicLog, rule: OrderingRule) -> None:
-    """Refuse another ordering rule where the log lacks records: the rebuild that it takes would not find them. The rule that silver was made under
-    takes none.
+    """Reject a new ordering rule if the log lacks records that the rebuild would need.
+
+    Returning to the rule that built the latest table needs no rebuild. Any other change costs one count over the log.
 
     Raises:
-        LogIncomplete: naming what is gone.
-
-    Cost: of another rule that of `progress`, and one count over the log.
+        LogIncomplete: Records are missing from the log.
     """
     if rule == log.rule:
         return
@@ -51,21 +50,22 @@ def require_rule(log: TopicLog, rule: OrderingRule) -> None:
 def change_settings(
     log: TopicLog, stored: Mapping[str, str], settings: Mapping[str, Any], lake: Mapping[str, str], *, now: int
 ) -> None:
-    """Change a topic's settings (None removes one).
+    """Change a topic's settings.
+
+    Costs one commit on the log (two with removals), which aborts running appends, and one on the latest table for
+    settings that it also stores. After an interruption between the two, the next merge updates the latest table.
 
     Args:
-        log: the topic.
-        stored: the settings it has of its own.
-        settings: name to value.
-        lake: the lake's settings.
-        now: the time in milliseconds.
+        log: The topic.
+        stored: Its stored settings.
+        settings: Name to new value; None removes the setting.
+        lake: The lake's defaults.
+        now: The time in milliseconds.
 
     Raises:
-        InvalidConfig: unknown, illegal or fixed settings, or a lower ``snapshot.retention.ms`` than a kept snapshot needs; nothing was changed.
-        LogIncomplete: another rule is asked for than silver was made under, but the log no longer holds every record; nothing was changed.
-
-    Cost: one commit on bronze, which aborts appends under way (two where settings are removed too); one on silver where it carries the
-    setting as a property of its own. Killed in between, the next merge makes silver follow.
+        InvalidConfig: A setting is unknown, invalid or fixed, or ``snapshot.retention.ms`` is too short for a
+            retained snapshot. Nothing was changed.
+        LogIncomplete: The ordering rule would change but the log is incomplete. Nothing was changed.
     """
     after, changes = config.changed(stored, settings, lake)
     rule = OrderingRule.from_config(after)
@@ -78,14 +78,13 @@ def change_settings(
 
 
 def widen(log: TopicLog, value: DataType, *, now: int) -> None:
-    """Give a topic a wider value type.
+    """Widen a topic's value type.
+
+    Costs opening and closing an intent, and one metadata commit per table and changed field. No data is rewritten.
 
     Raises:
-        InvalidConfig: the type is not wider, or its columns clash with the key's; nothing was changed.
-        Conflict: other operations were first again and again.
-
-    Cost: an intent, opened and closed (a small file per partition each), and one metadata commit per table and changed field; no data file
-    is rewritten.
+        InvalidConfig: The type is not wider, or its columns clash with the key's. Nothing was changed.
+        Conflict: Every attempt hit a commit conflict.
     """
     plan(log.types.value, value)
     flat_columns(log.types.key, value)
@@ -96,22 +95,20 @@ def widen(log: TopicLog, value: DataType, *, now: int) -> None:
     for _ in range(ATTEMPTS):
         end = log_end(log)
         state.require_writable(log, end)
-        # Another change of types may have been first: they change under an intent alone, so these hold for that end.
+        # Recheck after a concurrent type change. Types change only under an intent, so this is valid for ``end``.
         plan(_value_type(log), value)
         intent = Intent(CONFIGURE, uuid.uuid4().hex, arguments)
         states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
         if state.change_state(log, end, states, "intent", now=now):
             return carry_out(log, log_end(log), intent, now=now)
-    raise Conflict(
-        f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later."
-    )
+    raise Conflict(f"{log.name}: gave up after {ATTEMPTS} commit conflicts. Nothing was changed. Retry later.")
 
 
 def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
-    """Finish a change of types that was begun: bronze first, then what the topic says of itself, silver, the views. Again, and nothing changes.
+    """Complete a type change: the log, the declared types, the latest table, then the views. Idempotent.
 
     Raises:
-        InvalidConfig: bronze's values cannot be of that type; the operation is closed, and nothing was changed.
+        InvalidConfig: The log's values cannot be widened to the type. The intent is closed and nothing was changed.
     """
     from pyspark.sql.types import StructType
 
@@ -122,7 +119,7 @@ def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
         state.close(log, intent, now=now)
         raise
     evolution.apply(log.spark, log.table, changes)
-    # New fields come last in the tables, wherever they were named.
+    # Delta adds fields at the end, regardless of their position in the requested type.
     value = nullable(_value_type(log))
     table_properties.change(log.spark, log.table, {TYPES: evolution.types_json(log.types.key, value)})
     wider = dataclasses.replace(log, types=Types(log.types.key, value))
@@ -132,5 +129,5 @@ def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
 
 
 def _value_type(log: TopicLog) -> DataType:
-    """The values' type as bronze has it."""
+    """Read the value type from the log table's schema."""
     return tables.read(log.spark, log.table).schema["value"].dataType

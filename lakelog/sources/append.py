@@ -1,4 +1,4 @@
-"""A topic's sources into its log, one after the other, in the order in which they are named."""
+"""Append from a topic's sources, in the order listed."""
 
 from __future__ import annotations
 
@@ -13,37 +13,39 @@ from lakelog.topic import Topic
 
 
 def append_from(
-    topic: Topic, sources: Sequence[Source], *, tell: Callable[[int, int], None] = lambda done, total: None
+    topic: Topic, sources: Sequence[Source], *, tell: Callable[[int, int], None] = lambda results, total: None
 ) -> list[Taken]:
-    """Append what the log does not hold yet of some sources.
+    """Append everything from the sources that is not yet in the log.
+
+    All sources are checked before any record is written. The check may record a Kafka topic's starting offsets.
 
     Args:
-        topic: the topic.
-        sources: directories, tables and topics of Kafka.
-        tell: called with (files done, files in all of the source) after each append.
+        topic: The target topic.
+        sources: Directories, Delta tables and Kafka topics.
+        tell: Called with (files done, total files of the source) after each append.
 
-    Gives: what was taken of each.
+    Returns:
+        One result per source.
 
     Raises:
-        InvalidRequest: there is none.
-        What `directory.take`, `table.take` and `kafka.take` name.
-        Every source is looked at before any record is written (a look may say in the log where a topic
-        of Kafka begins); what was taken before a refusal stays in the log: ``sources`` in its details says it.
+        InvalidRequest: There are no sources.
+        LakelogError: A source failed. Earlier batches stay in the log; ``details["sources"]`` lists finished sources.
     """
     if not sources:
         raise InvalidRequest(
-            f'{topic.name} has no sources. Name files, or list sources in lakelog.toml: [topics.{topic.name}] sources = ["./in"].'
+            f"{topic.name} has no sources. Name files, or list sources in lakelog.toml:"
+            f' [topics.{topic.name}] sources = ["./in"].'
         )
     for source in sources[1:]:
         _look(topic, source)
-    done: list[Taken] = []
+    results: list[Taken] = []
     try:
         for source in sources:
-            done.append(_take(topic, source, tell))
+            results.append(_take(topic, source, tell))
     except LakelogError as error:
-        error.details = {**error.details, "sources": [one.to_dict() for one in done]}
+        error.details = {**error.details, "sources": [result.to_dict() for result in results]}
         raise
-    return done
+    return results
 
 
 def _look(topic: Topic, source: Source) -> None:

@@ -1,4 +1,4 @@
-"""Files of a directory into a topic's log: each once, for good, in the order of their names, in batches whose ledger entries commit with them."""
+"""Append each file of a directory exactly once, in name order. A batch and its ledger entries share one commit."""
 
 from __future__ import annotations
 
@@ -16,21 +16,22 @@ from lakelog.log.tail import log_end
 from lakelog.results import Appended
 from lakelog.running_results import Taken, TakenBatch
 from lakelog.sources.configured import DirectorySource
+from lakelog.text import format_count
 from lakelog.topic import Topic
 
-# So many files, and octets of files, are one append at most.
+# The maximum number of files and bytes in one append.
 BATCH_FILES, BATCH_OCTETS = 200, 256 << 20
-# An entry is as old as its file where it was made this much later: the times of changes are rough in some file systems.
+# Some file systems have coarse modification times. Trust one only if the file was appended at least this much later.
 SURELY_LATER_MS = 3000
-# Names whose order is the same as that of their addresses, by which Spark orders the files of one append.
+# Names that sort the same way as their URIs, which determine the order of files within one append.
 PLAIN = re.compile(r"[A-Za-z0-9._/-]+")
 
 
 @dataclass(frozen=True)
 class Listing:
-    """What lies in the directory: files to be taken, how many the log holds already, names that are passed over.
+    """A directory's new files, the number already appended, and the names skipped.
 
-    ``epoch``: the log's, of which this is said: a restore takes back what the ledger says.
+    It is valid only in the log's ``epoch``, because a restore rolls the ledger back.
     """
 
     new: list[File]
@@ -40,33 +41,32 @@ class Listing:
 
 
 def look(topic: Topic, source: DirectorySource) -> Listing:
-    """What of a directory is to be taken.
+    """Find the files that have not been appended yet.
+
+    Costs a directory listing and one small Spark query. Appended files whose size or mtime changed are read again.
 
     Raises:
-        NotFound: there is no such directory.
-        Refused: a file is no longer what was taken under its name (SOURCE_FILE_CHANGED); it is named.
-
-    Cost: the directory is listed, the ledger read by one small Spark query. Files that were changed, by their time or size, since they were
-    taken are read.
+        NotFound: The directory does not exist.
+        Refused: An appended file now has different content (SOURCE_FILE_CHANGED).
     """
     epoch = log_end(topic.log).epoch
-    taken = ledger.entries(topic.log, *source.identities)
-    new, known, passed_over = [], 0, []
+    entries = ledger.entries(topic.log, *source.identities)
+    new, known, skipped = [], 0, []
     for file in listed(source.directory, recursive=source.recursive):
         if not source.takes(file.name):
             continue
-        if file.name in taken:
-            require_same(topic.name, source, file, taken[file.name])
+        if file.name in entries:
+            require_same(topic.name, source, file, entries[file.name])
             known += 1
         elif source.is_unfinished(file.name) or not file.size:
-            passed_over.append(file.name)
+            skipped.append(file.name)
         else:
             new.append(file)
-    return Listing(new, known, passed_over, epoch)
+    return Listing(new, known, skipped, epoch)
 
 
 def require_same(topic: str, source: DirectorySource, file: File, entry: Entry) -> None:
-    """Refuse a file that is not the one that was taken under its name. Cost: none where its size and time are as they were; else it is read."""
+    """Reject a file that changed after it was appended. It is read only if its size and mtime leave doubt."""
     if (
         file.size == entry.size
         and file.modified == entry.modified
@@ -77,9 +77,9 @@ def require_same(topic: str, source: DirectorySource, file: File, entry: Entry) 
     if content == entry.content:
         return
     raise Refused(
-        f"{topic}: {file.path} is no longer the file that was taken under this name: {entry.size} octets then, {file.size} now, with another"
-        " content. Nothing was written. If its records are to be appended too, give the file another name; else put the old content back, or"
-        " move the file out of the directory.",
+        f"{topic}: {file.path} has changed since it was appended ({format_count(entry.size, 'byte')} then,"
+        f" {file.size:,} now). Nothing was written. To append its records too, rename the file. Otherwise restore"
+        " the old content or move the file out of the directory.",
         name="SOURCE_FILE_CHANGED",
         expected=entry.content,
         actual=content,
@@ -91,32 +91,31 @@ def require_same(topic: str, source: DirectorySource, file: File, entry: Entry) 
 def take(
     topic: Topic, source: DirectorySource, *, tell: Callable[[int, int], None] = lambda done, total: None
 ) -> Taken:
-    """Append the files of a directory that the topic's log does not hold yet.
+    """Append the files of a directory that are not yet in the log.
+
+    Each new file is read twice: for its digest, and by Spark, which caches it. Files of one format share an append.
+    A file is appended alone if it is Parquet, CSV with a different header, or if records can be quarantined.
 
     Args:
-        topic: the topic.
-        source: the directory.
-        tell: called with (files done, files in all) after each append.
+        topic: The target topic.
+        source: The directory.
+        tell: Called with (files done, total files) after each append.
 
     Raises:
-        What `look` and `Topic.append` name; files before the one that was refused are in the log: ``taken`` in its details says which.
-
-    Cost: as `look`; each new file is read twice, for its digest and by Spark, which keeps it in memory or on local disk; an append for each batch
-    of files of one format. One file a batch
-    where records may be put aside (``quality.on.failure``), of Parquet, and of CSV whose columns are not the same.
+        LakelogError: As `look` and `Topic.append`. Earlier files stay in the log; ``details["taken"]`` lists them.
     """
     done: list[TakenBatch] = []
     listing = look(topic, source)
     try:
-        # Each time another process is first, there is less left to be taken.
+        # This terminates: each race lost to another process leaves fewer files to append.
         while True:
             total, count = len(listing.new), 0
             for batch in _batches(topic, source, listing.new):
-                answer = _append(topic, source, batch, listing.epoch)
-                if answer is None:
+                result = _append(topic, source, batch, listing.epoch)
+                if result is None:
                     listing = look(topic, source)
                     break
-                done.append(_batch(answer, batch))
+                done.append(_batch(result, batch))
                 count += len(batch)
                 tell(count, total)
             else:
@@ -125,21 +124,21 @@ def take(
         taken = _taken(topic.name, source, done, listing)
         error.details = {**error.details, "taken": taken.to_dict()}
         if done:
-            error.args = (f"{error} Files of {source} in the log, which are not taken again: {taken.files}.",)
+            error.args = (f"{error} Already appended from {source}: {format_count(taken.files, 'file')}.",)
         raise
 
 
 def _append(
     topic: Topic, source: DirectorySource, batch: Mapping[str, tuple[File, Content]], epoch: int
 ) -> Appended | None:
-    """The append of a batch; None where what is left must be looked at again (`appended`)."""
+    """Append a batch of files. Return None if the directory has to be listed again."""
 
     def unchanged() -> None:
         for file, _ in batch.values():
             if not is_still(file):
                 raise Refused(
-                    f"{topic.name}: {file.path} was changed while it was read: somebody is still writing it. Nothing of it was written. Write files"
-                    " under a name that begins with _ or ends in .tmp, and rename them when they are complete; then run again.",
+                    f"{topic.name}: {file.path} changed while it was being read. The file was not appended. Write"
+                    " files under a name that starts with _ or ends in .tmp, rename them when complete, and run again.",
                     name="SOURCE_CHANGED",
                     source=str(source),
                     file=file.name,
@@ -158,75 +157,88 @@ def _append(
     )
 
 
-def appended(topic: Topic, records: Any, token: SourceToken | None, epoch: int, **how: Any) -> Appended | None:
-    """An append of what the ledger did not hold when the log was in an epoch.
+def appended(topic: Topic, records: Any, token: SourceToken | None, epoch: int, **options: Any) -> Appended | None:
+    """Append records that the ledger did not list in ``epoch``.
 
     Returns:
-        None where another process took some of it meanwhile, or the log was restored, and the ledger with it: look again what is left.
+        None if another process appended some of them or the log was restored. The caller must reread the ledger.
     """
     try:
-        answer = topic.append(records, token=token, epoch=epoch, **how)
+        result = topic.append(records, token=token, epoch=epoch, **options)
     except FencedEpoch:
         return None
-    return None if answer.repeated else answer
+    return None if result.repeated else result
 
 
 def _batches(topic: Topic, source: DirectorySource, files: list[File]) -> Iterator[dict[str, tuple[File, Content]]]:
-    """The files in their order, in runs that are one append each; each file is read when its batch is made."""
+    """Group consecutive files into batches, fingerprinting each file as its batch is built."""
     alone = (
         bool(topic.config.text("quality.suites").strip()) and topic.config.text("quality.on.failure") == "quarantine"
     )
     batch: dict[str, tuple[File, Content]] = {}
-    kind: object = None
-    octets = 0
+    batch_key: object = None
+    size = 0
     for file in files:
         content = content_of(file)
-        own = None if alone or not PLAIN.fullmatch(file.name) else _kind(source, file, content)
-        if batch and (own is None or own != kind or len(batch) >= BATCH_FILES or octets + file.size > BATCH_OCTETS):
+        file_key = None if alone or not PLAIN.fullmatch(file.name) else _kind(source, file, content)
+        if batch and (
+            file_key is None or file_key != batch_key or len(batch) >= BATCH_FILES or size + file.size > BATCH_OCTETS
+        ):
             yield batch
-            batch, octets = {}, 0
+            batch, size = {}, 0
         batch[file.name] = (file, content)
-        kind, octets = own, octets + file.size
+        batch_key, size = file_key, size + file.size
     if batch:
         yield batch
 
 
 def _kind(source: DirectorySource, file: File, content: Content) -> object:
-    """Files of the same kind may be one append; None: only alone."""
+    """Return a key that is equal for files that can share an append, or None if the file must go alone."""
     form = file_format([file.path], source.format)
     if form == "ndjson":
         return form
     plain = form == "csv" and source.encoding == "utf-8" and not file.name.endswith(".gz")
     head = content.head or b""
-    # A quoted name may go on in the next line, and names may stand behind blank lines.
+    # The first line may not be the whole header: a quoted name can span lines, and blank lines can precede it.
     return (form, head) if plain and b'"' not in head and head.strip(b"\xef\xbb\xbf \t\r") else None
 
 
-def _batch(answer: Appended, batch: Mapping[str, tuple[File, Content]]) -> TakenBatch:
-    octets = sum(file.size for file, _ in batch.values())
+def _batch(result: Appended, batch: Mapping[str, tuple[File, Content]]) -> TakenBatch:
+    size = sum(file.size for file, _ in batch.values())
     return TakenBatch(
-        list(batch), octets, answer.version, answer.records, answer.offsets, answer.quarantined, answer.run
+        list(batch),
+        size,
+        result.version,
+        result.records,
+        result.offsets,
+        result.quarantined,
+        result.run,
+        result.warnings,
     )
 
 
-def _taken(topic: str, source: DirectorySource, done: list[TakenBatch], listing: Listing) -> Taken:
+def _taken(topic: str, source: DirectorySource, batches: list[TakenBatch], listing: Listing) -> Taken:
     return Taken(
         topic,
         str(source),
-        sum(len(one.names) for one in done),
-        sum(one.octets for one in done),
-        sum(one.records for one in done),
-        joined([one.offsets for one in done]),
-        done,
+        sum(len(batch.names) for batch in batches),
+        sum(batch.octets for batch in batches),
+        sum(batch.records for batch in batches),
+        joined([batch.offsets for batch in batches]),
+        batches,
         listing.known,
         listing.passed_over,
     )
 
 
 def joined(spans: list[dict[int, tuple[int, int]]]) -> dict[int, tuple[int, int]]:
-    """By partition, from the first of some offsets to the end of the last; those of other writers may lie between them."""
-    found: dict[int, tuple[int, int]] = {}
-    for one in spans:
-        for index, (first, end) in one.items():
-            found[index] = (min(first, found[index][0]), max(end, found[index][1])) if index in found else (first, end)
-    return dict(sorted(found.items()))
+    """Combine offset ranges by partition. The result may span records of other writers."""
+    combined: dict[int, tuple[int, int]] = {}
+    for offsets in spans:
+        for partition, (first, end) in offsets.items():
+            combined[partition] = (
+                (min(first, combined[partition][0]), max(end, combined[partition][1]))
+                if partition in combined
+                else (first, end)
+            )
+    return dict(sorted(combined.items()))

@@ -1,4 +1,4 @@
-"""The files of an append as the command line names them, standard input among them."""
+"""Command-line input: files, standard input, settings and keys."""
 
 from __future__ import annotations
 
@@ -22,38 +22,34 @@ from lakelog.inputs.sources import file_format
 from lakelog.terminal.words import spoken
 
 STDIN = "standard input"
-# How many bad records an error lists.
+# The number of invalid records that an error lists.
 LISTED = 20
 
 
 def require_files(files: Sequence[str], form: str | None) -> None:
-    """Refuse files that are not there, or whose format is not told. Needs no Spark.
+    """Check, without Spark, that the files exist and their format is known.
 
     Raises:
-        InvalidRequest: the format; or standard input beside files.
-        NotFound: the files that are not there.
+        InvalidRequest: The format is unknown, or standard input is combined with files.
+        NotFound: A file does not exist.
     """
     if "-" in files:
         if len(files) > 1:
             raise InvalidRequest(
-                "- (standard input) cannot be combined with files: append the files with a command of their own."
+                "- (standard input) cannot be combined with files. Append the files with a separate command."
             )
         file_format([], form or "ndjson")
         return
     missing = [path for path in files if not _is_uri(path) and not os.path.exists(path) and not glob.glob(path)]
     if missing:
-        there = (
-            "there is no such file"
-            if len(missing) == 1
-            else f"there are no such files: {', '.join(missing[1:])} neither"
-        )
-        raise NotFound(f"{missing[0]}: {there}. Nothing was written.", files=missing)
+        others = f" Also missing: {', '.join(missing[1:])}." if len(missing) > 1 else ""
+        raise NotFound(f"{missing[0]}: there is no such file.{others} Nothing was written.", files=missing)
     file_format(files, form)
 
 
 @contextlib.contextmanager
 def as_files(files: Sequence[str], form: str | None) -> Iterator[list[str]]:
-    """The files as Spark finds them, whatever its own folder is, for a pattern those that fit; standard input goes through a temporary file."""
+    """Yield absolute paths for Spark, with patterns expanded. Standard input is copied to a temporary file."""
     if "-" not in files:
         yield [path if _is_uri(path) else os.path.abspath(path) for named in files for path in matched(named)]
         return
@@ -73,10 +69,9 @@ def as_files(files: Sequence[str], form: str | None) -> Iterator[list[str]]:
 
 
 def standard_input() -> TextIO:
-    """Standard input as text, before anything of it was read.
+    """Return standard input as text. Call this before reading from it.
 
-    Octets that are not UTF-8 do not end it: they stand in it as in the arguments of a command line (surrogates), and what cannot take them
-    refuses them.
+    Invalid UTF-8 becomes surrogate escapes, as in command-line arguments, and is rejected where it is used.
     """
     if isinstance(sys.stdin, io.TextIOWrapper):
         sys.stdin.reconfigure(errors="surrogateescape")
@@ -85,10 +80,10 @@ def standard_input() -> TextIO:
 
 @contextlib.contextmanager
 def problems_to(file: Path | None) -> Iterator[int]:
-    """Where records are refused, write all of them to a file, a line each; gives how many an error is to list.
+    """Write every rejected record to a file, one per line. Yield the number of records that an error should list.
 
     Raises:
-        InvalidRequest: the file cannot be written.
+        InvalidRequest: The file cannot be written.
     """
     if file is None:
         try:
@@ -106,43 +101,47 @@ def problems_to(file: Path | None) -> Iterator[int]:
         yield 2**31 - 1
     except (InvalidRecords, GateFailed) as error:
         problems = list(error.details.get("problems", ()))
-        with file.open("w", encoding="utf-8") as written:
-            written.writelines(f"{place(problem)}: {spoken(problem['reason'], None)}\n" for problem in problems)
-        few = {"records": [problem["record"] for problem in problems[:LISTED]], "problems": problems[:LISTED]}
-        error.details = {**error.details, **few}
+        with file.open("w", encoding="utf-8") as stream:
+            stream.writelines(f"{place(problem)}: {spoken(problem['reason'], None)}\n" for problem in problems)
+        first_problems = {
+            "records": [problem["record"] for problem in problems[:LISTED]],
+            "problems": problems[:LISTED],
+        }
+        error.details = {**error.details, **first_problems}
         error.args = (f"{error} All of them are listed in {file}.",)
         raise
 
 
 def settings_of(texts: Sequence[str] | None, option: str = "--config") -> dict[str, str | None]:
-    """Settings as an option gives them, NAME=VALUE each.
+    """Parse the NAME=VALUE arguments of an option.
 
     Raises:
-        InvalidConfig: there is no ``=``.
+        InvalidConfig: An argument has no ``=``.
     """
     pairs: dict[str, str | None] = {}
     for text in texts or []:
         name, equals, value = text.partition("=")
         if not equals:
-            hint = (
-                " (A lakelog.toml is named before the command: lakelog --config FILE …)" if option == "--config" else ""
-            )
+            hint = " (A lakelog.toml goes before the command: lakelog --config FILE …)" if option == "--config" else ""
             raise InvalidConfig(f"{option} {text}: write NAME=VALUE.{hint}")
         pairs[name.strip()] = value
     return pairs
 
 
 def key_of(text: str | None, topic: Any) -> Any:
-    """A key as people write it: text as it is, octets as text or ``{"hex": …}``, other types as JSON; of a key of one field that field's value.
+    """Parse a key from the command line.
+
+    Strings are literal, bytes are text or ``{"hex": …}``, and other types are JSON. A key with one field may be
+    given as that field's value.
 
     Raises:
-        InvalidRequest: it is no JSON.
+        InvalidRequest: The key is not valid JSON.
     """
     if text is None:
         return None
-    kind = topic.types.key
-    fields = getattr(kind, "fields", [])
-    inner = fields[0].dataType if len(fields) == 1 and not text.lstrip().startswith("{") else kind
+    key_type = topic.types.key
+    fields = getattr(key_type, "fields", [])
+    inner = fields[0].dataType if len(fields) == 1 and not text.lstrip().startswith("{") else key_type
     name = inner.simpleString()
     try:
         value = (
@@ -152,21 +151,21 @@ def key_of(text: str | None, topic: Any) -> Any:
         )
     except ValueError as error:
         raise InvalidRequest(
-            f"key {text}: a key of {topic.name} is {kind.simpleString()}: write it as JSON."
+            f"key {text}: a key of {topic.name} is {key_type.simpleString()}: write it as JSON."
         ) from error
-    return value if inner is kind else {fields[0].name: value}
+    return value if inner is key_type else {fields[0].name: value}
 
 
 def _is_uri(path: str) -> bool:
     return re.match(r"[A-Za-z][A-Za-z0-9+.-]+:", path) is not None
 
 
-def _named(told: Any, file: str) -> Any:
-    """What is told of the temporary file, told of standard input."""
-    if isinstance(told, str):
-        return told.replace(f"file://{file}", STDIN).replace(file, STDIN)
-    if isinstance(told, dict):
-        return {name: _named(value, file) for name, value in told.items()}
-    if isinstance(told, list):
-        return [_named(value, file) for value in told]
-    return told
+def _named(detail: Any, file: str) -> Any:
+    """Replace the temporary file's path with "standard input" in an error's message or details."""
+    if isinstance(detail, str):
+        return detail.replace(f"file://{file}", STDIN).replace(file, STDIN)
+    if isinstance(detail, dict):
+        return {name: _named(value, file) for name, value in detail.items()}
+    if isinstance(detail, list):
+        return [_named(value, file) for value in detail]
+    return detail

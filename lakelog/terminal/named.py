@@ -1,4 +1,4 @@
-"""The sources that a command names, or that lakelog.toml lists."""
+"""Combine the sources in lakelog.toml with the source options of a command."""
 
 from __future__ import annotations
 
@@ -16,11 +16,7 @@ if TYPE_CHECKING:
 
 
 def messages_of(mirror: bool, decode: str | None) -> dict[str, Any]:
-    """How messages of Kafka are taken, where the command line says it.
-
-    Raises:
-        InvalidConfig: the decoding is not understood.
-    """
+    """Return the source fields set by ``--mirror`` and ``--decode``."""
     return {
         **({"mirror": True} if mirror else {}),
         **({"decode": stated_decoding(decode, Path.cwd())} if decode else {}),
@@ -28,10 +24,10 @@ def messages_of(mirror: bool, decode: str | None) -> dict[str, Any]:
 
 
 def stated_decoding(text: str, folder: Path) -> dict[str, str]:
-    """``--decode key=json,value=avro:orders.avsc`` as a setting.
+    """Parse ``--decode debezium`` or ``--decode key=json,value=avro:orders.avsc``.
 
     Raises:
-        InvalidConfig: it is written otherwise.
+        InvalidConfig: A format or option is invalid.
     """
     from lakelog.sources.kafka_source import decoding
 
@@ -45,32 +41,32 @@ def sources_of(
     settings: Settings,
     topic: str,
     directories: Sequence[str],
-    written: Mapping[str, str],
+    file_options: Mapping[str, str],
     messages: Mapping[str, Any] = MappingProxyType({}),
     *,
     needed: bool = True,
 ) -> list[Source]:
-    """The sources of an append: directories and topics of Kafka that are named, else those of lakelog.toml.
+    """Return the sources named by ``--from``, or else those in lakelog.toml. Options override their settings.
 
     Args:
-        settings: they list the sources of topics.
-        topic: the topic.
-        directories: ``--from``.
-        written: how files are written, where the command line says it.
-        messages: how messages of Kafka are taken, where the command line says it.
-        needed: there must be one.
+        settings: The loaded lakelog.toml.
+        topic: The topic's name.
+        directories: The values of ``--from``.
+        file_options: Overrides for directory sources.
+        messages: The values of ``--mirror`` and ``--decode``.
+        needed: Require at least one source.
 
     Raises:
-        InvalidRequest: there is none, or none of those that the command line says something of.
-        InvalidConfig: one is named twice.
+        InvalidRequest: There is no source, or an option applies to none of them.
+        InvalidConfig: A source is named twice.
     """
     from lakelog.sources.configured import DirectorySource, of_name, require_distinct
     from lakelog.sources.kafka_source import KafkaSource
 
     configured = settings.sources.get(topic, ())
-    files: Mapping[str, Any] = written
+    files: Mapping[str, Any] = file_options
     named = [source for one in directories for source in of_name(one, configured, Path.cwd())] or list(configured)
-    found: list[Source] = [
+    sources: list[Source] = [
         replace(one, **files)
         if isinstance(one, DirectorySource)
         else replace(one, **messages)
@@ -78,18 +74,19 @@ def sources_of(
         else one
         for one in named
     ]
-    if messages and not any(isinstance(one, KafkaSource) for one in found):
+    if messages and not any(isinstance(one, KafkaSource) for one in sources):
         raise InvalidRequest(
-            "--mirror and --decode are about messages of Kafka: --from kafka://HOST:PORT/TOPIC, or a source of lakelog.toml."
+            "--mirror requires a Kafka source: --from kafka://HOST:PORT/TOPIC, or one in lakelog.toml."
         )
-    if needed and not found:
+    if needed and not sources:
         raise InvalidRequest(
-            f"{topic}: what is to be appended? Name files, a directory with --from, or sources in {settings.file or 'a lakelog.toml'}:"
-            f' [topics.{topic}] sources = ["./in"].'
+            f"{topic}: nothing to append. Name files, a directory with --from, or sources in"
+            f' {settings.file or "a lakelog.toml"}: [topics.{topic}] sources = ["./in"].'
         )
-    if written and not any(isinstance(one, DirectorySource) for one in found):
+    if file_options and not any(isinstance(one, DirectorySource) for one in sources):
         raise InvalidRequest(
-            f"{', '.join(f'--{name}' for name in written)} are about files: --from DIRECTORY, or a source of lakelog.toml."
+            f"{', '.join(f'--{name}' for name in file_options)} can only be used with files: --from DIRECTORY, or a"
+            " directory source in lakelog.toml."
         )
-    require_distinct(found, "--from")
-    return found
+    require_distinct(sources, "--from")
+    return sources
