@@ -1,6 +1,7 @@
-"""Where the last clean of each partition ended, and how large the segments are that it left: a control row that appends do not read.
+"""The cleaner checkpoint: where the last clean of each partition ended, and the segment sizes it left.
 
-(partition, segment -2, offset -1 - sequence): the row with the least offset holds. A checkpoint says how much there is to do; nothing rests on it.
+It is a control row at (partition, segment -2, offset -1 - sequence), so the lowest offset is the newest. Appends do
+not read it. It only measures the remaining work; correctness does not depend on it.
 """
 
 from __future__ import annotations
@@ -18,9 +19,10 @@ from lakelog.model.topic_log import TopicLog
 
 @dataclass(frozen=True)
 class Checkpoint:
-    """A partition's checkpoint: the first dirty offset, when, and segment to (records, octets) of what cleans have left below it.
+    """The cleaner checkpoint of one partition.
 
-    ``before`` and ``after``: octets of the partition's log before that clean and after it, where they are known.
+    ``dirty`` is the first dirty offset and ``at`` the time of the clean. ``segments`` maps each cleaned segment to its
+    remaining (records, bytes). ``before`` and ``after`` are the log's size in bytes around that clean, if known.
     """
 
     sequence: int
@@ -32,18 +34,18 @@ class Checkpoint:
 
     @classmethod
     def none(cls, start: int) -> Checkpoint:
-        """That of a log that was never cleaned."""
+        """Return the checkpoint of a log that was never cleaned."""
         return cls(0, start, 0, {})
 
     def next(
         self, dirty: int, now: int, segments: Mapping[int, tuple[int, int]], *, before: int, after: int
     ) -> Checkpoint:
-        """The one that follows."""
+        """Return a checkpoint with the next sequence number."""
         return Checkpoint(self.sequence + 1, dirty, now, segments, before, after)
 
     def row(self, partition: int, epoch: int, topic: str, batch: str) -> tuple[Any, ...]:
-        """The checkpoint as a control row."""
-        held = [[base, *sizes] for base, sizes in sorted(self.segments.items())]
+        """Serialize the checkpoint as a control row."""
+        segment_sizes = [[base, *sizes] for base, sizes in sorted(self.segments.items())]
         content: dict[str, Any] = {
             "type": "checkpoint",
             "topic": topic,
@@ -51,12 +53,12 @@ class Checkpoint:
             "dirty": self.dirty,
             "at": self.at,
         }
-        content |= {"segments": held, "before": self.before, "after": self.after}
+        content |= {"segments": segment_sizes, "before": self.before, "after": self.after}
         return control_row(partition, CLEANER_SEGMENT, -1 - self.sequence, epoch, content, batch)
 
 
 def checkpoints(log: TopicLog, at: int) -> dict[int, tuple[int, Checkpoint]]:
-    """Partition to the epoch and content of its newest checkpoint, at a version of bronze; partitions without one are left out.
+    """Read the newest (epoch, checkpoint) of each partition that has one, at bronze version ``at``.
 
     Cost: one small Spark job over the cleaner's control rows.
     """
@@ -67,12 +69,14 @@ def checkpoints(log: TopicLog, at: int) -> dict[int, tuple[int, Checkpoint]]:
     )
     newest = rows.groupBy("partition").agg(F.min_by(F.struct("epoch", "control"), "offset").alias("newest"))
     with tables.door(log.table), interpreted(log.spark):
-        found = newest.collect()
-    return {row["partition"]: (row["newest"]["epoch"], of_control(row["newest"]["control"])) for row in found}
+        collected = newest.collect()
+    return {row["partition"]: (row["newest"]["epoch"], of_control(row["newest"]["control"])) for row in collected}
 
 
 def of_control(control: str) -> Checkpoint:
-    """The checkpoint that a control row says."""
-    said = json.loads(control)
-    held = {base: (records, octets) for base, records, octets in said["segments"]}
-    return Checkpoint(said["sequence"], said["dirty"], said["at"], held, said.get("before"), said.get("after"))
+    """Parse a checkpoint from the JSON of a control row."""
+    content = json.loads(control)
+    segment_sizes = {base: (records, size) for base, records, size in content["segments"]}
+    return Checkpoint(
+        content["sequence"], content["dirty"], content["at"], segment_sizes, content.get("before"), content.get("after")
+    )

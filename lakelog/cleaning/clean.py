@@ -1,8 +1,12 @@
-"""A clean: planned as a value, then carried out exactly so; each step is one commit, and a clean that is cut off is gone on with by the next one.
+"""Plan log compaction and execute the plan, one commit per step.
 
-The order: the log's state says first what will be missing (cleaned up to, deletes from), then segments are written again, run by run, then
-silver's tombstones expire and are stamped, then the checkpoint moves. Until then the partition counts as dirty, and the next clean does the same
-again. Nothing that a reader can learn depends on where it was cut off. (SEMANTICS 26-40, 51-54)
+1. Record in the log state which offsets may be missing (``cleaned`` and ``deletes_from``).
+2. Rewrite the segments, in groups.
+3. Expire silver's tombstones and set delete horizons.
+4. Advance the checkpoint.
+
+The partition stays dirty until the last step, so the next clean repeats an interrupted one. Readers get correct
+results after an interruption at any step.
 """
 
 from __future__ import annotations
@@ -32,7 +36,7 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 ATTEMPTS = 20
-# Octets of records and segments (a file each) that one commit rewrites at most: on a local disk other writers wait so long.
+# Maximum record bytes and segments (one file each) per commit. On a local disk this bounds how long writers wait.
 GROUP_OCTETS, GROUP_SEGMENTS = 64 << 20, 200
 
 
@@ -47,221 +51,260 @@ def plan(
     max_bytes: int | None,
     now: int,
 ) -> Plan:
-    """Decide what a clean does. Nothing is written. A partition of which a file cannot be read is told (`Plan.errors`), and does not stop the others.
+    """Plan a clean without writing. Unreadable partitions are skipped and reported in `Plan.errors`.
 
     Args:
-        log: the topic.
-        end: the log's end, pinned.
-        rows: the latest table (`winners`).
-        merged: partition to the offset up to which it is; a segment that reaches beyond is left alone, what was appended meanwhile is not in it.
-        starts: the log starts that retention would give it, where it has not done so yet.
-        force: whatever the dirty ratio.
-        max_bytes: as for `bounded`; what is beyond is left to the next clean.
+        log: the topic's log.
+        end: the pinned log end.
+        rows: the latest table, from `winners`.
+        merged: the next offset to merge in each partition. Segments with unmerged records are skipped.
+        starts: the log start offsets after retention, if it has not been applied yet.
+        force: ignore the dirty ratio.
+        max_bytes: the limit on dirty bytes; see `bounded`.
         now: the time in milliseconds.
 
-    Cost: two small Spark jobs over control rows, one over silver's flags; where something may go, the records of those segments are read.
-    Where a file cannot be read, as much for each partition.
+    Cost: two small Spark jobs over control rows, one over silver's flags, and a scan of the candidate segments. If a
+    file is unreadable, the reads are repeated for each partition.
     """
-    held, broken = segments.read_each(log, end)
+    layout, errors = segments.read_each(log, end)
     if starts:
-        held = replace(held, logs={index: replace(one, start=starts[index]) for index, one in held.logs.items()})
-    decisions = {index: decide(one, log.config, now=now, force=force) for index, one in held.logs.items()}
-    decisions = _merged_alone(_unread(decisions, broken), held, merged)
+        layout = replace(
+            layout,
+            logs={index: replace(partition_log, start=starts[index]) for index, partition_log in layout.logs.items()},
+        )
+    decisions = {
+        index: decide(partition_log, log.config, now=now, force=force) for index, partition_log in layout.logs.items()
+    }
+    decisions = _merged_alone(_unread(decisions, errors), layout, merged)
     if max_bytes is not None:
-        decisions = bounded(decisions, held.logs, max_bytes)
-    to = {index: one.to for index, one in decisions.items() if one.selected}
-    figures: dict[int, dict[str, int]] = {}
+        decisions = bounded(decisions, layout.logs, max_bytes)
+    clean_to = {index: decision.to for index, decision in decisions.items() if decision.selected}
+    tombstone_counts: dict[int, dict[str, int]] = {}
     withheld: Mapping[int, Sequence[int]] | None = {}
     late: Mapping[int, Sequence[int]] | None = {}
     if log.config.policy("compact"):
-        forget = log.config.number("tombstone.version.retention.ms")
-        figures = winners.figures(rows, to, log.partitions, now=now, forget_ms=forget)
-        dirty = {index: to.get(index, one.first_dirty) for index, one in decisions.items()}
-        if forget == 0 and log.rule.versioned and any(one["expired"] for one in figures.values()):
+        version_retention_ms = log.config.number("tombstone.version.retention.ms")
+        tombstone_counts = winners.figures(rows, clean_to, log.partitions, now=now, forget_ms=version_retention_ms)
+        dirty = {index: clean_to.get(index, decision.first_dirty) for index, decision in decisions.items()}
+        if (
+            version_retention_ms == 0
+            and log.rule.versioned
+            and any(counts["expired"] for counts in tombstone_counts.values())
+        ):
             late = _withheld(log, end, dirty, forgetting.expiring(log, now=now))
-        if any(one["forgotten"] for one in figures.values()):
-            withheld = _withheld(log, end, dirty, forgetting.due(log, now=now, forget_ms=forget))
-            for index, one in figures.items():
-                one["forgotten"] = 0 if withheld is None else max(0, one["forgotten"] - len(withheld.get(index, ())))
-    looked_at = {
+        if any(counts["forgotten"] for counts in tombstone_counts.values()):
+            withheld = _withheld(log, end, dirty, forgetting.due(log, now=now, forget_ms=version_retention_ms))
+            for index, counts in tombstone_counts.items():
+                counts["forgotten"] = (
+                    0 if withheld is None else max(0, counts["forgotten"] - len(withheld.get(index, ())))
+                )
+    candidates = {
         index: [
-            segment for segment in _looked_at(one, to.get(index), figures.get(index)) if segment.end <= merged[index]
+            segment
+            for segment in _looked_at(partition_log, clean_to.get(index), tombstone_counts.get(index))
+            if segment.end <= merged[index]
         ]
-        for index, one in held.logs.items()
+        for index, partition_log in layout.logs.items()
     }
-    found, unread = dropping.drops(log, rows, end, to, looked_at, now=now)
-    broken |= unread
+    drops, scan_errors = dropping.drops(log, rows, end, clean_to, candidates, now=now)
+    errors |= scan_errors
     return Plan(
-        end, held, _unread(decisions, broken), found, without(figures, broken), now, withheld, late, merged, broken
+        end,
+        layout,
+        _unread(decisions, errors),
+        drops,
+        without(tombstone_counts, errors),
+        now,
+        withheld,
+        late,
+        merged,
+        errors,
     )
 
 
-def _unread(decisions: Mapping[int, Decision], broken: Mapping[int, LakelogError]) -> dict[int, Decision]:
-    """The decisions where some partitions could not be read: those are left alone."""
+def _unread(decisions: Mapping[int, Decision], errors: Mapping[int, LakelogError]) -> dict[int, Decision]:
+    """Deselect the partitions that could not be read."""
     return {
-        index: replace(one, selected=False, reason=ERROR) if index in broken else one
-        for index, one in decisions.items()
+        index: replace(decision, selected=False, reason=ERROR) if index in errors else decision
+        for index, decision in decisions.items()
     }
 
 
 def _withheld(
     log: TopicLog, end: LogEnd, dirty: Mapping[int, int], rows: DataFrame
 ) -> Mapping[int, Sequence[int]] | None:
-    """`forgetting.withheld`; None, so that all stay, where the log cannot be read to its end."""
+    """Call `forgetting.withheld`. If the log is unreadable, return None so that all versions are kept."""
     try:
         return forgetting.withheld(log, end, dirty, rows)
     except LakelogError:
         return None
 
 
-def _merged_alone(decisions: Mapping[int, Decision], held: Segments, merged: Mapping[int, int]) -> dict[int, Decision]:
-    """The decisions with the cleanable part ending before the first segment that holds a record which is not merged."""
-    found = dict(decisions)
-    for index, one in decisions.items():
-        beyond = min(
-            (segment.base for segment in held.logs[index].closed if segment.end > merged[index]), default=one.to
+def _merged_alone(
+    decisions: Mapping[int, Decision], layout: Segments, merged: Mapping[int, int]
+) -> dict[int, Decision]:
+    """End each cleanable range before the first segment that has unmerged records."""
+    limited = dict(decisions)
+    for index, decision in decisions.items():
+        first_unmerged = min(
+            (segment.base for segment in layout.logs[index].closed if segment.end > merged[index]), default=decision.to
         )
-        if one.selected and beyond < one.to:
-            found[index] = replace(one, to=max(one.first_dirty, beyond))
-    return found
+        if decision.selected and first_unmerged < decision.to:
+            limited[index] = replace(decision, to=max(decision.first_dirty, first_unmerged))
+    return limited
 
 
-def _looked_at(log: PartitionLog, to: int | None, figures: Mapping[str, int] | None) -> list[Segment]:
-    """The closed segments from which something may go: those of the cleanable part, and those with expired tombstones."""
-    first, last = (figures["first"], figures["last"]) if figures else (-1, -1)
+def _looked_at(log: PartitionLog, to: int | None, tombstone_counts: Mapping[str, int] | None) -> list[Segment]:
+    """Return the closed segments that are in the cleanable range or may contain expired tombstones."""
+    first, last = (tombstone_counts["first"], tombstone_counts["last"]) if tombstone_counts else (-1, -1)
     return [
-        one
-        for one in log.closed
-        if one.records and ((to is not None and one.base < to) or (last >= 0 and one.base <= last and first < one.end))
+        segment
+        for segment in log.closed
+        if segment.records
+        and ((to is not None and segment.base < to) or (last >= 0 and segment.base <= last and first < segment.end))
     ]
 
 
 def carry_out(
-    log: TopicLog, made: Plan, rows: DataFrame, require_rule: Callable[[], None]
+    log: TopicLog, planned: Plan, rows: DataFrame, require_rule: Callable[[], None]
 ) -> tuple[Plan, dict[int, LakelogError]]:
-    """Do what a plan says. A partition that cannot be cleaned does not stop the others.
+    """Execute a plan. A failure in one partition does not stop the others.
 
     Args:
-        log: the topic.
-        made: the plan.
-        rows: the latest table that it was made from.
-        require_rule: raises where the topic or its latest table has another rule than the plan. Asked where something goes: first while nothing is
-            written, then once the log's state says that records may be missing, for from then on no other rule is taken and no rebuild begins.
+        log: the topic's log.
+        planned: the plan.
+        rows: the latest table that the plan is based on.
+        require_rule: raises if the ordering rule has changed since planning. If records will be removed, it is called
+            before any write, and again after the log is marked as cleaned, which blocks rule changes and rebuilds.
 
     Returns:
-        (the plan as far as it was carried out: where silver was merged meanwhile no version is forgotten, partition to what stopped its cleaning).
+        The part of the plan that was executed, and the error of each partition that failed.
 
     Raises:
-        Conflict: the log's state was changed by others again and again, or the rule was changed meanwhile; no record was removed.
+        Conflict: the log state or the ordering rule changed concurrently. No records were removed.
     """
-    errors = dict(made.errors)
+    errors = dict(planned.errors)
     rewritten: set[tuple[int, int]] = set()
-    if made.drops:
+    if planned.drops:
         require_rule()
-    end = _announce(log, made)
-    if made.drops:
+    end = _announce(log, planned)
+    if planned.drops:
         require_rule()
-    for run in groups(made.going, GROUP_OCTETS, GROUP_SEGMENTS):
-        failed, end = _rewritten(log, made, rows, end, [(index, one) for index, one in run if index not in errors])
-        rewritten.update((index, one.base) for index, one in run if index not in failed and index not in errors)
+    for group in groups(planned.going, GROUP_OCTETS, GROUP_SEGMENTS):
+        failed, end = _rewritten(
+            log, planned, rows, end, [(index, segment) for index, segment in group if index not in errors]
+        )
+        rewritten.update(
+            (index, segment.base) for index, segment in group if index not in failed and index not in errors
+        )
         errors |= failed
-    done = _write_tombstones(log, made, errors)
-    if not _write_checkpoints(log, made, errors, end):
-        _write_checkpoints(log, made, errors, log_end(log))
-    return done.carried_out(rewritten, errors), errors
+    executed = _write_tombstones(log, planned, errors)
+    if not _write_checkpoints(log, planned, errors, end):
+        _write_checkpoints(log, planned, errors, log_end(log))
+    return executed.carried_out(rewritten, errors), errors
 
 
 def _rewritten(
-    log: TopicLog, made: Plan, rows: DataFrame, end: LogEnd, run: Sequence[tuple[int, Segment]]
+    log: TopicLog, planned: Plan, rows: DataFrame, end: LogEnd, group: Sequence[tuple[int, Segment]]
 ) -> tuple[dict[int, LakelogError], LogEnd]:
-    """Write a run of segments again, in one commit; where that fails, those of each partition in one.
+    """Rewrite a group of segments in one commit. If that fails, retry with one commit per partition.
 
     Returns:
-        (what stopped which partitions, the log's end `_after` that).
+        The errors by partition, and the updated log end.
     """
     errors: dict[int, LakelogError] = {}
-    if not run:
+    if not group:
         return errors, end
     try:
-        return errors, _after(end, dropping.rewrite(log, rows, end, run, made.to, now=made.now))
+        return errors, _after(end, dropping.rewrite(log, rows, end, group, planned.to, now=planned.now))
     except LakelogError as error:
-        partitions = sorted({index for index, _ in run})
+        partitions = sorted({index for index, _ in group})
         if len(partitions) == 1 or error.name == LOCKED:
             return dict.fromkeys(partitions, error), end
         for partition in partitions:
-            failed, end = _rewritten(log, made, rows, end, [(index, one) for index, one in run if index == partition])
+            failed, end = _rewritten(
+                log, planned, rows, end, [(index, segment) for index, segment in group if index == partition]
+            )
             errors |= failed
     return errors, end
 
 
 def _after(end: LogEnd, version: int) -> LogEnd:
-    """The log's end after a commit of this clean, which has changed none; as it was seen, where others have committed since."""
+    """Advance ``end`` to this clean's commit, which moves no offsets, unless another commit came in between."""
     return replace(end, version=version, batch=None, file=None) if version == end.version + 1 else end
 
 
-def _announce(log: TopicLog, made: Plan) -> LogEnd:
-    """Say in the log's state what will be missing, before it is; gives the log's end with the states that were written, whatever came after them."""
+def _announce(log: TopicLog, planned: Plan) -> LogEnd:
+    """Record in the log state which offsets are about to be removed. Return the log end as of that commit."""
     for _ in range(ATTEMPTS):
-        end = log_end(log, pin=True, known=made.end)
+        end = log_end(log, pin=True, known=planned.end)
         state.require_writable(log, end)
-        if any(_state(end, index) != _state(made.end, index) for index in made.end.tails):
+        if any(_state(end, index) != _state(planned.end, index) for index in planned.end.tails):
             break
         states = {}
         for index, tail in end.tails.items():
-            last, deletes = _missing(made.drops, index)
+            last, deletes = _missing(planned.drops, index)
             cleaned, deletes_from = max(tail.state.cleaned, last + 1), max(tail.state.deletes_from, deletes + 1)
             if (cleaned, deletes_from) != (tail.state.cleaned, tail.state.deletes_from):
                 states[index] = tail.state.next(uuid.uuid4().hex, cleaned=cleaned, deletes_from=deletes_from)
         if not states:
             return end
-        version = state.change_state(log, end, states, "clean", now=made.now)
+        version = state.change_state(log, end, states, "clean", now=planned.now)
         if version is not None:
             tails = {index: replace(tail, state=states.get(index, tail.state)) for index, tail in end.tails.items()}
             return _after(replace(end, tails=tails), version)
     raise Conflict(
-        f"{log.name}: the log's state was changed by other writers again and again. Nothing was cleaned; try again later."
+        f"{log.name}: another writer changed the log state during the clean. Nothing was cleaned. Try again later."
     )
 
 
 def _state(end: LogEnd, partition: int) -> tuple[int, int, str]:
-    """What tells a state of a partition's log from any other: a restore that keeps the log changes no epoch."""
+    """Identify a partition's state. The epoch is not enough: a restore that keeps the log does not change it."""
     state = end.tails[partition].state
     return state.epoch, state.sequence, state.batch
 
 
 def _missing(drops: Mapping[tuple[int, int], Drops], partition: int) -> tuple[int, int]:
-    """The last offset that goes from a partition, and that of the last delete which the log must not be read without (`dropping`)."""
-    mine = [one for (index, _), one in drops.items() if index == partition]
-    return max((one.last for one in mine), default=-1), max((one.last_delete for one in mine), default=-1)
+    """Return the offsets of the last record and the last significant delete to remove. See `Drops`."""
+    partition_drops = [dropped for (index, _), dropped in drops.items() if index == partition]
+    return max((dropped.last for dropped in partition_drops), default=-1), max(
+        (dropped.last_delete for dropped in partition_drops), default=-1
+    )
 
 
-def _write_tombstones(log: TopicLog, made: Plan, errors: Mapping[int, LakelogError]) -> Plan:
-    """Stamp, expire and forget as planned; gives the plan without the versions that stay because silver was merged since."""
-    if not any(made.count(name) for name in ("expired", "stamped", "forgotten")):
-        return made
-    stamp = {index: to for index, to in made.to.items() if index not in errors}
-    expire = {index: one["last"] + 1 for index, one in made.figures.items() if one["expired"] and index not in errors}
+def _write_tombstones(log: TopicLog, planned: Plan, errors: Mapping[int, LakelogError]) -> Plan:
+    """Apply the plan to silver's tombstones. Return it without the deletions that a concurrent merge postponed."""
+    if not any(planned.count(name) for name in ("expired", "stamped", "forgotten")):
+        return planned
+    stamp = {index: to for index, to in planned.to.items() if index not in errors}
+    expire = {
+        index: counts["last"] + 1
+        for index, counts in planned.figures.items()
+        if counts["expired"] and index not in errors
+    }
     config = log.config
     tombstones = Tombstones(
         stamp,
         expire,
         config.number("delete.retention.ms"),
         config.number("tombstone.version.retention.ms"),
-        made.now,
+        planned.now,
         failed=sorted(errors),
     )
-    at_once = log.rule.versioned and tombstones.version_retention_ms == 0 and made.count("expired")
+    deletes_immediately = log.rule.versioned and tombstones.version_retention_ms == 0 and planned.count("expired")
     for attempt in range(ATTEMPTS):
         try:
-            # What was merged since the plan may hold late records of keys whose versions were to be forgotten: they wait for the next clean.
-            known = progress(log) if made.count("forgotten") or at_once else None
-            as_planned = known is None or known.next == dict(made.merged)
-            withheld, late = (made.withheld, made.late) if as_planned else (None, None)
+            # A merge since planning may have seen late records of deleted keys. Keep the versions until the next clean.
+            known = progress(log) if planned.count("forgotten") or deletes_immediately else None
+            as_planned = known is None or known.next == dict(planned.merged)
+            withheld, late = (planned.withheld, planned.late) if as_planned else (None, None)
             replace(tombstones, withheld=withheld, late=late, known=known).write(log)
             return (
-                made
+                planned
                 if as_planned
-                else replace(made, figures={index: {**one, "forgotten": 0} for index, one in made.figures.items()})
+                else replace(
+                    planned, figures={index: {**counts, "forgotten": 0} for index, counts in planned.figures.items()}
+                )
             )
         except Conflict:
             if attempt == ATTEMPTS - 1:
@@ -269,45 +312,47 @@ def _write_tombstones(log: TopicLog, made: Plan, errors: Mapping[int, LakelogErr
     raise AssertionError
 
 
-def _write_checkpoints(log: TopicLog, made: Plan, errors: Mapping[int, LakelogError], end: LogEnd) -> bool:
-    """Move the first dirty offsets, and note how large the segments are that were left; nothing where nothing changed, or an epoch began.
+def _write_checkpoints(log: TopicLog, planned: Plan, errors: Mapping[int, LakelogError], end: LogEnd) -> bool:
+    """Record the new first dirty offsets and segment sizes. Skip partitions that are unchanged or in a new epoch.
 
-    False where the log's state is not as in ``end`` any more; then nothing was written.
+    Return False, without writing, if the log state no longer matches ``end``.
     """
     rows = []
-    for index, decision in sorted(made.decisions.items()):
-        mark, log_ = made.held.checkpoints[index], made.held.logs[index]
+    for index, decision in sorted(planned.decisions.items()):
+        checkpoint, partition_log = planned.held.checkpoints[index], planned.held.logs[index]
         dirty = decision.to if decision.selected else decision.first_dirty
-        sizes = {one.base: (one.records, one.octets) for one in log_.closed if one.end <= dirty}
-        for base, gone in ((base, gone) for (partition, base), gone in made.drops.items() if partition == index):
-            segment = next(one for one in log_.segments if one.base == base)
-            sizes[base] = (segment.records - gone.records, segment.octets - gone.octets)
+        sizes = {closed.base: (closed.records, closed.octets) for closed in partition_log.closed if closed.end <= dirty}
+        for base, dropped in (
+            (base, dropped) for (partition, base), dropped in planned.drops.items() if partition == index
+        ):
+            segment = next(candidate for candidate in partition_log.segments if candidate.base == base)
+            sizes[base] = (segment.records - dropped.records, segment.octets - dropped.octets)
         if (
             index in errors
-            or (dirty, sizes) == (mark.dirty, dict(mark.segments))
-            or end.tails[index].epoch != made.end.tails[index].epoch
+            or (dirty, sizes) == (checkpoint.dirty, dict(checkpoint.segments))
+            or end.tails[index].epoch != planned.end.tails[index].epoch
         ):
             continue
-        before = sum(one.octets for one in log_.segments if one.end > log_.start)
-        after = before - sum(gone.octets for (partition, _), gone in made.drops.items() if partition == index)
+        before = sum(retained.octets for retained in partition_log.segments if retained.end > partition_log.start)
+        after = before - sum(dropped.octets for (partition, _), dropped in planned.drops.items() if partition == index)
         rows.append(
-            mark.next(dirty, made.now, sizes, before=before, after=after).row(
+            checkpoint.next(dirty, planned.now, sizes, before=before, after=after).row(
                 index, end.tails[index].epoch, log.uuid, uuid.uuid4().hex
             )
         )
     if not rows:
         return True
-    text = note("clean", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
-    frame = control_frame(log.spark, log.types, rows, made.now)
+    metadata = note("clean", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
+    frame = control_frame(log.spark, log.types, rows, planned.now)
     known = {row[0]: end.tails[row[0]] for row in rows}
     return (
-        guard.insert(log, frame, known, None, now=made.now, count=len(rows), user_metadata=text, of_state=True)
+        guard.insert(log, frame, known, None, now=planned.now, count=len(rows), user_metadata=metadata, of_state=True)
         is not None
     )
 
 
-def winners_of(log: TopicLog, held: Progress, end: LogEnd, *, ahead: bool) -> DataFrame:
-    """The latest table as a clean needs it: as it is, or with ``ahead`` as a merge to the log's end would leave it."""
+def winners_of(log: TopicLog, merge_progress: Progress, end: LogEnd, *, ahead: bool) -> DataFrame:
+    """Read the latest table for the cleaner. With ``ahead``, simulate a merge up to the log end first."""
     if ahead:
-        return winners.winners_ahead(log, held, end.ends(), end.version)
-    return frames.kept(winners.winners(log, held))
+        return winners.winners_ahead(log, merge_progress, end.ends(), end.version)
+    return frames.kept(winners.winners(log, merge_progress))

@@ -1,4 +1,4 @@
-"""The records of one key against each other under an ordering rule: which is the latest, and why each other is not. Values, no I/O."""
+"""Rank the records of one key under an ordering rule, and explain why each loser lost. No I/O."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ OLDER_VERSION, NO_VERSION, EARLIER_OFFSET, BEFORE_DELETE = (
 
 @dataclass(frozen=True)
 class Contender:
-    """A record of the key as the rule sees it: ``version`` is its place among the versions of the key's records, None where it has none."""
+    """A record to rank. ``version`` is the rank of its version among the key's records, or None if it has none."""
 
     offset: int
     version: int | None
@@ -25,9 +25,9 @@ class Contender:
 
 @dataclass(frozen=True)
 class Outcome:
-    """What became of a contender: None and None for the winner, else why it lost, and the offset of the winner.
+    """Why a record lost and the offset of the winner. Both are None for the winner itself.
 
-    ``late_behind``: the offset of the record that was the latest when this one was appended, where it lost to that one already.
+    ``late_behind`` is set if the record had already lost on arrival: it is the offset of the winner at that time.
     """
 
     reason: str | None
@@ -39,28 +39,28 @@ Rank = tuple[int, bool, int, int]
 
 
 def outcomes(contenders: Sequence[Contender], *, versioned: bool, barriers: bool) -> dict[int, Outcome]:
-    """Offset to outcome, of one key in one partition.
+    """Rank the records of one key in one partition, and return the outcome by offset.
 
     Args:
-        contenders: the records, in any order; their offsets differ.
-        versioned: the rule has versions; without, the last offset wins.
-        barriers: a delete without a version is one before which nothing counts.
+        contenders: records with distinct offsets, in any order.
+        versioned: whether the rule compares versions. If not, the highest offset wins.
+        barriers: whether an unversioned delete supersedes every record before it.
     """
     ranks: dict[int, Rank] = {}
     behind: dict[int, int | None] = {}
     barrier, best = -1, None
-    for one in sorted(contenders, key=lambda one: one.offset):
-        if barriers and one.tombstone and one.version is None:
-            barrier = one.offset
-        has = versioned and one.version is not None
-        ranks[one.offset] = (barrier, has, (one.version or 0) if has else 0, one.offset)
-        behind[one.offset] = best if best is not None and ranks[best] > ranks[one.offset] else None
-        best = one.offset if behind[one.offset] is None else best
-    found = {}
+    for record in sorted(contenders, key=lambda record: record.offset):
+        if barriers and record.tombstone and record.version is None:
+            barrier = record.offset
+        has_version = versioned and record.version is not None
+        ranks[record.offset] = (barrier, has_version, (record.version or 0) if has_version else 0, record.offset)
+        behind[record.offset] = best if best is not None and ranks[best] > ranks[record.offset] else None
+        best = record.offset if behind[record.offset] is None else best
+    by_offset = {}
     for offset, rank in ranks.items():
         reason = None if best is None or offset == best else _reason(rank, ranks[best])
-        found[offset] = Outcome(reason, None if reason is None else best, behind[offset])
-    return found
+        by_offset[offset] = Outcome(reason, None if reason is None else best, behind[offset])
+    return by_offset
 
 
 def _reason(rank: Rank, winner: Rank) -> str:

@@ -1,12 +1,16 @@
-"""Which records of the log go and why, counted; and the segments written again without them, a bounded run of them a commit.
+"""Count the records that compaction removes, and rewrite segments without them.
 
-A delete that goes takes something with it that the rest of the log may not tell. That of an expired tombstone: that its key is gone. That of a
-barrier (a delete without a version, under ``tombstone.unversioned=win_by_offset``) which a later record of its key superseded: that nothing before
-it counts. The record that superseded it may have a lower version than one before the barrier, so it does not tell this by itself: who holds that
-earlier record, a reader or a snapshot, must not read on from below the barrier. Both raise the offset from which on the log tells every delete
-(``PartitionState.deletes_from``). The cleaner does not ask whether somebody holds such a record, or whether a later barrier tells the same: it
-knows of the latest table the offsets alone. Barriers are not kept longer for slow readers: any later record of a key removes a delete before it
-(SEMANTICS 36).
+Two kinds of delete are significant: removing them loses information that the rest of the log may not contain.
+
+- An expired tombstone is the only evidence that its key was deleted.
+- A barrier (an unversioned delete under ``tombstone.unversioned=win_by_offset``) invalidates all earlier records of
+  its key. The record that supersedes it may have a lower version than one of those, so a reader or snapshot that holds
+  the earlier record must not resume from below the barrier.
+
+Removing either advances ``PartitionState.deletes_from``, the offset from which the log contains every delete. The
+cleaner sees only the offsets of the latest table, so it does not check whether anyone holds such a record, or whether
+a later barrier has the same effect. As in Kafka, any later record of a key removes the delete before it; barriers are
+not retained for slow readers.
 """
 
 from __future__ import annotations
@@ -34,14 +38,17 @@ from lakelog.model.widening import shaped
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-# Segments of fewer octets together are written by one task, a file a segment.
+# Segments up to this total size in bytes are written by a single task, one file per segment.
 SMALL = 8 << 20
 
 
 @dataclass(frozen=True)
 class Drops:
-    """What goes from a segment, by reason, in records and in octets; the last offset that goes; of the deletes that the log must not be read
-    without, expired tombstones and superseded barriers, the last one's (-1: none)."""
+    """The records and bytes to remove from a segment, by reason.
+
+    ``last`` is the highest removed offset. ``last_delete`` is the highest offset of a removed significant delete (an
+    expired tombstone or a superseded barrier). Each is -1 if there is none.
+    """
 
     superseded: int = 0
     expired: int = 0
@@ -54,12 +61,12 @@ class Drops:
 
     @property
     def records(self) -> int:
-        """All of them."""
+        """The total number of records."""
         return self.superseded + self.expired + self.unkeyed
 
     @property
     def octets(self) -> int:
-        """Of all of them."""
+        """The total size in bytes."""
         return self.superseded_octets + self.expired_octets + self.unkeyed_octets
 
 
@@ -72,33 +79,35 @@ def drops(
     *,
     now: int,
 ) -> tuple[dict[tuple[int, int], Drops], dict[int, LakelogError]]:
-    """(Partition, segment) to what goes from it; segments from which nothing goes are left out; partitions that cannot be read, and why.
+    """Count what compaction would remove from the given segments.
 
     Args:
-        log: the topic.
-        rows: the latest table (`winners`).
-        end: the log's end; it is read at that version.
-        to: of the partitions that are cleaned, the end of the cleanable part; of others only expired tombstones go.
-        segments: partition to the segments that are looked at.
+        log: the topic's log.
+        rows: the latest table, from `winners`.
+        end: the log end. The log is read at its version.
+        to: the end of the cleanable range of each selected partition. Other partitions only lose expired tombstones.
+        segments: the candidate segments of each partition.
         now: the time in milliseconds.
 
-    Cost: one Spark job: the records of these segments are read, their offsets joined with those of the latest table. Where
-    that fails, one for each partition.
+    Returns:
+        The counts for each (partition, segment) that loses records, and the error of each unreadable partition.
+
+    Cost: one Spark job that joins the segments with the latest table by offset, or one per partition if that fails.
     """
-    looked_at = {index: [one.base for one in held] for index, held in segments.items() if held}
-    if not looked_at:
+    bases = {index: [segment.base for segment in candidates] for index, candidates in segments.items() if candidates}
+    if not bases:
         return {}, {}
 
-    def look(chosen: Collection[int]) -> dict[tuple[int, int], Drops]:
-        return _counted(log, rows, end, to, {index: looked_at[index] for index in chosen}, now)
+    def count(chosen: Collection[int]) -> dict[tuple[int, int], Drops]:
+        return _counted(log, rows, end, to, {index: bases[index] for index in chosen}, now)
 
-    return by_partition(looked_at, look)
+    return by_partition(bases, count)
 
 
 def _counted(
     log: TopicLog, rows: DataFrame, end: LogEnd, to: Mapping[int, int], chosen: Mapping[int, Sequence[int]], now: int
 ) -> dict[tuple[int, int], Drops]:
-    """What goes from these segments of partitions."""
+    """Count the removable records of the chosen segments in one Spark job."""
     from pyspark.sql import functions as F
 
     stored = past.pinned(log.spark, log.table, end.version).filter(in_segments(chosen) & F.col("control").isNull())
@@ -115,24 +124,24 @@ def _counted(
         barrier.alias("barrier"),
         size.alias("octets"),
     )
-    held = rows.filter(~F.col("remembered") & F.col("partition").isin(sorted(chosen))).select(
+    latest = rows.filter(~F.col("remembered") & F.col("partition").isin(sorted(chosen))).select(
         "partition", "offset", due(now).alias("due")
     )
-    joined = records.join(held, ["partition", "offset"], "left")
+    joined = records.join(latest, ["partition", "offset"], "left")
     below = F.col("offset") < looked_up([to.get(index, -1) for index in range(log.partitions)], F.col("partition"))
     expired = F.coalesce("due", F.lit(False))
     unkeyed = below & F.col("keyless")
     superseded = below & ~F.col("keyless") & F.col("due").isNull()
-    goes = expired | unkeyed | superseded
+    removable = expired | unkeyed | superseded
     reasons = {"superseded": superseded, "expired": expired, "unkeyed": unkeyed}
-    found = (
-        joined.filter(goes)
+    counts = (
+        joined.filter(removable)
         .groupBy("partition", "segment")
         .agg(
-            *[F.count_if(one).alias(name) for name, one in reasons.items()],
+            *[F.count_if(condition).alias(name) for name, condition in reasons.items()],
             *[
-                F.coalesce(F.sum(F.when(one, F.col("octets"))), F.lit(0)).alias(f"{name}_octets")
-                for name, one in reasons.items()
+                F.coalesce(F.sum(F.when(condition, F.col("octets"))), F.lit(0)).alias(f"{name}_octets")
+                for name, condition in reasons.items()
             ],
             F.max("offset").alias("last"),
             F.coalesce(F.max(F.when(expired | (superseded & F.col("barrier")), F.col("offset"))), F.lit(-1)).alias(
@@ -142,105 +151,108 @@ def _counted(
     )
     with tables.door(log.table):
         return {
-            (row["partition"], row["segment"]): Drops(**{one.name: int(row[one.name]) for one in fields(Drops)})
-            for row in found.collect()
+            (row["partition"], row["segment"]): Drops(**{field.name: int(row[field.name]) for field in fields(Drops)})
+            for row in counts.collect()
         }
 
 
 def rewrite(
     log: TopicLog, rows: DataFrame, end: LogEnd, run: Sequence[tuple[int, Segment]], to: Mapping[int, int], *, now: int
 ) -> int:
-    """Write closed segments again without what goes, in one commit. Batch rows stay, so that the log's places can be found.
+    """Rewrite closed segments in one commit, without their removable records. Batch rows are kept to locate offsets.
 
-    The commit holds only if the state of these partitions is still as in ``end``: a restore or truncation that was begun meanwhile stops it.
-    Appends to the active segments go on beside it.
+    The commit succeeds only if the partitions' state still matches ``end``, so a concurrent restore or truncation
+    aborts it. Appends to active segments are not affected.
 
     Args:
-        log: the topic.
-        rows: the latest table (`winners`).
-        end: the log's end, with the state that a clean wrote before.
-        run: closed segments, each with its partition.
-        to: of the partitions that are cleaned, the end of the cleanable part: of segments that begin below it superseded records and those without
-            a key go too, of others expired tombstones alone.
+        log: the topic's log.
+        rows: the latest table, from `winners`.
+        end: the log end, including the state written by this clean.
+        run: the (partition, segment) pairs to rewrite.
+        to: the end of the cleanable range of each selected partition. Segments that start below it lose superseded
+            and unkeyed records. All segments lose expired tombstones.
         now: the time in milliseconds.
 
     Returns:
-        Bronze's version.
+        The new bronze version.
 
     Raises:
-        Conflict: another writer touched these segments, or changed the log's state.
+        Conflict: another writer changed these segments or the log state.
 
-    Cost: the segments are read and written once, however many partitions they are of; the offsets of their winners, as many as their records at
-    most, are broadcast.
+    Cost: reads and writes the segments once, and broadcasts the offsets of their surviving records.
     """
     from pyspark.sql import functions as F
 
-    held = {index: [one for place, one in run if place == index] for index, _ in run}
+    partition_segments = {index: [segment for partition, segment in run if partition == index] for index, _ in run}
     cleanable = looked_up([to.get(index, -1) for index in range(log.partitions)], F.col("partition"))
-    marks = F.broadcast(_marks(log, rows, held, to, now))
+    latest = F.broadcast(_marks(log, rows, partition_segments, to, now))
     table = tables.read(log.spark, log.table)
-    where = in_segments({index: [one.base for one in segments] for index, segments in held.items()})
-    same = (
+    where = in_segments(
+        {index: [segment.base for segment in segments] for index, segments in partition_segments.items()}
+    )
+    same_record = (
         (F.col("partition") == F.col("m_partition"))
         & (F.col("offset") == F.col("m_offset"))
         & F.col("control").isNull()
     )
-    joined = table.filter(where).join(marks, same, "left")
-    goes, stays = F.coalesce("m_due", F.lit(False)), F.col("m_due").isNotNull() & F.col("key").isNotNull()
-    keep = F.col("control").isNotNull() | (~goes & (stays | (F.col("segment") >= cleanable)))
+    joined = table.filter(where).join(latest, same_record, "left")
+    expired, is_latest = F.coalesce("m_due", F.lit(False)), F.col("m_due").isNotNull() & F.col("key").isNotNull()
+    keep = F.col("control").isNotNull() | (~expired & (is_latest | (F.col("segment") >= cleanable)))
     kept = joined.filter(keep).select(*table.columns)
-    gated = _gated(kept, log, end, list(held))
-    small = sum(one.octets for _, one in run) <= SMALL
-    written = gated.coalesce(1) if small else gated
-    text = note("clean", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
+    guarded = _gated(kept, log, end, list(partition_segments))
+    small = sum(segment.octets for _, segment in run) <= SMALL
+    written = guarded.coalesce(1) if small else guarded
+    metadata = note("clean", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
     try:
-        with interpreted(log.spark, small and sum(one.records for _, one in run) <= FEW):
-            return tables.replace(written, log.table, where, user_metadata=text)
+        with interpreted(log.spark, small and sum(segment.records for _, segment in run) <= FEW):
+            return tables.replace(written, log.table, where, user_metadata=metadata)
     except Exception as error:
         if not raised(error, STATE_MOVED):
             raise
         raise Conflict(
-            f"{log.name}: the log's state was changed while it was cleaned. What was cleaned before stays so; clean again."
+            f"{log.name}: another writer changed the log state during the clean. Segments cleaned so far stay"
+            " cleaned. Run clean again."
         ) from error
 
 
 def _marks(
-    log: TopicLog, rows: DataFrame, held: Mapping[int, Sequence[Segment]], to: Mapping[int, int], now: int
+    log: TopicLog, rows: DataFrame, partition_segments: Mapping[int, Sequence[Segment]], to: Mapping[int, int], now: int
 ) -> DataFrame:
-    """The winners that tell what goes from segments: ``m_partition``, ``m_offset``, and whether it is a tombstone that is due (``m_due``).
+    """Select the silver rows needed to filter the segments, as ``m_partition``, ``m_offset`` and ``m_due``.
 
-    Of segments that begin in the cleanable part all winners, since what is none goes too; of others those that are due.
+    ``m_due`` marks an expired tombstone. The cleanable range needs every row, because unmatched records are removed.
+    Other segments need only the expired tombstones.
     """
     from pyspark.sql import functions as F
 
     partition, offset = F.col("partition"), F.col("offset")
     inside = [
         (partition == index) & (offset >= low) & (offset < high)
-        for index, segments in held.items()
+        for index, segments in partition_segments.items()
         for low, high in spans(segments)
     ]
-    reach = {
-        index: max((one.end for one in segments if one.base < to.get(index, -1)), default=-1)
-        for index, segments in held.items()
+    cleanable_ends = {
+        index: max((segment.end for segment in segments if segment.base < to.get(index, -1)), default=-1)
+        for index, segments in partition_segments.items()
     }
-    below = offset < looked_up([reach.get(index, -1) for index in range(log.partitions)], partition)
-    found = (
+    below = offset < looked_up([cleanable_ends.get(index, -1) for index in range(log.partitions)], partition)
+    selected = (
         rows.filter(any_of(inside) & ~F.col("remembered")).withColumn("m_due", due(now)).filter(below | F.col("m_due"))
     )
-    return found.select(partition.alias("m_partition"), offset.alias("m_offset"), "m_due")
+    return selected.select(partition.alias("m_partition"), offset.alias("m_offset"), "m_due")
 
 
 def _gated(rows: DataFrame, log: TopicLog, end: LogEnd, partitions: Sequence[int]) -> DataFrame:
-    """Rows that stop the statement unless the newest state row of each partition, read in the same transaction, is the one known."""
+    """Make the write fail unless each partition's newest state row, read in the same transaction, matches ``end``."""
     from pyspark.sql import functions as F
 
     tails = {index: end.tails[index] for index in partitions}
     states = tables.read(log.spark, log.table).filter(
         F.col("partition").isin(partitions) & (F.col("segment") == STATE_SEGMENT)
     )
-    known = F.broadcast(states.agg(F.expr(states_hold(tails)).alias("g_held")))
-    stop = F.raise_error(F.lit(STATE_MOVED)).cast("int")
-    checked = rows.join(known, F.lit(True), "left").withColumn(
-        "epoch", F.when(F.col("g_held"), F.col("epoch")).otherwise(stop)
+    state_matches = F.broadcast(states.agg(F.expr(states_hold(tails)).alias("g_held")))
+    abort = F.raise_error(F.lit(STATE_MOVED)).cast("int")
+    checked = rows.join(state_matches, F.lit(True), "left").withColumn(
+        "epoch", F.when(F.col("g_held"), F.col("epoch")).otherwise(abort)
     )
     return checked.select(*rows.columns)

@@ -1,6 +1,6 @@
-"""Why a key has the row it has: every record of it that the log holds, what became of each, and what the cleaner will do with it and when.
+"""Explain a key's current row: which record won, why the others lost, and when the cleaner will remove them.
 
-The same under another rule; and for a whole topic, how many keys another rule would give another record.
+Also previews a different ordering rule, for one key or for the entire topic.
 """
 
 from __future__ import annotations
@@ -40,21 +40,22 @@ LATEST, TOMBSTONE, STAMPED, GOES, WAITS, NO_COMPACTION, GONE = (
     "policy",
     "gone",
 )
-# So many keys of another winner are named.
+# The maximum number of example keys in a what-if result.
 NAMED = 20
 
 
 def under(log: TopicLog, stored: Mapping[str, str], settings: Mapping[str, Any], lake: Mapping[str, str]) -> TopicLog:
-    """The topic as it would be under another rule.
+    """Return the topic's log with different ordering settings, without storing them.
 
     Raises:
-        InvalidRequest: a setting that is not one of the rule's.
-        InvalidConfig: a value that would be refused.
+        InvalidRequest: a setting is not an ordering setting.
+        InvalidConfig: a value is invalid.
     """
-    strange = next((name for name in settings if name not in RULE_SETTINGS), None)
-    if strange is not None:
+    unknown = next((name for name in settings if name not in RULE_SETTINGS), None)
+    if unknown is not None:
         raise InvalidRequest(
-            f"{strange} is no setting of the ordering rule.{did_you_mean(strange, RULE_SETTINGS)} Those are {', '.join(RULE_SETTINGS)}."
+            f"{unknown} is not an ordering setting.{did_you_mean(unknown, RULE_SETTINGS)}"
+            f" Valid settings: {', '.join(RULE_SETTINGS)}."
         )
     after, _ = config.changed(stored, settings, lake)
     rule = OrderingRule.from_config(after)
@@ -62,39 +63,44 @@ def under(log: TopicLog, stored: Mapping[str, str], settings: Mapping[str, Any],
     return replace(log, config=after, rule=rule)
 
 
-def explain(log: TopicLog, held: TopicLog, end: LogEnd, state: Progress, key: NamedKey, *, now: int) -> Explained:
-    """The records of a key and what became of each.
+def explain(log: TopicLog, configured: TopicLog, end: LogEnd, state: Progress, key: NamedKey, *, now: int) -> Explained:
+    """List the records of a key with the outcome of each.
 
     Args:
-        log: the topic, under the rule that is asked about.
-        held: the topic as it is.
-        end: the log's end, pinned.
-        state: silver's progress.
-        key: which.
+        log: the topic's log under the rule to evaluate.
+        configured: the topic's log under its current rule.
+        end: the pinned log end.
+        state: the merge progress.
+        key: the key to explain.
         now: the time in milliseconds.
 
-    Cost: the log is read once (there is no index over keys), silver once; two small Spark jobs over control rows.
+    Cost: one scan each of the log (keys are not indexed) and silver, and two small Spark jobs over control rows.
     """
-    logs = segments.read(held, end).logs
-    decisions = {index: decide(one, held.config, now=now) for index, one in logs.items()}
-    stored = _rows(log, held, end, state, key)
-    found = []
+    logs = segments.read(configured, end).logs
+    decisions = {index: decide(partition_log, configured.config, now=now) for index, partition_log in logs.items()}
+    stored = _rows(log, configured, end, state, key)
+    partitions = []
     for index in sorted({row["partition"] for row in stored}):
-        mine = [row for row in stored if row["partition"] == index]
-        contenders = [Contender(row["offset"], row["place"], row["tombstone"]) for row in mine]
-        judged = outcomes(contenders, versioned=log.rule.versioned, barriers=log.rule.barriers)
-        horizons = [row["horizon"] for row in mine if row["horizon"] is not None]
+        partition_rows = [row for row in stored if row["partition"] == index]
+        contenders = [Contender(row["offset"], row["place"], row["tombstone"]) for row in partition_rows]
+        ranking = outcomes(contenders, versioned=log.rule.versioned, barriers=log.rule.barriers)
+        horizons = [row["horizon"] for row in partition_rows if row["horizon"] is not None]
         horizon = horizons[0] if horizons else None
-        place = _Place(log, logs[index], decisions[index], state.next[index], horizon)
+        context = _Place(log, logs[index], decisions[index], state.next[index], horizon)
         with tables.door(log.table):
-            records = [place.told(row, judged[row["offset"]]) for row in sorted(mine, key=lambda row: row["offset"])]
-        current = next((row["s_offset"] for row in mine if row["s_offset"] is not None), None)
-        found.append(ExplainedPartition(index, state.next[index], current, end.tails[index].state.cleaned, records))
-    return Explained(log.name, key.shown, str(log.rule), log.rule != held.rule, found)
+            records = [
+                context.told(row, ranking[row["offset"]])
+                for row in sorted(partition_rows, key=lambda row: row["offset"])
+            ]
+        current = next((row["s_offset"] for row in partition_rows if row["s_offset"] is not None), None)
+        partitions.append(
+            ExplainedPartition(index, state.next[index], current, end.tails[index].state.cleaned, records)
+        )
+    return Explained(log.name, key.shown, str(log.rule), log.rule != configured.rule, partitions)
 
 
-def _rows(log: TopicLog, held: TopicLog, end: LogEnd, state: Progress, key: NamedKey) -> list[Row]:
-    """The key's records in the log, and its row in silver where the log holds it no more: ``place`` is that of the version among them."""
+def _rows(log: TopicLog, configured: TopicLog, end: LogEnd, state: Progress, key: NamedKey) -> list[Row]:
+    """Collect the key's log records, plus its silver row if the log no longer has it. ``place`` ranks the versions."""
     from pyspark.sql import Window
     from pyspark.sql import functions as F
 
@@ -103,25 +109,27 @@ def _rows(log: TopicLog, held: TopicLog, end: LogEnd, state: Progress, key: Name
     starts = [end.starts()[index] for index in range(log.partitions)]
     records = records.filter(F.col("offset") >= looked_up(starts, F.col("partition")))
     records = records.select(*columns, log.rule.version().alias("version"), log.rule.invalid_version().alias("invalid"))
-    latest = silver.rows(held, state.version).filter(key.test())
+    latest = silver.rows(configured, state.version).filter(key.test())
     latest = latest.select(
         *columns,
         log.rule.version().alias("version"),
         F.lit(False).alias("invalid"),
         F.col("delete_horizon").alias("horizon"),
     )
-    if log.rule == held.rule and log.rule.versioned:
-        gone = silver.remembered(held).filter(key.test())
-        latest = latest.unionAll(gone.select(*columns, "version", F.lit(False), F.lit(None).cast("timestamp")))
-    beside = latest.select(
+    if log.rule == configured.rule and log.rule.versioned:
+        deleted = silver.remembered(configured).filter(key.test())
+        latest = latest.unionAll(deleted.select(*columns, "version", F.lit(False), F.lit(None).cast("timestamp")))
+    latest_offsets = latest.select(
         F.col("partition").alias("s_partition"),
         F.col("offset").alias("s_offset"),
         F.unix_millis("horizon").alias("horizon"),
     )
-    same = (F.col("partition") == F.col("s_partition")) & (F.col("offset") == F.col("s_offset"))
+    same_record = (F.col("partition") == F.col("s_partition")) & (F.col("offset") == F.col("s_offset"))
     with tables.door(log.table):
         rows = frames.kept(
-            records.join(F.broadcast(beside), same, "left").drop("s_partition").withColumn("in_log", F.lit(True))
+            records.join(F.broadcast(latest_offsets), same_record, "left")
+            .drop("s_partition")
+            .withColumn("in_log", F.lit(True))
         )
         missing = latest.join(rows.select("partition", "offset"), ["partition", "offset"], "left_anti")
         missing = missing.select(
@@ -132,15 +140,17 @@ def _rows(log: TopicLog, held: TopicLog, end: LogEnd, state: Progress, key: Name
             F.col("offset").alias("s_offset"),
             F.lit(False).alias("in_log"),
         )
-        whole = rows.select(*columns, "version", "invalid", "horizon", "s_offset", "in_log").unionAll(missing)
-        places = F.dense_rank().over(Window.partitionBy("partition", F.col("version").isNotNull()).orderBy("version"))
-        placed = whole.withColumn("place", F.when(F.col("version").isNotNull(), places))
-        return frames.in_python(placed.select("*", F.unix_millis("timestamp").alias("ms"))).collect()
+        combined = rows.select(*columns, "version", "invalid", "horizon", "s_offset", "in_log").unionAll(missing)
+        version_rank = F.dense_rank().over(
+            Window.partitionBy("partition", F.col("version").isNotNull()).orderBy("version")
+        )
+        ranked = combined.withColumn("place", F.when(F.col("version").isNotNull(), version_rank))
+        return frames.in_python(ranked.select("*", F.unix_millis("timestamp").alias("ms"))).collect()
 
 
 @dataclass(frozen=True)
 class _Place:
-    """A partition, as what is told of its records needs it."""
+    """The partition state needed to explain its records."""
 
     log: TopicLog
     segments: PartitionLog
@@ -149,19 +159,21 @@ class _Place:
     horizon: int | None
 
     def told(self, row: Row, outcome: Outcome) -> ExplainedRecord:
-        kinds = {"value": self.log.types.value, "version": self.log.rule.version_type(self.log.types.value)}
-        segment = next((one for one in self.segments.segments if one.base <= row["offset"] < one.end), None)
+        types = {"value": self.log.types.value, "version": self.log.rule.version_type(self.log.types.value)}
+        segment = next(
+            (candidate for candidate in self.segments.segments if candidate.base <= row["offset"] < candidate.end), None
+        )
         action, at = self.action(row, outcome, segment)
-        headers = [] if row["headers"] is None else [[one["key"], one["value"]] for one in row["headers"]]
+        headers = [] if row["headers"] is None else [[header["key"], header["value"]] for header in row["headers"]]
         return ExplainedRecord(
             row["offset"],
             row["epoch"],
             None if segment is None or not row["in_log"] else segment.base,
             as_datetime(row["ms"]),
             row["tombstone"],
-            plain(row["value"], kinds["value"]),
+            plain(row["value"], types["value"]),
             headers,
-            plain(row["version"], kinds["version"]),
+            plain(row["version"], types["version"]),
             row["invalid"],
             row["offset"] < self.merged,
             row["in_log"],
@@ -173,7 +185,7 @@ class _Place:
         )
 
     def action(self, row: Row, outcome: Outcome, segment: Segment | None) -> tuple[str, int | None]:
-        """What the cleaner does with a record, and from which time on."""
+        """Return what the cleaner will do with a record and, if known, the earliest time."""
         if not row["in_log"] or segment is None:
             return GONE, None
         if not self.log.config.policy("compact"):
@@ -182,66 +194,66 @@ class _Place:
             if not row["tombstone"]:
                 return LATEST, None
             return (TOMBSTONE, None) if self.horizon is None else (STAMPED, self.horizon)
-        kept = self.decision.why_not(segment, self.segments.active)
-        if kept == LAG:
+        skip_reason = self.decision.why_not(segment, self.segments.active)
+        if skip_reason == LAG:
             return LAG, segment.largest_ms + self.log.config.number("min.compaction.lag.ms")
-        return (ACTIVE, None) if kept == ACTIVE else (GOES, None) if kept is None else (WAITS, None)
+        return (ACTIVE, None) if skip_reason == ACTIVE else (GOES, None) if skip_reason is None else (WAITS, None)
 
 
-def what_if(log: TopicLog, held: TopicLog, end: LogEnd) -> WhatIf:
-    """How many keys another rule would give another record, folding the log as it is under both.
+def what_if(log: TopicLog, configured: TopicLog, end: LogEnd) -> WhatIf:
+    """Count the keys whose latest record would differ under another ordering rule.
 
     Args:
-        log: the topic under the other rule.
-        held: the topic as it is.
-        end: the log's end, pinned.
+        log: the topic's log under the other rule.
+        configured: the topic's log under its current rule.
+        end: the pinned log end.
 
-    Cost: the log is read twice, and shuffled by key three times.
+    Cost: two scans of the log and three shuffles by key.
     """
     from pyspark.sql import functions as F
 
     ends = end.ends()
-    now_ = recompute.winners(held, ends).select(
+    current = recompute.winners(configured, ends).select(
         "partition", "key", F.col("offset").alias("from_offset"), F.col("tombstone").alias("from_tombstone")
     )
     other = recompute.winners(log, ends, remembered=False)
     names = {"partition": "t_partition", "key": "t_key", "offset": "to_offset", "tombstone": "to_tombstone"}
-    then = other.select([F.col(name).alias(alias) for name, alias in names.items()])
+    proposed = other.select([F.col(name).alias(alias) for name, alias in names.items()])
     same_key = (F.col("partition") == F.col("t_partition")) & F.col("key").eqNullSafe(F.col("t_key"))
-    both = then.join(now_, same_key, "left")
+    both = proposed.join(current, same_key, "left")
     with tables.door(log.table):
         both = frames.kept(
             both.select("t_partition", "t_key", "from_offset", "from_tombstone", "to_offset", "to_tombstone")
         )
         changed = ~F.col("from_offset").eqNullSafe(F.col("to_offset"))
-        was, is_ = ~F.coalesce("from_tombstone", F.lit(True)), ~F.col("to_tombstone")
-        told = both.agg(
+        was_live, is_live = ~F.coalesce("from_tombstone", F.lit(True)), ~F.col("to_tombstone")
+        counts = both.agg(
             F.count(F.lit(1)).alias("keys"),
             F.count_if(changed).alias("changed"),
-            F.count_if(changed & was & ~is_).alias("deleted"),
-            F.count_if(changed & ~was & is_).alias("live_again"),
+            F.count_if(changed & was_live & ~is_live).alias("deleted"),
+            F.count_if(changed & ~was_live & is_live).alias("live_again"),
         ).collect()[0]
         first = both.filter(changed).orderBy("t_partition", "to_offset").limit(NAMED)
-        named = frames.in_python(first).collect() if told["changed"] else []
-        keys = [plain(row["t_key"], log.types.key) for row in named]
+        sample = frames.in_python(first).collect() if counts["changed"] else []
+        keys = [plain(row["t_key"], log.types.key) for row in sample]
     examples = [
         {"partition": row["t_partition"], "key": key, "from_offset": row["from_offset"], "to_offset": row["to_offset"]}
-        for row, key in zip(named, keys, strict=True)
+        for row, key in zip(sample, keys, strict=True)
     ]
     cleaned = _incomplete(end)
     return WhatIf(
         log.name,
-        str(held.rule),
+        str(configured.rule),
         str(log.rule),
-        told["keys"],
-        told["changed"],
-        told["deleted"],
-        told["live_again"],
+        counts["keys"],
+        counts["changed"],
+        counts["deleted"],
+        counts["live_again"],
         examples,
         cleaned,
     )
 
 
 def _incomplete(end: LogEnd) -> Sequence[int]:
-    """The partitions whose log no longer holds every record."""
+    """Return the partitions from which records have been removed."""
     return [index for index, tail in sorted(end.tails.items()) if not tail.state.whole]

@@ -1,7 +1,7 @@
-"""Which versions of deleted keys may not be forgotten yet: those of keys of which the log still holds a record.
+"""Decide when the retained version of a deleted key can be dropped from silver.
 
-Such a record came late, behind the delete. Forgotten, the version would leave it the only one of its key: a fold of the log, a repair, and whoever
-asks why the key is gone would take it for the latest. It leaves the log with a clean of its segment, and the version with the next one.
+The version must stay while the log contains a late record of that key. Without it, a rebuild, repair or explain would
+treat the late record as the latest. One clean removes the record, and the next one drops the version.
 """
 
 from __future__ import annotations
@@ -20,56 +20,56 @@ from lakelog.model.topic_log import TopicLog
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
-# Where more are to be kept, none is forgotten this time.
+# If more versions than this must be kept, the clean drops none.
 MOST = 10_000
 
 
 def is_due(now: int, forget_ms: int) -> Column:
-    """Whether a remembered version has been remembered for long enough."""
+    """Return a condition that is true once a deleted key's version has passed its retention."""
     from pyspark.sql import functions as F
 
     return F.unix_millis("delete_horizon") <= F.lit(now - forget_ms) if forget_ms >= 0 else F.lit(False)
 
 
 def due(log: TopicLog, *, now: int, forget_ms: int) -> DataFrame:
-    """Silver's remembered versions that have been remembered for long enough."""
+    """Read the versions of deleted keys that have passed their retention."""
     return silver.remembered(log).filter(is_due(now, forget_ms))
 
 
 def expiring(log: TopicLog, *, now: int) -> DataFrame:
-    """Silver's tombstones at their horizon: where no version is to be remembered, they are forgotten at once."""
+    """Read the tombstones that have reached their delete horizon."""
     rows = tables.read(log.spark, log.silver).filter(f"bucket > {CONTROL_BUCKET} AND tombstone AND control IS NULL")
     return rows.filter(f"unix_millis(delete_horizon) <= {now}")
 
 
 def withheld(log: TopicLog, end: LogEnd, dirty: Mapping[int, int], rows: DataFrame) -> dict[int, list[int]] | None:
-    """The versions that stay, by partition, each by its offset; None where they are too many to be named.
+    """Return the offsets, by partition, of the versions that must be kept, or None if there are too many to list.
 
     Args:
-        log: the topic.
-        end: the log's end, pinned.
-        dirty: partition to the offset from which on the log may still hold records that are not the latest of their keys, after the clean.
-        rows: silver's rows that are to be forgotten: `due` or `expiring`.
+        log: the topic's log.
+        end: the pinned log end.
+        dirty: the first dirty offset of each partition after the clean.
+        rows: the silver rows to drop, from `due` or `expiring`.
 
-    Cost: one Spark job over the keys of the versions that are due, and over those of the log from ``dirty`` on.
+    Cost: one Spark job that joins the keys of ``rows`` with those of the dirty part of the log.
     """
     from pyspark.sql import functions as F
 
-    from_ = looked_up([dirty[index] for index in range(log.partitions)], F.col("partition"))
-    held = bronze.records(log, at=end.version).filter(F.col("offset") >= from_)
-    held = held.select(F.col("partition").alias("h_partition"), F.col("key").alias("h_key"))
-    same = (F.col("partition") == F.col("h_partition")) & (F.col("key") == F.col("h_key"))
+    first_dirty = looked_up([dirty[index] for index in range(log.partitions)], F.col("partition"))
+    dirty_keys = bronze.records(log, at=end.version).filter(F.col("offset") >= first_dirty)
+    dirty_keys = dirty_keys.select(F.col("partition").alias("h_partition"), F.col("key").alias("h_key"))
+    same_key = (F.col("partition") == F.col("h_partition")) & (F.col("key") == F.col("h_key"))
     with tables.door(log.table):
-        found = (
+        matches = (
             rows.select("partition", "key", "offset")
-            .join(held, same, "left_semi")
+            .join(dirty_keys, same_key, "left_semi")
             .select("partition", "offset")
             .limit(MOST + 1)
             .collect()
         )
-    if len(found) > MOST:
+    if len(matches) > MOST:
         return None
     by_partition: dict[int, list[int]] = {}
-    for row in found:
+    for row in matches:
         by_partition.setdefault(row["partition"], []).append(row["offset"])
     return by_partition

@@ -1,7 +1,8 @@
-"""What a clean does to a partition, decided from the sizes and times of its segments: values, no I/O.
+"""Decide which segments to compact or delete, from their sizes and timestamps. No I/O.
 
-The rules are Kafka's cleaner's (SEMANTICS 26-30, 52-57, 60): the cleanable part goes from the first dirty offset to the active segment, or to the
-first dirty segment that is too young; a partition is selected when enough of it is dirty, when a segment waited too long, or when it is forced.
+The rules are those of Kafka's log cleaner. The cleanable range runs from the first dirty offset to the active segment,
+or to the first dirty segment within ``min.compaction.lag.ms``. A partition is selected if its dirty ratio is high
+enough, a segment has exceeded ``max.compaction.lag.ms``, or the clean is forced.
 """
 
 from __future__ import annotations
@@ -26,9 +27,9 @@ ACTIVE, LAG, NOT_SELECTED = "active", "min-compaction-lag", "not-selected"
 
 @dataclass(frozen=True)
 class Segment:
-    """A segment as it is: base offset, end offset, records and octets it holds, time of its first record and the largest time.
+    """A segment's offset range, record count, size in bytes, and first and largest timestamps in milliseconds.
 
-    ``first_ms`` is None where the first record has no timestamp: such a segment is never overdue. Times are milliseconds.
+    ``first_ms`` is None if the first record has no timestamp. Such a segment is never overdue.
     """
 
     base: int
@@ -40,13 +41,13 @@ class Segment:
 
     @property
     def weight(self) -> int:
-        """What it counts in a dirty ratio: its octets, a record at least one. A delete of an empty key has none, and is dirty all the same."""
+        """The size used in the dirty ratio. Each record counts at least one byte, even a delete of an empty key."""
         return max(self.octets, self.records)
 
 
 @dataclass(frozen=True)
 class PartitionLog:
-    """A partition's log: start, end, base of the active segment, the first dirty offset as the last clean left it, segments in order."""
+    """A partition's start and end offsets, active segment base, checkpointed dirty offset and sorted segments."""
 
     partition: int
     start: int
@@ -57,21 +58,21 @@ class PartitionLog:
 
     @property
     def first_dirty(self) -> int:
-        """The checkpoint; the log start where it lies below that or beyond the log's end (SEMANTICS 28)."""
+        """The checkpoint, or the log start offset if the checkpoint is outside the log."""
         return self.checkpoint if self.start <= self.checkpoint <= self.end else self.start
 
     @property
     def closed(self) -> tuple[Segment, ...]:
-        """The segments before the active one that lie above the log start, at least in part."""
-        return tuple(one for one in self.segments if one.base < self.active and one.end > self.start)
+        """The segments before the active one that end after the log start offset."""
+        return tuple(segment for segment in self.segments if segment.base < self.active and segment.end > self.start)
 
 
 @dataclass(frozen=True)
 class Decision:
-    """What is to become of a partition: selected and why, where the cleanable part begins and ends, sizes in octets.
+    """Whether and why a partition is cleaned, with its cleanable range [``first_dirty``, ``to``) and sizes in bytes.
 
-    ``delay_ms``: for how long a segment is overdue (``max.compaction.lag.ms``), 0 where none is. ``first_dirty`` is where the next clean begins,
-    ``to`` where it would begin after this one.
+    ``delay_ms`` is the time by which ``max.compaction.lag.ms`` is exceeded, or 0. ``held_back`` is the base offset of
+    the first dirty segment within ``min.compaction.lag.ms``.
     """
 
     partition: int
@@ -86,12 +87,12 @@ class Decision:
 
     @property
     def dirty_ratio(self) -> float:
-        """The share of the cleanable octets; 0 where there are none."""
-        whole = self.clean_octets + self.cleanable_octets
-        return self.cleanable_octets / whole if whole else 0.0
+        """The cleanable fraction of the bytes, or 0 for an empty log."""
+        total = self.clean_octets + self.cleanable_octets
+        return self.cleanable_octets / total if total else 0.0
 
     def why_not(self, segment: Segment, active: int) -> str | None:
-        """Why a segment is not cleaned; None where it is."""
+        """Return the reason for skipping a segment, or None if it is cleaned."""
         if segment.base >= active:
             return ACTIVE
         if self.held_back is not None and segment.base >= self.held_back:
@@ -100,20 +101,13 @@ class Decision:
 
 
 def decide(log: PartitionLog, config: TopicConfig, *, now: int, force: bool = False) -> Decision:
-    """Whether a partition is cleaned, and up to where.
-
-    Args:
-        log: the partition.
-        config: the topic's.
-        now: the time in milliseconds.
-        force: whatever the ratio.
-    """
-    first, least_lag = log.first_dirty, config.number("min.compaction.lag.ms")
-    dirty = [one for one in log.closed if one.end > first]
-    young = next((one.base for one in dirty if least_lag > 0 and one.largest_ms > now - least_lag), None)
-    to = max(first, min(log.active, log.active if young is None else young))
-    cleanable = sum(one.weight for one in dirty if one.base < to)
-    clean = sum(one.weight for one in log.closed if one.end <= first)
+    """Decide whether to clean a partition at ``now`` (milliseconds), and how far. ``force`` ignores the dirty ratio."""
+    first, min_lag = log.first_dirty, config.number("min.compaction.lag.ms")
+    dirty = [segment for segment in log.closed if segment.end > first]
+    first_recent = next((segment.base for segment in dirty if min_lag > 0 and segment.largest_ms > now - min_lag), None)
+    to = max(first, min(log.active, log.active if first_recent is None else first_recent))
+    cleanable = sum(segment.weight for segment in dirty if segment.base < to)
+    clean = sum(segment.weight for segment in log.closed if segment.end <= first)
     delay = _delay(dirty, config.number("max.compaction.lag.ms"), now) if config.policy("compact") else 0
     ratio = cleanable / (clean + cleanable) if clean + cleanable else 0.0
     if not config.policy("compact"):
@@ -126,80 +120,85 @@ def decide(log: PartitionLog, config: TopicConfig, *, now: int, force: bool = Fa
         selected, reason = True, OVERDUE
     else:
         selected, reason = False, BELOW_RATIO if cleanable else NOT_DIRTY
-    return Decision(log.partition, selected, reason, first, to, clean, cleanable, delay, young)
+    return Decision(log.partition, selected, reason, first, to, clean, cleanable, delay, first_recent)
 
 
 def bounded(decisions: Mapping[int, Decision], logs: Mapping[int, PartitionLog], max_bytes: int) -> dict[int, Decision]:
-    """The decisions with as many octets of dirty segments as ``max_bytes`` allow, the dirtiest partitions first; of the first one segment at least.
+    """Limit the decisions to ``max_bytes`` of dirty segments, dirtiest partition first, but to at least one segment.
 
-    A partition that has no share is left for the next clean. Segments below the first dirty offset do not count: most lose nothing and stay as they
-    are, and those that do must lose it before a tombstone above them can expire. Counted, they would keep a clean from ever getting beyond them.
+    Segments below the first dirty offset are not counted, or a clean might never get past them. Most are unchanged,
+    and the others must be rewritten before a later tombstone can expire.
     """
-    found, left, first = dict(decisions), max_bytes, True
-    for index, one in sorted(decisions.items(), key=lambda item: -item[1].dirty_ratio):
+    limited, budget, first = dict(decisions), max_bytes, True
+    for index, decision in sorted(decisions.items(), key=lambda item: -item[1].dirty_ratio):
         dirty = [
             segment
             for segment in logs[index].closed
-            if segment.base < one.to and one.first_dirty < min(segment.end, one.to)
+            if segment.base < decision.to and decision.first_dirty < min(segment.end, decision.to)
         ]
-        if not (one.selected and dirty):
+        if not (decision.selected and dirty):
             continue
-        to = one.first_dirty
+        to = decision.first_dirty
         for segment in dirty:
-            if segment.octets > left and not first:
+            if segment.octets > budget and not first:
                 break
-            first, left, to = False, left - segment.octets, min(segment.end, one.to)
-        found[index] = (
-            replace(one, to=to) if to > one.first_dirty else replace(one, selected=False, reason=BEYOND_BYTES)
+            first, budget, to = False, budget - segment.octets, min(segment.end, decision.to)
+        limited[index] = (
+            replace(decision, to=to)
+            if to > decision.first_dirty
+            else replace(decision, selected=False, reason=BEYOND_BYTES)
         )
-    return found
+    return limited
 
 
 def _delay(dirty: Sequence[Segment], lag: int, now: int) -> int:
-    """For how long the dirty segment that began first is overdue (SEMANTICS 54: times of 0 and below are never)."""
-    begun = [one.first_ms for one in dirty if one.first_ms is not None and one.first_ms > 0]
-    return max(0, now - lag - min(begun)) if begun and lag < LONG_MAX else 0
+    """Return how long the oldest dirty segment is overdue. As in Kafka, timestamps of 0 or less are ignored."""
+    start_times = [segment.first_ms for segment in dirty if segment.first_ms is not None and segment.first_ms > 0]
+    return max(0, now - lag - min(start_times)) if start_times and lag < LONG_MAX else 0
 
 
 def retained_from(log: PartitionLog, config: TopicConfig, *, now: int) -> int:
-    """The log start that ``cleanup.policy=delete`` asks for: whole closed segments go from the old end while they are too old, or the log too large.
+    """Return the log start offset that ``cleanup.policy=delete`` requires.
 
-    (SEMANTICS 60: strictly older than ``retention.ms``; while the size less ``retention.bytes`` is at least the segment's.)
+    As in Kafka, the oldest closed segment is deleted while it is strictly older than ``retention.ms``, or while the
+    log exceeds ``retention.bytes`` by at least that segment's size.
     """
     if not config.policy("delete"):
         return log.start
     keep_ms, keep_bytes = config.number("retention.ms"), config.number("retention.bytes")
-    start, size = log.start, sum(one.octets for one in log.segments if one.end > log.start)
+    start, size = log.start, sum(segment.octets for segment in log.segments if segment.end > log.start)
     closed = list(log.closed)
-    for place, one in enumerate(closed):
-        too_old = keep_ms >= 0 and now - one.largest_ms > keep_ms
-        too_large = keep_bytes >= 0 and size - keep_bytes >= one.octets
+    for index, segment in enumerate(closed):
+        too_old = keep_ms >= 0 and now - segment.largest_ms > keep_ms
+        too_large = keep_bytes >= 0 and size - keep_bytes >= segment.octets
         if not (too_old or too_large):
             break
-        size -= one.octets
-        start = closed[place + 1].base if place + 1 < len(closed) else log.active
+        size -= segment.octets
+        start = closed[index + 1].base if index + 1 < len(closed) else log.active
     return max(start, log.start)
 
 
-def groups(places: Sequence[tuple[int, Segment]], octets: int, count: int) -> list[list[tuple[int, Segment]]]:
-    """Segments, each with its partition, in runs of at most so many octets and segments, a larger one alone: a run is rewritten by one commit."""
-    found: list[list[tuple[int, Segment]]] = []
+def groups(
+    segments: Sequence[tuple[int, Segment]], max_bytes: int, max_segments: int
+) -> list[list[tuple[int, Segment]]]:
+    """Group (partition, segment) pairs into commits of bounded size and count. An oversized segment gets its own."""
+    grouped: list[list[tuple[int, Segment]]] = []
     size = 0
-    for index, one in places:
-        if not found or size + one.octets > octets or len(found[-1]) == count:
-            found.append([])
+    for index, segment in segments:
+        if not grouped or size + segment.octets > max_bytes or len(grouped[-1]) == max_segments:
+            grouped.append([])
             size = 0
-        found[-1].append((index, one))
-        size += one.octets
-    return found
+        grouped[-1].append((index, segment))
+        size += segment.octets
+    return grouped
 
 
 def spans(segments: Sequence[Segment]) -> list[tuple[int, int]]:
-    """The offsets that segments hold, those of neighbours together: nothing between them, of which the records may be far more than theirs."""
-    found: list[tuple[int, int]] = []
-    for one in sorted(segments, key=lambda one: one.base):
-        if found and found[-1][1] == one.base:
-            found[-1] = (found[-1][0], one.end)
+    """Return the segments' offset ranges, merging adjacent ones. Gaps are excluded because they can be very large."""
+    ranges: list[tuple[int, int]] = []
+    for segment in sorted(segments, key=lambda segment: segment.base):
+        if ranges and ranges[-1][1] == segment.base:
+            ranges[-1] = (ranges[-1][0], segment.end)
         else:
-            found.append((one.base, one.end))
-    return found
+            ranges.append((segment.base, segment.end))
+    return ranges

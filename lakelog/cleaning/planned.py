@@ -1,4 +1,4 @@
-"""A clean as it was planned, a value: by partition what is cleaned and why, what goes from which segment, what becomes of tombstones."""
+"""The plan of a clean, and its conversion to the public result."""
 
 from __future__ import annotations
 
@@ -15,11 +15,19 @@ from lakelog.log.tail import LogEnd
 
 @dataclass(frozen=True)
 class Plan:
-    """What a clean does: by partition the log, the decision, and what goes from its segments; what becomes of silver's tombstones.
+    """Everything that a clean will do.
 
-    ``withheld``: remembered versions that are due and stay (`forgetting`); ``late``: where none is to be remembered, expired tombstones whose version
-    is all the same; None: all. ``merged``: partition to the offset up to which the latest table was;
-    ``errors``: partitions that could not be read, of which nothing goes, and what stopped that.
+    Attributes:
+        end: the log end that the plan is based on.
+        held: the segments and checkpoint of each partition.
+        decisions: whether and how far each partition is cleaned.
+        drops: what is removed from each (partition, segment).
+        figures: the tombstone counts of each partition, from `winners.figures`.
+        now: the time in milliseconds.
+        withheld: the offsets of deleted keys' versions that are past retention but must be kept. None keeps all.
+        late: the same for expiring tombstones, when ``tombstone.version.retention.ms`` is 0.
+        merged: the next offset to merge in each partition.
+        errors: the error of each unreadable partition. Nothing is removed from those.
     """
 
     end: LogEnd
@@ -35,24 +43,26 @@ class Plan:
 
     @property
     def to(self) -> dict[int, int]:
-        """Of the selected partitions, the end of the cleanable part."""
-        return {index: one.to for index, one in self.decisions.items() if one.selected}
+        """The end of the cleanable range of each selected partition."""
+        return {index: decision.to for index, decision in self.decisions.items() if decision.selected}
 
     def count(self, name: str) -> int:
-        """How many of silver's tombstones are ``expired``, ``stamped`` or ``forgotten``."""
-        return sum(one[name] for one in self.figures.values())
+        """Return the total of ``expired``, ``stamped`` or ``forgotten`` tombstones."""
+        return sum(counts[name] for counts in self.figures.values())
 
     @property
     def going(self) -> list[tuple[int, Segment]]:
-        """The segments from which something goes, each with its partition."""
+        """The (partition, segment) pairs that lose records."""
         logs = sorted(self.held.logs.items())
-        return [(index, one) for index, log in logs for one in log.segments if (index, one.base) in self.drops]
+        return [
+            (index, segment) for index, log in logs for segment in log.segments if (index, segment.base) in self.drops
+        ]
 
     def carried_out(self, rewritten: Collection[tuple[int, int]], failed: Collection[int]) -> Plan:
-        """What was done of the plan: nothing went from segments that were not written again, nor of the tombstones of partitions that failed."""
-        figures = without(self.figures, failed)
+        """Reduce the plan to the rewritten segments and the tombstones of the partitions that did not fail."""
+        counts = without(self.figures, failed)
         return replace(
-            self, drops={place: gone for place, gone in self.drops.items() if place in rewritten}, figures=figures
+            self, drops={key: dropped for key, dropped in self.drops.items() if key in rewritten}, figures=counts
         )
 
     def result(
@@ -65,41 +75,43 @@ class Plan:
         errors: Mapping[int, LakelogError],
         blocked: Mapping[int, list[str]],
     ) -> Cleaned:
-        """The plan as the answer of a clean.
+        """Convert the plan to the public result.
 
         Args:
-            topic: its name.
-            dry_run: nothing was done.
-            starts: the log starts before retention.
-            retired: partition to the segments that go with it as a whole.
-            errors: partition to what stopped its cleaning, once it was planned.
-            blocked: partition to who needs what retention would drop.
+            topic: the topic name.
+            dry_run: whether the plan was left unexecuted.
+            starts: the log start offsets before retention.
+            retired: the segments that retention deletes from each partition.
+            errors: the error of each partition that failed during execution.
+            blocked: the snapshots and consumer groups that block retention in each partition.
         """
         logs, errors = self.held.logs, {**self.errors, **errors}
         partitions = [
             PartitionCleaning(
                 index,
-                one.selected,
-                one.reason,
-                one.first_dirty,
-                one.to if one.selected and index not in errors else one.first_dirty,
+                decision.selected,
+                decision.reason,
+                decision.first_dirty,
+                decision.to if decision.selected and index not in errors else decision.first_dirty,
                 starts[index],
                 logs[index].start,
-                one.clean_octets,
-                one.cleanable_octets,
-                round(one.dirty_ratio, 6),
-                one.delay_ms,
-                [*_retired(retired.get(index, [])), *self._segments(logs[index], one)],
+                decision.clean_octets,
+                decision.cleanable_octets,
+                round(decision.dirty_ratio, 6),
+                decision.delay_ms,
+                [*_retired(retired.get(index, [])), *self._segments(logs[index], decision)],
                 blocked.get(index, []),
                 None if index not in errors else str(errors[index]),
                 None if index not in errors else errors[index].exit_code,
             )
-            for index, one in sorted(self.decisions.items())
+            for index, decision in sorted(self.decisions.items())
         ]
-        before = sum(one.octets for log in logs.values() for one in log.segments if one.end > log.start)
-        after = before - sum(one.octets for one in self.drops.values())
-        before += sum(one.octets for gone in retired.values() for one in gone)
-        last = max((mark.at for mark in self.held.checkpoints.values() if mark.sequence), default=None)
+        before = sum(segment.octets for log in logs.values() for segment in log.segments if segment.end > log.start)
+        after = before - sum(dropped.octets for dropped in self.drops.values())
+        before += sum(segment.octets for deleted in retired.values() for segment in deleted)
+        last = max(
+            (checkpoint.at for checkpoint in self.held.checkpoints.values() if checkpoint.sequence), default=None
+        )
         return Cleaned(
             topic,
             dry_run,
@@ -113,41 +125,47 @@ class Plan:
         )
 
     def _segments(self, log: PartitionLog, decision: Decision) -> list[SegmentCleaning]:
-        found = []
-        for one in log.segments:
-            if one.end <= log.start:
+        results = []
+        for segment in log.segments:
+            if segment.end <= log.start:
                 continue
-            gone = self.drops.get((log.partition, one.base), Drops())
-            found.append(
+            dropped = self.drops.get((log.partition, segment.base), Drops())
+            results.append(
                 SegmentCleaning(
-                    one.base,
-                    one.end,
-                    one.records,
-                    one.octets,
-                    decision.why_not(one, log.active),
-                    gone.superseded,
-                    gone.expired,
-                    gone.unkeyed,
-                    gone.octets,
+                    segment.base,
+                    segment.end,
+                    segment.records,
+                    segment.octets,
+                    decision.why_not(segment, log.active),
+                    dropped.superseded,
+                    dropped.expired,
+                    dropped.unkeyed,
+                    dropped.octets,
                     0,
-                    gone.superseded_octets,
-                    gone.expired_octets,
-                    gone.unkeyed_octets,
+                    dropped.superseded_octets,
+                    dropped.expired_octets,
+                    dropped.unkeyed_octets,
                 )
             )
-        return found
+        return results
 
 
-def without(figures: Mapping[int, Mapping[str, int]], failed: Collection[int]) -> dict[int, Mapping[str, int]]:
-    """What becomes of tombstones, where nothing does in some partitions."""
-    nothing = {"expired": 0, "stamped": 0, "forgotten": 0}
-    return {index: {**one, **nothing} if index in failed else one for index, one in figures.items()}
+def without(tombstone_counts: Mapping[int, Mapping[str, int]], failed: Collection[int]) -> dict[int, Mapping[str, int]]:
+    """Zero the tombstone counts of the ``failed`` partitions."""
+    zeros = {"expired": 0, "stamped": 0, "forgotten": 0}
+    return {index: {**counts, **zeros} if index in failed else counts for index, counts in tombstone_counts.items()}
 
 
-def _retired(gone: Sequence[Segment]) -> list[SegmentCleaning]:
+def _retired(deleted: Sequence[Segment]) -> list[SegmentCleaning]:
     return [
         SegmentCleaning(
-            one.base, one.end, one.records, one.octets, None, dropped_octets=one.octets, past_retention=one.records
+            segment.base,
+            segment.end,
+            segment.records,
+            segment.octets,
+            None,
+            dropped_octets=segment.octets,
+            past_retention=segment.records,
         )
-        for one in gone
+        for segment in deleted
     ]

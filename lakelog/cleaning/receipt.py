@@ -1,4 +1,4 @@
-"""The receipt of an erased key: what was removed where, and what still holds it until when."""
+"""Build the receipt of an erasure: what was removed, and which files still contain the key until when."""
 
 from __future__ import annotations
 
@@ -24,76 +24,85 @@ from lakelog.transfer.exports import InExports
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
-FILES = "Old files go with maintain, or with erase again, once their retention is over; then erase again says so."
-COPIES = "Run maintain, which removes copies that nothing needs; in a catalog or on an object store once they are an hour old."
-EDGES = "it is the least or greatest key of a data file"
-COMMITS = "Delta removes them when it writes a checkpoint after their retention (delta.logRetentionDuration); then erase again says so."
+FILES = "Run erase again after the retention period to remove the old files and confirm. maintain also removes them."
+COPIES = "Run maintain to remove unused copies. In a catalog or on an object store, a copy must be an hour old first."
+EDGES = "the key appears in min/max file statistics"
+COMMITS = (
+    "Delta removes them at the first checkpoint after delta.logRetentionDuration. Then run erase again to confirm."
+)
 EDGE_FIELDS, PLACE = ("minValues", "maxValues"), ("file", "written")
-# Delta writes so much of a text at most, and times in milliseconds, with their zone.
+# Delta statistics truncate strings to this length, and store timestamps in milliseconds with a zone.
 CUT = 32
 TIMES = {"timestampFormat": "yyyy-MM-dd'T'HH:mm:ss.SSS[XXX]", "timeZone": "UTC"}
 
 
 def receipt(
-    log: TopicLog, key: NamedKey, target: Target, found: Found, outside: InExports, *, dry_run: bool, now: int
+    log: TopicLog, key: NamedKey, target: Target, occurrences: Found, in_exports: InExports, *, dry_run: bool, now: int
 ) -> Erased:
-    """The answer of an erasure.
+    """Build the result of an erasure.
 
     Args:
-        log: the topic.
-        key: the key.
-        target: its digest.
-        found: what there was of it before.
-        outside: what there was of it in exports, and those that may hold it still.
-        dry_run: it is there still.
+        log: the topic's log.
+        key: the erased key.
+        target: the key's digest.
+        occurrences: where the key occurred before the erasure.
+        in_exports: its occurrences in exports, and the exports that may still contain it.
+        dry_run: whether the key was left in place.
         now: the time in milliseconds.
 
-    Cost: the key column of all files of the topic's tables is read, old ones too, and their commit files (in a catalog that of copies of snapshots
-    alone); the registries; verdicts and runs.
+    Cost: scans the key column of all current and old data files of the topic (in a catalog, only of snapshot copies),
+    the commit files, the registries, the verdicts and the runs.
     """
-    mine = [one for one in erased.entries(log.spark, log.root, log.uuid) if one.digest == target.digest]
+    erasures = [erasure for erasure in erased.entries(log.spark, log.root, log.uuid) if erasure.digest == target.digest]
     removed = {
-        "log": found.records,
-        "silver": found.silver,
-        "quarantine": found.quarantine,
-        "verdicts": found.verdicts,
-        "runs": found.runs,
+        "log": occurrences.records,
+        "silver": occurrences.silver,
+        "quarantine": occurrences.quarantine,
+        "verdicts": occurrences.verdicts,
+        "runs": occurrences.runs,
     }
-    removed["exports"] = outside.rows
-    held = (
+    removed["exports"] = in_exports.rows
+    holders = (
         []
         if dry_run
-        else [*_held(log, key, target, max((one.at for one in mine), default=now), found, now=now), *outside.held]
+        else [
+            *_held(log, key, target, max((erasure.at for erasure in erasures), default=now), occurrences, now=now),
+            *in_exports.held,
+        ]
     )
-    first = min((one.at for one in mine), default=None)
+    first = min((erasure.at for erasure in erasures), default=None)
     return Erased(
         log.name,
         target.digest,
         dry_run,
         None if first is None else as_datetime(first),
         removed,
-        found.live > 0,
-        list(found.snapshots),
-        held,
-        found.unread,
+        occurrences.live > 0,
+        list(occurrences.snapshots),
+        holders,
+        occurrences.unread,
     )
 
 
-def _held(log: TopicLog, key: NamedKey, target: Target, at: int, found: Found, *, now: int) -> list[Holder]:
-    """What still holds the key: old files and commit files, by the tables; snapshots that are versions of silver; old files with texts."""
-    held_tables = erase.stored_tables(log)
+def _held(log: TopicLog, key: NamedKey, target: Target, at: int, occurrences: Found, *, now: int) -> list[Holder]:
+    """List the old data files, commit files, snapshots and system table files that may still contain the key."""
+    topic_tables = erase.stored_tables(log)
     files, commits = files_holding(log, target), commit_files_holding(log, key, at)
-    held = []
-    for name, table in held_tables.items():
-        over = at + retention_ms(log, name)
+    holders = []
+    for name, table in topic_tables.items():
+        expires_at = at + retention_ms(log, name)
         if name in files:
-            held.append(Holder(f"old files of {table}: time travel shows it", files[name], as_datetime(over), FILES))
-        elif table.path is None and over > now:
-            held.append(
-                Holder(f"old files of {table}, which a catalog manages: not searched", None, as_datetime(over), FILES)
+            holders.append(
+                Holder(f"old files of {table}: readable by time travel", files[name], as_datetime(expires_at), FILES)
+            )
+        elif table.path is None and expires_at > now:
+            holders.append(
+                Holder(
+                    f"old files of {table}, which a catalog manages: not searched", None, as_datetime(expires_at), FILES
+                )
             )
         if name in commits:
-            held.append(
+            holders.append(
                 Holder(
                     f"commit files of {table}: {EDGES}",
                     commits[name],
@@ -101,43 +110,45 @@ def _held(log: TopicLog, key: NamedKey, target: Target, at: int, found: Found, *
                     COMMITS,
                 )
             )
-    held += [
+    holders += [
         Holder(f"the table {table}, a copy of a snapshot", files.get(name, commits.get(name)), None, COPIES)
         for name, table in copies(log).items()
         if name in files or name in commits or (table.path is None and _holds_row(log, table, target))
     ]
-    quoting = quotes.files(log, target.quoted, at)
+    system_files = quotes.files(log, target.quoted, at)
     until = as_datetime(at + retention_ms(log, "verdicts"))
-    held += [Holder(f"old files of the lake's {name}", count, until, FILES) for name, count in quoting.items()]
-    if log.table.path is None and (found.verdicts or found.runs):
-        held.append(
+    holders += [Holder(f"old files of the lake's {name}", count, until, FILES) for name, count in system_files.items()]
+    if log.table.path is None and (occurrences.verdicts or occurrences.runs):
+        holders.append(
             Holder(
                 "old files of the lake's verdicts and runs, which a catalog manages: not searched", None, until, FILES
             )
         )
     if "silver" in files:
         versions = [
-            one for one in registry.entries(log.spark, log.root, log.uuid) if one.copy is None and one.created <= at
+            entry
+            for entry in registry.entries(log.spark, log.root, log.uuid)
+            if entry.copy is None and entry.created <= at
         ]
-        held += [
+        holders += [
             Holder(
-                f"snapshot {one.id.text}, silver version {one.version}",
+                f"snapshot {entry.id.text}, silver version {entry.version}",
                 None,
-                None if one.kept_until is None else as_datetime(one.kept_until),
-                "It expires by snapshot.retention.ms; delete it to be done sooner.",
+                None if entry.kept_until is None else as_datetime(entry.kept_until),
+                "It expires according to snapshot.retention.ms. Delete it to finish sooner.",
             )
-            for one in versions
+            for entry in versions
         ]
-    return held
+    return holders
 
 
 def copies(log: TopicLog) -> dict[str, TableRef]:
-    """The copies of snapshots, those that nothing needs too."""
+    """List the topic's snapshot copies, including unused ones."""
     return maintain.copies(log.spark, log.root, log.name, log.uuid)
 
 
 def _holds_row(log: TopicLog, table: TableRef, target: Target) -> bool:
-    """Whether a copy in a catalog holds the key; one that cannot be read may, unless it is gone by now. Cost: its keys are read."""
+    """Scan a snapshot copy in a catalog for the key. An unreadable copy counts as a match if it still exists."""
     try:
         with tables.door(table):
             rows = tables.read(log.spark, table)
@@ -149,38 +160,38 @@ def _holds_row(log: TopicLog, table: TableRef, target: Target) -> bool:
 
 
 def files_holding(log: TopicLog, target: Target) -> dict[str, int]:
-    """Table to how many of its data files on storage, those of old versions too, hold a record of the key; catalog tables are left out.
+    """Count each table's current and old data files that contain the key. Catalog tables are skipped.
 
-    Files that cannot be read count too, as a writer leaves them that was cut off, or refused while it wrote: what they hold nobody knows.
+    Unreadable files, such as those left by a failed write, are counted because they may contain it.
 
-    Cost: the key column of every file is read.
+    Cost: scans the key column of every file.
     """
     from pyspark.sql import functions as F
     from pyspark.sql.types import StructField, StructType
 
-    found = {}
+    counts = {}
     for name, table in {**erase.stored_tables(log), **copies(log)}.items():
         if table.path is None:
             continue
-        every = log.spark.read.options(
+        reader = log.spark.read.options(
             recursiveFileLookup="true", pathGlobFilter="*.parquet", ignoreCorruptFiles="true"
         )
-        files = every.schema(StructType([StructField("key", log.types.key)])).parquet(table.path)
+        files = reader.schema(StructType([StructField("key", log.types.key)])).parquet(table.path)
         hit = F.expr(f"{digest_sql(log.uuid, log.types.key)} = '{target.digest}'")
         with tables.door(table):
             rows = (
                 files.groupBy(F.col("_metadata.file_name").alias("file")).agg(F.count_if(hit).alias("hits")).collect()
             )
         hits = {row["file"]: row["hits"] for row in rows}
-        silent = [address for address in past.files(files) if os.path.basename(address) not in hits]
-        found[name] = sum(1 for count in hits.values() if count) + sum(
-            not _is_readable(log, address) for address in silent
+        without_rows = [address for address in past.files(files) if os.path.basename(address) not in hits]
+        counts[name] = sum(1 for count in hits.values() if count) + sum(
+            not _is_readable(log, address) for address in without_rows
         )
-    return {name: count for name, count in found.items() if count}
+    return {name: count for name, count in counts.items() if count}
 
 
 def _is_readable(log: TopicLog, address: str) -> bool:
-    """Whether a file is Parquet. Cost: its footer is read."""
+    """Return whether a file has a valid Parquet footer."""
     try:
         log.spark.read.parquet(address).schema  # noqa: B018
     except Exception:
@@ -189,91 +200,95 @@ def _is_readable(log: TopicLog, address: str) -> bool:
 
 
 def commit_files_holding(log: TopicLog, key: NamedKey, at: int) -> dict[str, int]:
-    """Table to how many files of its ``_delta_log`` hold the key as the least or greatest of a data file; catalog tables are left out.
+    """Count each table's ``_delta_log`` files that have the key in min/max statistics. Catalog tables are skipped.
 
-    Delta cuts long texts off there: files that show the beginning of such a key count where they were written up to the erasure (``at``, in
-    milliseconds). Of a STRUCT each field stands alone: what counts is a data file of which every field is an edge.
+    Delta truncates long strings in statistics. A matching prefix counts if the file was written no later than the
+    erasure (``at``, in milliseconds). A STRUCT key counts if each field is a minimum or maximum of the same data file.
 
-    Cost: commit files and checkpoints of the tables whose statistics take the key are read.
+    Cost: reads the commit files and checkpoints of the tables that collect statistics on the key.
     """
     from pyspark.sql import functions as F
     from pyspark.sql.types import StructField, StructType
 
-    edges = StructType([StructField(edge, StructType([StructField("key", log.types.key)])) for edge in EDGE_FIELDS])
-    found = {}
+    stats_schema = StructType(
+        [StructField(bound, StructType([StructField("key", log.types.key)])) for bound in EDGE_FIELDS]
+    )
+    counts = {}
     for name, table in {**erase.stored_tables(log), **copies(log)}.items():
         columns = (table_properties.read(log.spark, table) or {}).get("delta.dataSkippingStatsColumns")
         if table.path is None or (columns is not None and not re.search(r"(^|,)\s*key\s*(,|\.|$)", columns)):
             continue
-        shown = F.from_json("stats", edges, TIMES)
-        place = (
+        parsed = F.from_json("stats", stats_schema, TIMES)
+        file_columns = (
             F.col("_metadata.file_path").alias("file"),
             F.unix_millis("_metadata.file_modification_time").alias("written"),
         )
         with tables.door(table):
-            hit = None
-            for stats in _statistics(log, f"{table.path}/_delta_log", place):
+            matches = None
+            for stats in _statistics(log, f"{table.path}/_delta_log", file_columns):
                 rows = (
-                    stats.select("file", "written", shown.alias("edges"))
+                    stats.select("file", "written", parsed.alias("edges"))
                     .filter(_is_edge(key, at))
                     .select("file")
                     .distinct()
                 )
-                hit = rows if hit is None else hit.unionAll(rows)
-            found[name] = 0 if hit is None else hit.count()
-    return {name: count for name, count in found.items() if count}
+                matches = rows if matches is None else matches.unionAll(rows)
+            counts[name] = 0 if matches is None else matches.count()
+    return {name: count for name, count in counts.items() if count}
 
 
-def _statistics(log: TopicLog, folder: str, place: Sequence[Column]) -> list[DataFrame]:
-    """The statistics of data files (``stats``, JSON) that commit files, their checksums and checkpoints hold, beside the ``place`` of the file."""
+def _statistics(log: TopicLog, folder: str, file_columns: Sequence[Column]) -> list[DataFrame]:
+    """Read the ``stats`` JSON from commit files, checksum files and checkpoints, along with ``file_columns``."""
     from pyspark.sql import functions as F
 
-    texts = log.spark.read.options(pathGlobFilter="*.{json,crc}").text(folder).select("value", *place)
+    texts = log.spark.read.options(pathGlobFilter="*.{json,crc}").text(folder).select("value", *file_columns)
     added = texts.select(*PLACE, F.get_json_object("value", "$.add.stats").alias("stats"))
     listed = texts.select(
         *PLACE,
         F.explode(F.from_json("value", "allFiles ARRAY<STRUCT<stats: STRING>>")["allFiles"]["stats"]).alias("stats"),
     )
-    points = (
+    checkpoints = (
         log.spark.read.options(pathGlobFilter="*.checkpoint*.parquet")
         .schema("add STRUCT<stats: STRING>")
         .parquet(folder)
     )
-    points = points.select(*place, F.col("add.stats").alias("stats"))
-    return [rows.filter(F.col("stats").isNotNull()) for rows in (added, listed, points)]
+    checkpoints = checkpoints.select(*file_columns, F.col("add.stats").alias("stats"))
+    return [rows.filter(F.col("stats").isNotNull()) for rows in (added, listed, checkpoints)]
 
 
 def _is_edge(key: NamedKey, at: int) -> Column:
-    """Whether the key is the least or greatest of a data file, by its statistics."""
+    """Return a condition that is true if the key is the minimum or maximum in a data file's statistics."""
     from pyspark.sql import functions as F
     from pyspark.sql.types import StructType
 
     parts = [("", key.value, key.kind)]
     if isinstance(key.kind, StructType):
-        parts = [(f".{quoted(one.name)}", key.value[n], one.dataType) for n, one in enumerate(key.kind.fields)]
-    found, shown = F.lit(True), F.lit(False)
-    for path, value, kind in parts:
-        # Delta has no edges of the others, and lakelog asks for none of inner structs.
-        if value is None or kind.typeName() in ("binary", "boolean", "struct"):
+        parts = [(f".{quoted(field.name)}", key.value[n], field.dataType) for n, field in enumerate(key.kind.fields)]
+    all_match, has_statistics = F.lit(True), F.lit(False)
+    for path, value, data_type in parts:
+        # Delta has no min/max for binary and boolean columns, and lakelog requests none for nested structs.
+        if value is None or data_type.typeName() in ("binary", "boolean", "struct"):
             continue
         hit = F.lit(False)
-        for edge in EDGE_FIELDS:
-            there = F.col(f"edges.{edge}.key{path}")
-            if kind.simpleString() in ("timestamp", "timestamp_ntz"):
-                hit = hit | (F.date_trunc("millisecond", there) == F.date_trunc("millisecond", literal(value, kind)))
+        for bound in EDGE_FIELDS:
+            statistic = F.col(f"edges.{bound}.key{path}")
+            if data_type.simpleString() in ("timestamp", "timestamp_ntz"):
+                hit = hit | (
+                    F.date_trunc("millisecond", statistic) == F.date_trunc("millisecond", literal(value, data_type))
+                )
                 continue
-            hit = hit | (there == literal(value, kind))
+            hit = hit | (statistic == literal(value, data_type))
             if isinstance(value, str) and len(value) > CUT:
-                hit = hit | (F.substring(there, 1, CUT) == value[:CUT]) & (F.col("written") <= at)
-        found, shown = found & F.coalesce(hit, F.lit(False)), F.lit(True)
-    return found & shown
+                hit = hit | (F.substring(statistic, 1, CUT) == value[:CUT]) & (F.col("written") <= at)
+        all_match, has_statistics = all_match & F.coalesce(hit, F.lit(False)), F.lit(True)
+    return all_match & has_statistics
 
 
 def retention_ms(log: TopicLog, name: str) -> int:
-    """For how long a table's removed files stay, in milliseconds; Delta's default is a week."""
+    """Return a table's deleted-file retention in milliseconds. Delta's default is one week."""
     return silver.stored_retention(log.spark, log.silver) if name == "silver" else 7 * 86_400_000
 
 
 def log_retention_ms(log: TopicLog, name: str) -> int:
-    """For how long Delta keeps a table's commit files, in milliseconds; its default is 30 days."""
+    """Return a table's commit log retention in milliseconds. Delta's default is 30 days."""
     return silver.stored_retention(log.spark, log.silver) if name == "silver" else 30 * 86_400_000

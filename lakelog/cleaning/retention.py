@@ -1,4 +1,4 @@
-"""The log start moved up: by ``cleanup.policy=delete`` over whole segments, or to an offset that somebody names (Kafka's DeleteRecords)."""
+"""Advance the log start offset, for ``cleanup.policy=delete`` or on request (Kafka's DeleteRecords)."""
 
 from __future__ import annotations
 
@@ -18,78 +18,85 @@ from lakelog.model.log_state import TRUNCATE, Intent
 from lakelog.model.topic_log import TopicLog
 from lakelog.operations import truncate
 from lakelog.operations.truncate import Held
+from lakelog.text import choose_hint
 
 ATTEMPTS = 20
 
 
 @dataclass(frozen=True)
 class Moves:
-    """Partition to the log start it is to have, of all; of those that are held, who needs what would go; the logs, where retention looked at them."""
+    """The planned log start offset of every partition, what blocks any of them, and their segments if read."""
 
     starts: dict[int, int]
     blocked: dict[int, list[str]]
     logs: Mapping[int, PartitionLog] = field(default_factory=dict)
 
     def retired(self, before: Mapping[int, int], starts: Mapping[int, int]) -> dict[int, list[Segment]]:
-        """The segments that lie between two log starts of each partition: they go as a whole."""
+        """Return the segments of each partition that end between its old and new log start offsets."""
         return {
-            index: [one for one in log.segments if before[index] < one.end <= starts[index]]
+            index: [segment for segment in log.segments if before[index] < segment.end <= starts[index]]
             for index, log in self.logs.items()
         }
 
 
-def moves(log: TopicLog, end: LogEnd, held: Held, *, now: int) -> Moves:
-    """The log starts that retention asks for. Cost: as `segments.read` under the policy ``delete``; else none."""
+def moves(log: TopicLog, end: LogEnd, dependents: Held, *, now: int) -> Moves:
+    """Plan the log start offsets that retention requires. Segments are read only under the ``delete`` policy."""
     starts = end.starts()
     if not log.config.policy("delete"):
         return Moves(starts, {})
-    # A partition that cannot be read has no segments here, and stays as it is: the plan of the clean tells why.
+    # An unreadable partition has no segments here and is left unchanged. The cleaning plan reports its error.
     logs = segments.read_each(log, end)[0].logs
-    found = allowed(log, end, {index: retained_from(one, log.config, now=now) for index, one in logs.items()}, held)
-    return replace(found, logs=logs)
+    planned = allowed(
+        log,
+        end,
+        {index: retained_from(partition_log, log.config, now=now) for index, partition_log in logs.items()},
+        dependents,
+    )
+    return replace(planned, logs=logs)
 
 
-def allowed(log: TopicLog, end: LogEnd, wanted: Mapping[int, int], held: Held) -> Moves:
-    """The log starts that may be: a partition whose log a kept snapshot or a registered reader needs stays as it is."""
+def allowed(log: TopicLog, end: LogEnd, requested: Mapping[int, int], dependents: Held) -> Moves:
+    """Accept the requested start offsets, except where a snapshot or consumer group still needs the records."""
     states = {index: tail.state for index, tail in end.tails.items()}
     starts, blocked = end.starts(), dict[int, list[str]]()
-    for index, start in sorted(wanted.items()):
+    for index, start in sorted(requested.items()):
         if start > states[index].start:
-            found = truncate.blockers(
-                states, end.ends(), {**end.starts(), index: start}, held, versioned=log.rule.versioned
+            blockers = truncate.blockers(
+                states, end.ends(), {**end.starts(), index: start}, dependents, versioned=log.rule.versioned
             )
-            if found:
-                blocked[index] = found
+            if blockers:
+                blocked[index] = blockers
             else:
                 starts[index] = start
     return Moves(starts, blocked)
 
 
 def move(log: TopicLog, end: LogEnd, starts: Mapping[int, int], merged: Mapping[int, int], *, now: int) -> int:
-    """Give partitions their new log starts, then remove what lies below. What is there of records below an earlier start goes too.
+    """Set new log start offsets and remove all records below them, including leftovers from an earlier move.
 
-    The commit that moves the starts holds the intent of a truncation: where this is cut off behind it, the next writing verb removes the rest.
+    The first commit includes a truncation intent, so the next write finishes an interrupted removal.
 
     Args:
-        log: the topic.
-        end: the log's end for which the starts were decided; ``merged`` was read after it. A start holds for these states alone: after a restore
-            the same offset may lie beyond the log's end, or be that of another record.
-        starts: partition to its log start; where none lies above the present one, what is below that is removed, and the state stays.
-        merged: partition to the offset up to which the latest table is.
+        log: the topic's log.
+        end: the log end that ``starts`` is based on. The offsets are valid only for this state: after a restore, they
+            may be past the log end or refer to different records.
+        starts: the start offset of each partition. If none advances, only leftover records are removed.
+        merged: the next offset to merge in each partition, read after ``end``.
         now: the time in milliseconds.
 
     Returns:
-        How many records went.
+        The number of records removed.
 
     Raises:
-        Conflict: other writers changed the log's state since ``end``, were first again and again, or appended what would go and is not merged
-            yet; nothing was changed. Or they kept what lies below the new starts from being removed: the message says so.
+        Conflict: the log state changed since ``end``, unmerged records would be removed, or every attempt hit a
+            commit conflict. The message states whether the start offsets were changed.
 
-    Cost: a small file per partition twice; in between as the removal of a truncation.
+    Cost: two small files per partition, plus `truncate.remove_below`.
     """
     if any(start > merged[index] for index, start in starts.items()):
         raise Conflict(
-            f"{log.name}: records were appended meanwhile that are not merged yet. Nothing was changed; try again."
+            f"{log.name}: the range to delete contains new records that are not merged yet. Nothing was changed."
+            " Try again."
         )
     state.require_writable(log, end)
     if starts == end.starts():
@@ -100,35 +107,39 @@ def move(log: TopicLog, end: LogEnd, starts: Mapping[int, int], merged: Mapping[
         states = {index: tail.state.cut_below(starts[index], intent) for index, tail in known.tails.items()}
         changed = state.change_state(log, known, states, "intent", now=now)
         known = log_end(log, pin=True)
-        found = {index: tail.state for index, tail in known.tails.items()}
-        # Written all the same where its answer was lost; by now another may have finished it.
+        current_states = {index: tail.state for index, tail in known.tails.items()}
+        # The commit may have succeeded although its response was lost, and another writer may have finished the work.
         if changed or all(
-            one in (states[index], states[index].next(one.batch, intent=None)) for index, one in found.items()
+            current in (states[index], states[index].next(current.batch, intent=None))
+            for index, current in current_states.items()
         ):
             return truncate.carry_out(log, known, intent, now=now)
         if any(
-            one != end.tails[index].state
-            for index, one in found.items()
+            current != end.tails[index].state
+            for index, current in current_states.items()
             if starts[index] > end.tails[index].state.start
         ):
-            raise Conflict(f"{log.name}: the log's state was changed meanwhile. Nothing was changed; try again.")
+            raise Conflict(f"{log.name}: another writer changed the log state. Nothing was changed. Try again.")
         state.require_writable(log, known)
     raise Conflict(
-        f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later."
+        f"{log.name}: could not move the log start offset after {ATTEMPTS} commit conflicts. Nothing was changed."
+        " Try again later."
     )
 
 
 def lies_below(log: TopicLog, end: LogEnd) -> bool:
-    """Whether a log under the policy ``delete`` holds records below its start: an older lakelog left them when it was cut off.
+    """Return whether a log with the ``delete`` policy has records below its start offset.
 
-    Cost: none where no log start has moved; else one Spark job over the statistics of the files, which reads those that hold such records.
+    Older lakelog versions left such records behind when interrupted.
+
+    Cost: if a start offset has moved, one Spark job that reads only the files containing such records.
     """
     moved = {index: tail.state.start for index, tail in end.tails.items() if tail.state.start > tail.state.origin}
     return log.config.policy("delete") and _records_below(log, moved) > 0
 
 
 def records_below(log: TopicLog, partition: int, start: int) -> int:
-    """How many records of a partition lie below an offset. Cost: the offsets of those segments are read."""
+    """Count a partition's records below an offset."""
     return _records_below(log, {partition: start})
 
 
@@ -145,17 +156,17 @@ def _records_below(log: TopicLog, starts: Mapping[int, int]) -> int:
         return tables.read(log.spark, log.table).filter(reduce(or_, below) & F.col("control").isNull()).count()
 
 
-def require_deletable(log: TopicLog, end: LogEnd, held: Held, partition: int, offset: int) -> int:
-    """The log start that `delete_records` is to give a partition.
+def require_deletable(log: TopicLog, end: LogEnd, dependents: Held, partition: int, offset: int) -> int:
+    """Validate a `delete_records` request and return the new log start offset.
 
     Raises:
-        Refused: the policy has no ``delete`` (POLICY_VIOLATION), or somebody needs what would go (LOG_HELD).
-        OffsetOutOfRange: below -1 or beyond the log's end (SEMANTICS 64).
+        Refused: the policy does not include ``delete`` (POLICY_VIOLATION), or the records are needed (LOG_HELD).
+        OffsetOutOfRange: the offset is below -1 or past the log end.
     """
     if not log.config.policy("delete"):
         policy = log.config.text("cleanup.policy")
         raise Refused(
-            f"{log.name}: cleanup.policy={policy}: records are deleted from logs with the policy delete alone. Nothing was changed. Set"
+            f"{log.name}: cannot delete records with cleanup.policy={policy}. Nothing was changed. Set"
             " cleanup.policy=compact,delete, or truncate to a snapshot.",
             name="POLICY_VIOLATION",
             expected="delete",
@@ -164,20 +175,23 @@ def require_deletable(log: TopicLog, end: LogEnd, held: Held, partition: int, of
     tail = end.tails[partition]
     if not -1 <= offset <= tail.end:
         raise OffsetOutOfRange(
-            f"{log.name}: offset {offset} of partition {partition} lies outside the log [{tail.state.start}, {tail.end}]; -1 is its end. Nothing"
-            " was changed.",
+            f"{log.name}: offset {offset} of partition {partition} is outside the log"
+            f" [{tail.state.start}, {tail.end}]. Nothing was changed. Use an offset in that range, or -1 for the end.",
             expected=tail.end,
             actual=offset,
         )
-    wanted = tail.end if offset == -1 else offset
-    blocked = allowed(log, end, {partition: wanted}, held).blocked.get(partition)
+    requested = tail.end if offset == -1 else offset
+    blocked = allowed(log, end, {partition: requested}, dependents).blocked.get(partition)
     if blocked:
+        forget = choose_hint("forget()", f"`lakelog commit {log.name} GROUP --forget`")
+        delete = choose_hint("delete_snapshot()", f"`lakelog snapshot delete {log.name} NAME`")
         raise Refused(
-            f"{log.name}: the log is still needed below offset {wanted} of partition {partition}: {'; '.join(blocked)}. Nothing was changed."
-            " Wait until the groups have moved on or take their registration away (forget), or delete the snapshots (delete_snapshot).",
+            f"{log.name}: the log is still needed below offset {requested} of partition {partition}:"
+            f" {'; '.join(blocked)}. Nothing was changed. Wait for the groups to catch up, unregister them with"
+            f" {forget}, or delete the snapshots with {delete}.",
             name="LOG_HELD",
             expected=tail.state.start,
-            actual=wanted,
+            actual=requested,
             blockers=blocked,
         )
-    return max(wanted, tail.state.start)
+    return max(requested, tail.state.start)

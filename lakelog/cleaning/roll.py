@@ -1,4 +1,4 @@
-"""Active segments closed without an append: by hand, or because they are old and nothing is appended to them."""
+"""Roll (close) active segments without an append, on request or because they are idle."""
 
 from __future__ import annotations
 
@@ -16,46 +16,47 @@ ATTEMPTS = 20
 
 
 def has_records(tail: Tail) -> bool:
-    """Whether the active segment holds an append."""
+    """Return whether the active segment contains an append."""
     return tail.batch is not None and tail.active < tail.end
 
 
 def is_old(tail: Tail, roll_ms: int, now: int) -> bool:
-    """Whether the active segment began longer ago than segments last (``segment.ms``, ``max.compaction.lag.ms``)."""
+    """Return whether the active segment is older than ``segment.ms`` or ``max.compaction.lag.ms`` allows."""
     return tail.first_ms is not None and now - tail.first_ms > roll_ms
 
 
-def closed(end: LogEnd, which: Callable[[Tail], bool]) -> dict[int, Tail]:
-    """The tails whose active segment holds records and is meant."""
-    return {index: tail for index, tail in end.tails.items() if has_records(tail) and which(tail)}
+def closed(end: LogEnd, predicate: Callable[[Tail], bool]) -> dict[int, Tail]:
+    """Return the partitions whose active segment has records and satisfies ``predicate``."""
+    return {index: tail for index, tail in end.tails.items() if has_records(tail) and predicate(tail)}
 
 
-def rolled(end: LogEnd, which: Callable[[Tail], bool]) -> LogEnd:
-    """The log's end as `roll` would leave it; nothing is written."""
+def rolled(end: LogEnd, predicate: Callable[[Tail], bool]) -> LogEnd:
+    """Return the log end that `roll` would produce, without writing."""
     tails = {
-        index: replace(tail, state=replace(tail.state, rolled=tail.end)) for index, tail in closed(end, which).items()
+        index: replace(tail, state=replace(tail.state, rolled=tail.end))
+        for index, tail in closed(end, predicate).items()
     }
     return replace(end, tails={**end.tails, **tails})
 
 
-def roll(log: TopicLog, which: Callable[[Tail], bool], *, now: int) -> dict[int, int]:
-    """Close the active segments that hold records and are meant; the next append begins a new one.
+def roll(log: TopicLog, predicate: Callable[[Tail], bool], *, now: int) -> dict[int, int]:
+    """Close the non-empty active segments that satisfy ``predicate``. The next append starts a new segment.
 
     Returns:
-        Partition to the base offset of the next segment.
+        The base offset of the next segment in each rolled partition.
 
     Raises:
-        Conflict: other writers were first again and again; nothing was changed.
+        Conflict: every attempt hit a commit conflict. Nothing was changed.
 
-    Cost: where a segment is closed a small file per partition; appends under way try again.
+    Cost: one small file per rolled partition. Concurrent appends retry.
     """
     for _ in range(ATTEMPTS):
         end = log_end(log, pin=True)
         state.require_writable(log, end)
-        tails = closed(end, which)
+        tails = closed(end, predicate)
         states = {index: tail.state.next(uuid.uuid4().hex, rolled=tail.end) for index, tail in tails.items()}
         if not states or state.change_state(log, end, states, "roll", now=now):
             return {index: tail.end for index, tail in sorted(tails.items())}
     raise Conflict(
-        f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later."
+        f"{log.name}: could not roll the log after {ATTEMPTS} commit conflicts. Nothing was changed. Try again later."
     )

@@ -1,4 +1,4 @@
-"""The verbs of a topic on its log's size; `lakelog.topic.Topic` has them all."""
+"""The compaction, erasure and explain methods of `Topic`."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ LOGGER = logging.getLogger("lakelog")
 
 
 class CleaningVerbs:
-    """What `Topic` does to keep its log small."""
+    """Log cleaning methods of `Topic`."""
 
     name: str
     root: str
@@ -47,7 +47,7 @@ class CleaningVerbs:
     if TYPE_CHECKING:
 
         @property
-        def log(self) -> TopicLog: ...  # noqa: D102 - Topic has them
+        def log(self) -> TopicLog: ...  # noqa: D102 - defined by Topic
         @property
         def uuid(self) -> str: ...  # noqa: D102
         def refresh(self) -> None: ...  # noqa: D102
@@ -58,12 +58,12 @@ class CleaningVerbs:
         def _held(self) -> Held: ...
 
     def plan_cleaning(self, *, force: bool = False, max_bytes: int | None = None, roll_idle: bool = False) -> Cleaned:
-        """What `clean` would do now, as a value; nothing is written.
+        """Return what `clean` would do now, without writing anything.
 
-        What is not merged yet is folded in memory, and with ``roll_idle`` idle segments that are old enough count as closed, so that the plan is
-        the one that a clean carries out after its merge.
+        The merge and the segment roll that precede a clean are simulated, so the plan matches the real run. Arguments,
+        result and errors are those of `clean`, with ``dry_run`` set in the result.
 
-        Gives and raises as `clean`; ``dry_run`` is True. Cost: as the reading half of a merge of what waits, then as the plan of `clean`.
+        Cost: the reads of a merge and of `clean`.
         """
         check_whole("max_bytes", max_bytes, least=1)
         self.refresh()
@@ -74,42 +74,49 @@ class CleaningVerbs:
             end = rolled(end, lambda tail: is_old(tail, log.config.roll_ms(), now))
         moves = retention.moves(log, end, self._held(), now=now)
         rows = clean.winners_of(log, state, end, ahead=True)
-        made = clean.plan(log, end, rows, end.ends(), starts=moves.starts, force=force, max_bytes=max_bytes, now=now)
+        planned = clean.plan(log, end, rows, end.ends(), starts=moves.starts, force=force, max_bytes=max_bytes, now=now)
         retired = moves.retired(end.starts(), moves.starts)
-        return made.result(
+        return planned.result(
             self.name, dry_run=True, starts=end.starts(), retired=retired, errors={}, blocked=moves.blocked
         )
 
     def clean(
         self, *, dry_run: bool = False, force: bool = False, max_bytes: int | None = None, roll_idle: bool = False
     ) -> Cleaned:
-        """Remove from the log's closed segments what nobody needs any more: superseded records, expired tombstones, records without a key.
+        """Compact the log: remove superseded records, expired tombstones and unkeyed records from closed segments.
 
-        What is not merged yet is merged first. Under ``cleanup.policy=delete`` old
-        segments are dropped as a whole. Then each partition that is dirty enough (``min.cleanable.dirty.ratio``), or waited too long
-        (``max.compaction.lag.ms``), is cleaned up to its active segment or the first that is too young (``min.compaction.lag.ms``): a record goes
-        unless it is the latest of its key. The latest table, offsets, order and the log's end stay as they are. A tombstone that a clean keeps is
-        given its horizon (``delete.retention.ms``), and a clean at or after that removes it from the log and the latest table; under rules with
-        versions its version is remembered (``tombstone.version.retention.ms``). (Kafka's log cleaner; KIP-58, KIP-354, KIP-534; SEMANTICS 26-64)
+        The rules follow Kafka's log cleaner (KIP-58, KIP-354, KIP-534). New records are merged first, and
+        ``cleanup.policy=delete`` then drops old segments. A partition is compacted if it exceeds
+        ``min.cleanable.dirty.ratio`` or ``max.compaction.lag.ms``, up to the active segment or the first segment within
+        ``min.compaction.lag.ms``. Live rows, offsets, record order and the log end do not change.
+
+        The first clean to keep a tombstone sets its delete horizon (``delete.retention.ms``). A clean at or after that
+        time removes it from the log and the latest table. If the ordering rule compares versions, the deleted key's
+        version is retained for ``tombstone.version.retention.ms``.
 
         Args:
-            dry_run: `plan_cleaning`.
-            force: clean every partition, whatever its dirty ratio; the active segment and young ones stay all the same.
-            max_bytes: octets of dirty segments that are cleaned at most, the dirtiest partitions first; one segment at least. Segments of these
-                partitions that were cleaned before are not counted; they are written again where records of theirs were superseded since.
-            roll_idle: close active segments older than ``segment.ms`` first. In Kafka, and here without it, only an append does, so that an idle
-                partition keeps its last segment as it is (SEMANTICS 55); the command line and the jobs do it.
+            dry_run: return the plan without changing anything, like `plan_cleaning`.
+            force: ignore the dirty ratio. The active segment and ``min.compaction.lag.ms`` are still respected.
+            max_bytes: the maximum size of dirty segments to clean, dirtiest partition first. At least one segment is
+                cleaned. Previously cleaned segments do not count, but are rewritten if they have superseded records.
+            roll_idle: first close active segments older than ``segment.ms``. Otherwise, as in Kafka, only an append
+                closes a segment, so an idle partition's last segment is never cleaned. The CLI and jobs enable this.
 
-        Gives: by partition and segment whether it was cleaned, why not, and what went; what became of silver's tombstones.
+        Returns:
+            What was removed from each partition and segment or why it was skipped, and the tombstone counts. A failed
+            partition has ``error`` set and does not stop the others; the next clean retries it.
 
         Raises:
-            InvalidRequest: ``max_bytes`` is no whole number, or below 1.
-            Conflict: other writers were first again and again, or changed the ordering rule meanwhile.
-            A partition that fails is reported (``error``), the others are cleaned; the next clean goes on with it.
+            InvalidRequest: ``max_bytes`` is not a positive integer.
+            Conflict: every attempt hit a commit conflict, or the ordering rule changed concurrently.
 
-        Cost: a merge; two small Spark jobs over control rows and one over silver's flags. Where something goes: a small file per partition
-        twice, one pass over those segments to count, one to write them again, 64 MB of records a commit, of any partitions; one MERGE on silver for its
-        tombstones. Appends go on meanwhile, and may be told to try again while old segments are dropped. With nothing to do nothing is written.
+        Example:
+            topic.roll()
+            print(topic.clean(force=True).records)
+
+        Cost: a merge, two metadata reads and a scan of the latest table's flags. If there is anything to remove, also
+        two passes over the affected segments (one commit per 64 MB), two small files per partition and one MERGE for
+        tombstones. Appends can run concurrently, but may have to be retried while old segments are dropped.
         """
         if dry_run:
             return self.plan_cleaning(force=force, max_bytes=max_bytes, roll_idle=roll_idle)
@@ -125,79 +132,79 @@ class CleaningVerbs:
         before = end.starts()
         moves = retention.moves(log, end, self._held(), now=now)
         state = progress(log, from_rows=True)
-        # What was appended since the merge is not in the latest table yet: its segments wait for the next clean.
+        # Segments with records appended since the merge are left for the next clean.
         starts = {
             index: start if start <= state.next[index] else before[index] for index, start in moves.starts.items()
         }
         if starts != before or retention.lies_below(log, end):
             retention.move(log, end, starts, state.next, now=now)
-            # In this order: what a restore does in between is told by the progress that is read after the log's end.
+            # Read the progress after the log end, so that it reflects a restore that runs in between.
             end = log_end(log, pin=True)
             state = progress(log, from_rows=True)
         rows = clean.winners_of(log, state, end, ahead=False)
-        made = clean.plan(log, end, rows, state.next, force=force, max_bytes=max_bytes, now=now)
-        made, errors = clean.carry_out(log, made, rows, lambda: self._require_rule(log, state))
+        planned = clean.plan(log, end, rows, state.next, force=force, max_bytes=max_bytes, now=now)
+        planned, errors = clean.carry_out(log, planned, rows, lambda: self._require_rule(log, state))
         retired = moves.retired(before, starts)
-        done = made.result(
+        result = planned.result(
             self.name, dry_run=False, starts=before, retired=retired, errors=errors, blocked=moves.blocked
         )
-        told = "%s: cleaned: %d records, %d past retention, %d tombstones expired, %d stamped"
-        LOGGER.info(told, self.name, done.records, done.past_retention, done.expired, done.stamped)
+        message = "%s: cleaned: %d records, %d past retention, %d tombstones expired, %d stamped"
+        LOGGER.info(message, self.name, result.records, result.past_retention, result.expired, result.stamped)
         for index, error in errors.items():
             LOGGER.warning("%s: partition %d was not cleaned: %s", self.name, index, error)
-        for one in done.partitions:
-            if overdue := still_overdue_ms(vars(one)):
-                told = (
-                    "%s: compaction of partition %d is overdue for %d s (max.compaction.lag.ms), and was not done: %s"
+        for outcome in result.partitions:
+            if overdue := still_overdue_ms(vars(outcome)):
+                message = (
+                    "%s: compaction of partition %d is overdue by %d s (max.compaction.lag.ms) and did not run: %s"
                 )
-                LOGGER.warning(told, self.name, one.partition, overdue // 1000, one.error or one.reason)
-        return done
+                LOGGER.warning(message, self.name, outcome.partition, overdue // 1000, outcome.error or outcome.reason)
+        return result
 
     def _require_rule(self, log: TopicLog, state: Progress) -> None:
-        """Refuse to go on under another rule, or beside a latest table that was computed anew: other records are the latest in it.
-
-        Raises:
-            Conflict: the rule or the generation of the latest table is not as in ``log`` and ``state``.
-
-        Cost: as `progress`.
-        """
+        """Raise `Conflict` if the ordering rule changed or silver was rebuilt, since other records may now win."""
         self.refresh()
-        found = progress(log)
-        if {self.log.rule, found.rule} != {log.rule} or found.generation != state.generation:
+        current = progress(log)
+        if {self.log.rule, current.rule} != {log.rule} or current.generation != state.generation:
             raise Conflict(
-                f"{self.name}: the ordering rule was changed, or the latest table computed anew, while the clean was planned. No record was removed;"
-                " clean again."
+                f"{self.name}: the ordering rule was changed or the latest table was rebuilt while the clean was being"
+                " planned. No record was removed. Run clean again."
             )
 
     def roll(self) -> Rolled:
-        """Close every partition's active segment that holds records, so that the next clean may clean it; the next append begins a new one.
+        """Close every non-empty active segment so that it can be cleaned. The next append starts a new segment.
+
+        Returns:
+            The base offset of the next segment in each rolled partition.
 
         Raises:
-            Conflict: other writers were first again and again; nothing was changed.
+            Conflict: every attempt hit a commit conflict. Nothing was changed.
 
-        Cost: a small file per partition in one commit; appends under way try again.
+        Cost: one commit with a small file per partition. Concurrent appends retry.
         """
         self._ready()
         return Rolled(self.name, roll(self.log, lambda tail: True, now=self.clock()))
 
     def delete_records(self, partition: int, offset: int, *, dry_run: bool = False) -> RecordsDeleted:
-        """Move the log start of a partition up to an offset, and remove the records below it: Kafka's DeleteRecords. The latest table stays.
+        """Advance a partition's log start offset and remove the records below it, like Kafka's DeleteRecords.
 
-        What is not merged yet is merged first.
+        New records are merged first. No rows are removed from the latest table.
 
         Args:
-            partition: its number.
-            offset: the new log start; -1 is the log's end. One below the present start changes nothing.
-            dry_run: say what would go, and refuse what would be refused; nothing is changed.
+            partition: the partition number.
+            offset: the new log start offset, or -1 for the log end. An offset below the current start has no effect.
+            dry_run: validate the request and report what would be removed, without changing anything.
+
+        Returns:
+            The old and new log start offsets, and the number of records removed.
 
         Raises:
             InvalidRequest: there is no such partition.
-            OffsetOutOfRange: below -1, or beyond the log's end.
-            Refused: ``cleanup.policy`` has no ``delete`` (POLICY_VIOLATION); a kept snapshot or a registered reader needs what would go (LOG_HELD).
-            Conflict: the log was restored or its state changed otherwise meanwhile, or other writers were first again and again.
-            After any of them nothing was changed.
+            OffsetOutOfRange: the offset is below -1 or past the log end.
+            Refused: ``cleanup.policy`` does not include ``delete`` (POLICY_VIOLATION), or a snapshot or consumer group
+                still needs the records (LOG_HELD).
+            Conflict: the log state changed concurrently, or every attempt hit a commit conflict.
 
-        Cost: a merge, a small file, and the removal of whole directories; the segment that lies across the offset is written again.
+        Cost: a merge and the removal of entire segments. Only the segment that contains the offset is rewritten.
         """
         check_whole("partition", partition, needed=True)
         check_whole("offset", offset, needed=True)
@@ -208,9 +215,9 @@ class CleaningVerbs:
             )
         start = retention.require_deletable(self.log, end, self._held(), partition, offset)
         if dry_run:
-            at = end.tails[partition].state.start
+            current_start = end.tails[partition].state.start
             return RecordsDeleted(
-                self.name, partition, at, start, retention.records_below(self.log, partition, start), True
+                self.name, partition, current_start, start, retention.records_below(self.log, partition, start), True
             )
         while self.merge().remaining:
             pass
@@ -218,105 +225,138 @@ class CleaningVerbs:
         start = retention.require_deletable(self.log, end, self._held(), partition, offset)
         before = end.tails[partition].state.start
         merged = progress(self.log, from_rows=True).next
-        gone = retention.move(self.log, end, {**end.starts(), partition: start}, merged, now=self.clock())
-        LOGGER.info("%s: the log of partition %d starts at %d: %d records removed", self.name, partition, start, gone)
-        return RecordsDeleted(self.name, partition, before, start, gone)
+        removed = retention.move(self.log, end, {**end.starts(), partition: start}, merged, now=self.clock())
+        LOGGER.info(
+            "%s: the log of partition %d starts at %d: %d records removed", self.name, partition, start, removed
+        )
+        return RecordsDeleted(self.name, partition, before, start, removed)
 
     def erase(self, key: Any, *, dry_run: bool = False) -> Erased:
-        """Remove a key for good: from log, latest table, quarantine, kept snapshots, exports, verdicts, reports of runs; gives a receipt.
+        """Permanently remove a key, such as a person's data, and return a receipt.
 
-        For data that must not be kept, such as a person's. Records of the key in every partition go, whatever their version; offsets, order and the
-        log's end stay. Snapshots that are kept by name, copies, and the newest become tables of their own without the key; those whose time is over
-        are removed. Exports that the lake lists are written without it, or named in ``held`` where that cannot be done from here. Old files hold it
-        for time travel until their retention is over, commit files in ``_delta_log``, of which it is the least or greatest key, until Delta removes
-        them: ``held`` says where and until when. Called again then, it removes the old files, and the receipt is ``complete``. What checks observed
-        and the messages of errors may quote any record: these texts go from all verdicts and reports of the topic, whichever key it is; counts, rules
-        and names stay. No restore, import or requeue in this lake brings old records of the key back: a list of digests (``_lakelog/erased``) is
-        consulted by each. New records of the key are taken as any others. (SEMANTICS L55)
+        Every record of the key is removed from all partitions of the log, the latest table and the quarantine.
+        Offsets, record order and the log end do not change. In addition:
 
-        Readers that keep up are not told: append a delete of the key first, where they are to see it go. Readers behind the log's end in a partition
-        that held the key begin anew from the latest table (OFFSET_OUT_OF_RANGE). Not searched: exports that were moved, input files, files of reports
-        (``--report``), copies made by others, rows of the quarantine that are no records (``unread``), topics imported from this one before.
+        - Named snapshots, snapshot copies and the newest snapshot become separate tables without the key. Expired
+          snapshots are deleted.
+        - Registered exports are rewritten, or listed in ``held`` if that is not possible.
+        - Observed values and error messages can quote any record, so they are removed from all of the topic's
+          verdicts and run reports. Counts, rules and names are kept.
+        - The key's digest is stored in ``_lakelog/erased``, even if the key was not found. No restore, import or
+          requeue in this lake can bring its old records back. New records with the key are accepted as usual.
+
+        Old data files and the min/max statistics in ``_delta_log`` can contain the key until their retention ends.
+        ``held`` lists them with that date. Call `erase` again afterwards to get a ``complete`` receipt.
+
+        Consumers at the log end are not notified; append a delete first if they must see one. Consumers that lag in an
+        affected partition get OFFSET_OUT_OF_RANGE and must bootstrap again.
+
+        These are not searched: moved exports, input files, ``--report`` files, external copies, unparsed quarantine
+        rows (counted in ``unread``), and topics imported from this one earlier.
 
         Args:
-            key: as a record would have it; of a STRUCT a dict of all its fields.
-            dry_run: say what would be removed, and change nothing.
+            key: the key as it appears in a record. For a STRUCT key, a dict of all fields.
+            dry_run: report what would be removed without changing anything.
 
-        Gives: the receipt (see `Erased`), which names the key by its digest alone. A key that was never there is entered in the list too.
+        Returns:
+            The receipt, which identifies the key only by its digest.
 
         Raises:
-            InvalidRequest: the key is none of the topic's type.
-            Damaged: the latest table is not as lakelog left it, or older than the log tells; a snapshot cannot be read. Nothing was erased.
-            Refused: the ordering rule is not the one silver was made under (RULE_CHANGED): merge with ``rebuild`` first, it needs the whole log.
-            Conflict: other writers were first again and again. What was begun is finished by the next writing command.
+            InvalidRequest: the key does not match the topic's key type.
+            Damaged: the latest table was modified or rolled back outside lakelog, or a snapshot is unreadable. Nothing
+                was erased.
+            Refused: the ordering rule has changed (RULE_CHANGED). Run ``merge(rebuild=True)`` first, since a rebuild
+                needs the complete log.
+            Conflict: every attempt hit a commit conflict. If the erasure had started, the next write finishes it.
 
-        Cost: the keys of all tables, old files and exports are read once before and once after; the files that hold the key are written again,
-        snapshots that hold it read as a whole and copied. Appends wait meanwhile. Then `expire_snapshots`, and VACUUM of all these tables.
+        Example:
+            receipt = topic.erase("customer-42")
+            print(receipt.complete, receipt.held)
+
+        Cost: scans the keys of all tables, old files and exports before and after, rewrites the files that contain the
+        key, and copies the snapshots that do. Appends wait during this. Then runs `expire_snapshots` and VACUUM.
         """
         end = self._end_for(dry_run=dry_run)
-        wanted = named(self.spark, key, self.log.types.key)
-        target = operation.Target.of(self.log, wanted)
-        found = operation.find(self.log, target)
+        typed_key = named(self.spark, key, self.log.types.key)
+        target = operation.Target.of(self.log, typed_key)
+        occurrences = operation.find(self.log, target)
         if dry_run:
             return receipt(
-                self.log, wanted, target, found, exports.find(self.log, target.digest), dry_run=True, now=self.clock()
+                self.log,
+                typed_key,
+                target,
+                occurrences,
+                exports.find(self.log, target.digest),
+                dry_run=True,
+                now=self.clock(),
             )
-        known = {one.digest for one in erased.entries(self.spark, self.root, self.uuid)}
+        erased_digests = {erasure.digest for erasure in erased.entries(self.spark, self.root, self.uuid)}
         for _ in range(ATTEMPTS):
-            if target.digest in known and not found.in_tables:
+            if target.digest in erased_digests and not occurrences.in_tables:
                 operation.unquote(self.log, target)
                 break
-            intent = operation.begin(self.log, target, found.copies, end, now=self.clock())
+            intent = operation.begin(self.log, target, occurrences.copies, end, now=self.clock())
             if intent is not None:
                 operation.carry_out(self.log, log_end(self.log, pin=True), intent, now=self.clock())
                 break
             end = self._ready(pin=True)
         else:
             raise Conflict(
-                f"{self.name}: other writers were first again and again. Nothing was erased; try again later."
+                f"{self.name}: could not start the erasure after {ATTEMPTS} commit conflicts. Nothing was erased."
+                " Try again later."
             )
         self.expire_snapshots()
         keeping.follow(self.log, self.config, now=self.clock())
         operation.vacuum(self.log, self._ready(pin=True))
-        done = receipt(
-            self.log, wanted, target, found, exports.remove(self.log, target.digest), dry_run=False, now=self.clock()
+        result = receipt(
+            self.log,
+            typed_key,
+            target,
+            occurrences,
+            exports.remove(self.log, target.digest),
+            dry_run=False,
+            now=self.clock(),
         )
-        LOGGER.info("%s: erased the key %s: %s", self.name, target.digest[:12], done.removed)
-        return done
+        LOGGER.info("%s: erased the key %s: %s", self.name, target.digest[:12], result.removed)
+        return result
 
     def explain(self, key: Any, *, config: Mapping[str, Any] | None = None) -> Explained:
-        """Why a key has the row it has: its records in the log, which one is the latest, why each other is not, what the cleaner does with each.
+        """Explain a key's current row: which record won, why the others lost, and what the cleaner will do with each.
 
         Args:
-            key: as a record would have it: a value of Python's or as NDJSON has it; of a STRUCT a dict of all its fields.
-            config: settings of the ordering rule: the answer is as it would be under them. Nothing is changed.
+            key: the key as a Python value or in its NDJSON form. For a STRUCT key, a dict of all fields.
+            config: ordering settings to evaluate in place of the topic's own. The topic is not changed.
 
-        Gives: by partition that holds the key its records by offset (see `ExplainedRecord`), the unmerged among them. A delete that the cleaner
-        removed and whose version is remembered is there with ``in_log=False``.
+        Returns:
+            The key's records (`ExplainedRecord`) by partition and offset, including unmerged ones. A delete that was
+            cleaned from the log appears with ``in_log=False`` while its version is retained.
 
         Raises:
-            InvalidRequest: the key is none of the topic's type, or a setting is not one of the rule's.
-            InvalidConfig: a setting's value would be refused.
+            InvalidRequest: the key does not match the topic's key type, or a setting is not an ordering setting.
+            InvalidConfig: a setting has an invalid value.
 
-        Cost: the log is read once: there is no index over keys. Nothing is written.
+        Cost: one scan of the log, because keys are not indexed.
         """
         self.refresh()
         other = self._under(config)
         state = progress(self.log)
-        wanted = named(self.log.spark, key, self.log.types.key)
-        return explain.explain(other, self.log, log_end(self.log, pin=True), state, wanted, now=self.clock())
+        typed_key = named(self.log.spark, key, self.log.types.key)
+        return explain.explain(other, self.log, log_end(self.log, pin=True), state, typed_key, now=self.clock())
 
     def what_if(self, config: Mapping[str, Any]) -> WhatIf:
-        """How many keys would have another record under other settings of the ordering rule. Nothing is changed.
+        """Count the keys whose latest record would differ under other ordering settings. The topic is not changed.
 
         Args:
-            config: setting to value, such as ``{"compaction.strategy": "timestamp"}``.
+            config: the settings to evaluate, such as ``{"compaction.strategy": "timestamp"}``.
+
+        Returns:
+            How many keys would change, be deleted or come back, with examples.
 
         Raises:
-            InvalidRequest: a setting is not one of the rule's.
-            InvalidConfig: a setting's value would be refused.
+            InvalidRequest: a setting is not an ordering setting.
+            InvalidConfig: a setting has an invalid value.
 
-        Cost: the log is folded twice, under each rule, and the two are joined.
+        Cost: computes the latest records from the log under both rules, and joins the results.
         """
         self.refresh()
         return explain.what_if(self._under(config), self.log, log_end(self.log, pin=True))
@@ -324,5 +364,5 @@ class CleaningVerbs:
     def _under(self, settings: Mapping[str, Any] | None) -> TopicLog:
         if not settings:
             return self.log
-        own = {name: self._stored[PREFIX + name] for name in SETTINGS if PREFIX + name in self._stored}
-        return explain.under(self.log, own, settings, self.lake_defaults())
+        topic_settings = {name: self._stored[PREFIX + name] for name in SETTINGS if PREFIX + name in self._stored}
+        return explain.under(self.log, topic_settings, settings, self.lake_defaults())

@@ -1,4 +1,4 @@
-"""The rows of the latest table as the cleaner needs them: where each winner lies in the log, and which tombstones are due."""
+"""The cleaner's view of the latest table: the offset of each key's latest record, and the state of tombstones."""
 
 from __future__ import annotations
 
@@ -21,21 +21,21 @@ COLUMNS = ("partition", "offset", "tombstone", "delete_horizon", "remembered")
 
 
 def winners(log: TopicLog, state: Progress) -> DataFrame:
-    """Silver at a version: `COLUMNS` of each row, remembered versions among them; control rows are left out."""
+    """Read `COLUMNS` of silver at a version, including the versions of deleted keys but not the control rows."""
     rows = past.pinned(log.spark, log.silver, state.version).filter(f"bucket > {CONTROL_BUCKET}")
     return rows.withColumn("remembered", _remembered()).select(*COLUMNS)
 
 
 def winners_ahead(log: TopicLog, state: Progress, ends: Mapping[int, int], at: int) -> DataFrame:
-    """`winners` as a merge up to ``ends`` would leave them; nothing is written. Cost: as the reading half of that merge."""
+    """Return `winners` as of a simulated merge up to ``ends``. Reads as much as that merge, but writes nothing."""
     from pyspark.sql import functions as F
 
     if dict(ends) == state.next:
         return winners(log, state)
-    slice_ = fold(log, state.next, ends, at)
-    changes = compare(log, slice_, None if state.empty else state.version).changes
+    unmerged = fold(log, state.next, ends, at)
+    changes = compare(log, unmerged, None if state.empty else state.version).changes
     replaced = changes.filter("old_offset IS NOT NULL").select("partition", F.col("old_offset").alias("offset"))
-    stays = winners(log, state).join(replaced, ["partition", "offset"], "left_anti")
+    unchanged = winners(log, state).join(replaced, ["partition", "offset"], "left_anti")
     new = changes.select(
         "partition",
         "offset",
@@ -43,7 +43,7 @@ def winners_ahead(log: TopicLog, state: Progress, ends: Mapping[int, int], at: i
         F.lit(None).cast("timestamp").alias("delete_horizon"),
         F.lit(False).alias("remembered"),
     )
-    return frames.kept(stays.unionAll(new))
+    return frames.kept(unchanged.unionAll(new))
 
 
 def _remembered() -> Column:
@@ -53,7 +53,7 @@ def _remembered() -> Column:
 
 
 def due(now: int) -> Column:
-    """Whether a row is a tombstone whose delete horizon is reached."""
+    """Return a condition that is true for tombstones that have reached their delete horizon."""
     from pyspark.sql import functions as F
 
     horizon = F.coalesce(F.unix_millis("delete_horizon") <= F.lit(now), F.lit(False))
@@ -63,17 +63,18 @@ def due(now: int) -> Column:
 def figures(
     rows: DataFrame, to: Mapping[int, int], partitions: int, *, now: int, forget_ms: int
 ) -> dict[int, dict[str, int]]:
-    """By partition what becomes of silver's tombstones.
+    """Count the changes that a clean will make to silver's tombstones.
 
     Args:
-        rows: `winners`.
-        to: of the partitions that are cleaned, the end of the cleanable part.
-        partitions: how many there are.
+        rows: the result of `winners`.
+        to: the end of the cleanable range of each selected partition.
+        partitions: the number of partitions.
         now: the time in milliseconds.
-        forget_ms: how long versions are remembered; below 0 for ever.
+        forget_ms: how long the versions of deleted keys are retained. Negative means forever.
 
     Returns:
-        Partition to ``expired``, ``stamped``, ``forgotten``, and the least and largest offset of expired tombstones (``first``, ``last``, -1 for none).
+        For each partition, the counts ``expired``, ``stamped`` (given a delete horizon) and ``forgotten`` (version
+        dropped), and the ``first`` and ``last`` offset of an expired tombstone, or -1.
 
     Cost: one Spark job over silver's flags and offsets.
     """
@@ -83,7 +84,7 @@ def figures(
     expires = due(now)
     stamp = F.col("tombstone") & ~F.col("remembered") & F.col("delete_horizon").isNull() & (F.col("offset") < below)
     forget = F.col("remembered") & is_due(now, forget_ms)
-    found = (
+    counts = (
         rows.filter("tombstone")
         .groupBy("partition")
         .agg(
@@ -97,5 +98,5 @@ def figures(
     )
     return {
         row["partition"]: {name: int(row[name]) for name in ("expired", "stamped", "forgotten", "first", "last")}
-        for row in found
+        for row in counts
     }
