@@ -1,4 +1,4 @@
-"""A topic's tables removed: the intent first, so that writers see it; then everything else, the log last."""
+"""Delete a topic: commit the intent so that writers see it, then drop its tables, the log last."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ if TYPE_CHECKING:
 
 
 def announce(log: TopicLog, *, now: int) -> None:
-    """Say in the log that the topic is being deleted: appends under way fail, and whoever writes next finishes the deletion.
+    """Commit the deletion intent. Concurrent appends then fail, and the next write finishes the deletion.
 
-    A log that cannot be read, or that is of an older format, is deleted without.
+    No intent is written to a log that is unreadable or in an older format.
 
     Raises:
-        Conflict: other writers were first again and again; nothing was deleted.
+        Conflict: every attempt hit a commit conflict. Nothing was deleted.
 
     Cost: a small file per partition, in one commit.
     """
@@ -53,92 +53,93 @@ def announce(log: TopicLog, *, now: int) -> None:
         except LakelogError:
             return
     raise Conflict(
-        f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was deleted; try again later."
+        f"{log.name}: could not start the deletion after {ATTEMPTS} commit conflicts. Nothing was deleted."
+        " Try again later."
     )
 
 
 def own(spark: SparkSession, root: str, name: str) -> list[TableRef]:
-    """The tables that are where a topic's belong, half deleted ones too.
+    """List the topic's existing tables, including partially deleted ones.
 
     Raises:
-        Invalid: one of them is not lakelog's.
+        Invalid: one of the tables does not belong to lakelog.
     """
-    found = []
+    existing = []
     for table in topic_tables(root, name):
         try:
-            stored = table_properties.read(spark, table)
-        except Damaged:  # half deleted
-            found.append(table)
+            properties = table_properties.read(spark, table)
+        except Damaged:  # Partially deleted.
+            existing.append(table)
             continue
-        if is_foreign(spark, table, stored):
-            raise Invalid(f"{table} is not lakelog's. Nothing was deleted.", name="NOT_A_TOPIC")
-        if stored is not None or (table.path is not None and is_cut_off(spark, table.path)):
-            found.append(table)
-    return found
+        if is_foreign(spark, table, properties):
+            raise Invalid(f"{table} does not belong to lakelog. Nothing was deleted.", name="NOT_A_TOPIC")
+        if properties is not None or (table.path is not None and is_cut_off(spark, table.path)):
+            existing.append(table)
+    return existing
 
 
 def identity(spark: SparkSession, root: str, name: str) -> str | None:
-    """The identity of the topic whose log is there now; None where there is none, or it cannot be read. No Spark job."""
+    """Read the topic's UUID without a Spark job. Return None if its log is missing or unreadable."""
     try:
         return (table_properties.read(spark, topic_tables(root, name)[0]) or {}).get(IDENTITY)
     except Damaged:
         return None
 
 
-def require_droppable(spark: SparkSession, root: str, found: list[TableRef]) -> None:
-    """Check, before the deletion is announced, that the folders of tables under a path can be removed from here.
-
-    Raises:
-        InvalidRequest: nothing here can remove folders at that place; nothing was deleted.
-    """
+def require_droppable(spark: SparkSession, root: str, existing: list[TableRef]) -> None:
+    """Raise `InvalidRequest` if this session cannot remove the tables' directories. Call this before `announce`."""
     if "/" in root:
-        for table in found:
+        for table in existing:
             require_removable(spark, str(table))
 
 
 def drop(spark: SparkSession, root: str, name: str, deleted: str | None) -> None:
-    """Remove a topic's views and tables with all their files, the log last: while it exists, nobody else makes a topic of that name.
+    """Drop a topic's views, tables and files. The log is dropped last, because it reserves the topic's name.
 
-    What is gone already, or half gone, is passed over. Temporary views of the session are the caller's and stay.
+    Missing and partially deleted tables are tolerated. The session's temporary views are left to the caller.
 
     Args:
         spark: the session.
-        root: of the lake.
-        name: of the topic.
-        deleted: its identity; None where its log was gone, or could not be read. Where the log is another topic's by now, somebody else has
-            finished the deletion, and the name is taken again: that topic stays.
+        root: the lake root.
+        name: the topic name.
+        deleted: the topic's UUID, or None if its log was missing or unreadable. If the log now has a different UUID,
+            the name has been reused, and the new topic is left alone.
 
     Raises:
-        InvalidRequest: nothing here can remove folders at that place, or they stood after that all the same.
+        InvalidRequest: the directories could not be removed.
     """
     log, latest = topic_tables(root, name)
 
-    def is_another() -> bool:
+    def was_recreated() -> bool:
         return identity(spark, root, name) not in (None, deleted)
 
     if "/" not in root:
-        if not is_another():
+        if not was_recreated():
             views.drop(spark, name, root)
-        copies = {one.copy for one in registry.entries(spark, root) if one.topic == name and one.copy is not None}
+        copies = {
+            snapshot.copy
+            for snapshot in registry.entries(spark, root)
+            if snapshot.topic == name and snapshot.copy is not None
+        }
         if deleted is not None:
-            # Nobody maintains a topic that is gone: copies that the registry does not know go with it.
+            # Drop unregistered copies too, since maintenance will never run on this topic again.
             copies |= set(maintain.copies(spark, root, name, deleted))
         for table in [*(TableRef.of(root, name, copy) for copy in (*sorted(copies), "quarantine")), latest, log]:
-            if not is_another():
+            if not was_recreated():
                 tables.drop(spark, table)
         return
-    # Not the folder as a whole: after the log is gone, another process may have begun a topic in it.
+    # Remove table by table: once the log is gone, another process may create a new topic in this directory.
     for entry in sorted(names_in(spark, f"{root}/{name}"), key=lambda entry: entry == "bronze"):
         table = TableRef.of(root, name, entry)
-        # Looked at under the lock: another topic's table comes to be only after its log, and waits for this lock.
+        # Check under the lock. A new topic creates its log first, and needs this lock to create the table.
         with held(spark, table), tables.door(table):
-            if is_another():
+            if was_recreated():
                 return
             remove(spark, str(table))
-            if table in (log, latest) and table_properties.read(spark, table) is not None and not is_another():
+            if table in (log, latest) and table_properties.read(spark, table) is not None and not was_recreated():
                 raise InvalidRequest(
-                    f"{table} is still there after its deletion: Spark did not remove it and raised no error. Remove it with the"
-                    " tools of its storage, then delete the topic again.",
+                    f"{table} still exists: Spark did not remove it and raised no error. Remove it directly from"
+                    " storage, then delete the topic again.",
                     name="NOT_REMOVABLE",
                 )
     folder = on_this_disk(spark, f"{root}/{name}")

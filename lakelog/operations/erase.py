@@ -1,10 +1,15 @@
-"""A key erased: from log, silver, quarantine, copies of snapshots, verdicts and reports of runs; by its digest, so that no table names it again.
+"""Erase a key from all of a topic's tables. The key is identified by its digest, so the erasure never stores it.
 
-The intent is written first: appends under way conflict with it, and whoever writes next finishes what was cut off. Then: the list of erased keys
-(`lakelog.latest.erased`), which every restore, import and requeue consults; named snapshots that hold the key become tables of their own
-without it; silver, fenced, so that no merge that knew the key can commit; the log, whose state says first that records will be missing;
-quarantine, verdicts and runs (`quotes`); close. Each step passes over its finished result. The old files stay until their retention is over
-(`lakelog.cleaning.receipt`).
+The intent is committed first. Appends in progress conflict with it, and the next writer finishes an interrupted
+erasure. The remaining steps are idempotent:
+
+1. Add the digest to the list of erased keys (`lakelog.latest.erased`), which restores, imports and requeues consult.
+2. Copy the named snapshots that contain the key to separate tables without it.
+3. Fence silver, so that no merge that saw the key can commit, and delete the key from it.
+4. Record in the log state that records will be missing, and delete them.
+5. Delete the key from the quarantine, redact verdicts and run reports (`quotes`), and close the intent.
+
+Old data files remain until their retention ends; see `lakelog.cleaning.receipt`.
 """
 
 from __future__ import annotations
@@ -37,53 +42,62 @@ from lakelog.snapshots import maintain, point, registry, take
 from lakelog.snapshots.registry import Entry
 
 ATTEMPTS = 20
-AGAIN = "Try again: any writing command goes on with the erasure."
+AGAIN = "Try again; the next write will resume the erasure."
 
 
 @dataclass(frozen=True)
 class Target:
-    """What is erased: the digest of the key, and those of the texts by which verdicts and reports quote it."""
+    """The digest of the key to erase, and the digests of its text forms in verdicts and reports."""
 
     digest: str
     quoted: tuple[str, ...]
 
     @classmethod
     def of(cls, log: TopicLog, key: NamedKey) -> Target:
-        """The target of a key that somebody names. Cost: one Spark job over one row."""
-        spelled = _spellings(key.value)
-        rows = keys.frame(log.spark, spelled, key.kind)
+        """Compute the digests of a key, with one single-row Spark job."""
+        variants = _spellings(key.value)
+        rows = keys.frame(log.spark, variants, key.kind)
         with interpreted(log.spark):
-            found = rows.selectExpr(
+            collected = rows.selectExpr(
                 f"{digest_sql(log.uuid, key.kind)} AS digest", "to_json(struct(key)) AS text"
             ).collect()
-        texts = {key_text(row["text"]) for row in found}
-        texts |= {write(plain(one, key.kind)) for one in spelled for write in (json.dumps, str)}
-        return cls(found[0]["digest"], tuple(sorted(text_digest(log.uuid, text) for text in texts)))
+        texts = {key_text(row["text"]) for row in collected}
+        texts |= {serialize(plain(variant, key.kind)) for variant in variants for serialize in (json.dumps, str)}
+        return cls(collected[0]["digest"], tuple(sorted(text_digest(log.uuid, text) for text in texts)))
 
     @classmethod
     def of_intent(cls, intent: Intent) -> Target:
-        """The target that an intent names."""
+        """Parse the digests from an intent."""
         return cls(intent.arguments["digest"], tuple(intent.arguments["quoted"]))
 
 
 def _spellings(value: Any) -> list[Any]:
-    """A key in all its spellings that are one key to the fold: each 0.0 in it as -0.0 too."""
+    """Return all values that a merge treats as the same key: each 0.0 in it can also be -0.0."""
     from pyspark.sql import Row
 
     if isinstance(value, Row):
         fields = value.asDict()
         return [
-            Row(**dict(zip(fields, one, strict=True))) for one in itertools.product(*map(_spellings, fields.values()))
+            Row(**dict(zip(fields, values, strict=True)))
+            for values in itertools.product(*map(_spellings, fields.values()))
         ]
     return [0.0, -0.0] if isinstance(value, float) and value == 0 else [value]
 
 
 @dataclass(frozen=True)
 class Found:
-    """Where a key is: records of the log by partition, (count, last offset); rows of silver, how many of them live; of the quarantine.
+    """The occurrences of a key.
 
-    ``verdicts``: rules whose verdict quotes it, or may; ``runs``: runs whose report does. ``snapshots``: names (ids) of those that hold it
-    and can be edited or promoted, ``copies``: their own tables. ``unread``: rows of the quarantine that are no records, which may quote it unseen.
+    Attributes:
+        log: the record count and last offset in each partition.
+        silver: the number of silver rows.
+        live: how many of those are not tombstones.
+        quarantine: the number of quarantined rows.
+        verdicts: the number of rule results that may quote the key.
+        runs: the number of run reports that may quote the key.
+        snapshots: the names or ids of the snapshots that must be copied without the key.
+        copies: the existing separate tables of those snapshots.
+        unread: the number of unparsed quarantine rows, which cannot be searched.
     """
 
     log: Mapping[int, tuple[int, int]]
@@ -98,20 +112,23 @@ class Found:
 
     @property
     def records(self) -> int:
-        """Records in the log."""
+        """The number of records in the log."""
         return sum(count for count, _ in self.log.values())
 
     @property
     def in_tables(self) -> bool:
-        """Whether there are records or rows of the key: what else there is quotes it, or may."""
+        """Whether the key has records or rows, as opposed to only being quoted in verdicts and reports."""
         return bool(self.log or self.silver or self.quarantine or self.snapshots)
 
 
 def find(log: TopicLog, target: Target) -> Found:
-    """Look for a key everywhere. Cost: the keys of log, silver, quarantine and each named snapshot or copy are read once, holders as a whole.
+    """Find all occurrences of a key.
 
     Raises:
-        Damaged: a snapshot that holds it cannot be read as a whole: begun, an erasure that has to copy it could not be finished.
+        Damaged: a snapshot that contains the key is not fully readable, so an erasure could not finish.
+
+    Cost: scans the keys of the log, silver, the quarantine and each retained snapshot. Snapshots that contain the key
+    are read in full.
     """
     from pyspark.sql import functions as F
 
@@ -119,32 +136,32 @@ def find(log: TopicLog, target: Target) -> Found:
     records = _in_log(log, target)
     with tables.door(log.silver):
         rows = tables.read(log.spark, log.silver).filter((F.col("bucket") >= 0) & hit)
-        held = frames.sums(rows, held=F.lit(1), live=F.when(~F.col("tombstone"), 1).otherwise(0))
-    aside = {"held": 0, "unread": 0}
+        in_silver = frames.sums(rows, held=F.lit(1), live=F.when(~F.col("tombstone"), 1).otherwise(0))
+    in_quarantine = {"held": 0, "unread": 0}
     if quarantine.exists(log):
         with tables.door(log.quarantine):
             unread = F.col("key").isNull() & F.col("raw").isNotNull()
-            aside = frames.sums(
+            in_quarantine = frames.sums(
                 tables.read(log.spark, log.quarantine),
                 held=F.when(hit, 1).otherwise(0),
                 unread=F.when(unread, 1).otherwise(0),
             )
-    told = quotes.find(log, target.quoted)
-    holding = _holding(log, target)
-    for one in holding:
-        point.require_whole(log, one)
-    shots = tuple(sorted(one.name or one.id.text for one in holding))
-    own = tuple(sorted({one.copy for one in holding if one.copy is not None}))
+    redactions = quotes.find(log, target.quoted)
+    snapshots = _holding(log, target)
+    for entry in snapshots:
+        point.require_whole(log, entry)
+    names = tuple(sorted(entry.name or entry.id.text for entry in snapshots))
+    copies = tuple(sorted({entry.copy for entry in snapshots if entry.copy is not None}))
     return Found(
         records,
-        held["held"],
-        held["live"],
-        aside["held"],
-        len(told.verdicts),
-        len(told.runs),
-        shots,
-        own,
-        aside["unread"],
+        in_silver["held"],
+        in_silver["live"],
+        in_quarantine["held"],
+        len(redactions.verdicts),
+        len(redactions.runs),
+        names,
+        copies,
+        in_quarantine["unread"],
     )
 
 
@@ -152,44 +169,49 @@ def _in_log(log: TopicLog, target: Target) -> dict[int, tuple[int, int]]:
     from pyspark.sql import functions as F
 
     rows = tables.read(log.spark, log.table).filter((F.col("segment") >= 0) & F.col("control").isNull())
-    found = rows.filter(f"{digest_sql(log.uuid, log.types.key)} = '{target.digest}'").groupBy("partition")
+    matches = rows.filter(f"{digest_sql(log.uuid, log.types.key)} = '{target.digest}'").groupBy("partition")
     with tables.door(log.table):
         counted = (
-            found.agg(F.count(F.lit(1)).alias("records"), F.max("offset").alias("last")).orderBy("partition").collect()
+            matches.agg(F.count(F.lit(1)).alias("records"), F.max("offset").alias("last"))
+            .orderBy("partition")
+            .collect()
         )
     return {row["partition"]: (row["records"], row["last"]) for row in counted}
 
 
 def _holding(log: TopicLog, target: Target) -> list[Entry]:
-    """The snapshots that hold the key and are kept by name, are copies, or are the newest, which always stays."""
-    every = registry.entries(log.spark, log.root, log.uuid)
-    newest = take.newest(every, log_end(log))
+    """Return the snapshots that contain the key and are named, copied or the newest (which never expires)."""
+    registered = registry.entries(log.spark, log.root, log.uuid)
+    newest = take.newest(registered, log_end(log))
     entries = [
-        one for one in every if one.name is not None or one.copy is not None or one is newest or one is every[-1]
+        entry
+        for entry in registered
+        if entry.name is not None or entry.copy is not None or entry is newest or entry is registered[-1]
     ]
-    known: dict[tuple[int, str | None], bool] = {}
-    for one in entries:
-        place = (one.version, one.copy)
-        if place not in known:
-            known[place] = point.holds(
-                log, one, f"bucket >= 0 AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'"
+    contains_key: dict[tuple[int, str | None], bool] = {}
+    for entry in entries:
+        location = (entry.version, entry.copy)
+        if location not in contains_key:
+            contains_key[location] = point.holds(
+                log, entry, f"bucket >= 0 AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'"
             )
-    return [one for one in entries if known[(one.version, one.copy)]]
+    return [entry for entry in entries if contains_key[(entry.version, entry.copy)]]
 
 
 def begin(log: TopicLog, target: Target, copies: Sequence[str], end: LogEnd, *, now: int) -> Intent | None:
-    """Write the intent, with the ``copies`` that hold the key, into every partition of the log. Returns None when the log changed meanwhile, then
-    nothing was written.
+    """Commit the intent to every partition. If the log changed concurrently, write nothing and return None.
+
+    ``copies`` names the snapshot copies that contain the key.
 
     Raises:
-        Damaged: silver's control rows are not as lakelog left them, or it was brought back by hand to before what the log still tells.
-        Refused: silver was made under another rule (RULE_CHANGED): the rebuild needs a whole log, and an erasure leaves none.
+        Damaged: silver's control rows were modified, or it was manually restored to a state the log cannot update.
+        Refused: the ordering rule has changed (RULE_CHANGED). A rebuild needs the complete log, so it must come first.
     """
     state.require_writable(log, end)
-    # A silver that does not know how far it is could not be fenced: refused here, before anything is written.
-    held = progress(log, from_rows=True)
-    merge.require_rule(log, held)
-    merge.require_reached(log, held, end)
+    # Silver cannot be fenced without valid merge progress, so check that before writing anything.
+    merged = progress(log, from_rows=True)
+    merge.require_rule(log, merged)
+    merge.require_reached(log, merged, end)
     intent = Intent(
         ERASE,
         uuid.uuid4().hex,
@@ -200,71 +222,73 @@ def begin(log: TopicLog, target: Target, copies: Sequence[str], end: LogEnd, *, 
 
 
 def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
-    """Finish an erasure that was begun; several processes may do so at once.
+    """Finish a pending erasure. Several processes can run this concurrently.
 
     Raises:
-        Conflict: other writers were first again and again.
+        Conflict: every attempt hit a commit conflict.
     """
     target = Target.of_intent(intent)
-    # Nothing is appended while the intent is open: the ends are the same, whoever goes on.
+    # The open intent blocks appends, so every process sees the same end offsets.
     erasure = Erasure(log.uuid, intent.id, target.digest, end.epoch, end.ends(), intent.arguments["at"])
     erased.add(log.spark, log.root, erasure)
-    held = erased.entries(log.spark, log.root, log.uuid)
+    erasures = erased.entries(log.spark, log.root, log.uuid)
     _snapshots(log, target, intent)
-    _silver(log, intent, held, now=now)
+    _silver(log, intent, erasures, now=now)
     _log(log, target, intent, now=now)
     _others(log, target, intent)
     state.close(log, intent, now=now)
 
 
 def _snapshots(log: TopicLog, target: Target, intent: Intent) -> None:
-    """Snapshots that hold the key become tables of their own without it; the copies that held it go.
+    """Copy the snapshots that contain the key to tables without it, and drop their previous copies.
 
     Raises:
-        Conflict: the registry changed again and again.
-        Damaged: one cannot be read; it can be deleted all the same.
+        Conflict: the registry changed on every attempt.
+        Damaged: a snapshot is unreadable. It can still be deleted.
     """
-    made: dict[tuple[int, str | None], str] = {}
+    new_copies: dict[tuple[int, str | None], str] = {}
     for _ in range(ATTEMPTS):
         stale = False
-        for one in _holding(log, target):
-            place = (one.version, one.copy)
-            if place not in made:
-                made[place] = maintain.copy_name(f"{one.uuid} {one.id.text} {one.version} {one.copy} {target.digest}")
-            # It may be in another table, or of another state, or gone by now: looked at again.
-            with point.naming(log, one):
-                stale |= not maintain.own_table(log, one, made[place])
+        for entry in _holding(log, target):
+            location = (entry.version, entry.copy)
+            if location not in new_copies:
+                new_copies[location] = maintain.copy_name(
+                    f"{entry.uuid} {entry.id.text} {entry.version} {entry.copy} {target.digest}"
+                )
+            # Check again if the snapshot was moved, replaced or deleted concurrently.
+            with point.naming(log, entry):
+                stale |= not maintain.own_table(log, entry, new_copies[location])
         if not stale:
             break
     else:
-        raise Conflict(f"{log.name}: others kept the snapshots from being written. {AGAIN}")
-    # Also those that were replaced before it was cut off: no snapshot leads to them any more. An older lakelog did not name them.
-    for name in sorted({*intent.arguments.get("copies", ()), *(copy for _, copy in made if copy is not None)}):
+        raise Conflict(f"{log.name}: could not rewrite the snapshots after {ATTEMPTS} commit conflicts. {AGAIN}")
+    # The intent also lists copies that were unregistered before an interruption. Older intents have no such list.
+    for name in sorted({*intent.arguments.get("copies", ()), *(copy for _, copy in new_copies if copy is not None)}):
         maintain.drop_copy(log, name)
 
 
-def _silver(log: TopicLog, intent: Intent, held: list[Erasure], *, now: int) -> None:
-    """Silver fenced, then without the key: a merge that knew silver as it was cannot commit any more."""
+def _silver(log: TopicLog, intent: Intent, erasures: list[Erasure], *, now: int) -> None:
+    """Fence silver so that merges in progress cannot commit, then delete the key."""
     for _ in range(ATTEMPTS):
         before = progress(log, from_rows=True)
         if before.restore != intent.id and not upsert.write_progress(log, before, before.restored(intent.id), now=now):
             continue
         try:
-            erased.sweep(log.spark, log.silver, log.uuid, held, user_metadata=json.dumps({"lakelog": ERASE}))
+            erased.sweep(log.spark, log.silver, log.uuid, erasures, user_metadata=json.dumps({"lakelog": ERASE}))
             if log.config.flag("deletion.vectors"):
                 past.purge(log.spark, log.silver)
             return
         except Conflict as error:
             if error.name != Conflict.name:
                 raise
-    raise Conflict(f"{log.name}: other writers kept silver from being written. {AGAIN}")
+    raise Conflict(f"{log.name}: could not update the latest table after {ATTEMPTS} commit conflicts. {AGAIN}")
 
 
 def _log(log: TopicLog, target: Target, intent: Intent, *, now: int) -> None:
-    """The log: its state says that records will be missing, deletes too; then they go. Batch rows stay, so offsets and ends do."""
+    """Mark the log as missing records and deletes, then delete the key. Batch rows are kept to preserve offsets."""
     for _ in range(ATTEMPTS):
-        end, found = log_end(log, pin=True), _in_log(log, target)
-        if not found or end.intent is None or end.intent.id != intent.id:
+        end, occurrences = log_end(log, pin=True), _in_log(log, target)
+        if not occurrences or end.intent is None or end.intent.id != intent.id:
             return
         states = {
             index: end.tails[index].state.next(
@@ -272,16 +296,19 @@ def _log(log: TopicLog, target: Target, intent: Intent, *, now: int) -> None:
                 cleaned=max(end.tails[index].state.cleaned, last + 1),
                 deletes_from=end.tails[index].end,
             )
-            for index, (_, last) in found.items()
+            for index, (_, last) in occurrences.items()
             if end.tails[index].state.cleaned <= last or end.tails[index].state.deletes_from < end.tails[index].end
         }
         if states and not state.change_state(log, end, states, ERASE, now=now):
             continue
-        # What was appended since is new, whoever finishes the erasure: it lies behind what was found, or is of a later epoch.
-        places = " OR ".join(
-            f"(partition = {index} AND offset <= {last})" for index, (_, last) in sorted(found.items())
+        # Spare records appended after another process finished the erasure: they have a higher offset or epoch.
+        ranges = " OR ".join(
+            f"(partition = {index} AND offset <= {last})" for index, (_, last) in sorted(occurrences.items())
         )
-        where = f"partition IN ({', '.join(map(str, sorted(found)))}) AND ({places}) AND segment >= 0 AND epoch <= {end.epoch} AND control IS NULL"
+        where = (
+            f"partition IN ({', '.join(map(str, sorted(occurrences)))}) AND ({ranges})"
+            f" AND segment >= 0 AND epoch <= {end.epoch} AND control IS NULL"
+        )
         try:
             cut.remove(
                 log,
@@ -292,56 +319,52 @@ def _log(log: TopicLog, target: Target, intent: Intent, *, now: int) -> None:
         except Conflict as error:
             if error.name != Conflict.name:
                 raise
-    raise Conflict(f"{log.name}: other writers kept the log from being written. {AGAIN}")
+    raise Conflict(f"{log.name}: could not update the log after {ATTEMPTS} commit conflicts. {AGAIN}")
 
 
 def _others(log: TopicLog, target: Target, intent: Intent) -> None:
-    """Quarantine, verdicts and runs. What was put aside when another writer had finished the erasure is new: what was seen before goes alone."""
+    """Erase the key from the quarantine, verdicts and runs. Rows quarantined after the intent closed are kept."""
     from pyspark.sql import functions as F
 
-    there = quarantine.exists(log)
+    has_quarantine = quarantine.exists(log)
     for _ in range(ATTEMPTS):
-        held = quarantine.rows(log, at=tables.newest_version(log.spark, log.quarantine)) if there else None
+        rows = quarantine.rows(log, at=tables.newest_version(log.spark, log.quarantine)) if has_quarantine else None
         end = log_end(log, pin=True)
         if end.intent is None or end.intent.id != intent.id:
             return
-        seen = (
+        matches = (
             None
-            if held is None
-            else held.filter(f"key IS NOT NULL AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'")
+            if rows is None
+            else rows.filter(f"key IS NOT NULL AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'")
         )
         with tables.door(log.quarantine):
-            if seen is None or seen.isEmpty():
+            if matches is None or matches.isEmpty():
                 break
-        # Until there is none: an append that was begun before may have gone on with one meanwhile.
+        # Repeat until none is left: an append that started earlier may have updated a row concurrently.
         quarantine.change(
             log,
-            seen,
+            matches,
             "WHEN MATCHED AND t.outcome IS NULL AND t.attempt <=> s.attempt THEN DELETE",
             attempt=F.col("attempt"),
         )
     else:
-        raise Conflict(f"{log.name}: other writers kept the quarantine from being written. {AGAIN}")
+        raise Conflict(f"{log.name}: could not update the quarantine after {ATTEMPTS} commit conflicts. {AGAIN}")
     quotes.remove(log, target.quoted)
 
 
 def unquote(log: TopicLog, target: Target) -> None:
-    """Remove what quotes a key that was erased before, or may; nothing else holds it. Cost: that of `quotes.find`, and of what is to be written.
-
-    Raises:
-        Conflict: other writers were first again and again.
-    """
+    """Redact verdicts and run reports for a key that has already been erased from the tables. See `quotes.remove`."""
     quotes.remove(log, target.quoted)
 
 
 def stored_tables(log: TopicLog) -> dict[str, TableRef]:
-    """The tables with the topic's records or keys: bronze, silver, and where there is one the quarantine."""
-    held = {"log": log.table, "silver": log.silver}
-    return {**held, "quarantine": log.quarantine} if quarantine.exists(log) else held
+    """Return the tables that store the topic's keys: bronze, silver and, if it exists, the quarantine."""
+    main_tables = {"log": log.table, "silver": log.silver}
+    return {**main_tables, "quarantine": log.quarantine} if quarantine.exists(log) else main_tables
 
 
 def vacuum(log: TopicLog, end: LogEnd) -> None:
-    """Remove the old files whose retention is over, from every table of the topic and from the lake's verdicts and runs."""
+    """Vacuum the topic's tables and the lake's verdicts and runs."""
     for table in stored_tables(log).values():
         past.vacuum(
             log.spark,

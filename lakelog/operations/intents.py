@@ -1,4 +1,4 @@
-"""Operations that were begun and not finished: the next writing verb finishes them before its own work."""
+"""Finish pending multi-table operations. Every write does this before its own work."""
 
 from __future__ import annotations
 
@@ -11,12 +11,10 @@ from lakelog.snapshots import restore
 
 
 def given_up(log: TopicLog, *, now: int) -> str | None:
-    """Finish what is open, for a repair. Returns why a restore cannot be finished; None where nothing is open any more.
+    """Finish the pending operation before a repair. If it is a restore that cannot be finished, return the reason.
 
-    Where the log was changed by hand, nothing but a restore is open on it (`repair.new_epoch`).
-
-    Raises:
-        As `finish`, but what is wrong with the latest table that is restored, or with the log.
+    On a manually modified log, `repair.new_epoch` has already dealt with any other operation. Errors of `finish`
+    propagate, except for damage that the repair will fix.
     """
     try:
         finish(log, log_end(log, pin=True), now=now)
@@ -31,12 +29,12 @@ def given_up(log: TopicLog, *, now: int) -> str | None:
 
 
 def finish(log: TopicLog, end: LogEnd, *, now: int) -> None:
-    """Finish the operation that is open at a log's end; several processes may do so at once.
+    """Finish the operation that is pending at ``end``. Several processes can run this concurrently.
 
     Raises:
-        InvalidConfig: a newer lakelog began it, which this one does not know.
-        TopicNotFound: it was a deletion, and is finished.
-        Conflict: other writers were first again and again.
+        InvalidConfig: the operation was started by a newer lakelog and is unknown to this version.
+        TopicNotFound: the operation was a deletion, and the topic is now gone.
+        Conflict: every attempt hit a commit conflict.
     """
     intent = end.intent
     if intent is None:
@@ -53,10 +51,9 @@ def finish(log: TopicLog, end: LogEnd, *, now: int) -> None:
         erase.carry_out(log, end, intent, now=now)
     elif intent.operation == DELETE:
         delete.drop(log.spark, log.root, log.name, log.uuid)
-        raise TopicNotFound(
-            f"The topic {log.name} of {log.root} was being deleted, which had been cut off. It is deleted now."
-        )
+        raise TopicNotFound(f"The topic {log.name} in {log.root} was being deleted. The deletion is now complete.")
     else:
         raise InvalidConfig(
-            f"{log.name}: a newer lakelog began the operation {intent.operation}, which this one does not know. Upgrade lakelog."
+            f"{log.name}: a newer lakelog started the operation {intent.operation}, which this version does not"
+            " support. Upgrade lakelog."
         )

@@ -1,4 +1,4 @@
-"""What a log that was changed by hand lacks, which snapshot holds it, and what still says that it is there."""
+"""Find the records missing from a manually modified log, and the snapshots and tokens that still refer to them."""
 
 from __future__ import annotations
 
@@ -21,17 +21,18 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots.plan import Target
 
 Places = Mapping[int, tuple[int, int]]
-# So many tokens are named.
+# The maximum number of tokens listed in a message.
 MOST_NAMED = 20
 
 
 @dataclass(frozen=True)
 class Spans:
-    """Partition to the offsets between which all that is missing lies.
+    """The offset range that encloses all missing records, for each partition.
 
     Attributes:
-        counted: by the counts of appends, which say nothing below the offset up to which the log was cleaned.
-        unheld: below that offset: what the latest table has and the log lacks; a clean leaves the latest record of a key.
+        counted: ranges detected from the record counts of appends. These only apply above the cleaned offset.
+        unheld: ranges below the cleaned offset, detected from rows of the latest table that are not in the log. A
+            clean never removes those.
     """
 
     counted: Places = field(default_factory=dict)
@@ -39,58 +40,58 @@ class Spans:
 
     @property
     def all(self) -> Places:
-        """Both."""
-        found = dict(self.counted)
-        for index, (first, below) in self.unheld.items():
-            before = found.get(index, (first, below))
-            found[index] = (min(first, before[0]), max(below, before[1]))
-        return found
+        """The ranges that enclose both kinds."""
+        combined = dict(self.counted)
+        for index, (first, stop) in self.unheld.items():
+            before = combined.get(index, (first, stop))
+            combined[index] = (min(first, before[0]), max(stop, before[1]))
+        return combined
 
 
 def spans(log: TopicLog, end: LogEnd, problems: Sequence[str]) -> Spans:
-    """What is missing from a log that was changed by hand.
+    """Locate the records missing from a manually modified log.
 
     Args:
         log: the topic's log.
-        end: its end by its rows.
-        problems: what `inspection.problems` found.
+        end: the log end according to its rows.
+        problems: the result of `inspection.problems`.
 
-    Cost: one pass over the log's offsets where ``problems`` say that records are missing; where it was cleaned, one over the latest table's too.
+    Cost: scans the log's offsets if ``problems`` reports missing records, and silver's if the log was cleaned.
     """
     return Spans(inspection.missing(log) if any("missing" in text for text in problems) else {}, _unheld(log, end))
 
 
 def _unheld(log: TopicLog, end: LogEnd) -> Places:
-    """`Spans.unheld`; nothing where the latest table is not as merges left it, or cannot be read."""
+    """Compute `Spans.unheld`. Return no ranges if the latest table is unreadable or was modified manually."""
     from pyspark.sql import functions as F
 
     cleaned = {index: (tail.state.tells_from, min(tail.state.cleaned, tail.end)) for index, tail in end.tails.items()}
-    if all(first >= below for first, below in cleaned.values()):
+    if all(first >= stop for first, stop in cleaned.values()):
         return {}
-    place = ["partition", "offset"]
+    join_columns = ["partition", "offset"]
     with contextlib.suppress(Damaged, NotFound), tables.door(log.silver):
-        held = progress(log, from_rows=True)
-        if held.by_hand:
+        merged = progress(log, from_rows=True)
+        if merged.by_hand:
             return {}
-        first, below = (
+        first, stop = (
             looked_up([cleaned[index][part] for index in range(log.partitions)], F.col("partition")) for part in (0, 1)
         )
-        rows = silver.rows(log).filter(~F.col("tombstone") & (F.col("offset") >= first) & (F.col("offset") < below))
-        rows = erased.without(rows, log.uuid, erased.entries(log.spark, log.root, log.uuid)).select(place)
-        lost = rows.join(bronze.records(log).select(place), place, "left_anti").groupBy("partition")
-        found = lost.agg(F.min("offset").alias("first"), (F.max("offset") + 1).alias("below")).collect()
-        return {row["partition"]: (row["first"], row["below"]) for row in found}
+        rows = silver.rows(log).filter(~F.col("tombstone") & (F.col("offset") >= first) & (F.col("offset") < stop))
+        rows = erased.without(rows, log.uuid, erased.entries(log.spark, log.root, log.uuid)).select(join_columns)
+        lost = rows.join(bronze.records(log).select(join_columns), join_columns, "left_anti").groupBy("partition")
+        ranges = lost.agg(F.min("offset").alias("first"), (F.max("offset") + 1).alias("below")).collect()
+        return {row["partition"]: (row["first"], row["below"]) for row in ranges}
     return {}
 
 
 @dataclass(frozen=True)
 class Missing:
-    """What a log lacks, and the snapshot from which its latest table is computed.
+    """The records missing from a log, and the source from which its latest table will be rebuilt.
 
     Attributes:
-        spans: where that lies.
-        base: the snapshot; None where there is none.
-        alone: without one the latest table is computed from the log; else it stays as it is.
+        spans: the ranges of the missing records.
+        base: the snapshot to start from, if any.
+        alone: without a snapshot, whether to rebuild from the log or to leave the latest table unchanged.
     """
 
     spans: Spans
@@ -99,71 +100,77 @@ class Missing:
 
     @property
     def kept(self) -> bool:
-        """Whether the latest table stays as it is."""
+        """Whether the latest table is left unchanged."""
         return self.base is None and not self.alone
 
     def hole(self, index: int) -> int | None:
-        """From which offset of a partition on the latest table may lack records, since the log does; None where it lacks none."""
-        first, below = self.spans.all.get(index, (0, 0))
-        held = 0 if self.base is None else self.base.id.ends[index]
-        return None if self.kept or held >= below else max(first, held)
+        """Return the first offset of a partition that the rebuilt latest table may be missing, if any."""
+        first, stop = self.spans.all.get(index, (0, 0))
+        snapshot_end = 0 if self.base is None else self.base.id.ends[index]
+        return None if self.kept or snapshot_end >= stop else max(first, snapshot_end)
 
     def records_from(self, index: int) -> int:
-        """From which offset on the log of a partition holds all records that the latest table is made of; 0 where that is all it has."""
-        first, below = self.spans.all.get(index, (0, 0))
-        held = 0 if self.base is None else self.base.id.ends[index]
-        return below if self.kept else held if first < min(held, below) else 0
+        """Return the offset from which a partition has every record that the latest table is built from, or 0."""
+        first, stop = self.spans.all.get(index, (0, 0))
+        snapshot_end = 0 if self.base is None else self.base.id.ends[index]
+        return stop if self.kept else snapshot_end if first < min(snapshot_end, stop) else 0
 
     def batch_rows(self, log: TopicLog, end: LogEnd) -> batch_rows.Lost:
-        """The batch rows that appends have lost; that with which ``base`` ends among them: merges go on behind it."""
+        """Return the lost batch rows to rewrite, including those at the end of ``base``, where merges resume."""
         last = {}
         if self.base is not None:
-            for index, one in merge.other_appends(log, self.base.state, end).items():
+            for index, mismatch in merge.other_appends(log, self.base.state, end).items():
                 offset = self.base.id.ends[index] - 1
-                last[index] = (offset, one.merged, end.tails[index].state.epoch_at(offset))
+                last[index] = (offset, mismatch.merged, end.tails[index].state.epoch_at(offset))
         return batch_rows.lost(log, last)
 
     def told(self, log: TopicLog, end: LogEnd, snapshots: Snapshots, *, now: int) -> list[str]:
-        """What the latest table lacks, where that is held, and which tokens say otherwise, in sentences. Cost: that of `withdrawn.claimed`."""
+        """Describe the missing records, the snapshots that contain them and the tokens that still claim them."""
         lost = self.spans.all
-        told = [
-            f"records are missing from partition {index}; the latest table was left as it is"
+        messages = [
+            f"records are missing from partition {index}; the latest table was left unchanged"
             for index in sorted(lost)
             if self.kept
         ]
         holes = {index: hole for index in sorted(lost) if (hole := self.hole(index)) is not None}
         for index, hole in holes.items():
-            held = [str(one.point) for one in snapshots.live if one.ends.get(index, 0) > hole]
-            where = f"; they are in the snapshots {', '.join(held)}" if held else ""
-            told.append(
-                f"records are missing from offset {hole} of partition {index} on: the latest table is without them{where}"
+            names = [str(snapshot.point) for snapshot in snapshots.live if snapshot.ends.get(index, 0) > hole]
+            suffix = f"; they are in the snapshots {', '.join(names)}" if names else ""
+            messages.append(
+                f"records are missing from offset {hole} of partition {index} onward, and the latest table does not"
+                f" include them{suffix}"
             )
         for index, tail in sorted(end.tails.items()):
-            held = [str(one.point) for one in snapshots.live if _reached(tail.state, tail.end, one, index)]
-            if held:
-                told.append(
-                    f"what came behind the end of partition {index}, offset {tail.end}, is in the snapshots {', '.join(held)}"
+            names = [
+                str(snapshot.point) for snapshot in snapshots.live if _reached(tail.state, tail.end, snapshot, index)
+            ]
+            if names:
+                messages.append(
+                    f"records past the end of partition {index} (offset {tail.end}) are in the snapshots"
+                    f" {', '.join(names)}"
                 )
-        # Of mirrors nobody else may append what is missing.
-        own = {index: tail.end for index, tail in end.tails.items() if tail.state.mirror is None}
+        # Skip mirrored partitions, where users cannot append the missing records.
+        writable_ends = {index: tail.end for index, tail in end.tails.items() if tail.state.mirror is None}
         firsts = {
             index: max(hole, self.spans.counted[index][0])
             for index, hole in holes.items()
             if index in self.spans.counted
         }
-        claimed = withdrawn.claimed(log, {index: (firsts.get(index, at), MOST) for index, at in own.items()}, now=now)
+        claimed = withdrawn.claimed(
+            log, {index: (firsts.get(index, at), MOST) for index, at in writable_ends.items()}, now=now
+        )
         if claimed:
-            told.append(
-                f"what was written under {_listed(claimed)} is missing in part or whole, and still taken for written: the same again writes nothing."
-                " Append what is missing under another token"
+            messages.append(
+                f"records written under {_listed(claimed)} are missing, but repeating those appends would be skipped"
+                " as a duplicate. Append the missing records under a new token"
             )
-        return told
+        return messages
 
 
-def _reached(state: PartitionState, end: int, one: positions.SnapshotPlace, index: int) -> bool:
-    """Whether a snapshot holds records of a partition's history from beyond its log's end."""
-    stop = one.ends.get(index, 0)
-    return stop > end and positions.diverged(state, stop, stop, one.epoch) is None
+def _reached(state: PartitionState, end: int, snapshot: positions.SnapshotPlace, index: int) -> bool:
+    """Return whether a snapshot contains records of this partition's history past the current log end."""
+    stop = snapshot.ends.get(index, 0)
+    return stop > end and positions.diverged(state, stop, stop, snapshot.epoch) is None
 
 
 def _listed(names: Sequence[str]) -> str:

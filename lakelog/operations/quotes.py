@@ -1,8 +1,8 @@
-"""What quotes keys beside the tables that hold records: verdicts, and the reports of runs (``_lakelog/runs``); and both without an erased key.
+"""Redact an erased key from quality verdicts and run reports (``_lakelog/runs``).
 
-A list of keys is searched by digest. A text, such as what a check observed or the message of an error, may quote any record, in a form of its own and
-cut short, so it cannot be searched: texts that show records are removed from all verdicts and reports of the topic. Their figures, rules and names
-stay, and so do texts that are known to count alone. The lake's table of runs knows topics by name: reports of one that had the name before count too.
+Key lists are searched by digest. Free text, such as an observed value or an error message, can quote any record in any
+format, so it is removed from all of the topic's verdicts and reports. Metrics, rules, names and texts known to contain
+only counts are kept. Runs are stored by topic name, so reports of an earlier topic with that name are redacted too.
 """
 
 from __future__ import annotations
@@ -26,76 +26,73 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 ATTEMPTS = 20
-# What stands where the message of an error stood.
+# Replaces an error message. Stored reports are compared with this text to detect that they are already redacted.
 REMOVED = "removed: it may have quoted a record of a key that was erased"
-# What checks observe that counts alone; and the check whose text is a figure of lakelog's.
+# Observed texts that contain only counts, and the check type that observes a lakelog metric.
 COUNTS = re.compile(
-    r"\d+ of \d+ (break it|are none)(: [\d.]+% satisfy it, [\d.]+% must)?|\d+ groups have several rows|the query gives \d+ rows"
+    r"\d+ of \d+ (break it|are none)(: [\d.]+% satisfy it, [\d.]+% must)?"
+    r"|\d+ groups have several rows|the query gives \d+ rows"
 )
 OF_FIGURE = "expect_figure_to_be_between"
-# Fields of an error that tell of single records.
+# Error fields that describe individual records.
 OF_RECORDS = ("problems", "key")
 
 
 @dataclass(frozen=True)
 class Quotes:
-    """Verdicts' rules, as (run, rule, the keys without the erased one), and runs, as (run, the report without what may quote it)."""
+    """Pending redactions: (run, rule, remaining keys) for verdicts, and (run, redacted report) for runs."""
 
     verdicts: Sequence[tuple[str, str, str]]
     runs: Sequence[tuple[str, str]]
 
 
 def runs_of(root: str) -> TableRef:
-    """Where a lake's runs are."""
+    """Return the lake's runs table."""
     return TableRef.of(root, "_lakelog", "runs")
 
 
 def find(log: TopicLog, quoted: Sequence[str]) -> Quotes:
-    """What quotes a key, or may.
-
-    Args:
-        log: the topic.
-        quoted: the digests of the key's texts.
+    """Find the verdicts and reports that may quote a key. ``quoted`` holds the digests of its text forms.
 
     Cost: at most two small Spark jobs over the topic's verdicts and runs.
     """
-    told = verdicts.rows(log)
-    of_verdicts, of_runs = [], []
-    if told is not None:
+    stored = verdicts.rows(log)
+    verdict_rows, run_rows = [], []
+    if stored is not None:
         with tables.door(verdicts.table_of(log.root)), interpreted(log.spark):
-            of_verdicts = _telling(told).collect()
+            verdict_rows = _telling(stored).collect()
     if table_properties.read(log.spark, runs_of(log.root)) is not None:
         with tables.door(runs_of(log.root)), interpreted(log.spark):
-            of_runs = _reports(tables.read(log.spark, runs_of(log.root)), log).collect()
-    found = [(row["run"], row["rule"], _keys_without(log, row, quoted)) for row in of_verdicts]
-    made = [(row["run_id"], without(row["report"], _is_quoted(log, quoted))) for row in of_runs]
+            run_rows = _reports(tables.read(log.spark, runs_of(log.root)), log).collect()
+    redacted_keys = [(row["run"], row["rule"], _keys_without(log, row, quoted)) for row in verdict_rows]
+    redacted_reports = [(row["run_id"], without(row["report"], _is_quoted(log, quoted))) for row in run_rows]
     return Quotes(
-        [(run, rule, keys) for run, rule, keys in found if keys is not None],
-        [(run, text) for run, text in made if text is not None],
+        [(run, rule, keys) for run, rule, keys in redacted_keys if keys is not None],
+        [(run, text) for run, text in redacted_reports if text is not None],
     )
 
 
 def remove(log: TopicLog, quoted: Sequence[str]) -> None:
-    """Write verdicts and reports without what quotes a key, or may; again, and nothing changes.
+    """Redact the verdicts and reports that may quote a key. Idempotent.
 
     Raises:
-        Conflict: other writers were first again and again.
+        Conflict: every attempt hit a commit conflict.
     """
     from pyspark.sql import functions as F
 
-    found = find(log, quoted)
-    if found.verdicts:
-        rows = frames.small_frame(log.spark, "run STRING, rule STRING, keys STRING", list(found.verdicts)).withColumn(
-            "uuid", F.lit(log.uuid)
-        )
+    redactions = find(log, quoted)
+    if redactions.verdicts:
+        rows = frames.small_frame(
+            log.spark, "run STRING, rule STRING, keys STRING", list(redactions.verdicts)
+        ).withColumn("uuid", F.lit(log.uuid))
         _changed(
             rows,
             verdicts.table_of(log.root),
             "t.uuid = s.uuid AND t.run = s.run AND t.rule = s.rule",
             "t.keys = s.keys, t.observed = NULL",
         )
-    if found.runs:
-        rows = frames.small_frame(log.spark, "run STRING, report STRING", list(found.runs))
+    if redactions.runs:
+        rows = frames.small_frame(log.spark, "run STRING, report STRING", list(redactions.runs))
         _changed(rows, runs_of(log.root), "t.verb = 'run' AND t.run_id = s.run", "t.report = s.report")
 
 
@@ -108,11 +105,7 @@ def _changed(rows: DataFrame, table: TableRef, on: str, changes: str) -> None:
 
 
 def insist(write: Callable[[], object]) -> None:
-    """Write again where another writer was first.
-
-    Raises:
-        Conflict: others were, again and again.
-    """
+    """Call ``write``, retrying after a `Conflict`. The error of the last attempt propagates."""
     for attempt in range(ATTEMPTS):
         try:
             write()
@@ -123,20 +116,18 @@ def insist(write: Callable[[], object]) -> None:
 
 
 def files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]:
-    """Of verdicts and runs: how many data files on storage, those of old versions too, hold what quotes a key, or may, and was written up to a time.
-
-    Tables of a catalog are left out.
+    """Count the current and old data files of verdicts and runs that may quote a key. Catalog tables are skipped.
 
     Args:
-        log: the topic.
-        quoted: the digests of the key's texts.
-        at: the time in milliseconds: what was written later quotes new records, where it quotes the key.
+        log: the topic's log.
+        quoted: the digests of the key's text forms.
+        at: the time of the erasure in milliseconds. Later rows can only quote new records, and are ignored.
 
-    Cost: the texts in all files of both tables are read.
+    Cost: scans the text columns of all files of both tables.
     """
     from pyspark.sql import functions as F
 
-    found = {}
+    counts = {}
     for name, table, schema, time in (
         ("verdicts", verdicts.table_of(log.root), verdicts.COLUMNS, "at"),
         (
@@ -148,16 +139,18 @@ def files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]:
     ):
         if table.path is None or table_properties.read(log.spark, table) is None:
             continue
-        every = (
+        all_rows = (
             log.spark.read.options(recursiveFileLookup="true", pathGlobFilter="*.parquet")
             .schema(schema)
             .parquet(table.path)
         )
-        every = every.filter(F.col(time) <= F.lit(as_datetime(at)))
-        chosen = _telling(every.filter(F.col("uuid") == log.uuid)) if name == "verdicts" else _reports(every, log)
+        all_rows = all_rows.filter(F.col(time) <= F.lit(as_datetime(at)))
+        candidates = (
+            _telling(all_rows.filter(F.col("uuid") == log.uuid)) if name == "verdicts" else _reports(all_rows, log)
+        )
         with tables.door(table):
-            rows = chosen.select("*", F.col("_metadata.file_path").alias("file")).collect()
-        hit = {
+            rows = candidates.select("*", F.col("_metadata.file_path").alias("file")).collect()
+        paths = {
             row["file"]
             for row in rows
             if (
@@ -167,18 +160,18 @@ def files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]:
             )
             is not None
         }
-        if hit:
-            found[name] = len(hit)
-    return found
+        if paths:
+            counts[name] = len(paths)
+    return counts
 
 
 def _telling(rows: DataFrame) -> DataFrame:
-    """The verdicts' rows of rules that tell keys, or what they observed."""
+    """Filter verdicts to the rule results that have keys or an observed value."""
     return rows.filter("rule IS NOT NULL AND (coalesce(keys, '[]') != '[]' OR coalesce(observed, '') != '')")
 
 
 def _reports(rows: DataFrame, log: TopicLog) -> DataFrame:
-    """The rows of a topic's runs."""
+    """Filter the runs table to the topic's run reports."""
     from pyspark.sql import functions as F
 
     return rows.filter((F.col("topic") == log.name) & (F.col("verb") == "run") & F.col("report").isNotNull())
@@ -189,43 +182,38 @@ def _is_quoted(log: TopicLog, quoted: Sequence[str]) -> Callable[[str], bool]:
 
 
 def _keys_without(log: TopicLog, row: Any, quoted: Sequence[str]) -> str | None:
-    """The keys of a verdict's rule as they are to be; None where it quotes nothing."""
+    """Return a rule result's key list without the erased key, or None if the row needs no redaction."""
     keys = json.loads(row["keys"] or "[]")
-    left = [key for key in keys if text_digest(log.uuid, key) not in quoted]
-    return json.dumps(left) if len(left) < len(keys) or shows_records(row["observed"], row["type"]) else None
+    remaining = [key for key in keys if text_digest(log.uuid, key) not in quoted]
+    return json.dumps(remaining) if len(remaining) < len(keys) or shows_records(row["observed"], row["type"]) else None
 
 
-def shows_records(observed: str | None, kind: str | None) -> bool:
-    """Whether what a check of some type observed may show records, and not counts alone."""
-    return bool(observed) and kind != OF_FIGURE and COUNTS.fullmatch(str(observed)) is None
+def shows_records(observed: str | None, check_type: str | None) -> bool:
+    """Return whether a check's observed text may contain record data, as opposed to only counts."""
+    return bool(observed) and check_type != OF_FIGURE and COUNTS.fullmatch(str(observed)) is None
 
 
 def without(report: str, is_quoted: Callable[[str], bool]) -> str | None:
-    """A run's report without what quotes a key, or may; None where nothing does.
-
-    Args:
-        report: JSON.
-        is_quoted: whether a text of a list of keys is the key.
-    """
+    """Redact a JSON run report, or return None if it is unchanged. ``is_quoted`` recognizes the key in key lists."""
     try:
-        told = json.loads(report)
+        parsed = json.loads(report)
     except ValueError:
         return None
-    left = _left(told, is_quoted)
-    return None if left == told else json.dumps(left)
+    redacted = _left(parsed, is_quoted)
+    return None if redacted == parsed else json.dumps(redacted)
 
 
 def _left(node: Any, is_quoted: Callable[[str], bool]) -> Any:
     if isinstance(node, list):
-        return [_left(one, is_quoted) for one in node]
+        return [_left(item, is_quoted) for item in node]
     if not isinstance(node, dict):
         return node
-    left = {name: _left(value, is_quoted) for name, value in node.items()}
-    if isinstance(left.get("keys"), list):
-        left["keys"] = [key for key in left["keys"] if not (isinstance(key, str) and is_quoted(key))]
-    if isinstance(left.get("observed"), str) and shows_records(left["observed"], left.get("type")):
-        left["observed"] = ""
-    # An error that a retry mends tells of writers and tables alone.
-    if "error" in left and isinstance(left.get("message"), str) and not left.get("retry"):
-        left |= {"message": REMOVED, **{name: None for name in OF_RECORDS if name in left}}
-    return left
+    redacted = {name: _left(value, is_quoted) for name, value in node.items()}
+    if isinstance(redacted.get("keys"), list):
+        redacted["keys"] = [key for key in redacted["keys"] if not (isinstance(key, str) and is_quoted(key))]
+    if isinstance(redacted.get("observed"), str) and shows_records(redacted["observed"], redacted.get("type")):
+        redacted["observed"] = ""
+    # Retryable errors mention only writers and tables.
+    if "error" in redacted and isinstance(redacted.get("message"), str) and not redacted.get("retry"):
+        redacted |= {"message": REMOVED, **{name: None for name in OF_RECORDS if name in redacted}}
+    return redacted

@@ -1,7 +1,7 @@
-"""The log cut off below a snapshot: its start moves to the snapshot's end offsets, and what lies below is removed.
+"""Truncate the log below a snapshot, which then stands in for the removed records (KIP-630).
 
-The log start moves in the commit that announces the operation, so a reader sees the log either as it was or as it will be; the files go after
-that, closed segments as whole directories. The snapshot and the log from there on hold all that is lost (KIP-630; SEMANTICS 92-94, 101).
+The log start offset moves in the commit that records the intent, so readers see either the old log or the new one.
+The data is removed afterwards, an entire segment directory at a time if possible.
 """
 
 from __future__ import annotations
@@ -17,11 +17,13 @@ from lakelog.log import cut, state
 from lakelog.log.notes import note
 from lakelog.log.tail import LogEnd, log_end
 from lakelog.model import positions
+from lakelog.model.hints import verify_hint
 from lakelog.model.log_state import TRUNCATE, Intent, PartitionState
 from lakelog.model.positions import SnapshotPlace
 from lakelog.model.topic_log import TopicLog
 from lakelog.reader_results import Truncated
 from lakelog.readers.positions import Registration
+from lakelog.text import choose_hint
 
 Holders = Callable[[], "Held"]
 ATTEMPTS = 20
@@ -29,7 +31,7 @@ ATTEMPTS = 20
 
 @dataclass(frozen=True)
 class Held:
-    """Who may need the log: live snapshots, those among them that are kept by name, and registered readers that hold it."""
+    """What depends on the log: the live snapshots, the named ones among them, and the active consumer groups."""
 
     snapshots: Sequence[SnapshotPlace]
     kept: Sequence[SnapshotPlace]
@@ -37,84 +39,90 @@ class Held:
 
 
 def new_starts(states: Mapping[int, PartitionState], snapshot: SnapshotPlace) -> dict[int, int]:
-    """Partition to the log start after a truncation to a snapshot: its end offset; a start beyond that stays."""
-    return {index: max(one.start, snapshot.ends[index]) for index, one in sorted(states.items())}
+    """Return the log start offsets after truncating to a snapshot. A start offset never moves back."""
+    return {index: max(partition.start, snapshot.ends[index]) for index, partition in sorted(states.items())}
 
 
 def blockers(
     states: Mapping[int, PartitionState],
     log_ends: Mapping[int, int],
     starts: Mapping[int, int],
-    held: Held,
+    dependents: Held,
     *,
     versioned: bool,
 ) -> list[str]:
-    """Who still needs what would go, a sentence each: it can be read from there now, and could not any more.
+    """Describe each consumer group and named snapshot that can use the log now, but could not from ``starts``.
 
-    A reader of a history that a restore cut off needs the log from where it has to go back to. A reader or snapshot from which the log does not
-    tell everything as it is, or a snapshot of a history that a restore cut off, needs nothing of it.
+    A consumer that diverged in a restore needs the log from the offset it must rewind to. Diverged snapshots do not
+    block, nor do consumers and snapshots for which the log is already incomplete.
     """
-    found = []
-    for reader in held.readers:
-        at = {index: reader.position.offsets.get(index, 0) for index in states}
-        stands = {
-            index: positions.stands(one, log_ends[index], at[index], reader.position.epoch, versioned=versioned)
-            for index, one in states.items()
+    messages = []
+    for reader in dependents.readers:
+        offsets = {index: reader.position.offsets.get(index, 0) for index in states}
+        results = {
+            index: positions.stands(
+                partition, log_ends[index], offsets[index], reader.position.epoch, versioned=versioned
+            )
+            for index, partition in states.items()
         }
-        needed = {index: at[index] if one.offset is None else one.offset for index, one in stands.items()}
-        gone = next((index for index, offset in needed.items() if offset < starts[index]), None)
-        if gone is not None and all(one.answer != positions.SNAPSHOT for one in stands.values()):
-            back = "" if needed[gone] == at[gone] else f", and has to go back to {needed[gone]}"
-            found.append(f"the group {reader.group} is at offset {at[gone]} of partition {gone}{back}")
-    for one in held.kept:
-        lost = [index for index, end in starts.items() if one.ends[index] < end]
-        told = all(one.ends[index] >= max(held_.tells_from, held_.deletes_from) for index, held_ in states.items())
-        if lost and told and positions.on_history(states, log_ends, one):
-            found.append(f"{one} is kept, and needs the log from offset {one.ends[lost[0]]} of partition {lost[0]} on")
-    return found
+        needed = {
+            index: offsets[index] if result.offset is None else result.offset for index, result in results.items()
+        }
+        blocked = next((index for index, offset in needed.items() if offset < starts[index]), None)
+        if blocked is not None and all(result.answer != positions.SNAPSHOT for result in results.values()):
+            rewind = "" if needed[blocked] == offsets[blocked] else f" and must rewind to {needed[blocked]}"
+            messages.append(f"the group {reader.group} is at offset {offsets[blocked]} of partition {blocked}{rewind}")
+    for snapshot in dependents.kept:
+        affected = [index for index, end in starts.items() if snapshot.ends[index] < end]
+        replayable = all(
+            snapshot.ends[index] >= max(current.tells_from, current.deletes_from) for index, current in states.items()
+        )
+        if affected and replayable and positions.on_history(states, log_ends, snapshot):
+            messages.append(
+                f"{snapshot} needs the log from offset {snapshot.ends[affected[0]]} of partition {affected[0]}"
+            )
+    return messages
 
 
-def require_covered(log: TopicLog, end: LogEnd, held: Held) -> None:
-    """Refuse to delete anything of a log that lacks records while no snapshot holds them: what went cannot be made up for.
+def require_covered(log: TopicLog, end: LogEnd, dependents: Held) -> None:
+    """Raise `Damaged` if the log already lacks records that no snapshot covers.
 
-    Under ``cleanup.policy=delete`` records go without a snapshot.
-
-    Raises:
-        Damaged: naming the partition. (SEMANTICS 101)
+    As in Kafka, nothing more is deleted in that state. ``cleanup.policy=delete`` is exempt, since it removes records
+    without a snapshot by design.
     """
     states = {index: tail.state for index, tail in end.tails.items()}
-    gone = next((one for one in states.values() if one.lacks), None)
+    incomplete = next((partition for partition in states.values() if partition.lacks), None)
     if (
-        gone is not None
+        incomplete is not None
         and not log.config.policy("delete")
-        and not positions.covering(states, end.ends(), held.snapshots)
+        and not positions.covering(states, end.ends(), dependents.snapshots)
     ):
         raise Damaged(
-            f"{log.name}: {gone.gone}, and no snapshot holds them. Nothing was deleted. Take a snapshot of the latest table first, if it is sound"
-            " (verify).",
-            expected=gone.origin,
-            actual=gone.tells_from,
+            f"{log.name}: {incomplete.gone}, and no snapshot holds them. Nothing was deleted. Check the latest"
+            f" table with {verify_hint(log.name)}, then take a snapshot.",
+            expected=incomplete.origin,
+            actual=incomplete.tells_from,
         )
 
 
 def truncate(log: TopicLog, snapshot: SnapshotPlace, holders: Holders, *, dry_run: bool, now: int) -> Truncated:
-    """Move the log start of every partition to a snapshot's end offset, and remove what lies below.
+    """Advance each partition's log start offset to a snapshot's end offset, and remove the records below it.
 
     Args:
-        log: the topic; what the snapshot holds is merged.
-        snapshot: a live one.
-        holders: tells who may need the log.
-        dry_run: say what would be done.
+        log: the topic's log, merged at least up to the snapshot.
+        snapshot: a live snapshot.
+        holders: reads the snapshots and consumer groups that depend on the log.
+        dry_run: report what would be removed without changing anything.
         now: the time in milliseconds.
 
     Raises:
-        OffsetOutOfRange: the snapshot holds records that the log does not: a restore cut them away. Nothing was changed.
-        Refused: somebody still needs what would go (LOG_HELD); all are named. Nothing was changed.
-        Damaged: as `require_covered`.
-        Conflict: writers were first again and again; nothing was changed.
+        OffsetOutOfRange: a restore truncated records that the snapshot contains. Nothing was changed.
+        Refused: a snapshot or consumer group still needs the records (LOG_HELD). Nothing was changed.
+        Damaged: see `require_covered`.
+        Conflict: every attempt hit a commit conflict.
 
-    Cost: one look at the files below the new start (offsets alone), a small file per partition, the removal of whole directories without reading
-    them, and of a segment that lies across the new start a rewrite of the files concerned; a small file per partition.
+    Cost: scans the offsets below the new start and writes two small files per partition. Entire segments are dropped
+    without being read; only files that span the new start are rewritten.
     """
     for _ in range(ATTEMPTS):
         end = log_end(log, pin=True)
@@ -128,7 +136,8 @@ def truncate(log: TopicLog, snapshot: SnapshotPlace, holders: Holders, *, dry_ru
         merged = progress(log, from_rows=True).next
         if any(merged[index] < start for index, start in starts.items()):
             raise Conflict(
-                f"{log.name}: the latest table was taken back meanwhile: it holds less than {snapshot}. Nothing was changed; try again."
+                f"{log.name}: another process rewound the latest table to before {snapshot}. Nothing was changed."
+                " Try again."
             )
         intent = Intent(TRUNCATE, uuid.uuid4().hex, {"snapshot": str(snapshot)})
         states = {index: tail.state.cut_below(starts[index], intent) for index, tail in end.tails.items()}
@@ -136,44 +145,56 @@ def truncate(log: TopicLog, snapshot: SnapshotPlace, holders: Holders, *, dry_ru
             carry_out(log, log_end(log, pin=True), intent, now=now)
             return replace(planned, dry_run=False)
     raise Conflict(
-        f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later."
+        f"{log.name}: could not start the truncation after {ATTEMPTS} commit conflicts. Nothing was changed."
+        " Try again later."
     )
 
 
-def _require_sound(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, held: Held) -> None:
-    """The log is covered where it begins later, and the snapshot holds records of this log alone."""
-    require_covered(log, end, held)
+def _require_sound(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, dependents: Held) -> None:
+    """Check that earlier removals are covered by a snapshot, and that the log has not diverged from ``snapshot``."""
+    require_covered(log, end, dependents)
     if not positions.on_history({index: tail.state for index, tail in end.tails.items()}, end.ends(), snapshot):
         raise OffsetOutOfRange(
-            f"{log.name}: {snapshot} holds records that the log does not: a restore cut them away. Nothing was changed. Truncate to a snapshot of"
-            " the present log.",
+            f"{log.name}: {snapshot} contains records that a restore removed from the log. Nothing was changed."
+            " Truncate to a snapshot of the current log.",
             starts=end.starts(),
             ends=end.ends(),
             snapshot=dict(snapshot.ends),
         )
 
 
-def require_possible(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, held: Held) -> None:
-    """Refuse a truncation as `truncate` would, by what log and holders say. Cost: none."""
+def require_possible(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, dependents: Held) -> None:
+    """Run the checks of `truncate` without any I/O."""
     states = {index: tail.state for index, tail in end.tails.items()}
-    _require_sound(log, end, snapshot, held)
+    _require_sound(log, end, snapshot, dependents)
     starts = new_starts(states, snapshot)
-    blocking = blockers(states, end.ends(), starts, held, versioned=log.rule.versioned)
+    blocking = blockers(states, end.ends(), starts, dependents, versioned=log.rule.versioned)
     _refuse(
         log,
         Truncated(
-            log.name, str(snapshot.point), end.starts(), starts, 0, 0, 0, blocking, True, _refusal(snapshot, blocking)
+            log.name,
+            str(snapshot.point),
+            end.starts(),
+            starts,
+            0,
+            0,
+            0,
+            blocking,
+            True,
+            _refusal(log.name, snapshot, blocking),
         ),
     )
 
 
-def _refusal(snapshot: SnapshotPlace, blocking: Sequence[str]) -> str | None:
-    """The words in which a truncation is refused; None where nobody needs what would go."""
+def _refusal(topic: str, snapshot: SnapshotPlace, blocking: Sequence[str]) -> str | None:
+    """Return the error message for a blocked truncation, or None if nothing blocks it."""
     if not blocking:
         return None
+    forget = choose_hint("forget()", f"`lakelog commit {topic} GROUP --forget`")
+    delete = choose_hint("delete_snapshot()", f"`lakelog snapshot delete {topic} NAME`")
     return (
-        f"the log is still needed below {snapshot}: {'; '.join(blocking)}. Nothing was changed. Wait until the groups have moved on or take their"
-        " registration away (forget), delete the snapshots (delete_snapshot), or truncate to an older one."
+        f"the log is still needed below {snapshot}: {'; '.join(blocking)}. Nothing was changed. Wait for the groups to"
+        f" catch up, unregister them with {forget}, delete the snapshots with {delete}, or truncate to an older one."
     )
 
 
@@ -188,28 +209,31 @@ def _refuse(log: TopicLog, planned: Truncated) -> None:
         )
 
 
-def _planned(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, held: Held) -> Truncated:
-    _require_sound(log, end, snapshot, held)
+def _planned(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, dependents: Held) -> Truncated:
+    _require_sound(log, end, snapshot, dependents)
     states = {index: tail.state for index, tail in end.tails.items()}
     starts = new_starts(states, snapshot)
-    found, blocking = _below(log, end, starts), blockers(states, end.ends(), starts, held, versioned=log.rule.versioned)
+    parts, blocking = (
+        _below(log, end, starts),
+        blockers(states, end.ends(), starts, dependents, versioned=log.rule.versioned),
+    )
     return Truncated(
         log.name,
         str(snapshot.point),
         end.starts(),
         starts,
-        sum(one.records for one in found),
-        sum(one.octets for one in found),
-        sum(one.whole for one in found),
+        sum(part.records for part in parts),
+        sum(part.octets for part in parts),
+        sum(part.whole for part in parts),
         blocking,
         True,
-        _refusal(snapshot, blocking),
+        _refusal(log.name, snapshot, blocking),
     )
 
 
 @dataclass(frozen=True)
 class _Part:
-    """What of a segment lies below the new log start: records, octets of the files (by their share of rows), and whether it is all of it."""
+    """The part of a segment below the new log start offset. Its size in bytes is estimated from its share of rows."""
 
     partition: int
     segment: int
@@ -219,7 +243,7 @@ class _Part:
 
 
 def _below(log: TopicLog, end: LogEnd, starts: Mapping[int, int]) -> list[_Part]:
-    """The segments with rows below ``starts``. Cost: one Spark job over the offsets of their files."""
+    """Find the segments with rows below ``starts``, with one Spark job over their offsets."""
     from pyspark.sql import functions as F
 
     moved = [index for index, tail in end.tails.items() if tail.end and starts[index] > tail.state.origin]
@@ -249,8 +273,8 @@ def _below(log: TopicLog, end: LogEnd, starts: Mapping[int, int]) -> list[_Part]
         F.max("last").alias("last"),
     )
     with tables.door(log.table):
-        found = parts.filter("below > 0").orderBy("partition", "segment").collect()
-    # The last append of a partition leaves its batch row in the log, so that the log end can be read.
+        collected = parts.filter("below > 0").orderBy("partition", "segment").collect()
+    # The batch row of a partition's last append must stay, because the log end is read from it.
     return [
         _Part(
             row["partition"],
@@ -259,66 +283,61 @@ def _below(log: TopicLog, end: LogEnd, starts: Mapping[int, int]) -> list[_Part]
             row["octets"],
             row["last"] < starts[row["partition"]] and row["last"] < end.tails[row["partition"]].end - 1,
         )
-        for row in found
+        for row in collected
     ]
 
 
 def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> int:
-    """Finish a truncation that was begun: closed segments below the log start go as directories, then what is left below it, then it is closed.
+    """Finish a pending truncation and return the number of records removed. Idempotent.
 
-    Again, and nothing changes. Retention and `delete_records` move the log start by the same intent (`lakelog.cleaning.retention`).
-
-    Returns:
-        As `remove_below`.
+    Retention and `delete_records` use the same intent; see `lakelog.cleaning.retention`.
     """
-    gone = remove_below(log, end, intent.id)
+    removed = remove_below(log, end, intent.id)
     state.close(log, intent, now=now)
-    return gone
+    return removed
 
 
 def remove_below(log: TopicLog, end: LogEnd, identity: str) -> int:
-    """Remove what lies below the log starts: whole closed segments as directories, then the rest. Again, and nothing changes.
-
-    Returns:
-        How many records lay there.
+    """Remove the rows below the log start offsets, entire segments first. Return the record count. Idempotent.
 
     Raises:
-        Conflict: other writers were first again and again.
+        Conflict: every attempt hit a commit conflict.
     """
     for _ in range(ATTEMPTS):
         starts = end.starts()
         parts = _below(log, end, starts)
-        text = note("truncate", id=identity, checked=end.version, ends=end.ends())
+        metadata = note("truncate", id=identity, checked=end.version, ends=end.ends())
         try:
-            whole = [(one.partition, one.segment) for one in parts if one.whole]
-            if whole and not cut.drop(log, end, whole, user_metadata=text):
+            full_segments = [(part.partition, part.segment) for part in parts if part.whole]
+            if full_segments and not cut.drop(log, end, full_segments, user_metadata=metadata):
                 end = log_end(log, pin=True)
                 continue
-            rest = {
-                one.partition
-                for one in parts
-                if not one.whole and (one.records or starts[one.partition] < end.tails[one.partition].end)
+            partial = {
+                part.partition
+                for part in parts
+                if not part.whole and (part.records or starts[part.partition] < end.tails[part.partition].end)
             }
-            if rest:
-                cut.remove(log, _rest(end, sorted(rest)), user_metadata=text)
+            if partial:
+                cut.remove(log, _rest(end, sorted(partial)), user_metadata=metadata)
         except Conflict:
             end = log_end(log, pin=True)
             continue
-        return sum(one.records for one in parts)
+        return sum(part.records for part in parts)
     raise Conflict(
-        f"{log.name}: the log start has moved, but other writers kept what is below it from being removed. Any writing command goes on."
+        f"{log.name}: the log start has moved, but the records below it could not be removed after {ATTEMPTS} commit"
+        " conflicts. The next write will remove them."
     )
 
 
 def _rest(end: LogEnd, partitions: Sequence[int]) -> str:
-    """The rows below the log starts, but for the batch row of a partition's last append.
+    """Return a SQL condition for the rows below the log start offsets, except each partition's last batch row.
 
-    A restore may have begun the log anew below these starts meanwhile: what was appended since is of a later epoch.
+    The epoch limit protects records appended after a concurrent restore restarted the log at a lower offset.
     """
-    each = [
+    conditions = [
         f"(partition = {index} AND segment < {end.tails[index].state.start} AND offset < {end.tails[index].state.start}"
         f" AND epoch <= {end.tails[index].state.epoch}"
         f" AND NOT (control IS NOT NULL AND offset = {end.tails[index].end - 1}))"
         for index in partitions
     ]
-    return f"partition IN ({', '.join(map(str, partitions))}) AND segment >= 0 AND ({' OR '.join(each)})"
+    return f"partition IN ({', '.join(map(str, partitions))}) AND segment >= 0 AND ({' OR '.join(conditions)})"

@@ -1,7 +1,7 @@
-"""A topic's tables brought up from an older format to this one; again, and nothing changes.
+"""Upgrade a topic's tables to the current storage format.
 
-Format 1 (lakelog 0.1) says a log's state by single rows per epoch and does not know which append ends at silver's progress. Until a topic is
-upgraded it can be read, but not written: an older lakelog may still be writing it.
+Format 1 (lakelog 0.1) stores the log state as one row per epoch, and does not record the last merged append. Such a
+topic is read-only until it is upgraded, because an older lakelog may still be writing to it.
 """
 
 from __future__ import annotations
@@ -22,32 +22,31 @@ from lakelog.operations.configure import ATTEMPTS
 
 
 def upgrade(log: TopicLog, *, now: int) -> list[str]:
-    """Bring a topic's tables up to this format.
+    """Upgrade a topic's tables. Idempotent: after an interruption the topic is readable and the next call resumes.
 
-    The log first: state rows, then the property by which an older lakelog refuses to write. Then silver: the appends that end at its
-    progress, then its property. In a catalog the topic's views are made as this lakelog makes them, whatever the format. Cut off at any place, the
-    topic can be read as before, and the next call goes on.
+    The log gets its state rows, then the format property that stops older versions from writing. Silver gets the last
+    merged append of each partition, then its format property. Catalog views are recreated regardless of the format.
 
     Returns:
-        What was done, in sentences; empty where nothing was to do.
+        A description of each change made.
 
     Raises:
-        Conflict: writers were first again and again; try again.
+        Conflict: every attempt hit a commit conflict.
 
-    Cost: per table one commit of rows and one of properties; a small file per partition; in a catalog a statement per view.
+    Cost: two commits per table, a small file per partition, and one statement per catalog view.
     """
-    done = []
+    changes = []
     if _give_states(log, now=now):
-        done.append(f"{log.table}: a state row for each partition")
+        changes.append(f"{log.table}: a state row for each partition")
     if _format(log, silver_too=False) < FORMAT_VERSION:
         table_properties.change(log.spark, log.table, {FORMAT: str(FORMAT_VERSION)})
-        done.append(f"{log.table}: format {FORMAT_VERSION}")
+        changes.append(f"{log.table}: format {FORMAT_VERSION}")
     if _format(log, silver_too=True) < FORMAT_VERSION:
         _give_batches(log, now=now)
         table_properties.change(log.spark, log.silver, {FORMAT: str(FORMAT_VERSION)})
-        done.append(f"{log.silver}: format {FORMAT_VERSION}")
+        changes.append(f"{log.silver}: format {FORMAT_VERSION}")
     views.create(log.spark, log.name, log.root, log.silver, log.table, log.types)
-    return done
+    return changes
 
 
 def _format(log: TopicLog, *, silver_too: bool) -> int:
@@ -56,26 +55,29 @@ def _format(log: TopicLog, *, silver_too: bool) -> int:
 
 
 def _give_states(log: TopicLog, *, now: int) -> bool:
-    """Write the state of every partition that has none as a row. Returns whether there was one."""
+    """Write a state row for every partition that has none. Return whether any was written."""
     for _ in range(ATTEMPTS):
         end = log_end(log)
         old = {index: tail.state for index, tail in end.tails.items() if not tail.state.sequence}
         if not old:
             return False
         identity = uuid.uuid4().hex
-        if state.change_state(log, end, {index: one.next(identity) for index, one in old.items()}, "upgrade", now=now):
+        if state.change_state(
+            log, end, {index: previous.next(identity) for index, previous in old.items()}, "upgrade", now=now
+        ):
             return True
     raise Conflict(
-        f"{log.name}: other writers were first {ATTEMPTS} times in a row. Nothing was changed; try again later."
+        f"{log.name}: could not upgrade the log after {ATTEMPTS} commit conflicts. Nothing was changed."
+        " Try again later."
     )
 
 
 def _give_batches(log: TopicLog, *, now: int) -> None:
-    """Note in silver's control rows which append ends at the progress."""
+    """Record the last merged append of each partition in silver's control rows."""
     for _ in range(ATTEMPTS):
         before = progress(log, from_rows=True)
         end = log_end(log, pin=True)
-        merged = {index: place - 1 for index, place in before.next.items() if place > 0}
+        merged = {index: offset - 1 for index, offset in before.next.items() if offset > 0}
         batches = bronze.batches_at(log, merged, end.version) if merged else {}
         marks = {
             index: dataclasses.replace(
@@ -85,4 +87,6 @@ def _give_batches(log: TopicLog, *, now: int) -> None:
         }
         if upsert.write_progress(log, before, Progress(marks, by_hand=before.by_hand), now=now):
             return
-    raise Conflict(f"{log.name}: merges were first {ATTEMPTS} times in a row. Try again later.")
+    raise Conflict(
+        f"{log.name}: could not upgrade the latest table after {ATTEMPTS} commit conflicts. Try again later."
+    )

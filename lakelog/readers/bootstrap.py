@@ -1,4 +1,4 @@
-"""Where a new reader begins: the latest table as of one version, and the position from which the log goes on. No gap, no overlap."""
+"""Start a new consumer from one version of the latest table and the log position that follows it exactly."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Bootstrap:
-    """The latest table at one of its versions, and the position from which the log tells all that it does not hold.
+    """One version of the latest table, and the log position from which to read all later changes.
 
-    A reader loads ``latest`` (or ``rows``) and then applies the records that ``topic.read(since=position)`` gives: a delete removes its key,
-    any other record replaces it, if the topic's rule puts it first. Under the rule ``offset`` that is each record in the log's order; under
-    another one a record counts only where its (version, offset) is greater than what the reader holds of the key, deletes included: ``rows``.
+    Load ``latest`` or ``rows``, then apply the records of ``topic.read(since=position)``: a delete removes its key and
+    any other record replaces it. Under offset ordering, apply every record in log order. Under other rules, load
+    ``rows`` and apply a record only if its (version, offset) exceeds that of the key's current row or tombstone.
 
     Attributes:
-        version: silver's.
-        position: where the log goes on.
-        rows: silver's rows of that version as stored, with their ``version``, and all tombstones: of a deleted key whose tombstone has expired,
-            the remembered version, without value and headers.
-        latest: the live rows as people see them.
-        snapshot: its name, where one was asked for.
+        version: the version of the latest table.
+        position: the position from which to read the log.
+        rows: the stored rows, with their ``version`` column and all tombstones. A deleted key whose tombstone has
+            expired appears with its retained version, but without value or headers.
+        latest: the live rows, as `Topic.latest` returns them.
+        snapshot: the snapshot name, if one was requested.
     """
 
     version: int
@@ -46,104 +46,98 @@ class Bootstrap:
 
 
 def bootstrap(
-    log: TopicLog, end: LogEnd, held: Progress, place: SnapshotPlace, rows: Callable[[SnapshotPlace], DataFrame]
+    log: TopicLog, end: LogEnd, merged: Progress, place: SnapshotPlace, rows: Callable[[SnapshotPlace], DataFrame]
 ) -> Bootstrap:
-    """A snapshot, or the latest table as it is, with its position.
+    """Return the rows and log position of a snapshot or of the current latest table.
 
     Args:
-        log: the topic.
-        end: the log's end, read after silver's progress.
-        held: silver's progress.
-        place: the one to begin with.
-        rows: gives silver's rows of a snapshot.
+        log: the topic's log.
+        end: the log end, read after ``merged``.
+        merged: the current merge progress.
+        place: the state to start from.
+        rows: reads the silver rows of a state.
 
     Raises:
-        Conflict: silver and log are being restored or repaired; try again.
-        OffsetOutOfRange: the log no longer tells all from the snapshot's end offsets on.
-        Damaged: silver holds what the log does not.
+        Conflict: a restore, repair or erasure is pending.
+        OffsetOutOfRange: the log no longer contains all changes after the snapshot.
+        Damaged: silver contains records that the log does not.
 
-    Cost: at most one small Spark job; the rows are read when the frames are evaluated.
+    Cost: at most one small Spark job. The DataFrames are lazy.
     """
     if end.intent is not None and end.intent.operation not in (CONFIGURE, TRUNCATE):
         raise Conflict(
-            f"{log.name}: the operation {end.intent.operation} is under way, or was cut off: latest table and log do not fit yet. Try again; the next"
-            " writing command finishes it."
+            f"{log.name}: cannot bootstrap while the operation {end.intent.operation} is pending. Try again later."
+            " If it was interrupted, the next write will finish it."
         )
-    merge.require_same_log(log, held, end)
-    merge.require_reached(log, held, end)
-    _require_usable(log, end, held, place)
-    found = rows(place)
+    merge.require_same_log(log, merged, end)
+    merge.require_reached(log, merged, end)
+    _require_usable(log, end, merged, place)
+    stored_rows = rows(place)
     position = Position(dict(sorted(place.ends.items())), place.epoch, log.uuid)
-    return Bootstrap(place.version or 0, position, found, views.live(found, log.types), place.name)
+    return Bootstrap(place.version or 0, position, stored_rows, views.live(stored_rows, log.types), place.name)
 
 
-def _require_usable(log: TopicLog, end: LogEnd, held: Progress, place: SnapshotPlace) -> None:
-    """Refuse a snapshot from whose end offsets on the log does not tell everything.
-
-    Raises:
-        OffsetOutOfRange: the remedy is the latest table; where that does not reach up to the last erasure, a merge before.
-    """
+def _require_usable(log: TopicLog, end: LogEnd, merged: Progress, place: SnapshotPlace) -> None:
+    """Raise `OffsetOutOfRange` unless the log contains all changes after the snapshot."""
     states = {index: tail.state for index, tail in end.tails.items()}
     if usable(states, end.ends(), [place]):
         return
-    remedy = "Leave it out: the latest table does."
-    if not usable(states, end.ends(), [place_of(held)]):
-        remedy = "Merge, then begin with the latest table: a key was erased from records that are not merged yet."
+    remedy = "Bootstrap from the current latest table instead."
+    if not usable(states, end.ends(), [place_of(merged)]):
+        remedy = "A key was erased from unmerged records. Merge, then bootstrap from the latest table."
     raise OffsetOutOfRange(
-        f"{log.name}: {place} does not do for a reader: the log no longer tells all that came after it. {remedy}",
+        f"{log.name}: cannot bootstrap from {place}: the log no longer contains all later changes. {remedy}",
         starts=end.starts(),
         ends=dict(place.ends),
     )
 
 
 def at_version(log: TopicLog, version: int) -> SnapshotPlace:
-    """Any version of silver as a snapshot: its control rows tell what it holds.
+    """Describe a silver version as a snapshot, using its control rows.
 
     Raises:
-        NotFound: that version cannot be read.
-        Refused: as `require_rule`.
+        NotFound: the version cannot be read.
+        Refused: it was built with a different ordering rule (RULE_CHANGED).
     """
-    held = stored(log.spark, log.silver, version)
-    if not held.empty:
-        require_rule(log, held.rule, f"version {version} of silver")
-    return place_of(held, version)
+    merged = stored(log.spark, log.silver, version)
+    if not merged.empty:
+        require_rule(log, merged.rule, f"version {version} of the latest table")
+    return place_of(merged, version)
 
 
-def latest(log: TopicLog, held: Progress) -> SnapshotPlace:
-    """The latest table as it is, as a snapshot.
+def latest(log: TopicLog, merged: Progress) -> SnapshotPlace:
+    """Describe the current latest table as a snapshot.
 
     Raises:
-        Refused: it has rows, and was made under another rule (RULE_CHANGED).
+        Refused: it has rows that were merged under a different ordering rule (RULE_CHANGED).
     """
-    if not held.empty:
-        merge.require_rule(log, held)
-    return place_of(held)
+    if not merged.empty:
+        merge.require_rule(log, merged)
+    return place_of(merged)
 
 
-def require_rule(log: TopicLog, rule: OrderingRule, what: str) -> None:
-    """Refuse a snapshot that was made under another rule than the topic's.
-
-    Raises:
-        Refused: naming both (RULE_CHANGED).
-    """
+def require_rule(log: TopicLog, rule: OrderingRule, description: str) -> None:
+    """Raise `Refused` (RULE_CHANGED) if a snapshot's ordering rule differs from the topic's."""
     if rule != log.rule:
         raise Refused(
-            f"{log.name}: {what} was made under the rule {rule}, the topic now says {log.rule}: the log from there on does not give the latest table."
-            " Name a snapshot that was made under the present rule, or none.",
+            f"{log.name}: {description} was built with the ordering rule {rule}, but the topic now uses {log.rule}."
+            " Use the current latest table, or a snapshot taken under the current rule.",
             name="RULE_CHANGED",
             expected=str(log.rule),
             actual=str(rule),
         )
 
 
-def place_of(held: Progress, version: int | None = None) -> SnapshotPlace:
-    """The state of silver that has a progress, as a snapshot."""
+def place_of(merged: Progress, version: int | None = None) -> SnapshotPlace:
+    """Describe the silver state with the given merge progress as a snapshot."""
     return SnapshotPlace(
-        max(mark.epoch for mark in held.marks.values()), held.next, version=held.version if version is None else version
+        max(mark.epoch for mark in merged.marks.values()),
+        merged.next,
+        version=merged.version if version is None else version,
     )
 
 
 def current(log: TopicLog) -> Progress:
-    """Silver's progress; read it before the log's end, which then lies at or behind it."""
+    """Read the merge progress. Call this before reading the log end, so that it is never ahead of that."""
     with tables.door(log.silver):
         return progress(log)

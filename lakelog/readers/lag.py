@@ -1,4 +1,4 @@
-"""How far registered readers are behind the end of the log: in offsets, in records that exist, and in time."""
+"""Consumer lag: how far each group is behind the log end, in offsets, remaining records and time."""
 
 from __future__ import annotations
 
@@ -13,15 +13,16 @@ from lakelog.model.positions import DIVERGING, SNAPSHOT, VALID
 from lakelog.model.topic_log import TopicLog
 from lakelog.reader_results import GroupLag, Lag, Position
 from lakelog.readers.positions import Registration
+from lakelog.text import format_count
 
 if TYPE_CHECKING:
     from pyspark.sql import Row
 
 
 def lag(log: TopicLog, end: LogEnd, groups: Sequence[Registration], *, now: int) -> Lag:
-    """Every group's distance from the log's end, those farthest behind first.
+    """Compute the lag of every group, largest first.
 
-    Cost: one small Spark job where a group is behind: the offsets and append times from the farthest position on.
+    Cost: if any group is behind, one Spark job over the offsets and append times after the lowest position.
     """
     behind = {name: (row["records"], row["first"]) for name, row in _behind(log, end, groups).items()}
     return told(log.name, end, groups, behind, versioned=log.rule.versioned, now=now)
@@ -36,9 +37,11 @@ def told(
     versioned: bool,
     now: int,
 ) -> Lag:
-    """`lag`, of what is known: of a group that is behind, how many records it has not read, and when the first of them was appended."""
-    found = [_lag_of(end, group, *behind.get(group.group, (0, None)), now, versioned) for group in groups]
-    return Lag(topic, end.ends(), end.epoch, sorted(found, key=lambda one: (-sum(one.offsets.values()), one.group)))
+    """Build the result from each lagging group's unread record count and earliest unread append time."""
+    lags = [_lag_of(end, group, *behind.get(group.group, (0, None)), now, versioned) for group in groups]
+    return Lag(
+        topic, end.ends(), end.epoch, sorted(lags, key=lambda entry: (-sum(entry.offsets.values()), entry.group))
+    )
 
 
 def _lag_of(end: LogEnd, group: Registration, records: int, first: int | None, now: int, versioned: bool) -> GroupLag:
@@ -70,7 +73,7 @@ def _answer(end: LogEnd, position: Position, versioned: bool) -> str:
 
 
 def unread(end: LogEnd, groups: Sequence[Registration]) -> list[tuple[str, int, int, int]]:
-    """What groups have not read: (group, partition, from offset, up to offset)."""
+    """Return the unread ranges as (group, partition, start offset, end offset)."""
     return [
         (group.group, index, group.position.offsets.get(index, 0), tail.end)
         for group in groups
@@ -80,21 +83,22 @@ def unread(end: LogEnd, groups: Sequence[Registration]) -> list[tuple[str, int, 
 
 
 def _behind(log: TopicLog, end: LogEnd, groups: Sequence[Registration]) -> dict[str, Row]:
-    """Group to the number of records it has not read and when the first of them was appended."""
+    """Query each group's unread record count and earliest unread append time."""
     from pyspark.sql import functions as F
 
-    waiting = unread(end, groups)
-    if not waiting:
+    ranges = unread(end, groups)
+    if not ranges:
         return {}
-    if len(waiting) > 100_000:
+    if len(ranges) > 100_000:
         raise InvalidRequest(
-            f"{log.name}: {len(groups)} groups are registered: more than can be told at once. Take away those that are no more."
+            f"{log.name}: cannot compute the lag of {format_count(len(groups), 'consumer group')}: the limit is"
+            " 100,000 lagging (group, partition) pairs. Unregister the groups that are no longer used."
         )
-    spans = frames.small_frame(log.spark, "w_group STRING, w_partition INT, w_low BIGINT, w_high BIGINT", waiting)
+    spans = frames.small_frame(log.spark, "w_group STRING, w_partition INT, w_low BIGINT, w_high BIGINT", ranges)
     rows = past.pinned(log.spark, log.table, end.version).filter((F.col("segment") >= 0) & F.col("control").isNull())
     rows = rows.filter(
-        F.col("partition").isin(sorted({one[1] for one in waiting}))
-        & (F.col("offset") >= min(one[2] for one in waiting))
+        F.col("partition").isin(sorted({span[1] for span in ranges}))
+        & (F.col("offset") >= min(span[2] for span in ranges))
     )
     inside = (
         (F.col("partition") == F.col("w_partition"))

@@ -1,8 +1,8 @@
-"""Registered readers: a table of the lake that says where each group of readers is in each topic, so that the log is not cut off in front of it.
+"""Committed consumer group offsets (``_lakelog/positions``), which protect unread records from truncation.
 
-One row per (topic, group), partitioned by topic; a commit replaces it. Rows of a topic that was deleted and made anew do not count: they carry
-the identity of the old one. A registration holds the log for ``offsets.retention.ms`` after its last commit; the row stays, so that a reader
-that comes back late can still ask whether it may go on.
+The table is partitioned by topic and has one row per (topic, group). Rows left by a deleted topic of the same name
+have a different UUID and are ignored. A group blocks truncation for ``offsets.retention.ms`` after its last commit.
+Its row is kept after that, so a returning consumer can still validate its position.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ GROUP_MOST = 255
 
 @dataclass(frozen=True)
 class Registration:
-    """A group's position, when it was committed, and until when it holds the log (milliseconds since 1970)."""
+    """A group's committed position, with its commit and expiry times in Unix milliseconds."""
 
     group: str
     position: Position
@@ -39,58 +39,54 @@ class Registration:
 
     @classmethod
     def of(cls, row: Mapping[str, Any], config: TopicConfig) -> Registration:
-        """A registration from a row's group_id, offsets, epoch, uuid and ``ms``."""
+        """Build a registration from the columns group_id, offsets, epoch, uuid and ms."""
         position = Position.from_dict(
             {"offsets": json.loads(row["offsets"]), "epoch": row["epoch"], "uuid": row["uuid"]}
         )
         return cls(row["group_id"], position, row["ms"], row["ms"] + config.number("offsets.retention.ms"))
 
     def holds(self, now: int) -> bool:
-        """Whether it still holds the log."""
+        """Return whether the registration has not expired, and so still blocks truncation."""
         return now < self.expires_ms
 
 
 def table_of(root: str) -> TableRef:
-    """The table of a lake."""
+    """Return the lake's positions table."""
     return TableRef.of(root, "_lakelog", "positions")
 
 
 def require_group(group: str) -> None:
-    """Refuse what is no name of a group.
-
-    Raises:
-        InvalidRequest: it is empty, too long, or cannot be printed.
-    """
+    """Raise `InvalidRequest` if a group name is empty, too long or not printable."""
     if not group or len(group) > GROUP_MOST or not group.isprintable():
-        raise InvalidRequest(f"{group!r} is no name of a group of readers: 1 to {GROUP_MOST} printable characters.")
+        raise InvalidRequest(f"{group!r} is not a valid group name. Use 1 to {GROUP_MOST} printable characters.")
 
 
 def registered(log: TopicLog) -> list[Registration]:
-    """The topic's groups, by name. Cost: one small Spark job; none where no reader of the lake is registered."""
+    """List the topic's groups, sorted by name. Runs one small Spark job if the positions table exists."""
     rows = _stored(log).read(log.spark)
     if rows is None:
         return []
     with tables.door(table_of(log.root)):
-        found = _rows(log, rows).collect()
-    return [Registration.of(row.asDict(), log.config) for row in found]
+        collected = _rows(log, rows).collect()
+    return [Registration.of(row.asDict(), log.config) for row in collected]
 
 
 def _rows(log: TopicLog, frame: DataFrame) -> DataFrame:
     from pyspark.sql import functions as F
 
-    mine = frame.filter((F.col("topic") == log.name) & (F.col("uuid") == log.uuid))
-    return mine.select("group_id", "offsets", "epoch", "uuid", F.unix_millis("committed_at").alias("ms")).orderBy(
+    topic_rows = frame.filter((F.col("topic") == log.name) & (F.col("uuid") == log.uuid))
+    return topic_rows.select("group_id", "offsets", "epoch", "uuid", F.unix_millis("committed_at").alias("ms")).orderBy(
         "group_id"
     )
 
 
 def commit(log: TopicLog, group: str, position: Position, *, now: int) -> Registration:
-    """Register a group's position, in place of its last one. The same again changes nothing but the time.
+    """Store a group's position, replacing the previous one. Repeating a commit only updates its time.
 
     Raises:
-        Conflict: other commits were first again and again; nothing was written.
+        Conflict: every attempt hit a commit conflict. Nothing was written.
 
-    Cost: one MERGE into a table of a row per group; the first commit of a lake makes the table.
+    Cost: one small MERGE. The first call creates the table.
     """
     offsets = json.dumps({str(index): offset for index, offset in sorted(position.offsets.items())})
     clauses = "WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED THEN INSERT *"
@@ -111,7 +107,7 @@ def _row(log: TopicLog, group: str, offsets: str, epoch: int, now: int) -> tuple
 
 
 def forget(log: TopicLog, group: str) -> bool:
-    """Take a group's registration away. Returns whether there was one. Cost: as `commit`."""
+    """Unregister a group with one small MERGE. Return whether it was registered."""
     if _stored(log).read(log.spark) is None:
         return False
     return _stored(log).merge(

@@ -1,4 +1,4 @@
-"""The log from a position on: all of it up to the log's present end, or a bounded batch; with the position from which the next read goes on."""
+"""Read the log from a position, to its end or in bounded batches."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Fetched:
-    """Records of the log, and where the next read goes on.
+    """A batch of log records and the position that follows it.
 
     Attributes:
-        records: partition, offset, timestamp, key, value, headers, tombstone, epoch; ordered by partition and offset. They are those of one
-            version of the log, whenever the frame is evaluated.
-        position: where this read began.
-        next: where the next one goes on.
+        records: the columns partition, offset, timestamp, key, value, headers, tombstone and epoch, sorted by
+            partition and offset. The DataFrame is pinned to one version of the log.
+        position: the position at which this read started.
+        next: the position for the next read.
     """
 
     records: DataFrame
@@ -36,18 +36,18 @@ class Fetched:
 
     @property
     def moved(self) -> bool:
-        """Whether the log went on; if not, there are no records."""
+        """Whether the position advanced. If not, there are no records."""
         return self.position.offsets != self.next.offsets
 
 
 def fetched(log: TopicLog, end: LogEnd, position: Position, max_records: int | None) -> Fetched:
-    """The records from a position on, up to the log's end as known. Lazy: the records are read when the frame is evaluated.
+    """Return the records from ``position`` up to ``end`` as a lazy DataFrame.
 
     Args:
-        log: the topic.
-        end: the log's end, at its version exactly.
-        position: valid for this log.
-        max_records: at most so many; shared evenly among partitions that wait.
+        log: the topic's log.
+        end: the pinned log end.
+        position: a position that is valid for this log.
+        max_records: the maximum number of records, divided evenly among the partitions with unread records.
     """
     ends = next_ends(position.offsets, end.ends(), max_records)
     following = Position(dict(sorted(ends.items())), end.epoch, log.uuid)
@@ -58,24 +58,24 @@ def fetched(log: TopicLog, end: LogEnd, position: Position, max_records: int | N
 
 
 def _none(log: TopicLog) -> DataFrame:
-    """No records. No Spark job, collected or not."""
+    """Return an empty DataFrame of records that can be collected without a Spark job."""
     from pyspark.sql import functions as F
 
-    kinds = {field.name: field.dataType for field in schema(log.types)}
+    column_types = {field.name: field.dataType for field in schema(log.types)}
     return (
         log.spark.range(1)
         .filter(F.lit(False))
-        .select(*[F.lit(None).cast(kinds[name]).alias(name) for name in RECORD_COLUMNS])
+        .select(*[F.lit(None).cast(column_types[name]).alias(name) for name in RECORD_COLUMNS])
     )
 
 
 def follow(read: Callable[[Position], Fetched], position: Position, wait: float | None) -> Iterator[Fetched]:
-    """Batch after batch from a position on: up to the log's end, or with ``wait`` for ever.
+    """Yield consecutive batches, starting at ``position``.
 
     Args:
-        read: a read from a position on.
-        position: where it begins.
-        wait: seconds to wait before the log is asked again; None ends where there is nothing more.
+        read: reads one batch from a position.
+        position: the starting position.
+        wait: the polling interval in seconds, or None to stop at the log end.
     """
     while True:
         batch = read(position)
@@ -89,16 +89,16 @@ def follow(read: Callable[[Position], Fetched], position: Position, wait: float 
 
 
 def offset_for(log: TopicLog, end: LogEnd, ms: int) -> dict[int, int]:
-    """Partition to the first offset whose record has a timestamp at or after a time; the log end where there is none.
+    """Return each partition's first offset with a timestamp at or after ``ms``, or its end offset if there is none.
 
-    Cost: one small Spark job over the offsets and times of the files whose statistics reach that time.
+    Cost: one Spark job over offsets and timestamps. Older files are skipped by their statistics.
     """
     from pyspark.sql import functions as F
 
     rows = bronze.records(log, at=end.version).filter(F.col("timestamp") >= F.timestamp_millis(F.lit(ms)))
     with tables.door(log.table):
-        found = {
+        first_offsets = {
             row["partition"]: row["first"]
             for row in rows.groupBy("partition").agg(F.min("offset").alias("first")).collect()
         }
-    return {index: found.get(index, tail.end) for index, tail in sorted(end.tails.items())}
+    return {index: first_offsets.get(index, tail.end) for index, tail in sorted(end.tails.items())}

@@ -1,4 +1,4 @@
-"""Where a reader at a position stands: it goes on, goes back, or loads a snapshot; and the refusal of a read that would not tell all."""
+"""Validate a consumer's position: it can continue (VALID), must rewind (DIVERGING) or must reload (SNAPSHOT)."""
 
 from __future__ import annotations
 
@@ -16,61 +16,60 @@ Snapshots = Callable[[], Sequence[SnapshotPlace]]
 
 
 def fetch(log: TopicLog, end: LogEnd, partition: int, offset: int, epoch: int, snapshots: Snapshots) -> Validated:
-    """Where a replica of one partition at (next offset, epoch of its last record) stands, as KIP-630 has it (SEMANTICS 95).
+    """Validate a replica's offset and epoch in one partition, like a Fetch request under KIP-630.
 
     Args:
-        log: the topic.
-        end: the log's end.
-        partition: its number.
-        offset: the next offset it would read.
-        epoch: of the last record it has read.
-        snapshots: the topic's live ones; called where the answer depends on them.
+        log: the topic's log.
+        end: the current log end.
+        partition: the partition number.
+        offset: the next offset to read.
+        epoch: the epoch of the last record read.
+        snapshots: lists the topic's live snapshots. Called only if needed.
 
     Raises:
-        InvalidRequest: no such partition, or an epoch above the topic's.
-        OffsetOutOfRange: the log no longer tells all from there on, and there is no snapshot to load.
+        InvalidRequest: there is no such partition, or the epoch is higher than the topic's.
+        OffsetOutOfRange: the log no longer contains all changes from that offset, and there is no snapshot to load.
     """
     _require_partition(log, partition)
     _require_epoch(log, end, epoch)
     if offset < 0:
         raise _out_of_range(log, end, partition, offset, None)
     tail = end.tails[partition]
-    found = positions.fetch(tail.state, tail.end, offset, epoch, lambda: usable(end, snapshots))
-    if found.answer == SNAPSHOT and found.snapshot is None:
+    result = positions.fetch(tail.state, tail.end, offset, epoch, lambda: usable(end, snapshots))
+    if result.answer == SNAPSHOT and result.snapshot is None:
         raise _out_of_range(log, end, partition, offset, None)
-    return _said(log, found)
+    return _said(log, result)
 
 
 def validate(log: TopicLog, end: LogEnd, position: Position, snapshots: Snapshots) -> Validated:
-    """Where a reader at a position stands, over all partitions: SNAPSHOT where one of them needs it, else DIVERGING where one does.
+    """Validate a position across all partitions. SNAPSHOT takes precedence over DIVERGING, and that over VALID.
 
-    Args:
-        log: the topic.
-        end: the log's end.
-        position: of every partition.
-        snapshots: the topic's live ones; called where the answer is SNAPSHOT.
+    ``snapshots`` is called only if the result is SNAPSHOT.
 
     Raises:
-        InvalidRequest: the position is another topic's, lacks partitions, or its epoch is above the topic's.
-        OffsetOutOfRange: an offset below 0.
+        InvalidRequest: the position belongs to another topic, lacks partitions, or has a future epoch.
+        OffsetOutOfRange: an offset is negative.
     """
     _require_fitting(log, end, position)
-    found = {index: _stands(log, position, index, end) for index in end.tails}
-    if any(one.answer == SNAPSHOT for one in found.values()):
+    results = {index: _stands(log, position, index, end) for index in end.tails}
+    if any(result.answer == SNAPSHOT for result in results.values()):
         return _said(log, Answer(SNAPSHOT, snapshot=next(reversed(usable(end, snapshots)), None)))
-    if any(one.answer == DIVERGING for one in found.values()):
-        back = {index: position.offsets[index] if one.offset is None else one.offset for index, one in found.items()}
-        return Validated(log.name, DIVERGING, position=Position(back, end.epoch, log.uuid))
+    if any(result.answer == DIVERGING for result in results.values()):
+        rewind_to = {
+            index: position.offsets[index] if result.offset is None else result.offset
+            for index, result in results.items()
+        }
+        return Validated(log.name, DIVERGING, position=Position(rewind_to, end.epoch, log.uuid))
     return Validated(log.name, VALID)
 
 
 def require_valid(log: TopicLog, end: LogEnd, position: Position, snapshots: Snapshots) -> None:
-    """Refuse a position from which the log does not tell all that came after it.
+    """Check that reading from ``position`` would miss no changes.
 
     Raises:
-        FencedEpoch: a restore cut away what was read; ``expected`` is the position to go back to.
-        OffsetOutOfRange: records or a delete after the position have left the log; it names the snapshot to load.
-        InvalidRequest: as `validate`.
+        FencedEpoch: a restore truncated records that the consumer has read. ``expected`` is the position to rewind to.
+        OffsetOutOfRange: records or deletes after the position were removed. The error names the snapshot to load.
+        InvalidRequest: see `validate`.
     """
     beyond = [
         (index, offset)
@@ -80,48 +79,44 @@ def require_valid(log: TopicLog, end: LogEnd, position: Position, snapshots: Sna
     _require_fitting(log, end, position)
     if beyond:
         raise _out_of_range(log, end, *beyond[0], None)
-    found = validate(log, end, position, snapshots)
-    if found.position is not None:
-        back = found.position.offsets
-        index = next((index for index in sorted(back) if back[index] != position.offsets[index]), min(back))
+    result = validate(log, end, position, snapshots)
+    if result.position is not None:
+        rewind_to = result.position.offsets
+        index = next(
+            (index for index in sorted(rewind_to) if rewind_to[index] != position.offsets[index]), min(rewind_to)
+        )
         raise FencedEpoch(
-            f"{log.name}: the log was restored since epoch {position.epoch}: what was read of partition {index} from offset {back[index]} on is no"
-            f" longer in it. Undo what came of it and go on from {found.position.to_json()}, or bootstrap anew.",
-            expected=found.position.to_dict(),
+            f"{log.name}: the log was restored since epoch {position.epoch}, and the records read from offset"
+            f" {rewind_to[index]} of partition {index} onward are no longer in it. Undo their effects and resume from"
+            f" {result.position.to_json()}, or bootstrap again.",
+            expected=result.position.to_dict(),
             actual=position.to_dict(),
             partition=index,
-            offset=back[index],
+            offset=rewind_to[index],
             epoch=end.epoch,
         )
-    if found.answer == SNAPSHOT:
+    if result.answer == SNAPSHOT:
         index = next(
             index for index, tail in sorted(end.tails.items()) if _stands(log, position, index, end).answer == SNAPSHOT
         )
         place = (
             None
-            if found.ends is None
-            else SnapshotPlace(found.epoch or 0, found.ends, version=found.version, id=found.snapshot)
+            if result.ends is None
+            else SnapshotPlace(result.epoch or 0, result.ends, version=result.version, id=result.snapshot)
         )
         raise _out_of_range(log, end, index, position.offsets[index], place)
 
 
 def require_within(log: TopicLog, end: LogEnd, partition: int | None, offset: int, snapshots: Snapshots) -> None:
-    """Refuse an offset that the log of a partition does not reach, or with None that of no partition.
-
-    Args:
-        log: the topic.
-        end: the log's end.
-        partition: its number, or None.
-        offset: where the read is to begin.
-        snapshots: the topic's live ones; called where the offset lies below the log start.
+    """Check that ``offset`` is within the partition's log, or within the overall range if ``partition`` is None.
 
     Raises:
-        OffsetOutOfRange: below the log start it names the snapshot to load.
+        OffsetOutOfRange: it is not. Below the log start offset, the error names the snapshot to load.
     """
-    wanted = sorted(end.tails) if partition is None else [partition]
+    partitions = sorted(end.tails) if partition is None else [partition]
     first, last = (
-        min(wanted, key=lambda index: end.tails[index].state.start),
-        max(wanted, key=lambda index: end.tails[index].end),
+        min(partitions, key=lambda index: end.tails[index].state.start),
+        max(partitions, key=lambda index: end.tails[index].end),
     )
     if offset > end.tails[last].end:
         raise _out_of_range(log, end, last, offset, None)
@@ -130,7 +125,7 @@ def require_within(log: TopicLog, end: LogEnd, partition: int | None, offset: in
 
 
 def usable(end: LogEnd, snapshots: Snapshots) -> list[SnapshotPlace]:
-    """The snapshots from whose end offsets on the log tells everything, oldest first."""
+    """Return the snapshots after which the log contains every change, oldest first."""
     return positions.usable({index: tail.state for index, tail in end.tails.items()}, end.ends(), snapshots())
 
 
@@ -139,28 +134,30 @@ def _stands(log: TopicLog, position: Position, index: int, end: LogEnd) -> Answe
     return positions.stands(tail.state, tail.end, position.offsets[index], position.epoch, versioned=log.rule.versioned)
 
 
-def _said(log: TopicLog, found: Answer) -> Validated:
-    one = found.snapshot
-    if one is None:
-        return Validated(log.name, found.answer, found.offset, found.epoch)
+def _said(log: TopicLog, result: Answer) -> Validated:
+    snapshot = result.snapshot
+    if snapshot is None:
+        return Validated(log.name, result.answer, result.offset, result.epoch)
     return Validated(
         log.name,
-        found.answer,
-        epoch=one.epoch,
-        snapshot=one.name or one.id,
-        ends=dict(sorted(one.ends.items())),
-        version=one.version,
+        result.answer,
+        epoch=snapshot.epoch,
+        snapshot=snapshot.name or snapshot.id,
+        ends=dict(sorted(snapshot.ends.items())),
+        version=snapshot.version,
     )
 
 
 def _require_fitting(log: TopicLog, end: LogEnd, position: Position) -> None:
     if position.uuid is not None and position.uuid != log.uuid:
         raise InvalidRequest(
-            f"{log.name}: the position is another topic's (that of {position.uuid}): this one was made anew, or has the same name."
+            f"{log.name}: the position belongs to another topic (UUID {position.uuid}). If this topic was recreated,"
+            " bootstrap again."
         )
     if set(position.offsets) != set(range(log.partitions)):
         raise InvalidRequest(
-            f"{log.name}: a position has an offset for every partition, 0 to {log.partitions - 1}; this one has {sorted(position.offsets)}."
+            f"{log.name}: a position needs an offset for every partition, 0 to {log.partitions - 1}; this one has"
+            f" partitions {sorted(position.offsets)}."
         )
     _require_epoch(log, end, position.epoch)
     for index, offset in sorted(position.offsets.items()):
@@ -177,41 +174,41 @@ def _require_partition(log: TopicLog, partition: int) -> None:
 
 def _require_epoch(log: TopicLog, end: LogEnd, epoch: int) -> None:
     if epoch > end.epoch or epoch < 0:
-        raise InvalidRequest(f"{log.name}: epoch {epoch}: the topic is in epoch {end.epoch}.")
+        raise InvalidRequest(f"{log.name}: epoch {epoch} does not exist: the topic is in epoch {end.epoch}.")
 
 
 def _out_of_range(
     log: TopicLog, end: LogEnd, partition: int, offset: int, snapshot: SnapshotPlace | None
 ) -> OffsetOutOfRange:
-    """The refusal of a read, with what is to be done."""
+    """Build the error for an out-of-range read, including how to recover."""
     tail = end.tails[partition]
     start, log_end, deletes_from = tail.state.start, tail.end, tail.state.deletes_from
-    why = f"the log of partition {partition} holds offsets [{start}, {log_end})"
+    reason = f"the log of partition {partition} holds offsets [{start}, {log_end})"
     if start <= offset < tail.state.records_from:
-        why += f", and records below {tail.state.records_from} are missing from it"
+        reason += f", and records below {tail.state.records_from} are missing from it"
     elif start <= offset < deletes_from:
-        why += f", and deletes below {deletes_from} have left it: one may have been missed"
-    todo = ""
+        reason += f", but deletes below {deletes_from} were removed, so the read could miss one"
+    advice = ""
     if offset < max(tail.state.tells_from, deletes_from):
-        todo = (
-            " Bootstrap: load the latest table and go on from where it ends."
+        advice = (
+            " Bootstrap from the latest table and resume from its position."
             if snapshot is None
-            else f" Load {snapshot}, and go on from its end."
+            else f" Load {snapshot} and resume from its end offsets."
         )
-    more: dict[str, Any] = {}
+    details: dict[str, Any] = {}
     if snapshot is not None:
-        more = {
+        details = {
             "snapshot": snapshot.point,
             "version": snapshot.version,
             "ends": dict(snapshot.ends),
             "epoch": snapshot.epoch,
         }
     return OffsetOutOfRange(
-        f"{log.name}: offset {offset} is out of range: {why}.{todo}",
+        f"{log.name}: offset {offset} is out of range: {reason}.{advice}",
         partition=partition,
         offset=offset,
         start=start,
         end=log_end,
         deletes_from=deletes_from,
-        **more,
+        **details,
     )

@@ -1,4 +1,4 @@
-"""A topic written to a directory: the latest table at a snapshot, the log from its end offsets on, and the manifest that makes it whole."""
+"""Export a topic to a directory: a snapshot of the latest table, the log after it, and a manifest."""
 
 from __future__ import annotations
 
@@ -22,54 +22,56 @@ if TYPE_CHECKING:
 
 
 def export(
-    log: TopicLog, directory: str, place: SnapshotPlace, held: Progress, stored: DataFrame, end: LogEnd, *, now: int
+    log: TopicLog, directory: str, place: SnapshotPlace, merged: Progress, stored: DataFrame, end: LogEnd, *, now: int
 ) -> Exported:
-    """Write a topic to a new or empty directory; one in which an export was cut off is written anew.
+    """Export a topic to a directory that is new, empty, or left by an interrupted export.
+
+    The export is registered (`exports`) before any file is written, so that an erasure can find it.
 
     Args:
-        log: the topic.
-        directory: a path or URI that both Spark and pyarrow can write.
-        place: the snapshot.
-        held: silver's progress there.
-        stored: silver's rows there.
-        end: the log's end, at its version.
+        log: the topic's log.
+        directory: a path or URI that both Spark and pyarrow can write to.
+        place: the snapshot to export.
+        merged: the merge progress at the snapshot.
+        stored: the silver rows at the snapshot.
+        end: the pinned log end.
         now: the time in milliseconds.
 
     Raises:
-        InvalidRequest: the directory holds something else.
-        OffsetOutOfRange: the log no longer tells all that came after the snapshot.
-        Conflict: the topic is being restored or repaired, or a key was erased meanwhile.
+        InvalidRequest: the directory is not empty.
+        OffsetOutOfRange: the log no longer contains all changes after the snapshot.
+        Conflict: a restore or repair is pending, or a key was erased during the export.
 
-    Cost: silver at the snapshot and the log from its end are read once and written once; every file is read again for its checksum. The export
-    is entered in the lake's list first (`exports`), so that an erasure finds it.
+    Cost: copies the snapshot and the log after it, then reads each file again for its checksum.
     """
     if end.intent is not None and end.intent.operation not in (CONFIGURE, TRUNCATE):
         raise Conflict(
-            f"{log.name}: the operation {end.intent.operation} is not finished. Nothing was exported; the next writing command finishes it."
+            f"{log.name}: cannot export while the operation {end.intent.operation} is pending. Nothing was exported."
+            " Try again later. If it was interrupted, the next write will finish it."
         )
-    merge.require_same_log(log, held, end)
+    merge.require_same_log(log, merged, end)
     if not usable({index: tail.state for index, tail in end.tails.items()}, end.ends(), [place]):
         raise OffsetOutOfRange(
-            f"{log.name}: {place} cannot be exported: the log no longer tells all that came after it. Nothing was exported. Merge, and export the"
-            " latest table or a newer snapshot.",
+            f"{log.name}: {place} cannot be exported: the log no longer contains all later changes. Nothing was"
+            " exported. Merge, then export the latest table or a newer snapshot.",
             starts=end.starts(),
             ends=dict(place.ends),
         )
     if manifest.is_there(directory):
         raise InvalidRequest(
-            f"{directory} is not empty. Name a new or empty directory. Nothing was exported.", name="NOT_EMPTY"
+            f"{directory} is not empty. Nothing was exported. Use a new or empty directory.", name="NOT_EMPTY"
         )
     exports.enter(log, directory, now=now)
-    gone = erased.entries(log.spark, log.root, log.uuid)
+    erasures = erased.entries(log.spark, log.root, log.uuid)
     root = directory.rstrip("/")
-    # A version from before a key was erased holds it still.
-    rows, records = erased.without(silver.with_remembered(log, stored), log.uuid, gone), _tail(log, place, end)
+    # Versions from before an erasure still contain the key.
+    rows, records = erased.without(silver.with_remembered(log, stored), log.uuid, erasures), _tail(log, place, end)
     with writing(log.spark):
         rows.write.mode("overwrite").parquet(f"{root}/{SILVER}")
         records.write.mode("overwrite").parquet(f"{root}/{LOG}")
     written = log.spark.read.schema(rows.schema).parquet(f"{root}/{SILVER}")
     counts = (written.filter("control IS NULL").count(), records.filter("control IS NULL").count())
-    settings = {one.name: _text(one.value) for one in log.config.effective() if one.origin != "default"}
+    settings = {setting.name: _text(setting.value) for setting in log.config.effective() if setting.origin != "default"}
     states = {
         str(index): {
             "epoch": tail.state.epoch,
@@ -82,13 +84,11 @@ def export(
         }
         for index, tail in sorted(end.tails.items())
     }
-    marks = {str(index): [mark.offset, mark.epoch, mark.control] for index, mark in sorted(held.marks.items())}
+    marks = {str(index): [mark.offset, mark.epoch, mark.control] for index, mark in sorted(merged.marks.items())}
     files = manifest.files(directory)
-    if erased.entries(log.spark, log.root, log.uuid) != gone:
+    if erased.entries(log.spark, log.root, log.uuid) != erasures:
         manifest.remove(directory, files)
-        raise Conflict(
-            f"{log.name}: a key was erased while its topic was exported. Nothing was exported; export again."
-        )
+        raise Conflict(f"{log.name}: a key was erased during the export. Nothing was exported. Run the export again.")
     manifest.write(
         directory,
         Manifest(
@@ -116,7 +116,7 @@ def export(
         end.epoch,
         *counts,
         len(files),
-        sum(one.octets for one in files),
+        sum(file.octets for file in files),
     )
 
 
@@ -125,7 +125,7 @@ def _text(value: object) -> str:
 
 
 def _tail(log: TopicLog, place: SnapshotPlace, end: LogEnd) -> DataFrame:
-    """Bronze's rows from the snapshot's end offsets to the log's end, the appends' batch rows among them."""
+    """Read bronze's records and batch rows from the snapshot's end offsets to the log end."""
     from pyspark.sql import functions as F
 
     spans = [(index, place.ends[index], tail.end) for index, tail in sorted(end.tails.items())]

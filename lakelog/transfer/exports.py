@@ -1,10 +1,10 @@
-"""The exports that a lake knows of: its table ``_lakelog/exports`` (in a catalog ``lakelog_exports``), by which an erased key leaves them too.
+"""The export registry, ``_lakelog/exports`` (``lakelog_exports`` in a catalog), and erasure of keys from exports.
 
-A row per topic and directory, entered before the first file of the export is written, and kept: a directory that is not there today, such as one of
-a disk that is not mounted, may be there when a key is erased next. What was moved or copied elsewhere is not known.
+It has one row per topic and directory, added before the first file is written. Rows are never removed, because a
+missing directory (on an unmounted disk, say) may be back for the next erasure. Moved or copied exports are not tracked.
 
-An export without a key is made beside the old one, file by file, and becomes the export by one move of its manifest; the old files go last. Cut off
-before that, the files that the manifest does not name make an import refuse the export (Damaged) until the key is erased again.
+To erase a key, new files are written next to the old ones, the manifest is replaced atomically, and the old files are
+deleted. After an interruption, imports reject the unlisted files (`Damaged`) until the key is erased again.
 """
 
 from __future__ import annotations
@@ -30,27 +30,27 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 COLUMNS = "uuid STRING, topic STRING, directory STRING, exported_at TIMESTAMP"
-REMEDY = "Remove the directory, or erase again once it can be read and written from here."
+REMEDY = "Remove the directory, or make it readable and writable and run erase again."
 
 
 @dataclass(frozen=True)
 class InExports:
-    """What the exports of a topic hold of a key: how many rows, and what could not be searched, or not be written without it."""
+    """The number of rows of a key in a topic's exports, and the exports that could not be searched or rewritten."""
 
     rows: int
     held: Sequence[Holder]
 
 
 def table_of(root: str) -> TableRef:
-    """Where a lake's list is."""
+    """Return the lake's exports table."""
     return TableRef.of(root, "_lakelog", "exports")
 
 
 def enter(log: TopicLog, directory: str, *, now: int) -> None:
-    """Enter an export that is about to be written. Cost: one small MERGE; the first one of a lake makes the table.
+    """Register an export before it is written, with one small MERGE. The first call creates the table.
 
     Raises:
-        Conflict: other writers were first again and again.
+        Conflict: every attempt hit a commit conflict.
     """
     row = (log.uuid, log.name, directory, as_datetime(now))
     clauses = "WHEN MATCHED THEN UPDATE SET t.exported_at = s.exported_at WHEN NOT MATCHED THEN INSERT *"
@@ -58,18 +58,18 @@ def enter(log: TopicLog, directory: str, *, now: int) -> None:
 
 
 def find(log: TopicLog, digest: str) -> InExports:
-    """How many rows of a key the topic's exports hold. Cost: their keys are read once."""
-    return _each(log, lambda directory, said: sum(rows for rows, _ in _held(log, directory, digest).values()))
+    """Count a key's rows by scanning the key column of the topic's exports."""
+    return _each(log, lambda directory, metadata: sum(rows for rows, _ in _held(log, directory, digest).values()))
 
 
 def remove(log: TopicLog, digest: str) -> InExports:
-    """Write the topic's exports without a key; again, and nothing changes. Returns how many rows went, and what still may hold it.
+    """Remove a key from the topic's exports. Idempotent.
 
-    Cost: the keys of all exports are read; one that holds the key is read and written once, and its new files are read for their checksums.
+    Cost: scans the keys of all exports, then rewrites and checksums those that contain the key.
     """
-    # On a disk of this machine one process at a time; elsewhere the second one finds files gone, and is told.
+    # The lock only works on a local disk. Elsewhere, a second process notices the missing files and reports them.
     with held(log.spark, table_of(log.root)):
-        return _each(log, lambda directory, said: _without(log, directory, said, digest))
+        return _each(log, lambda directory, metadata: _without(log, directory, metadata, digest))
 
 
 def _stored(log: TopicLog) -> SmallTable:
@@ -86,33 +86,35 @@ def _directories(log: TopicLog) -> list[str]:
         return sorted(row[0] for row in rows.filter(F.col("uuid") == log.uuid).select("directory").collect())
 
 
-def _each(log: TopicLog, of: Callable[[str, Manifest], int]) -> InExports:
-    """Something of every export that is there; one that is not whole, or cannot be opened, may hold any key."""
-    rows, unknown = 0, []
+def _each(log: TopicLog, action: Callable[[str, Manifest], int]) -> InExports:
+    """Sum ``action`` over the existing exports. Report incomplete or unreadable ones, which may contain any key."""
+    rows, unsearched = 0, []
     for directory in _directories(log):
         try:
-            said = manifest.read(directory)
-            rows += of(directory, said) if said.uuid == log.uuid else 0
+            metadata = manifest.read(directory)
+            rows += action(directory, metadata) if metadata.uuid == log.uuid else 0
         except NotFound:
-            left = manifest.files(directory)
-            if left:
-                why = "Export to it again, or remove the directory."
-                unknown.append(Holder(f"the export {directory}, which was cut off: not searched", len(left), None, why))
+            leftovers = manifest.files(directory)
+            if leftovers:
+                remedy = "Export to it again, or remove the directory."
+                unsearched.append(
+                    Holder(f"the export {directory}, which is incomplete: not searched", len(leftovers), None, remedy)
+                )
         except Exception as error:
-            told = str(error).splitlines()[0]
-            unknown.append(
+            cause = str(error).splitlines()[0]
+            unsearched.append(
                 Holder(
-                    f"the export {directory}, which could not be searched, or not be written without it: {told}",
+                    f"the export {directory}, which could not be searched or rewritten: {cause}",
                     None,
                     None,
                     REMEDY,
                 )
             )
-    return InExports(rows, unknown)
+    return InExports(rows, unsearched)
 
 
-def _rows(log: TopicLog, directory: str, side: str) -> DataFrame:
-    return log.spark.read.parquet(f"{directory.rstrip('/')}/{side}")
+def _rows(log: TopicLog, directory: str, part: str) -> DataFrame:
+    return log.spark.read.parquet(f"{directory.rstrip('/')}/{part}")
 
 
 def _is_key(log: TopicLog, digest: str) -> str:
@@ -120,46 +122,48 @@ def _is_key(log: TopicLog, digest: str) -> str:
 
 
 def _held(log: TopicLog, directory: str, digest: str) -> dict[str, tuple[int, int]]:
-    """By side how many rows of the key there are, and how many of them the manifest counts."""
+    """Count the key's rows in the silver and log parts, as (all rows, rows included in the manifest's counts)."""
     from pyspark.sql import functions as F
 
-    found = {}
-    for side in (SILVER, LOG):
-        hits = _rows(log, directory, side).filter(_is_key(log, digest))
+    counts = {}
+    for part in (SILVER, LOG):
+        hits = _rows(log, directory, part).filter(_is_key(log, digest))
         sums = frames.sums(hits, held=F.lit(1), counted=F.when(F.col("control").isNull(), 1).otherwise(0))
-        found[side] = (sums["held"], sums["counted"])
-    return found
+        counts[part] = (sums["held"], sums["counted"])
+    return counts
 
 
-def _without(log: TopicLog, directory: str, said: Manifest, digest: str) -> int:
-    """Write an export without a key. Returns how many rows went."""
-    known = {one.path for one in said.files}
-    # What an erasure left that was cut off.
-    manifest.remove(directory, [one for one in manifest.files(directory) if one.path not in known])
-    gone = _held(log, directory, digest)
-    changed = [side for side, (rows, _) in gone.items() if rows]
+def _without(log: TopicLog, directory: str, metadata: Manifest, digest: str) -> int:
+    """Rewrite an export without a key. Return the number of rows removed."""
+    listed_paths = {file.path for file in metadata.files}
+    # Remove the leftovers of an interrupted erasure.
+    manifest.remove(directory, [file for file in manifest.files(directory) if file.path not in listed_paths])
+    counts = _held(log, directory, digest)
+    changed = [part for part, (rows, _) in counts.items() if rows]
     if not changed:
         return 0
-    for side in changed:
-        kept = _rows(log, directory, side).filter(f"NOT {_is_key(log, digest)}")
+    for part in changed:
+        kept = _rows(log, directory, part).filter(f"NOT {_is_key(log, digest)}")
         with writing(log.spark):
-            kept.write.mode("append").parquet(f"{directory.rstrip('/')}/{side}")
-    old = [one for one in said.files if one.path.split("/")[0] in changed]
-    new = [one for one in manifest.files(directory) if one not in old]
-    made = replace(
-        said,
+            kept.write.mode("append").parquet(f"{directory.rstrip('/')}/{part}")
+    old = [file for file in metadata.files if file.path.split("/")[0] in changed]
+    new = [file for file in manifest.files(directory) if file not in old]
+    updated = replace(
+        metadata,
         files=new,
-        rows=said.rows - gone[SILVER][1],
-        records=said.records - gone[LOG][1],
-        states={index: _with_holes(state) for index, state in said.states.items()} if LOG in changed else said.states,
+        rows=metadata.rows - counts[SILVER][1],
+        records=metadata.records - counts[LOG][1],
+        states={index: _with_holes(state) for index, state in metadata.states.items()}
+        if LOG in changed
+        else metadata.states,
     )
-    manifest.write(directory, made)
-    if not {one.path for one in new} <= {one.path for one in manifest.files(directory)}:
-        raise Conflict(f"{directory}: another process wrote this export meanwhile.")
+    manifest.write(directory, updated)
+    if not {file.path for file in new} <= {file.path for file in manifest.files(directory)}:
+        raise Conflict(f"{directory}: another process modified this export at the same time.")
     manifest.remove(directory, old)
-    return sum(rows for rows, _ in gone.values())
+    return sum(rows for rows, _ in counts.values())
 
 
 def _with_holes(state: Mapping[str, Any]) -> dict[str, Any]:
-    """A partition's state where records may be missing anywhere: readers below its end begin anew, as in a log from which a key was erased."""
+    """Mark a partition as missing records at any offset, so that consumers below its end must bootstrap again."""
     return {**state, "cleaned": state["end"], "deletes_from": state["end"]}

@@ -1,4 +1,4 @@
-"""An exported topic made a topic again, under any root and name: offsets, epochs, rows and settings as they were; a new identity."""
+"""Import an export as a new topic, with the same offsets, epochs, rows and settings but a new UUID."""
 
 from __future__ import annotations
 
@@ -32,124 +32,136 @@ if TYPE_CHECKING:
 
 
 def load(
-    spark: SparkSession, root: str, name: str, directory: str, said: Manifest, defaults: Mapping[str, str], *, now: int
+    spark: SparkSession,
+    root: str,
+    name: str,
+    directory: str,
+    metadata: Manifest,
+    defaults: Mapping[str, str],
+    *,
+    now: int,
 ) -> None:
-    """Make the tables of a topic from an export: silver first, then, in one commit, the log, by which there is a topic of that name.
+    """Create a topic's tables from an export, omitting keys that this lake has erased since.
 
-    Cut off before the log is there, the next call begins anew. Of two imports at once one makes the log; where no lock keeps them apart, the
-    other may have replaced its latest table, which whoever completes the topic, or is told of the conflict, brings back (`create.bring_back`).
-    Keys of the exported topic that this lake has erased since are left out.
+    Silver is written first. The topic exists once the log is committed; before that, a retry starts over. Of two
+    concurrent imports, only one creates the log. Without a lock, the loser may overwrite the winner's latest table,
+    which `create.bring_back` then recovers.
 
     Args:
         spark: the session.
-        root: of the lake.
-        name: of the topic.
-        directory: the export.
-        said: its manifest.
-        defaults: the lake's settings.
+        root: the lake root.
+        name: the name of the new topic.
+        directory: the export directory.
+        metadata: the export's manifest.
+        defaults: the lake's default settings.
         now: the time in milliseconds.
 
     Raises:
-        InvalidRequest: there is a topic of that name.
-        Damaged: files are missing or changed. Nothing was imported.
-        Conflict: another process makes a topic of that name.
+        InvalidRequest: the topic already exists.
+        Damaged: files are missing or modified. Nothing was imported.
+        Conflict: another process is creating a topic with that name.
 
-    Cost: every file is read twice, once for its checksum; both tables are written once.
+    Cost: reads every file twice (once for its checksum) and writes both tables once.
     """
-    manifest.check(directory, said)
+    manifest.check(directory, metadata)
     table = TableRef.of(root, name, "bronze")
-    # Where tables have locks, a second import of that name waits here until there is a log, and changes nothing.
+    # If locks are available, a concurrent import waits here, then finds the log and changes nothing.
     with held(spark, table, creating=True):
         create.refuse_foreign(spark, root, name)
         if table_properties.read(spark, table) is not None:
             raise InvalidRequest(
-                f"The topic {name} exists already in {root}. Import under another name.", name="TOPIC_ALREADY_EXISTS"
+                f"The topic {name} already exists in {root}. Import under another name.", name="TOPIC_ALREADY_EXISTS"
             )
-        log = _log(spark, root, name, said, defaults)
-        gone = erased.entries(spark, root, said.uuid)
-        state = _progress(said, log.uuid)
-        version = _latest(log, directory, said, state, gone, now=now)
+        log = _log(spark, root, name, metadata, defaults)
+        erasures = erased.entries(spark, root, metadata.uuid)
+        state = _progress(metadata, log.uuid)
+        version = _latest(log, directory, metadata, state, erasures, now=now)
         states = {
-            int(index): _state(int(index), one, state.next[int(index)], log.uuid, holes=bool(gone))
-            for index, one in said.states.items()
+            int(index): _state(int(index), exported_state, state.next[int(index)], log.uuid, holes=bool(erasures))
+            for index, exported_state in metadata.states.items()
         }
         records = spark.read.schema(schema(log.types)).parquet(f"{directory.rstrip('/')}/{LOG}")
-        records = erased.without(records, said.uuid, gone)
-        properties = {**_properties(said, log.uuid), create.IMPORTED: f"{version} {said.identity}"}
+        records = erased.without(records, metadata.uuid, erasures)
+        properties = {**_properties(metadata, log.uuid), create.IMPORTED: f"{version} {metadata.identity}"}
         bronze.create(
             spark,
             table,
             log.types,
-            partitions=said.partitions,
+            partitions=metadata.partitions,
             now=now,
             properties=properties,
             states=states,
-            rows=_renumbered(log, records, said.version),
+            rows=_renumbered(log, records, metadata.version),
         )
 
 
 def _latest(
-    log: TopicLog, directory: str, said: Manifest, state: Progress, gone: Sequence[Erasure], *, now: int
+    log: TopicLog, directory: str, metadata: Manifest, state: Progress, erasures: Sequence[Erasure], *, now: int
 ) -> int:
-    """Make silver, in the place of one that an import that was cut off left. Returns its version."""
-    whole = silver.schema(log.types.key, log.types.value, log.rule.version_type(log.types.value))
-    # Of an export without the column ``control``, from before remembered versions were in it, that reads as NULL.
-    latest = log.spark.read.schema(whole).parquet(f"{directory.rstrip('/')}/{SILVER}")
-    rows = erased.without(latest, said.uuid, gone).unionAll(silver.control_frame(log, state, now))
-    stands = table_properties.read(log.spark, log.silver) is not None
+    """Create silver, replacing one left by an interrupted import. Return its version."""
+    silver_schema = silver.schema(log.types.key, log.types.value, log.rule.version_type(log.types.value))
+    # Older exports have no ``control`` column. It is read as NULL.
+    latest = log.spark.read.schema(silver_schema).parquet(f"{directory.rstrip('/')}/{SILVER}")
+    rows = erased.without(latest, metadata.uuid, erasures).unionAll(silver.control_frame(log, state, now))
+    exists = table_properties.read(log.spark, log.silver) is not None
     return tables.create(
         rows,
         log.silver,
         partitioned_by=("bucket",),
         properties=silver.table_settings(log),
-        replace=stands,
+        replace=exists,
         user_metadata=state.note(),
     )
 
 
-def _log(spark: SparkSession, root: str, name: str, said: Manifest, defaults: Mapping[str, str]) -> TopicLog:
+def _log(spark: SparkSession, root: str, name: str, metadata: Manifest, defaults: Mapping[str, str]) -> TopicLog:
     from pyspark.sql.types import StructType
 
-    sides = StructType.fromJson(json.loads(said.types))
-    types = Types(sides["key"].dataType, sides["value"].dataType)
-    settings = TopicConfig({one: text for one, text in said.settings.items() if one in config.SETTINGS}, defaults)
+    record_schema = StructType.fromJson(json.loads(metadata.types))
+    types = Types(record_schema["key"].dataType, record_schema["value"].dataType)
+    settings = TopicConfig(
+        {setting: text for setting, text in metadata.settings.items() if setting in config.SETTINGS}, defaults
+    )
     settings.check()
     rule = OrderingRule.from_config(settings)
-    if rule.to_json() != said.rule:
+    if rule.to_json() != metadata.rule:
         raise Damaged(
-            f"{manifest.NAME}: its settings make the rule {rule}, its rows were made under another. Nothing was imported."
+            f"{manifest.NAME}: the settings give the ordering rule {rule}, but the rows were merged under a different"
+            " one. Nothing was imported."
         )
     bronze_table, silver_table = create.topic_tables(root, name)
     return TopicLog(
-        name, root, str(uuid.uuid4()), spark, bronze_table, silver_table, types, said.partitions, settings, rule
+        name, root, str(uuid.uuid4()), spark, bronze_table, silver_table, types, metadata.partitions, settings, rule
     )
 
 
-def _properties(said: Manifest, identity: str) -> dict[str, str]:
+def _properties(metadata: Manifest, identity: str) -> dict[str, str]:
     return {
         FORMAT: str(FORMAT_VERSION),
         IDENTITY: identity,
-        PARTITIONS: str(said.partitions),
-        TYPES: said.types,
-        **{PREFIX + name: text for name, text in said.settings.items()},
+        PARTITIONS: str(metadata.partitions),
+        TYPES: metadata.types,
+        **{PREFIX + name: text for name, text in metadata.settings.items()},
     }
 
 
-def _progress(said: Manifest, identity: str) -> Progress:
-    """Silver's control rows, of the topic as it is called now."""
+def _progress(metadata: Manifest, identity: str) -> Progress:
+    """Return the exported merge progress with the new topic's UUID."""
     marks = {}
-    for index, (offset, epoch, control) in said.marks.items():
+    for index, (offset, epoch, control) in metadata.marks.items():
         marks[int(index)] = Mark(offset, epoch, json.dumps({**json.loads(control), "topic": identity}, sort_keys=True))
     return Progress(marks)
 
 
-def _state(partition: int, said: Mapping[str, object], start: int, identity: str, *, holes: bool) -> PartitionState:
-    """A partition's state: its log begins at the snapshot's end. With ``holes`` records may be missing anywhere: those of keys that were erased
-    here. An export of before does not say how far its log was cleaned: then that may be anywhere too."""
-    number: Callable[[str], int] = lambda name: int(str(said[name]))  # noqa: E731
-    epochs = tuple((int(one[0]), int(one[1])) for one in list(said["epochs"]))  # type: ignore[call-overload]
+def _state(partition: int, exported: Mapping[str, object], start: int, identity: str, *, holes: bool) -> PartitionState:
+    """Build a partition's state, with the log starting at the snapshot's end.
+
+    The entire log counts as cleaned if keys were erased (``holes``), or if an older export has no ``cleaned`` offset.
+    """
+    number: Callable[[str], int] = lambda name: int(str(exported[name]))  # noqa: E731
+    epochs = tuple((int(pair[0]), int(pair[1])) for pair in list(exported["epochs"]))  # type: ignore[call-overload]
     deletes_from = max(number("deletes_from"), start)
-    cleaned = number("cleaned") if "cleaned" in said and not holes else number("end")
+    cleaned = number("cleaned") if "cleaned" in exported and not holes else number("end")
     return PartitionState(
         partition,
         1,
@@ -160,15 +172,15 @@ def _state(partition: int, said: Mapping[str, object], start: int, identity: str
         start,
         max(start, cleaned),
         max(deletes_from, number("end")) if holes else deletes_from,
-        forgotten=int(str(said.get("forgotten", 0))),
+        forgotten=int(str(exported.get("forgotten", 0))),
     )
 
 
 def _renumbered(log: TopicLog, rows: DataFrame, version: int) -> DataFrame:
-    """Bronze's rows, whose batch rows name versions of the old table: those are before all of the new one's, in the same order."""
+    """Shift the table versions in batch rows below zero, so that they sort before all versions of the new table."""
     from pyspark.sql import functions as F
 
     after = F.get_json_object("control", "$.after").cast("bigint") - F.lit(version + 2)
-    told = F.regexp_replace("control", F.lit(r'"after": -?\d+'), F.concat(F.lit('"after": '), after.cast("string")))
-    control = F.when(F.col("control").isNotNull(), told).alias("control")
+    shifted = F.regexp_replace("control", F.lit(r'"after": -?\d+'), F.concat(F.lit('"after": '), after.cast("string")))
+    control = F.when(F.col("control").isNotNull(), shifted).alias("control")
     return rows.select(*[control if name == "control" else F.col(name) for name in schema(log.types).names])

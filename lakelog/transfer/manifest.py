@@ -1,4 +1,4 @@
-"""What an exported topic is: its types, settings, state and files with their checksums; the manifest is written last, so it makes the export whole."""
+"""The manifest of an export: types, settings, state and checksums. It is written last and marks the export complete."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ CHUNK = 1 << 20
 
 @dataclass(frozen=True)
 class File:
-    """A data file: its path below the directory, its size and the SHA-256 of its octets."""
+    """A data file's relative path, size in bytes and SHA-256 checksum."""
 
     path: str
     octets: int
@@ -29,24 +29,23 @@ class File:
 
 @dataclass(frozen=True)
 class Manifest:
-    """An exported topic.
+    """The description of an exported topic.
 
     Attributes:
-        topic: its name.
-        uuid: its identity.
-        types: of key and value, as Spark's JSON.
-        partitions: how many.
-        settings: every setting that is not the default, as text.
-        rule: the ordering rule, as its JSON.
-        epoch: the log's.
+        topic: the topic name.
+        uuid: the topic UUID.
+        types: the key and value types, as Spark schema JSON.
+        partitions: the number of partitions.
+        settings: the non-default settings, as strings.
+        rule: the ordering rule, as JSON.
+        epoch: the log's epoch.
         snapshot: the name or version of the snapshot.
-        states: partition to what its log says of itself at the export: epochs, origin, deletes_from, cleaned, forgotten,
-            and log end.
-        marks: partition to (last merged offset, epoch, control) of the snapshot.
-        rows: how many rows the latest table has; the versions of deleted keys that it remembers are in its files too, and not counted.
-        records: how many records the log has from the snapshot's end on.
-        version: bronze's.
-        files: every data file.
+        states: each partition's log state: epochs, origin, deletes_from, cleaned, forgotten and end.
+        marks: each partition's (last merged offset, epoch, control) at the snapshot.
+        rows: the number of rows in the latest table, not counting the retained versions of deleted keys.
+        records: the number of log records after the snapshot.
+        version: the bronze version.
+        files: all data files.
     """
 
     topic: str
@@ -67,40 +66,41 @@ class Manifest:
 
     @property
     def identity(self) -> str:
-        """Tells this export from any other, of the same topic too."""
+        """A digest that distinguishes this export from any other, even of the same topic."""
         return hashlib.sha256(self.to_json().encode()).hexdigest()[:32]
 
     def to_json(self) -> str:
-        """The manifest as its file holds it."""
+        """Serialize the manifest."""
         return json.dumps(asdict(self), indent=1, sort_keys=True)
 
     @classmethod
     def from_json(cls, text: str) -> Manifest:
-        """The manifest that a file holds.
+        """Parse a manifest.
 
         Raises:
-            Damaged: it is none.
-            InvalidConfig: a newer lakelog wrote it.
+            Damaged: the text is not a valid manifest.
+            InvalidConfig: it was written by a newer lakelog.
         """
         try:
-            said = json.loads(text)
-            newer = said["format"] > FORMAT
+            content = json.loads(text)
+            newer = content["format"] > FORMAT
             if not newer:
-                return cls(**{**said, "files": [File(**one) for one in said["files"]]})
+                return cls(**{**content, "files": [File(**file) for file in content["files"]]})
         except (ValueError, KeyError, TypeError) as error:
             raise Damaged(
-                f"{NAME} is not as lakelog writes it: {error}. Nothing was imported. Export the topic again."
+                f"{NAME} is not a valid manifest: {error}. Nothing was imported. Export the topic again."
             ) from error
         raise InvalidConfig(
-            f"The export was written by a newer lakelog (format {said['format']}, this one knows {FORMAT}). Upgrade lakelog."
+            f"The export was written by a newer lakelog (format {content['format']}; this version supports {FORMAT})."
+            " Upgrade lakelog."
         )
 
 
 def read(directory: str) -> Manifest:
-    """The manifest of an export.
+    """Read the manifest of an export.
 
     Raises:
-        NotFound: there is none: the directory is no export, or one that was cut off.
+        NotFound: the directory is not an export, or the export was interrupted.
     """
     store, root = filesystem(directory)
     try:
@@ -108,71 +108,70 @@ def read(directory: str) -> Manifest:
             return Manifest.from_json(stream.read().decode())
     except FileNotFoundError as error:
         raise NotFound(
-            f"{directory} holds no {NAME}: it is no export of a topic, or one that was cut off. Export the topic again.",
+            f"{directory} has no {NAME}: it is not an export, or the export was interrupted. Export the topic again.",
             name="NOT_AN_EXPORT",
         ) from error
 
 
 def write(directory: str, manifest: Manifest) -> None:
-    """Write the manifest: under another name first, so that it is there as a whole or not at all."""
+    """Write the manifest atomically, by renaming a temporary file."""
     store, root = filesystem(directory)
-    place = f"{root.rstrip('/')}/{NAME}"
-    with store.open_output_stream(f"{place}.new") as stream:
+    path = f"{root.rstrip('/')}/{NAME}"
+    with store.open_output_stream(f"{path}.new") as stream:
         stream.write(manifest.to_json().encode())
-    store.move(f"{place}.new", place)
+    store.move(f"{path}.new", path)
 
 
 def is_there(directory: str) -> bool:
-    """Whether a directory holds a manifest, or anything that is no export's."""
+    """Return whether a directory contains anything other than the leftovers of an interrupted export."""
     store, root = filesystem(directory)
     from pyarrow import fs
 
-    found = store.get_file_info(fs.FileSelector(root, allow_not_found=True))
-    names = {one.base_name for one in found}
+    entries = store.get_file_info(fs.FileSelector(root, allow_not_found=True))
+    names = {entry.base_name for entry in entries}
     return NAME in names or bool(names - {SILVER, LOG, f"{NAME}.new"})
 
 
 def files(directory: str) -> list[File]:
-    """The data files of an export with their checksums, by path. Cost: each is read once."""
+    """List an export's data files, sorted by path. Each file is read to compute its checksum."""
     from pyarrow import fs
 
     store, root = filesystem(directory)
-    found = []
-    for side in (SILVER, LOG):
-        for one in store.get_file_info(
-            fs.FileSelector(f"{root.rstrip('/')}/{side}", recursive=True, allow_not_found=True)
+    data_files = []
+    for part in (SILVER, LOG):
+        for entry in store.get_file_info(
+            fs.FileSelector(f"{root.rstrip('/')}/{part}", recursive=True, allow_not_found=True)
         ):
-            if one.type == fs.FileType.File and one.base_name.endswith(".parquet"):
+            if entry.type == fs.FileType.File and entry.base_name.endswith(".parquet"):
                 digest = hashlib.sha256()
-                with store.open_input_stream(one.path) as stream:
+                with store.open_input_stream(entry.path) as stream:
                     while chunk := stream.read(CHUNK):
                         digest.update(chunk)
-                found.append(File(f"{side}/{one.path.rsplit(f'/{side}/', 1)[1]}", one.size, digest.hexdigest()))
-    return sorted(found, key=lambda one: one.path)
+                data_files.append(
+                    File(f"{part}/{entry.path.rsplit(f'/{part}/', 1)[1]}", entry.size, digest.hexdigest())
+                )
+    return sorted(data_files, key=lambda entry: entry.path)
 
 
-def remove(directory: str, gone: Sequence[File]) -> None:
-    """Remove data files of an export, with the checksum that Hadoop writes beside them on a disk; those that are not there are passed over."""
+def remove(directory: str, data_files: Sequence[File]) -> None:
+    """Delete data files and their Hadoop ``.crc`` files, if they exist."""
     store, root = filesystem(directory)
-    for one in gone:
-        folder, name = f"{root.rstrip('/')}/{one.path}".rsplit("/", 1)
+    for file in data_files:
+        folder, name = f"{root.rstrip('/')}/{file.path}".rsplit("/", 1)
         for path in (f"{folder}/{name}", f"{folder}/.{name}.crc"):
             with contextlib.suppress(FileNotFoundError):
                 store.delete_file(path)
 
 
 def check(directory: str, manifest: Manifest) -> None:
-    """Compare every file with the manifest.
-
-    Raises:
-        Damaged: files are missing, changed, or none of the export's; they are named.
-    """
-    wanted, held = {one.path: one for one in manifest.files}, {one.path: one for one in files(directory)}
-    wrong = [f"{path} is missing" for path in wanted.keys() - held.keys()] + [
-        f"{path} is not the export's" for path in held.keys() - wanted.keys()
+    """Compare the data files with the manifest, and raise `Damaged` if any is missing, modified or unlisted."""
+    expected, actual = {file.path: file for file in manifest.files}, {file.path: file for file in files(directory)}
+    problems = [f"{path} is missing" for path in expected.keys() - actual.keys()] + [
+        f"{path} is not in the manifest" for path in actual.keys() - expected.keys()
     ]
-    wrong += [f"{path} was changed" for path in wanted.keys() & held.keys() if wanted[path] != held[path]]
-    if wrong:
+    problems += [f"{path} was changed" for path in expected.keys() & actual.keys() if expected[path] != actual[path]]
+    if problems:
         raise Damaged(
-            f"{directory}: {'; '.join(sorted(wrong)[:5])}. Nothing was imported. Export the topic again, or copy its files again."
+            f"{directory}: {'; '.join(sorted(problems)[:5])}. Nothing was imported. Export the topic again, or copy its"
+            " files again."
         )
