@@ -1,4 +1,7 @@
-"""Append files, else what is new in the topic's sources; each once: ``python jobs/append.py --root /data/lake --topic orders FILE…``."""
+"""Append the given files, or new data from the topic's sources, exactly once.
+
+Usage: ``python jobs/append.py --root /data/lake --topic orders FILE...``
+"""
 
 import sys
 from collections.abc import Sequence
@@ -7,7 +10,7 @@ from lakelog.job.entry import run
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Parameters in (``--help`` lists them); one line of JSON and the exit code out."""
+    """Run the job, print one line of JSON and return the exit code. ``--help`` lists the parameters."""
     return run("append", argv)
 
 

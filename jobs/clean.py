@@ -1,4 +1,7 @@
-"""Merge, then remove from a topic's log what nobody needs: ``python jobs/clean.py --root /data/lake --topic orders``."""
+"""Merge, then compact a topic's log and apply retention.
+
+Usage: ``python jobs/clean.py --root /data/lake --topic orders``
+"""
 
 import sys
 from collections.abc import Sequence
@@ -7,7 +10,7 @@ from lakelog.job.entry import run
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Parameters in (``--help`` lists them); one line of JSON and the exit code out."""
+    """Run the job, print one line of JSON and return the exit code. ``--help`` lists the parameters."""
     return run("clean", argv)
 
 

@@ -1,4 +1,7 @@
-"""Keep a topic's tables in shape, never past a kept snapshot: ``python jobs/maintain.py --root /data/lake --topic orders``."""
+"""Compact small files, expire snapshots and vacuum a topic's tables.
+
+Usage: ``python jobs/maintain.py --root /data/lake --topic orders``
+"""
 
 import sys
 from collections.abc import Sequence
@@ -7,7 +10,7 @@ from lakelog.job.entry import run
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Parameters in (``--help`` lists them); one line of JSON and the exit code out."""
+    """Run the job, print one line of JSON and return the exit code. ``--help`` lists the parameters."""
     return run("maintain", argv)
 
 

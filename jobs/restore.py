@@ -1,4 +1,7 @@
-"""Bring a topic back to a snapshot: ``python jobs/restore.py --root /data/lake --topic orders --to friday``; it does not ask."""
+"""Restore a topic to a snapshot, without asking for confirmation.
+
+Usage: ``python jobs/restore.py --root /data/lake --topic orders --to friday``
+"""
 
 import sys
 from collections.abc import Sequence
@@ -7,7 +10,7 @@ from lakelog.job.entry import run
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Parameters in (``--help`` lists them); one line of JSON and the exit code out."""
+    """Run the job, print one line of JSON and return the exit code. ``--help`` lists the parameters."""
     return run("restore", argv)
 
 

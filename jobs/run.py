@@ -1,4 +1,7 @@
-"""All that is due for a topic, from its sources on: ``python jobs/run.py --root /data/lake --topic orders``; see ``lakelog run``."""
+"""Append from a topic's sources, merge, snapshot, clean and check, like ``lakelog run``.
+
+Usage: ``python jobs/run.py --root /data/lake --topic orders``
+"""
 
 import sys
 from collections.abc import Sequence
@@ -7,7 +10,7 @@ from lakelog.job.entry import run
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Parameters in (``--help`` lists them); one line of JSON and the exit code out."""
+    """Run the job, print one line of JSON and return the exit code. ``--help`` lists the parameters."""
     return run("run", argv)
 
 

@@ -1,4 +1,7 @@
-"""Take a snapshot of a topic: ``python jobs/snapshot.py --root /data/lake --topic orders --name friday --keep "90 days"``."""
+"""Take a snapshot of a topic.
+
+Usage: ``python jobs/snapshot.py --root /data/lake --topic orders --name friday --keep "90 days"``
+"""
 
 import sys
 from collections.abc import Sequence
@@ -7,7 +10,7 @@ from lakelog.job.entry import run
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Parameters in (``--help`` lists them); one line of JSON and the exit code out."""
+    """Run the job, print one line of JSON and return the exit code. ``--help`` lists the parameters."""
     return run("snapshot", argv)
 
 

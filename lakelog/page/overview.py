@@ -1,4 +1,4 @@
-"""What the status page tells, put together: where each topic stands, its last runs, snapshots, verdicts, readers, and how its tables grew."""
+"""Collect the status page's data: each topic's status, runs, snapshots, checks, consumer groups and table sizes."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from lakelog.page.growth import Series
 from lakelog.page.table_reader import TableReader
 from lakelog.status_results import TopicStatus
 
-# So many runs, commits and verdicts of a topic are shown at most.
+# The maximum number of runs, commits and verdicts read per topic.
 RUNS, COMMITS, VERDICTS = 200, 500, 30
 Made = TypeVar("Made")
 
 
 @dataclass(frozen=True)
 class SnapshotLife:
-    """A snapshot: how it is called, from when on, until when (None: for ever), whether that is a promise (``kept``) or retention's."""
+    """A snapshot's lifetime. ``until`` is None for no expiry. Unless ``kept``, retention may remove it earlier."""
 
     name: str
     id: str
@@ -40,7 +40,7 @@ class SnapshotLife:
 
 @dataclass(frozen=True)
 class Reader:
-    """A registered group of readers: offsets behind the log's end, when it committed, whether it still holds the log."""
+    """A consumer group: its lag in offsets, its last commit, and whether it still blocks truncation (``holds``)."""
 
     group: str
     behind: int
@@ -50,9 +50,14 @@ class Reader:
 
 @dataclass
 class TopicView:
-    """A topic as the page shows it; ``error`` in place of its ``status`` where it cannot tell. ``unread``: what could not be read, and why.
+    """The data shown for one topic.
 
-    ``runs`` and ``verdicts`` are newest first, ``growth`` is the octets of bronze's and silver's files by table.
+    Attributes:
+        error: Why ``status`` could not be read.
+        runs: Run reports, newest first.
+        verdicts: Quality check results, newest first.
+        growth: The size in bytes over time, by table.
+        unread: The sections that could not be read, with the reasons.
     """
 
     name: str
@@ -67,92 +72,89 @@ class TopicView:
 
     @property
     def oldest_first(self) -> list[dict[str, Any]]:
-        """The runs in their order."""
+        """The runs in chronological order."""
         return self.runs[::-1]
 
 
 @dataclass(frozen=True)
 class Overview:
-    """The whole page: the lake, when it was looked at, its topics."""
+    """The data of the page, as read at the time ``at``."""
 
     root: str
     at: datetime.datetime
     topics: list[TopicView]
 
 
-def overview(lake: Lake, reader: TableReader, found: Mapping[str, TopicStatus | LakelogError]) -> Overview:
-    """Look at all that the page tells.
+def overview(lake: Lake, reader: TableReader, statuses: Mapping[str, TopicStatus | LakelogError]) -> Overview:
+    """Read the page's data, given each topic's status or the error that reading it raised.
 
-    Args:
-        lake: the lake.
-        reader: how its tables are read.
-        found: topic to where it stands, or why it cannot tell.
-
-    Cost: per topic four small queries over the lake's own tables and the history of two tables: commit files are opened, no data of topics
-    is read.
+    Cost: per topic, four small queries on the lake's metadata tables and the history of two tables. No topic data is
+    read.
     """
     now = lake.clock()
     return Overview(
-        lake.root, growth.moment(now), [_topic(lake, reader, name, status, now) for name, status in found.items()]
+        lake.root, growth.moment(now), [_topic(lake, reader, name, status, now) for name, status in statuses.items()]
     )
 
 
 def _topic(lake: Lake, reader: TableReader, name: str, status: TopicStatus | LakelogError, now: int) -> TopicView:
-    made = TopicView(name)
+    view = TopicView(name)
 
-    def tried(what: str, read: Callable[[], Made], none: Made) -> Made:
+    def try_read(section: str, read: Callable[[], Made], default: Made) -> Made:
         try:
             return read()
         except LakelogError as error:
-            made.unread.append(f"{what}: {error}")
-            return none
+            view.unread.append(f"{section}: {error}")
+            return default
 
-    made.runs = tried("runs", lambda: _runs(lake.root, reader, name), [])
+    view.runs = try_read("runs", lambda: _runs(lake.root, reader, name), [])
     try:
         if isinstance(status, LakelogError):
             raise status
         topic = lake.topic(name)
     except LakelogError as error:
-        made.error = error
-        return made
-    made.status, mine = status, f"uuid = {literal(topic.uuid)}"
+        view.error = error
+        return view
+    view.status, predicate = status, f"uuid = {literal(topic.uuid)}"
     retention = topic.config.number("snapshot.retention.ms")
-    made.snapshots = tried("snapshots", lambda: _snapshots(lake.root, reader, mine, retention), [])
-    made.verdicts = tried("verdicts", lambda: _verdicts(lake.root, reader, mine), [])
-    holds = topic.config.number("offsets.retention.ms")
-    made.readers = tried("readers", lambda: _readers(lake.root, reader, mine, status, now, holds), [])
+    view.snapshots = try_read("snapshots", lambda: _snapshots(lake.root, reader, predicate, retention), [])
+    view.verdicts = try_read("verdicts", lambda: _verdicts(lake.root, reader, predicate), [])
+    offsets_retention = topic.config.number("offsets.retention.ms")
+    view.readers = try_read(
+        "readers", lambda: _readers(lake.root, reader, predicate, status, now, offsets_retention), []
+    )
     for table in ("bronze", "silver"):
         ref = TableRef.of(lake.root, name, table)
-        made.growth[table] = tried(f"the history of {table}", partial(_sizes, reader, ref), [])
-    return made
+        view.growth[table] = try_read(f"the history of {table}", partial(_sizes, reader, ref), [])
+    return view
 
 
 def _runs(root: str, reader: TableReader, topic: str) -> list[dict[str, Any]]:
-    table, mine = TableRef.of(root, "_lakelog", "runs"), f"verb = 'run' AND topic = {literal(topic)}"
-    found = []
-    for row in reader.rows(table, "report", mine, f"ORDER BY started_at DESC LIMIT {RUNS}"):
+    table, predicate = TableRef.of(root, "_lakelog", "runs"), f"verb = 'run' AND topic = {literal(topic)}"
+    reports = []
+    for row in reader.rows(table, "report", predicate, f"ORDER BY started_at DESC LIMIT {RUNS}"):
         try:
-            said = json.loads(row["report"])
-            growth.started(said), growth.ended(said), said["steps"], said["outcome"], float(said["seconds"])
+            report = json.loads(row["report"])
+            growth.started(report), growth.ended(report), report["steps"], report["outcome"], float(report["seconds"])
         except (ValueError, KeyError, TypeError):
-            # Not a report of ours.
+            # Skip rows that are not lakelog run reports.
             continue
-        found.append(said)
-    return found
+        reports.append(report)
+    return reports
 
 
-def _snapshots(root: str, reader: TableReader, mine: str, retention: int) -> list[SnapshotLife]:
+def _snapshots(root: str, reader: TableReader, predicate: str, retention: int) -> list[SnapshotLife]:
     times = f"{reader.ms('created_at')} AS created, {reader.ms('kept_until')} AS until"
     table = TableRef.of(root, "_lakelog", "snapshots")
-    rows = reader.rows(table, f"name, id, version, form, automatic, note, {times}", mine, "ORDER BY created, id")
+    rows = reader.rows(table, f"name, id, version, form, automatic, note, {times}", predicate, "ORDER BY created, id")
     named = {row["id"] for row in rows if row["name"] is not None}
-    found = []
+    snapshots = []
     for row in rows:
         if row["name"] is None and row["id"] in named:
             continue
         created, kept = int(row["created"]), row["until"] is not None
         until = int(row["until"]) if kept else FOREVER if retention < 0 else created + retention
-        found.append(
+        snapshots.append(
             SnapshotLife(
                 row["name"] or row["id"],
                 row["id"],
@@ -165,33 +167,48 @@ def _snapshots(root: str, reader: TableReader, mine: str, retention: int) -> lis
                 row["note"] or "",
             )
         )
-    return found
+    return snapshots
 
 
-def _verdicts(root: str, reader: TableReader, mine: str) -> list[dict[str, Any]]:
+def _verdicts(root: str, reader: TableReader, predicate: str) -> list[dict[str, Any]]:
     table, ms = TableRef.of(root, "_lakelog", "verdicts"), reader.ms("at")
     newest = f"ORDER BY ms DESC LIMIT {VERDICTS}"
-    runs = reader.rows(table, f"run, door, outcome, version, {ms} AS ms", f"{mine} AND rule IS NULL", newest)
+    runs = reader.rows(table, f"run, door, outcome, version, {ms} AS ms", f"{predicate} AND rule IS NULL", newest)
     if not runs:
         return []
-    shown = f"{mine} AND rule IS NOT NULL AND {ms} >= {min(int(row['ms']) for row in runs)}"
-    rules = reader.rows(table, "run, outcome, severity, count(*) AS n", shown, "GROUP BY run, outcome, severity")
+    rule_predicate = f"{predicate} AND rule IS NOT NULL AND {ms} >= {min(int(row['ms']) for row in runs)}"
+    rules = reader.rows(
+        table, "run, outcome, severity, count(*) AS n", rule_predicate, "GROUP BY run, outcome, severity"
+    )
     for row in runs:
-        own = [one for one in rules if one["run"] == row["run"]]
-        row["passed"] = sum(one["n"] for one in own if one["outcome"] == "passed")
-        row["critical"] = sum(one["n"] for one in own if one["outcome"] != "passed" and one["severity"] == "critical")
-        row["warnings"] = sum(one["n"] for one in own if one["outcome"] != "passed" and one["severity"] != "critical")
+        groups = [group for group in rules if group["run"] == row["run"]]
+        row["passed"] = sum(group["n"] for group in groups if group["outcome"] == "passed")
+        row["critical"] = sum(
+            group["n"] for group in groups if group["outcome"] != "passed" and group["severity"] == "critical"
+        )
+        row["warnings"] = sum(
+            group["n"] for group in groups if group["outcome"] != "passed" and group["severity"] != "critical"
+        )
     return runs
 
 
-def _readers(root: str, reader: TableReader, mine: str, status: TopicStatus, now: int, holds: int) -> list[Reader]:
+def _readers(
+    root: str, reader: TableReader, predicate: str, status: TopicStatus, now: int, retention_ms: int
+) -> list[Reader]:
     table = TableRef.of(root, "_lakelog", "positions")
-    found = []
-    for row in reader.rows(table, f"group_id, offsets, {reader.ms('committed_at')} AS ms", mine, "ORDER BY group_id"):
+    groups = []
+    for row in reader.rows(
+        table, f"group_id, offsets, {reader.ms('committed_at')} AS ms", predicate, "ORDER BY group_id"
+    ):
         offsets = json.loads(row["offsets"])
-        behind = sum(max(one.log_end_offset - offsets.get(str(one.partition), 0), 0) for one in status.partitions)
-        found.append(Reader(row["group_id"], behind, growth.moment(int(row["ms"])), now < int(row["ms"]) + holds))
-    return found
+        behind = sum(
+            max(partition.log_end_offset - offsets.get(str(partition.partition), 0), 0)
+            for partition in status.partitions
+        )
+        groups.append(
+            Reader(row["group_id"], behind, growth.moment(int(row["ms"])), now < int(row["ms"]) + retention_ms)
+        )
+    return groups
 
 
 def _sizes(reader: TableReader, table: TableRef) -> Series:

@@ -1,4 +1,4 @@
-"""The lake's own tables as the status page reads them, by either lane: rows of a query, commits, octets. A table that is not there has none."""
+"""Read rows, commits and sizes of tables for the status page, with either Spark or delta-rs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Commit:
-    """A commit of a Delta table: when (milliseconds), what, and Delta's figures of it."""
+    """A Delta commit with its time in epoch milliseconds (``at``) and its operation metrics."""
 
     version: int
     at: int
@@ -27,99 +27,99 @@ class Commit:
 
 
 class TableReader(ABC):
-    """One lane. Expressions and conditions are in the SQL that both know; names are quoted by whoever makes them."""
+    """The interface of both engines. Callers must use SQL that both accept, and must quote names and values."""
 
     @abstractmethod
     def rows(self, table: TableRef, columns: str, where: str, more: str = "") -> list[dict[str, Any]]:
-        """The few rows of a table, by column; none where there is no such table.
+        """Run a small query and return its rows, or an empty list if the table does not exist.
 
         Args:
-            table: the table.
-            columns: what is selected.
-            where: of which rows.
-            more: how the query ends: grouped, ordered, limited.
+            table: The table to read.
+            columns: The SELECT list.
+            where: The WHERE predicate.
+            more: Any GROUP BY, ORDER BY and LIMIT clauses.
         """
 
     @abstractmethod
     def ms(self, column: str) -> str:
-        """The expression of a time column in milliseconds."""
+        """Return the SQL expression that converts a timestamp column to epoch milliseconds."""
 
     @abstractmethod
     def commits(self, table: TableRef, limit: int) -> list[Commit]:
-        """The newest commits, newest first; none where there is no such table."""
+        """Return the most recent commits, newest first, or an empty list if the table does not exist."""
 
     @abstractmethod
     def octets(self, table: TableRef) -> int:
-        """The octets of the files that the table consists of now."""
+        """Return the size in bytes of the table's current data files."""
 
 
 class NativeReader(TableReader):
-    """By delta-rs, without Java."""
+    """A reader that uses delta-rs and needs no Java."""
 
     def rows(self, table: TableRef, columns: str, where: str, more: str = "") -> list[dict[str, Any]]:
-        """As `TableReader.rows`."""
+        """See `TableReader.rows`."""
         try:
             opened = Table(table)
         except NotFound:
             return []
         table_properties.require_readable(str(table), opened.properties)
-        return opened.records(f"SELECT {columns} FROM t WHERE {where} {more}")  # noqa: S608 - texts of ours
+        return opened.records(f"SELECT {columns} FROM t WHERE {where} {more}")  # noqa: S608 - no user input
 
     def ms(self, column: str) -> str:
-        """As `TableReader.ms`."""
+        """See `TableReader.ms`."""
         return f"arrow_cast({column}, 'Int64') / 1000"
 
     def commits(self, table: TableRef, limit: int) -> list[Commit]:
-        """As `TableReader.commits`."""
+        """See `TableReader.commits`."""
         try:
-            found = Table(table).history(limit)
+            history = Table(table).history(limit)
         except NotFound:
             return []
         return [
-            Commit(one["version"], int(1000 * one["timestamp"].timestamp()), one["operation"], one["operationMetrics"])
-            for one in found
+            Commit(row["version"], int(1000 * row["timestamp"].timestamp()), row["operation"], row["operationMetrics"])
+            for row in history
         ]
 
     def octets(self, table: TableRef) -> int:
-        """As `TableReader.octets`."""
+        """See `TableReader.octets`."""
         return Table(table).octets()
 
 
 @dataclass(frozen=True)
 class SparkReader(TableReader):
-    """Through Spark."""
+    """A reader that uses Spark."""
 
     spark: SparkSession
 
     def rows(self, table: TableRef, columns: str, where: str, more: str = "") -> list[dict[str, Any]]:
-        """As `TableReader.rows`."""
+        """See `TableReader.rows`."""
         properties = table_properties.read(self.spark, table)
         if properties is None:
             return []
         table_properties.require_readable(str(table), properties)
         with tables.door(table), interpreted(self.spark):
-            found = self.spark.sql(f"SELECT {columns} FROM {table.sql()} WHERE {where} {more}").collect()  # noqa: S608 - texts of ours
-        return [row.asDict() for row in found]
+            result = self.spark.sql(f"SELECT {columns} FROM {table.sql()} WHERE {where} {more}").collect()  # noqa: S608 - no user input
+        return [row.asDict() for row in result]
 
     def ms(self, column: str) -> str:
-        """As `TableReader.ms`."""
+        """See `TableReader.ms`."""
         return f"unix_millis({column})"
 
     def commits(self, table: TableRef, limit: int) -> list[Commit]:
-        """As `TableReader.commits`."""
+        """See `TableReader.commits`."""
         from pyspark.sql import functions as F
 
         if table_properties.read(self.spark, table) is None:
             return []
         with tables.door(table), interpreted(self.spark):
             history = self.spark.sql(f"DESCRIBE HISTORY {table.sql()} LIMIT {int(limit)}")
-            found = history.select(
+            rows = history.select(
                 "version", F.unix_millis("timestamp").alias("ms"), "operation", "operationMetrics"
             ).collect()
         return [
-            Commit(row["version"], row["ms"], row["operation"], dict(row["operationMetrics"] or {})) for row in found
+            Commit(row["version"], row["ms"], row["operation"], dict(row["operationMetrics"] or {})) for row in rows
         ]
 
     def octets(self, table: TableRef) -> int:
-        """As `TableReader.octets`."""
+        """See `TableReader.octets`."""
         return tables.size(self.spark, table)

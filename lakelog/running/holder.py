@@ -1,4 +1,4 @@
-"""The process that holds a lease: where it runs, whether it is certainly gone, or certainly there. Values of the operating system; no I/O on tables."""
+"""Identify the process that holds a lease, and ask the operating system whether it is still running."""
 
 from __future__ import annotations
 
@@ -15,10 +15,11 @@ PROC = Path("/proc")
 
 @dataclass(frozen=True)
 class Holder:
-    """A process: its host and number for people; ``machine`` and ``started`` tell it from any other, empty where the system does not say.
+    """A process. ``host`` and ``pid`` are for display; the other fields make it unique, and are empty if unavailable.
 
-    ``machine``: the boot of the machine and the namespace of process numbers, so that containers of one name are not taken for each other.
-    ``started``: when the process began, in ticks since that boot: its number may be another's by now.
+    Attributes:
+        machine: The boot id and PID namespace, which distinguish containers that share a host name.
+        started: The start time in clock ticks since boot, which detects a reused PID.
     """
 
     host: str
@@ -28,27 +29,29 @@ class Holder:
 
     @classmethod
     def here(cls) -> Holder:
-        """This process."""
+        """Return the current process."""
         return cls(socket.gethostname(), os.getpid(), _machine(), _started(os.getpid()) or "")
 
     @classmethod
-    def of(cls, said: Mapping[str, Any]) -> Holder:
-        """The holder that `to_dict` told."""
-        return cls(str(said["host"]), int(said["pid"]), str(said.get("machine", "")), str(said.get("started", "")))
+    def of(cls, fields: Mapping[str, Any]) -> Holder:
+        """Build a holder from the output of `to_dict`."""
+        return cls(
+            str(fields["host"]), int(fields["pid"]), str(fields.get("machine", "")), str(fields.get("started", ""))
+        )
 
     def to_dict(self) -> dict[str, Any]:
-        """As plain JSON types."""
+        """Return the fields as JSON-compatible values."""
         return asdict(self)
 
     def is_gone(self) -> bool:
-        """Whether it certainly runs no more: it was one of this machine, and there is no such process now. Elsewhere nothing is certain."""
+        """Return whether the process is known to have exited. That can only be known on the same machine."""
         if not (self.machine and self.started) or self.machine != _machine():
             return False
         started = _started(self.pid)
         return not _is_there(self.pid) if started is None else started != self.started
 
     def is_beside(self) -> bool:
-        """Whether it is another process of this machine that certainly runs still."""
+        """Return whether it is another process on this machine that is known to be running."""
         if not (self.machine and self.started) or self.machine != _machine() or self.pid == os.getpid():
             return False
         return _started(self.pid) == self.started
@@ -66,7 +69,7 @@ def _machine() -> str:
 
 
 def _is_there(pid: int) -> bool:
-    """Whether there is a process of this number, also where the system hides what others run."""
+    """Return whether a PID exists, even if /proc hides other users' processes."""
     try:
         with contextlib.suppress(PermissionError):
             os.kill(pid, 0)
@@ -76,11 +79,11 @@ def _is_there(pid: int) -> bool:
 
 
 def _started(pid: int) -> str | None:
-    """When a process of this machine began; empty where it has ended; None where the system does not tell, or there is none."""
+    """Return a local process's start time, an empty string if it is a zombie, or None if it is absent or hidden."""
     try:
         text = (PROC / str(pid) / "stat").read_text(encoding="utf-8", errors="replace")
     except OSError:
         return None
-    # The second field, the program's name, may hold anything but ends with the last parenthesis. State Z: it has ended.
+    # The second field, the program name, can contain anything but ends at the last parenthesis. The state follows it.
     fields = text.rpartition(")")[2].split()
     return "" if fields[0] in "ZX" else fields[19]

@@ -1,6 +1,6 @@
-"""Ctrl-C and SIGTERM: a command or a run ends with one line and 128 + the signal's number, its temporary files are removed, no table is half written.
+"""Handle Ctrl-C and SIGTERM: remove temporary files, print one line, and exit with 128 + the signal number.
 
-A commit of Delta is one file, so what was being written is in the table as a whole, or not at all.
+Delta commits are atomic, so an interrupted write is either complete or absent.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 NAMES = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM"}
 PATIENCE = 15.0
-# Seconds after which a command that goes on nevertheless is stopped again: what is raised within a finalizer is lost.
+# Seconds until a command that keeps running is interrupted again: an exception raised in a finalizer is swallowed.
 AGAIN = 30.0
 
 
@@ -29,15 +29,15 @@ class Interrupted(LakelogError):
     name = "INTERRUPTED"
 
     def __init__(self, number: int) -> None:
-        by = NAMES.get(signal.Signals(number), "a signal")
+        cause = NAMES.get(signal.Signals(number), "a signal")
         super().__init__(
-            f"Stopped by {by}. What was under way is written as a whole, or not at all: `lakelog status` tells."
+            f"Stopped by {cause}. A write in progress was committed completely or not at all. Check `lakelog status`."
         )
         self.exit_code = 128 + number
 
 
 def as_lakelogs(error: BaseException) -> LakelogError:
-    """What ended a run as an error of lakelog's: itself; else a defect, or an interruption."""
+    """Convert any exception to a `LakelogError`: UNEXPECTED for a foreign error, INTERRUPTED for an interrupt."""
     if isinstance(error, LakelogError):
         return error
     if isinstance(error, Exception):
@@ -46,58 +46,63 @@ def as_lakelogs(error: BaseException) -> LakelogError:
 
 
 class _Stop(BaseException):
-    """Raised where the signal finds the command; passes every ``except Exception``."""
+    """Raised by the signal handler. It is a BaseException, so that ``except Exception`` does not catch it."""
 
 
 class Signals:
-    """The signals of one command: `received` is the one that ended it, None as long as none has.
+    """The signal state of one command.
 
-    ``ends_session``: with the command its Spark session ends; else, as in a shell, Ctrl-C ends what it was doing, and the session stays.
+    Attributes:
+        received: The signal that ended the command, or None.
+        ends_session: Whether Ctrl-C also stops the Spark session. In the shell, it only cancels the running jobs.
     """
 
     def __init__(self, *, ends_session: bool = True) -> None:
         self.ends_session = ends_session
         self.received: int | None = None
-        # A signal that came when all was done but the telling.
+        # A signal that arrived when only reporting was left.
         self.late: int | None = None
-        self._telling = False
+        self._reporting = False
         self._session: SparkSession | None = None
 
     def session_ended(self) -> bool:
-        """Whether a signal has ended the Spark session."""
+        """Return whether a signal has stopped the Spark session."""
         return self.received is not None and (self.ends_session or self.received != signal.SIGINT)
 
     def as_error(self, error: BaseException) -> LakelogError:
-        """What ended a run, as an error; where a signal came, what was raised then came of it."""
+        """Convert an exception to a `LakelogError`. After a signal, any exception counts as the interruption."""
         return as_lakelogs(error) if self.received is None else Interrupted(self.received)
 
     @contextlib.contextmanager
     def guarding(self) -> Iterator[None]:
-        """Within it a signal ends the command in good order; a second one at once, but a shell. Elsewhere than in the main thread nothing changes."""
+        """End the block cleanly on a signal. Has no effect outside the main thread.
+
+        A second signal kills the process at once, except for Ctrl-C in the shell.
+        """
         if threading.current_thread() is not threading.main_thread():
             yield
             return
-        before = {number: signal.getsignal(number) for number in NAMES}
+        previous = {number: signal.getsignal(number) for number in NAMES}
         self._listen()
         try:
             yield
         except _Stop:
-            # `received` tells the caller.
+            # The caller checks `received`.
             pass
         finally:
             signal.setitimer(signal.ITIMER_REAL, 0)
-            for number, handler in before.items():
+            for number, handler in previous.items():
                 signal.signal(number, handler)
 
     def started(self, session: SparkSession) -> None:
-        """Take note of the session that a signal is to stop. Spark puts a handler of its own in place of ours when it starts."""
+        """Register the session to stop on a signal, and reinstall the handlers, since Spark installs its own."""
         self._session = session
         if threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGTERM) == self._end:
             self._listen()
 
     def defer(self) -> None:
-        """From here on a first signal ends nothing: all is done, and is being told. A second one ends the process at once."""
-        self._telling = True
+        """Ignore the next signal, because only reporting is left. A second signal still kills the process."""
+        self._reporting = True
         if self.received is not None:
             signal.setitimer(signal.ITIMER_REAL, 0)
 
@@ -109,11 +114,11 @@ class Signals:
         raise _Stop
 
     def _end(self, number: int, _: FrameType | None) -> None:
-        for each in NAMES:
-            # Whoever presses Ctrl-C again in a shell is no less somebody who wants the shell to stay.
-            stays = each == signal.SIGINT and not self.ends_session
-            signal.signal(each, signal.SIG_IGN if stays else signal.SIG_DFL)
-        if self._telling:
+        for signum in NAMES:
+            # A repeated Ctrl-C must not kill the shell.
+            ignore = signum == signal.SIGINT and not self.ends_session
+            signal.signal(signum, signal.SIG_IGN if ignore else signal.SIG_DFL)
+        if self._reporting:
             self.late = number
             return
         self.received = number
@@ -128,7 +133,7 @@ class Signals:
             from lakelog.delta.stopping import give_up_start
 
             give_up_start()
-        # From here on only: it must not end the ending of the session, which kills Java where that does not end.
+        # Start the timer only now, so that it cannot interrupt the shutdown above, which kills a hung JVM.
         signal.signal(signal.SIGALRM, self._stop)
         signal.setitimer(signal.ITIMER_REAL, AGAIN, AGAIN)
         raise _Stop

@@ -1,7 +1,7 @@
-"""Who prolongs a run's lease while a step goes on, whatever the step waits for: a thread beside it.
+"""A heartbeat thread that renews a run's lease during a long or blocked step.
 
-It writes with delta-rs: what a commit of Spark carries are settings of the session, which the step uses. Where delta-rs may not write
-(`stores.why_not_written`) there is no such thread, and a lease is prolonged between steps alone.
+It writes with delta-rs, because Spark takes commit options from the session settings, which the step is using. Where
+delta-rs must not write (`stores.why_not_written`), there is no thread and the lease is renewed only between steps.
 """
 
 from __future__ import annotations
@@ -22,55 +22,55 @@ from lakelog.native.stores import why_not_written
 from lakelog.running.lease import THERE_MS, VERB, Lease, table_of
 from lakelog.running.runs import arrow
 
-# Seconds between two looks at the clock, at most.
+# The maximum interval between heartbeats, in seconds.
 EVERY = 30.0
 
 
 @contextlib.contextmanager
-def kept(lake: Lake, mine: Lease, *, lease_ms: int) -> Iterator[None]:
-    """Prolong a lease while something goes on, each time when half of it is over; for `THERE_MS` at most, and until another takes the next number.
+def kept(lake: Lake, lease: Lease, *, lease_ms: int) -> Iterator[None]:
+    """Renew a lease whenever half of it has elapsed, for at most `THERE_MS` or until another run takes over.
 
-    Cost: a thread; where something takes longer than half a lease, now and then a query and a small commit by delta-rs.
+    Cost: one thread, plus a delta-rs query and a small commit per renewal.
     """
-    # A path is Spark's to understand: it may lie on another machine, or a file system that is its default.
-    elsewhere = local_path(lake.root) is not None and on_this_disk(lake.spark, lake.root) is None
-    if elsewhere or why_not_written(lake.root):
+    # Spark may resolve a path that looks local on another machine, or on its default file system.
+    remote = local_path(lake.root) is not None and on_this_disk(lake.spark, lake.root) is None
+    if remote or why_not_written(lake.root):
         yield
         return
     ended = threading.Event()
-    keeper = threading.Thread(target=_keep, args=(lake, mine, lease_ms, ended), daemon=True)
-    keeper.start()
+    thread = threading.Thread(target=_keep, args=(lake, lease, lease_ms, ended), daemon=True)
+    thread.start()
     try:
         yield
     finally:
         ended.set()
-        keeper.join(2)
+        thread.join(2)
 
 
-def _keep(lake: Lake, mine: Lease, lease_ms: int, ended: threading.Event) -> None:
-    begun = lake.clock()
+def _keep(lake: Lake, lease: Lease, lease_ms: int, ended: threading.Event) -> None:
+    started = lake.clock()
     while not ended.wait(min(EVERY, lease_ms / 8000)):
         now = lake.clock()
-        if now > begun + THERE_MS:
+        if now > started + THERE_MS:
             return
-        if now < mine.until - lease_ms // 2:
+        if now < lease.until - lease_ms // 2:
             continue
         try:
-            if _newest_number(lake.root, mine.topic) > mine.number:
-                # The run is told at its next step.
+            if _newest_number(lake.root, lease.topic) > lease.number:
+                # The run notices at its next step.
                 return
-            longer = replace(mine, until=now + lease_ms)
+            renewed = replace(lease, until=now + lease_ms)
             with held(None, table_of(lake.root)):
                 if not ended.is_set():
-                    native.append(table_of(lake.root), arrow(longer.row()))
-            mine = longer
+                    native.append(table_of(lake.root), arrow(renewed.row()))
+            lease = renewed
         except BaseException as error:
-            # A lease is a courtesy: it is prolonged at the next look. A panic of delta-rs is no Exception.
-            logging.getLogger("lakelog").info("%s: the lease %d was not prolonged: %s", mine.topic, mine.number, error)
+            # Leases are advisory, so retry at the next heartbeat. A delta-rs panic is not an Exception.
+            logging.getLogger("lakelog").info("%s: could not renew lease %d: %s", lease.topic, lease.number, error)
 
 
 def _newest_number(root: str, topic: str) -> int:
-    """The greatest number of a lease that a topic had."""
+    """Return the topic's highest lease number, or 0 if it has none."""
     quoted = topic.replace("'", "''")
     rows = native.Table(table_of(root)).records(f"SELECT report FROM t WHERE verb = '{VERB}' AND topic = '{quoted}'")  # noqa: S608
     return max((int(json.loads(row["report"])["number"]) for row in rows), default=0)

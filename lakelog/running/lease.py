@@ -1,10 +1,14 @@
-"""The lease of a run: one run of a topic at a time, as a courtesy to whoever reads the reports. What decides about tables is Delta's conflict.
+"""Advisory leases that allow one run per topic at a time. Correctness relies on Delta's conflict detection instead.
 
-A lease is a row of the lake's table of runs (verb ``lease``): whose run, since when, until when, and a number that rises by one with each run. It
-is over when the run's own row is there, which every run writes at its end, whatever became of it; when its time is over, unless its process is
-another one of this machine that is still there; or when its process is gone from this machine, as after ``kill -9``. The next run then takes
-the next number. A run that goes on longer prolongs its lease (within a step keeper.py does), and stops at its next step where another has taken
-the next number meanwhile.
+A lease is a row in the lake's runs table (``verb = 'lease'``) with a run id, a time range, and a number that increases
+with each run. It ends when:
+
+* the run writes its own row, which it does on success and on failure;
+* it expires, unless its holder is another process that is still running on this machine; or
+* its holder has disappeared from this machine, as after ``kill -9``.
+
+The next run then takes the next number. A long run renews its lease, and stops at its next step if another run has
+taken over.
 """
 
 from __future__ import annotations
@@ -25,24 +29,25 @@ from lakelog.lake.lake_table import RUNS
 from lakelog.model.names import TableRef
 from lakelog.model.records import as_datetime
 from lakelog.running.holder import Holder
+from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 VERB = "lease"
-# For how long a lease holds; it is prolonged when half of that is over.
+# The duration of a lease. It is renewed when half of this has elapsed.
 LEASE_MS = 30 * 60_000
-# For how long beyond that it is believed of a process that is there, and prolonged within one step: later it hangs.
+# How long a live process keeps an expired lease, and how long one step may renew it, before it is considered hung.
 THERE_MS = 6 * 60 * 60_000
 ATTEMPTS = 20
-# Seconds between two looks of a run that waits.
+# The polling interval of a waiting run, in seconds.
 PAUSE = 5.0
 NAME, LOST = "RUN_IN_PROGRESS", "LEASE_LOST"
 
 
 @dataclass(frozen=True)
 class Lease:
-    """A run's hold on a topic: its number, the run, who holds it, since when and until when (milliseconds); ``ended``: the run has."""
+    """A run's lease on a topic. Times are epoch milliseconds. ``ended`` means that the run has finished."""
 
     topic: str
     number: int
@@ -53,13 +58,13 @@ class Lease:
     ended: bool = False
 
     def is_live(self, now: int) -> bool:
-        """Whether others are to wait for it. One that begins in the future is of a clock that is wrong, and nobody waits for that."""
+        """Return whether other runs must wait. A lease that starts far in the future has a bad clock and is ignored."""
         if self.ended or self.since > now + LEASE_MS or self.holder.is_gone():
             return False
         return self.until > now or (self.until + THERE_MS > now and self.holder.is_beside())
 
     def told(self) -> dict[str, Any]:
-        """What an error says of it."""
+        """Return the lease as error details."""
         return {
             "lease": self.number,
             "run": self.run,
@@ -70,7 +75,7 @@ class Lease:
         }
 
     def row(self) -> tuple[Any, ...]:
-        """The lease in the columns of the table."""
+        """Return the lease as a row of the runs table."""
         report = json.dumps({"number": self.number, **self.holder.to_dict()})
         return (as_datetime(self.since), as_datetime(self.until), self.run, VERB, self.topic, None, report)
 
@@ -84,52 +89,53 @@ def acquire(
     wait_ms: int = 0,
     tell: Callable[[str], None] = lambda text: None,
 ) -> Lease:
-    """Take a topic's lease.
+    """Acquire a topic's lease.
 
     Args:
-        lake: the lake.
-        topic: the topic.
-        run: the identity of the run that takes it.
-        lease_ms: for how long it holds.
-        wait_ms: for how long to wait where another run holds it.
-        tell: is told once for whom it waits.
+        lake: The lake.
+        topic: The topic name.
+        run: The id of the acquiring run.
+        lease_ms: The duration of the lease.
+        wait_ms: How long to wait if another run holds it.
+        tell: Called once with a message when waiting starts.
 
     Raises:
-        Conflict: another run holds it (RUN_IN_PROGRESS; ``host``, ``pid``, ``since``, ``until``, ``lease``), or other writers of the lake's table
-            of runs were first again and again.
+        Conflict: Another run holds the lease (RUN_IN_PROGRESS, with ``host``, ``pid``, ``since``, ``until`` and
+            ``lease``), or every attempt hit a commit conflict on the runs table.
 
-    Cost: one small Spark query over the topic's rows in the table of runs, and one small MERGE; while it waits, the query every five seconds.
+    Cost: one small Spark query on the runs table and one small MERGE. Waiting repeats the query every five seconds.
     """
-    until, waiting = time.monotonic() + wait_ms / 1000, False
+    deadline, waiting = time.monotonic() + wait_ms / 1000, False
     for _ in range(ATTEMPTS):
         while (last := newest(lake.spark, table_of(lake.root), topic)) is not None and last.is_live(lake.clock()):
-            if time.monotonic() >= until:
+            if time.monotonic() >= deadline:
                 raise under_way(last, lake.clock(), waited=wait_ms > 0)
             if not waiting:
                 tell(
-                    f"{topic}: waiting for {last.holder}, which runs it since {as_datetime(last.since):%Y-%m-%d %H:%M:%S} UTC"
+                    f"{topic}: waiting for {last.holder}, running since {as_datetime(last.since):%Y-%m-%d %H:%M:%S} UTC"
                 )
             waiting = True
-            time.sleep(min(PAUSE, max(until - time.monotonic(), 0.1)))
+            time.sleep(min(PAUSE, max(deadline - time.monotonic(), 0.1)))
         now = lake.clock()
-        mine = Lease(topic, 1 if last is None else last.number + 1, run, Holder.here(), now, now + lease_ms)
+        lease = Lease(topic, 1 if last is None else last.number + 1, run, Holder.here(), now, now + lease_ms)
         if last is not None and not last.ended:
             logging.getLogger("lakelog").warning(
-                "%s: the lease %d of %s was not given back; this run takes the next", topic, last.number, last.holder
+                "%s: lease %d of %s was not released; this run takes over", topic, last.number, last.holder
             )
-        if _written(lake, mine):
-            return mine
+        if _written(lake, lease):
+            return lease
     raise Conflict(
-        f"{topic}: other writers of {table_of(lake.root)} were first {ATTEMPTS} times. Nothing was done; try again later."
+        f"{topic}: could not acquire the run lease after {ATTEMPTS} commit conflicts on {table_of(lake.root)}."
+        " No step was run. Retry later."
     )
 
 
-def _written(lake: Lake, mine: Lease) -> bool:
-    """Write a lease if nobody has its number. Returns whether it was written."""
+def _written(lake: Lake, lease: Lease) -> bool:
+    """Insert a lease unless its number is taken. Return whether it was inserted."""
     number = "get_json_object({}.report, '$.number')"
     try:
-        done = tables.merge(
-            frames.small_frame(lake.spark, RUNS, [mine.row()]).coalesce(1),
+        result = tables.merge(
+            frames.small_frame(lake.spark, RUNS, [lease.row()]).coalesce(1),
             table_of(lake.root),
             on=f"t.verb = '{VERB}' AND t.topic = s.topic AND {number.format('t')} = {number.format('s')}",
             clauses="WHEN NOT MATCHED THEN INSERT *",
@@ -139,45 +145,44 @@ def _written(lake: Lake, mine: Lease) -> bool:
         if error.name == LOCKED:
             raise
         return False
-    return done is not None
+    return result is not None
 
 
-def prolonged(lake: Lake, mine: Lease, *, lease_ms: int = LEASE_MS) -> Lease:
-    """The lease, for longer where half of its time is over; as it was where another commit to the table of runs was first.
+def prolonged(lake: Lake, lease: Lease, *, lease_ms: int = LEASE_MS) -> Lease:
+    """Renew a lease if half of it has elapsed. After a commit conflict, return it unchanged.
 
     Raises:
-        Conflict: another run took the next number meanwhile (LEASE_LOST): it does what is left. Or another process holds the table's lock
-            (TABLE_LOCKED).
+        Conflict: Another run has taken over (LEASE_LOST), or another process holds the table lock (TABLE_LOCKED).
 
-    Cost: nothing in its first half; else one small Spark query and a small commit.
+    Cost: one small Spark query and a small commit, only when a renewal is due.
     """
     now = lake.clock()
-    if now < mine.until - lease_ms // 2:
-        return mine
-    last = newest(lake.spark, table_of(lake.root), mine.topic)
-    if last is not None and last.number > mine.number:
+    if now < lease.until - lease_ms // 2:
+        return lease
+    last = newest(lake.spark, table_of(lake.root), lease.topic)
+    if last is not None and last.number > lease.number:
         raise Conflict(
-            f"{mine.topic}: this run went on for longer than its lease, and {last.holder} has taken the next one. This one stops: every step that"
-            " is done stands, the other run does the rest.",
+            f"{lease.topic}: this run's lease expired and {last.holder} has taken over. Completed steps remain in"
+            " effect, and the other run does the rest.",
             name=LOST,
             **last.told(),
         )
-    longer = replace(mine, until=now + lease_ms)
+    renewed = replace(lease, until=now + lease_ms)
     try:
-        tables.append(frames.small_frame(lake.spark, RUNS, [longer.row()]).coalesce(1), table_of(lake.root))
+        tables.append(frames.small_frame(lake.spark, RUNS, [renewed.row()]).coalesce(1), table_of(lake.root))
     except Conflict as error:
         if error.name == LOCKED:
             raise
-        # A lease is a courtesy: it is prolonged at the next look.
+        # Leases are advisory, so retry at the next check.
         logging.getLogger("lakelog").warning(
-            "%s: another commit was before the lease %d was prolonged", mine.topic, mine.number
+            "%s: could not renew lease %d because of a commit conflict", lease.topic, lease.number
         )
-        return mine
-    return longer
+        return lease
+    return renewed
 
 
 def newest(spark: SparkSession, table: TableRef, topic: str) -> Lease | None:
-    """The lease with the greatest number that a topic had; None where it never had one. Cost: one small Spark query."""
+    """Return the topic's lease with the highest number, or None. Cost: one small Spark query."""
     from pyspark.sql import functions as F
 
     rows = tables.read(spark, table).filter(F.col("topic") == topic)
@@ -188,10 +193,10 @@ def newest(spark: SparkSession, table: TableRef, topic: str) -> Lease | None:
     last = leases.orderBy(F.col("number").desc(), F.col("until").desc()).limit(1)
     ended = rows.filter(F.col("verb") == "run").select("run_id", F.lit(True).alias("ended"))
     with tables.door(table), interpreted(spark):
-        found = last.join(ended, "run_id", "left").collect()
-    if not found:
+        matches = last.join(ended, "run_id", "left").collect()
+    if not matches:
         return None
-    row = found[0]
+    row = matches[0]
     return Lease(
         topic,
         row["number"],
@@ -204,20 +209,25 @@ def newest(spark: SparkSession, table: TableRef, topic: str) -> Lease | None:
 
 
 def table_of(root: str) -> TableRef:
-    """Where leases are: the lake's table of runs."""
+    """Return the table that stores leases, which is the lake's runs table."""
     return TableRef.of(root, "_lakelog", "runs")
 
 
 def under_way(last: Lease, now: int, *, waited: bool) -> Conflict:
-    """The refusal of a run while another one holds the lease."""
+    """Build the RUN_IN_PROGRESS error for a lease that another run holds."""
     since, until = (f"{as_datetime(ms):%Y-%m-%d %H:%M:%S} UTC" for ms in (last.since, last.until))
     if last.until > now:
-        term, remedy = f"until {until} if it does not prolong it", ""
+        expiry, remedy = f"It expires at {until} unless renewed", ""
     else:
-        term, remedy = f"prolonged it until {until}, and its process is still there", " If it hangs, end it."
-    again = "Run again later." if waited else "Run again later, or let this one wait (wait_ms=600_000)."
+        expiry, remedy = (
+            f"It expired at {until}, but the process is still running",
+            " If that process is hung, stop it.",
+        )
+    wait = choose_hint("wait_ms=600_000", "--wait '10 minutes'")
+    advice = "Retry later." if waited else f"Retry later, or wait for it with {wait}."
     return Conflict(
-        f"{last.topic}: another run is under way: {last.holder} holds lease {last.number} since {since}, {term}. Nothing was done. {again}{remedy}",
+        f"{last.topic}: another run is in progress: {last.holder} has held lease {last.number} since {since}. {expiry}."
+        f" No step was run. {advice}{remedy}",
         name=NAME,
         **last.told(),
     )

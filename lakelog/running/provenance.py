@@ -1,4 +1,4 @@
-"""What a run was made with and where it found the topic: versions of packages, the configuration's digest, versions and offsets of the tables."""
+"""Provenance for run reports: package versions, a configuration digest, and table versions and offsets."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from lakelog.topic import Topic
 
 
 def place(topic: Topic) -> dict[str, Any]:
-    """Where a topic stands; empty where it cannot tell."""
+    """Return a topic's table versions, epoch and offsets, or an empty dict if they cannot be read."""
     try:
         end = log_end(topic.log)
         latest = progress(topic.log)
@@ -35,29 +35,29 @@ def place(topic: Topic) -> dict[str, Any]:
 
 
 def configuration(topic: Topic, sources: Sequence[Source]) -> str:
-    """SHA-256 of what decides what a run does: the topic's types and effective settings, and its sources."""
+    """Return the SHA-256 of what determines a run's behaviour: the topic's types, effective settings and sources."""
     described = topic.describe()
-    settings = {one["name"]: one["value"] for one in described.config}
-    said = [
+    settings = {item["name"]: item["value"] for item in described.config}
+    content = [
         described.uuid,
         described.key,
         described.value,
         described.partitions,
         settings,
-        [dataclasses.asdict(one) for one in sources],
+        [dataclasses.asdict(item) for item in sources],
     ]
-    return hashlib.sha256(json.dumps(said, sort_keys=True, default=str).encode()).hexdigest()
+    return hashlib.sha256(json.dumps(content, sort_keys=True, default=str).encode()).hexdigest()
 
 
 def versions(lake: Lake | None) -> dict[str, str]:
-    """The versions of lakelog, of Spark and Delta, and of Python; of the packages that are installed where there is no session to be asked."""
+    """Return the versions of lakelog, Python, Spark and Delta. Spark's comes from the session, if there is one."""
     from lakelog import __version__
 
-    found = {"lakelog": __version__, "python": platform.python_version()}
+    installed = {"lakelog": __version__, "python": platform.python_version()}
     for name, package in (("spark", "pyspark"), ("delta", "delta-spark")):
         with contextlib.suppress(importlib.metadata.PackageNotFoundError):
-            found[name] = importlib.metadata.version(package)
+            installed[name] = importlib.metadata.version(package)
     if lake is not None:
         with contextlib.suppress(Exception):
-            found["spark"] = lake.spark.version
-    return found
+            installed["spark"] = lake.spark.version
+    return installed

@@ -1,7 +1,7 @@
-"""One run of a topic: append from its sources, merge, snapshot, clean, check; reported whatever becomes of it.
+"""Run a topic's pipeline (append from its sources, merge, snapshot, clean, check) and report the outcome.
 
-A run stops at the first step that is refused, with that refusal's exit code. Of two runs of a topic at the same time the second is refused, or
-waits (lease.py). That is a courtesy: every step is safe to run again and safe beside another run's, what decides is Delta's conflict.
+A run stops at the first failing step, with that error's exit code. A second concurrent run of a topic is rejected or
+waits for the lease. The lease is only advisory: every step is safe to repeat and to run concurrently.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from lakelog.running.provenance import configuration, place, versions
 from lakelog.running.steps import NOWHERE, STEPS, Outcome, Tell, Work
 from lakelog.running_results import DONE, FAILED, INTERRUPTED, Run, Step
 from lakelog.sources.configured import Lookup, Source
+from lakelog.text import choose_hint
 from lakelog.topic import Topic
 
 LOGGER = logging.getLogger("lakelog")
@@ -33,7 +34,13 @@ LOGGER = logging.getLogger("lakelog")
 
 @dataclass(frozen=True)
 class Watcher:
-    """Who is told how a run goes on: ``during`` a step, which gives a function that is told (done, in all); ``after`` it; for whom it ``waits``."""
+    """Progress callbacks for a run.
+
+    Attributes:
+        during: A context manager around each step. It yields a ``(done, total)`` callback.
+        after: Called with each finished step.
+        waits: Called with a message when the run has to wait for the lease.
+    """
 
     during: Callable[[str], AbstractContextManager[Tell]]
     after: Callable[[Step], None]
@@ -50,7 +57,7 @@ QUIET = Watcher(_quiet, lambda step: None)
 
 @dataclass
 class _Course:
-    """What is known of a run so far."""
+    """The state collected during a run, from which its report is built."""
 
     topic: Topic | None = None
     steps: list[Step] = field(default_factory=list)
@@ -77,77 +84,76 @@ def run(
     lease_ms: int = LEASE_MS,
     lookup: Lookup = NOWHERE,
 ) -> Run:
-    """Do what is due for a topic.
+    """Run the steps that are due for a topic.
 
     Args:
-        lake: the lake.
-        name: the topic.
-        sources: where its records come from.
-        watcher: who is told how it goes on.
-        signals: those that may end it.
-        as_error: makes an error with an exit code of whatever ended it; else ``signals`` do.
-        report: a file that gets the report as JSON.
-        metrics: a file that gets figures for node-exporter.
-        wait_ms: for how long to wait where another run of the topic is under way; 0 is refused at once (Conflict, RUN_IN_PROGRESS).
-        lease_ms: for how long others are to wait for this one, unless it prolongs that: a run that vanishes without a word holds up no longer.
-        lookup: where ``sources`` were looked for: where that says nothing of the topic, and its log was filled by some, the run is refused.
+        lake: The lake.
+        name: The topic name.
+        sources: The sources to append from.
+        watcher: Progress callbacks.
+        signals: The signal state of the process. A signal after the last step does not change the outcome.
+        as_error: Converts whatever ended the run to a `LakelogError`. Defaults to `Signals.as_error`.
+        report: A file for the JSON report.
+        metrics: A file for Prometheus metrics.
+        wait_ms: How long to wait for another run of the topic before failing with RUN_IN_PROGRESS.
+        lease_ms: How long this run blocks others if it disappears without releasing its lease.
+        lookup: Where ``sources`` were looked up. The run fails if the topic is not configured there but has been
+            loaded from sources before.
 
-    Gives: the report, of a run that failed or was interrupted too: see its ``outcome``, ``exit_code`` and ``error``. A signal that comes when
-    every step is done changes nothing any more.
+    Returns:
+        The report, even if the run failed or was interrupted. See its ``outcome``, ``exit_code`` and ``error``.
 
     Raises:
-        InvalidRequest: a file cannot be written; nothing was done.
+        InvalidRequest: An output file is not writable. No step was run.
 
-    Cost: that of its steps; beside them six small Spark jobs and two commits on the lake's table of runs.
+    Cost: that of the steps, plus six small Spark jobs and two commits to the lake's runs table.
     """
-    report_files.require_writable("report=", report)
-    report_files.require_writable("metrics=", metrics)
-    course, identity, started, begun = _Course(), uuid.uuid4().hex, lake.clock(), time.monotonic()
+    report_files.require_writable(choose_hint("The report file", "--report"), report)
+    report_files.require_writable(choose_hint("The metrics file", "--metrics-file"), metrics)
+    state, run_id, started, start_time = _Course(), uuid.uuid4().hex, lake.clock(), time.monotonic()
     signals = signals or Signals()
     error: LakelogError | None = None
     try:
         try:
-            with _retries(course):
-                _steps(
-                    lake, name, sources, course, watcher, signals, identity, lookup, wait_ms=wait_ms, lease_ms=lease_ms
-                )
+            with _retries(state):
+                _steps(lake, name, sources, state, watcher, signals, run_id, lookup, wait_ms=wait_ms, lease_ms=lease_ms)
         finally:
-            # What is left is to tell of it.
+            # Only reporting is left.
             signals.defer()
     except BaseException as caught:
         error = (as_error or signals.as_error)(caught)
-    after = {} if signals.session_ended() or course.topic is None else place(course.topic)
+    after = {} if signals.session_ended() or state.topic is None else place(state.topic)
     outcome = DONE if error is None else INTERRUPTED if error.name == "INTERRUPTED" else FAILED
-    made = Run(
-        identity,
+    result = Run(
+        run_id,
         name,
         lake.root,
         outcome,
         0 if error is None else error.exit_code,
         as_datetime(started),
         as_datetime(lake.clock()),
-        round(time.monotonic() - begun, 3),
-        course.configuration,
+        round(time.monotonic() - start_time, 3),
+        state.configuration,
         versions(None if signals.session_ended() else lake),
-        course.before,
+        state.before,
         after,
-        course.steps,
-        course.counts,
-        course.octets,
-        course.retries,
+        state.steps,
+        state.counts,
+        state.octets,
+        state.retries,
         None if error is None else error.to_dict(),
         True,
-        None if course.lease is None else course.lease.number,
+        None if state.lease is None else state.lease.number,
         lookup.file,
     )
-    recorded = runs.record(lake.root, made, None if signals.session_ended() else lake.spark)
+    recorded = runs.record(lake.root, result, None if signals.session_ended() else lake.spark)
     if isinstance(recorded, str) and signals.late is not None:
-        # Ctrl-C ends Spark's process too.
-        recorded = runs.record(lake.root, made, None)
-    made = replace(made, recorded=recorded)
-    _write_files(made, report, metrics)
-    LOGGER.info("%s: the run %s is %s after %.1f s", name, identity, outcome, made.seconds)
-    return made
+        # Ctrl-C also kills the JVM, so try again without Spark.
+        recorded = runs.record(lake.root, result, None)
+    result = replace(result, recorded=recorded)
+    _write_files(result, report, metrics)
+    LOGGER.info("%s: run %s ended with outcome %s after %.1f s", name, run_id, outcome, result.seconds)
+    return result
 
 
 def not_begun(
@@ -159,21 +165,21 @@ def not_begun(
     report: str | PathLike[str] | None = None,
     metrics: str | PathLike[str] | None = None,
 ) -> Run:
-    """The report of a run that could not begin: the lake cannot be opened, the configuration is wrong, a signal came first.
+    """Report a run that could not start because of an unreadable lake, invalid settings or an early signal.
+
+    The run is also added to the runs table if delta-rs can write to it.
 
     Args:
-        root: the lake, as far as it is known.
-        name: the topic.
-        error: why.
-        clock: milliseconds since 1970.
-        report: as of `run`.
-        metrics: as of `run`.
-
-    Gives: the report; its row is written where the root is a lake that delta-rs writes (runs.record).
+        root: The lake root, or an empty string if it is unknown.
+        name: The topic name.
+        error: Why the run could not start.
+        clock: Returns the time in epoch milliseconds.
+        report: A file for the JSON report.
+        metrics: A file for Prometheus metrics.
     """
-    # As a lake's root is written: figures of another one are other figures.
+    # Normalize the root as `Lake` does, so that the metrics keep the same labels.
     root, now = root.rstrip("/") or root, as_datetime(clock())
-    made = Run(
+    result = Run(
         uuid.uuid4().hex,
         name,
         root,
@@ -193,16 +199,16 @@ def not_begun(
         error.to_dict(),
         True,
     )
-    made = replace(made, recorded=runs.record(root, made, None))
-    _write_files(made, report, metrics)
-    return made
+    result = replace(result, recorded=runs.record(root, result, None))
+    _write_files(result, report, metrics)
+    return result
 
 
 def _steps(
     lake: Lake,
     name: str,
     sources: Sequence[Source],
-    course: _Course,
+    state: _Course,
     watcher: Watcher,
     signals: Signals,
     run: str,
@@ -211,70 +217,72 @@ def _steps(
     wait_ms: int,
     lease_ms: int,
 ) -> None:
-    """The steps, up to the first that is refused: what refused it is raised."""
-    topic = course.topic = lake.topic(name)
-    course.lease = lease.acquire(lake, name, run, lease_ms=lease_ms, wait_ms=wait_ms, tell=watcher.waits)
-    course.configuration = configuration(topic, sources)
-    course.before = place(topic)
+    """Run the steps in order, and raise the error of the first one that fails."""
+    topic = state.topic = lake.topic(name)
+    state.lease = lease.acquire(lake, name, run, lease_ms=lease_ms, wait_ms=wait_ms, tell=watcher.waits)
+    state.configuration = configuration(topic, sources)
+    state.before = place(topic)
     work = Work(topic, sources, lookup)
-    for step, do in STEPS.items():
-        course.step, begun = step, time.monotonic()
-        done = Outcome(FAILED)
+    for step, run_step in STEPS.items():
+        state.step, start_time = step, time.monotonic()
+        result = Outcome(FAILED)
         try:
-            course.lease = lease.prolonged(lake, course.lease, lease_ms=lease_ms)
-            with keeper.kept(lake, course.lease, lease_ms=lease_ms), watcher.during(step) as tell:
-                done = do(work, _prolonging(lake, course, tell, lease_ms))
+            state.lease = lease.prolonged(lake, state.lease, lease_ms=lease_ms)
+            with keeper.kept(lake, state.lease, lease_ms=lease_ms), watcher.during(step) as progress:
+                result = run_step(work, _prolonging(lake, state, progress, lease_ms))
         except BaseException as error:
             if signals.session_ended() or not isinstance(error, Exception):
-                done = Outcome(INTERRUPTED)
+                result = Outcome(INTERRUPTED)
             raise
         finally:
-            course.counts.update({kind: number for kind, number in done.counts.items() if number})
-            course.octets.update(done.octets)
-            course.steps.append(Step(step, done.outcome, round(time.monotonic() - begun, 3), done.report, done.why))
-            watcher.after(course.steps[-1])
-        if done.error is not None:
-            raise done.error
+            state.counts.update({kind: number for kind, number in result.counts.items() if number})
+            state.octets.update(result.octets)
+            state.steps.append(
+                Step(step, result.outcome, round(time.monotonic() - start_time, 3), result.report, result.why)
+            )
+            watcher.after(state.steps[-1])
+        if result.error is not None:
+            raise result.error
 
 
-def _prolonging(lake: Lake, course: _Course, tell: Tell, lease_ms: int) -> Tell:
-    """``tell``, which also prolongs the lease within a long step."""
+def _prolonging(lake: Lake, state: _Course, progress: Tell, lease_ms: int) -> Tell:
+    """Wrap a progress callback so that it also renews the lease during a long step."""
 
-    def told(done: int, total: int) -> None:
-        tell(done, total)
-        if course.lease is not None:
-            course.lease = lease.prolonged(lake, course.lease, lease_ms=lease_ms)
+    def report_and_renew(done: int, total: int) -> None:
+        progress(done, total)
+        if state.lease is not None:
+            state.lease = lease.prolonged(lake, state.lease, lease_ms=lease_ms)
 
-    return told
+    return report_and_renew
 
 
 @contextlib.contextmanager
-def _retries(course: _Course) -> Iterator[None]:
-    """Take note of what verbs log when they try again."""
+def _retries(state: _Course) -> Iterator[None]:
+    """Collect the retry warnings that operations log while the block runs."""
 
-    class Listening(logging.Handler):
+    class RetryHandler(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
-            # Other warnings are no retries.
+            # Retry warnings contain "; try N of M".
             if "; try " in record.getMessage():
-                course.retries.append({"step": course.step, "reason": record.getMessage()})
+                state.retries.append({"step": state.step, "reason": record.getMessage()})
 
-    listening = Listening(logging.WARNING)
-    LOGGER.addHandler(listening)
+    handler = RetryHandler(logging.WARNING)
+    LOGGER.addHandler(handler)
     try:
         yield
     finally:
-        LOGGER.removeHandler(listening)
+        LOGGER.removeHandler(handler)
 
 
-def _write_files(made: Run, report: str | PathLike[str] | None, metrics: str | PathLike[str] | None) -> None:
-    """The report and the figures; where one cannot be written the run's result stands."""
-    for what, file in (("report", report), ("metrics", metrics)):
+def _write_files(result: Run, report: str | PathLike[str] | None, metrics: str | PathLike[str] | None) -> None:
+    """Write the report and the metrics. A write error is logged and does not change the run's outcome."""
+    for label, file in (("report", report), ("metrics", metrics)):
         if file is None:
             continue
         try:
-            if what == "report":
-                report_files.write(file, made.to_json() + "\n")
+            if label == "report":
+                report_files.write(file, result.to_json() + "\n")
             else:
-                report_files.write_metrics(file, made)
+                report_files.write_metrics(file, result)
         except OSError as error:
-            LOGGER.warning("%s: the %s of the run %s cannot be written: %s", made.topic, what, made.run, error)
+            LOGGER.warning("%s: cannot write the %s of run %s: %s", result.topic, label, result.run, error)

@@ -1,7 +1,7 @@
-"""The lake's table of runs: ``_lakelog/runs`` (in a catalog ``lakelog_runs``), a row per run, whether it succeeded or not.
+"""Record every run, successful or not, in ``_lakelog/runs`` (``lakelog_runs`` in a catalog).
 
-Those of ``verb`` run are runs; lease.py and keeper.py write those of ``verb`` lease. The rows are bookkeeping: where one cannot be written, the run's
-own result stands, and its report says why there is no row.
+Rows with ``verb = 'run'`` are runs, and rows with ``verb = 'lease'`` are leases. A failure to record a run does not
+change its outcome; the report gives the reason.
 """
 
 from __future__ import annotations
@@ -26,92 +26,89 @@ if TYPE_CHECKING:
 
 VERB = "run"
 ATTEMPTS = 10
-# Seconds within which delta-rs writes a row.
+# The timeout for a delta-rs write, in seconds.
 PATIENCE = 20.0
 
 
 def table_of(root: str) -> TableRef:
-    """Where a lake's runs are."""
+    """Return a lake's runs table."""
     return TableRef.of(root, "_lakelog", "runs")
 
 
-def record(root: str, made: Run, spark: SparkSession | None) -> bool | str:
-    """Add the row of a run. Returns True, or why it was not written; raises nothing.
+def record(root: str, run: Run, spark: SparkSession | None) -> bool | str:
+    """Append a run's row. Return True, or the reason it was not written. Never raises.
 
-    Args:
-        root: the lake.
-        made: the run.
-        spark: the session; None where there is none, or a signal ended it: then delta-rs writes the row where it may (`stores.why_not_written`).
+    Without a session, as after a signal, delta-rs writes the row if that is safe (`stores.why_not_written`).
 
     Cost: one small commit.
     """
     try:
         if spark is not None:
-            _by_spark(spark, table_of(root), made)
-        elif why := why_not_written(root):
-            return f"there is no Spark, and {why}"
+            _by_spark(spark, table_of(root), run)
+        elif reason := why_not_written(root):
+            return f"Spark is not running, and {reason}"
         else:
-            _in_time(lambda: _by_delta_rs(table_of(root), made))
+            _in_time(lambda: _by_delta_rs(table_of(root), run))
     except Exception as error:
-        why = f"{type(error).__name__}: {' '.join(str(error).split())[:300]}"
-        logging.getLogger("lakelog").warning("%s: the run %s was not recorded: %s", made.topic, made.run, why)
-        return why
+        reason = f"{type(error).__name__}: {' '.join(str(error).split())[:300]}"
+        logging.getLogger("lakelog").warning("%s: run %s was not recorded: %s", run.topic, run.run, reason)
+        return reason
     return True
 
 
-def _by_spark(spark: SparkSession, table: TableRef, made: Run) -> None:
-    rows = frames.small_frame(spark, RUNS, [_row(made)]).coalesce(1)
+def _by_spark(spark: SparkSession, table: TableRef, run: Run) -> None:
+    rows = frames.small_frame(spark, RUNS, [_row(run)]).coalesce(1)
     for attempt in range(ATTEMPTS):
         try:
             tables.append(rows, table)
             return
         except Conflict as error:
-            # The list of topics, or a default of the lake, was changed meanwhile.
+            # The topic list or a lake default changed concurrently.
             if error.name == LOCKED or attempt == ATTEMPTS - 1:
                 raise
 
 
-def _by_delta_rs(table: TableRef, made: Run) -> None:
-    """Spark may have written it before it ended."""
+def _by_delta_rs(table: TableRef, run: Run) -> None:
+    """Append the row with delta-rs, unless Spark wrote it before it stopped."""
     with held(None, table):
-        known = native.Table(table).records(
-            f"SELECT count(*) AS n FROM t WHERE verb = '{VERB}' AND run_id = '{made.run}'"  # noqa: S608
+        existing = native.Table(table).records(
+            f"SELECT count(*) AS n FROM t WHERE verb = '{VERB}' AND run_id = '{run.run}'"  # noqa: S608
         )
-        if not known[0]["n"]:
-            native.append(table, arrow(_row(made)))
+        if not existing[0]["n"]:
+            native.append(table, arrow(_row(run)))
 
 
 def _in_time(write: Callable[[], None]) -> None:
-    """Do it within `PATIENCE`: a command that was told to end does not wait for a store that does not answer."""
-    failed: list[BaseException] = []
+    """Call ``write`` with a timeout, so that an interrupted command does not hang on an unresponsive store."""
+    errors: list[BaseException] = []
 
     def attempt() -> None:
         try:
             write()
         except BaseException as error:
-            # A panic of delta-rs is no Exception.
-            failed.append(error)
+            # A delta-rs panic is not an Exception.
+            errors.append(error)
 
-    writing = threading.Thread(target=attempt, daemon=True)
-    writing.start()
-    writing.join(PATIENCE)
-    if failed:
-        raise failed[0] if isinstance(failed[0], Exception) else NotReady(f"{type(failed[0]).__name__}: {failed[0]}")
-    if writing.is_alive():
-        raise NotReady(f"the lake did not answer within {PATIENCE:.0f} seconds")
+    thread = threading.Thread(target=attempt, daemon=True)
+    thread.start()
+    thread.join(PATIENCE)
+    if errors:
+        raise errors[0] if isinstance(errors[0], Exception) else NotReady(f"{type(errors[0]).__name__}: {errors[0]}")
+    if thread.is_alive():
+        raise NotReady(f"the write timed out after {PATIENCE:.0f} seconds")
 
 
-def _row(made: Run) -> tuple[Any, ...]:
-    error = None if made.error is None else str(made.error.get("error"))
-    return (made.started_at, made.ended_at, made.run, VERB, made.topic, error, made.to_json())
+def _row(run: Run) -> tuple[Any, ...]:
+    error = None if run.error is None else str(run.error.get("error"))
+    return (run.started_at, run.ended_at, run.run, VERB, run.topic, error, run.to_json())
 
 
 def arrow(row: tuple[Any, ...]) -> pyarrow.Table:
-    """A row of the table as delta-rs takes it."""
+    """Convert a row of the runs table to an Arrow table for delta-rs."""
     import pyarrow
 
-    kinds = {"TIMESTAMP": pyarrow.timestamp("us", "UTC"), "STRING": pyarrow.string()}
+    types = {"TIMESTAMP": pyarrow.timestamp("us", "UTC"), "STRING": pyarrow.string()}
     columns = [column.strip().split(" ") for column in RUNS.split(",")]
     return pyarrow.table(
-        [[value] for value in row], schema=pyarrow.schema([(name, kinds[kind]) for name, kind in columns])
+        [[value] for value in row], schema=pyarrow.schema([(name, types[type_name]) for name, type_name in columns])
     )

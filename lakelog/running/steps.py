@@ -1,4 +1,4 @@
-"""The steps of a run, in their order: what each does, and when there is nothing to do. Each is a verb of the topic, and safe to run again."""
+"""The steps of a run. Each one decides whether it has work to do, and is safe to repeat."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from lakelog.sources.configured import Lookup, Source
 from lakelog.sources.unconfigured import require_configured
 from lakelog.topic import Topic
 
-# Whoever names no sources in Python has none.
+# The lookup for Python callers, who pass their sources directly.
 NOWHERE = Lookup()
 Tell = Callable[[int, int], None]
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """What became of a step: its report, why there was nothing to do, what refused it; figures for the run's report."""
+    """The result of a step: its report, why it did nothing, its error, and counts and byte sizes for the run report."""
 
     outcome: str
     report: Any = None
@@ -36,7 +36,7 @@ class Outcome:
 
 @dataclass
 class Work:
-    """A run's topic and sources, and what its steps know of each other."""
+    """The inputs of a run, and the state that its steps share."""
 
     topic: Topic
     sources: Sequence[Source]
@@ -45,37 +45,37 @@ class Work:
 
 
 def append(work: Work, tell: Tell) -> Outcome:
-    """Append what the sources hold."""
+    """Append new data from the sources."""
     if not work.sources:
         require_configured(work.topic, work.lookup)
         return Outcome(SKIPPED, why="the topic has no sources")
     error: LakelogError | None = None
     try:
-        taken = [one.to_dict() for one in append_from(work.topic, work.sources, tell=tell)]
+        reports = [source.to_dict() for source in append_from(work.topic, work.sources, tell=tell)]
     except LakelogError as caught:
-        # What came in before the refusal stays in the log.
+        # Batches appended before the error stay in the log, so report them.
         error, last = caught, caught.details.get("taken")
-        taken = [*caught.details.get("sources", []), *([last] if last is not None else [])]
+        reports = [*caught.details.get("sources", []), *([last] if last is not None else [])]
         caught.details = {name: value for name, value in caught.details.items() if name not in ("taken", "sources")}
-    files = sum(one["files"] for one in taken)
+    files = sum(source["files"] for source in reports)
     counts = {
         "files": files,
-        "appended": sum(one["records"] for one in taken),
-        "quarantined": sum(batch["quarantined"] for one in taken for batch in one["batches"]),
+        "appended": sum(source["records"] for source in reports),
+        "quarantined": sum(batch["quarantined"] for source in reports for batch in source["batches"]),
     }
     outcome = FAILED if error is not None else DONE if files else NOTHING
     return Outcome(
         outcome,
-        {"sources": taken},
+        {"sources": reports},
         None if files or error else "nothing new",
         error,
         counts,
-        {"taken": sum(one["octets"] for one in taken)},
+        {"taken": sum(source["octets"] for source in reports)},
     )
 
 
 def merge(work: Work, tell: Tell) -> Outcome:
-    """Fold what was appended, by this run or others, into the latest table."""
+    """Merge all unmerged records, including those that others appended."""
     merged = work.topic.merge()
     work.merged = merged
     if merged.version is None:
@@ -91,15 +91,15 @@ def merge(work: Work, tell: Tell) -> Outcome:
         "ignored_deletes",
         "unkeyed",
     )
-    # Reports of runs are kept, and quote no keys that an erasure would have to find there.
-    told = {name: value for name, value in merged.to_dict().items() if name != "late_after_delete_examples"}
-    return Outcome(DONE, told, counts={"merged": merged.records, **{kind: getattr(merged, kind) for kind in kinds}})
+    # Run reports are stored. Keep keys out of them, so that erasure does not have to search them.
+    report = {name: value for name, value in merged.to_dict().items() if name != "late_after_delete_examples"}
+    return Outcome(DONE, report, counts={"merged": merged.records, **{kind: getattr(merged, kind) for kind in kinds}})
 
 
 def snapshot(work: Work, tell: Tell) -> Outcome:
-    """Tell of the snapshot that the merge took, where one was due; where it could not be taken, the run fails with that.
+    """Report the automatic snapshot that the merge took, and fail the run if taking it failed.
 
-    One that an earlier run could not take is taken where this one had nothing to merge.
+    If there was nothing to merge, take any snapshot that an earlier run missed.
     """
     if not take.takes_any(work.topic.log):
         return Outcome(SKIPPED, why="max.snapshot.interval.ms and max.record.bytes.between.snapshots are 0")
@@ -110,40 +110,41 @@ def snapshot(work: Work, tell: Tell) -> Outcome:
             return Outcome(NOTHING, why="nothing was merged, and none was due")
         return Outcome(DONE, {"id": taken.id}, counts={"snapshots": int(taken.created)})
     if merged.snapshot_error is not None:
-        said = merged.snapshot_error
+        failure = merged.snapshot_error
         error = LakelogError(
-            f"{merged.topic}: the snapshot that was due could not be taken: {said['message']}", name=said["error"]
+            f"{merged.topic}: the automatic snapshot failed: {failure['message']}", name=failure["error"]
         )
-        error.exit_code, error.retryable = said["exit_code"], said["exit_code"] == Conflict.exit_code
-        return Outcome(FAILED, said, said["message"], error)
+        error.exit_code, error.retryable = failure["exit_code"], failure["exit_code"] == Conflict.exit_code
+        return Outcome(FAILED, failure, failure["message"], error)
     if merged.snapshot is None:
         return Outcome(NOTHING, why="none was due")
     return Outcome(DONE, {"id": merged.snapshot}, counts={"snapshots": 1})
 
 
 def clean(work: Work, tell: Tell) -> Outcome:
-    """Clean the log where the cleaner's plan has something to do."""
+    """Clean the log if the cleaning plan has work to do."""
     plan = work.topic.plan_cleaning(roll_idle=True)
     if not is_due(plan):
-        reasons = ", ".join(f"{one.partition}: {one.reason}" for one in plan.partitions)
+        reasons = ", ".join(f"{partition.partition}: {partition.reason}" for partition in plan.partitions)
         return Outcome(
             NOTHING, plan.to_dict(), f"nothing is due (partition {reasons})", octets={"log": plan.octets_before}
         )
-    done = work.topic.clean(roll_idle=True)
-    counts = {"removed": done.records, "expired": done.expired, "forgotten": done.forgotten}
-    octets = {"log_before": done.octets_before, "log": done.octets_after}
-    return Outcome(DONE if done.failure is None else FAILED, done.to_dict(), None, done.failure, counts, octets)
+    result = work.topic.clean(roll_idle=True)
+    counts = {"removed": result.records, "expired": result.expired, "forgotten": result.forgotten}
+    sizes = {"log_before": result.octets_before, "log": result.octets_after}
+    return Outcome(DONE if result.failure is None else FAILED, result.to_dict(), None, result.failure, counts, sizes)
 
 
 def is_due(plan: Cleaned) -> bool:
-    """Whether a clean would do something: a partition is dirty enough or overdue, old segments go, tombstones expire; or say why it cannot."""
-    return any(one.selected or one.error or one.to_start > one.from_start for one in plan.partitions) or bool(
-        plan.expired or plan.forgotten
-    )
+    """Return whether a clean would compact a partition, delete segments, expire tombstones or report an error."""
+    return any(
+        partition.selected or partition.error or partition.to_start > partition.from_start
+        for partition in plan.partitions
+    ) or bool(plan.expired or plan.forgotten)
 
 
 def check(work: Work, tell: Tell) -> Outcome:
-    """Audit the latest table where the topic has a suite for it."""
+    """Audit the latest table if the topic has a table suite."""
     if folder.gating(work.topic.log, "table") is None:
         return Outcome(SKIPPED, why="the topic has no table suite (quality.suites)")
     verdict = work.topic.check()
@@ -151,7 +152,7 @@ def check(work: Work, tell: Tell) -> Outcome:
     return Outcome(DONE if error is None else FAILED, verdict.to_dict(), error=error)
 
 
-# What runs, in this order.
+# The steps in execution order.
 STEPS: dict[str, Callable[[Work, Tell], Outcome]] = {
     "append": append,
     "merge": merge,
