@@ -1,6 +1,6 @@
-"""What is Arrow or can be: frames of pandas and polars, Arrow tables and streams, and Parquet files that Spark does not read (nanoseconds).
+"""Read input through Arrow: pandas, polars and Arrow data, and Parquet files with nanosecond timestamps.
 
-Times of nanoseconds become microseconds where nothing is lost; a row of which something would be is named in the column `PROBLEM`.
+Nanoseconds are converted to microseconds. A row that would lose precision gets a message in the `PROBLEM` column.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ SRC, PROBLEM = "__lakelog_src", "__lakelog_corrupt"
 
 
 def is_arrow(source: Any) -> bool:
-    """Whether something holds columns that Arrow can take over: pandas, polars, pyarrow, DuckDB's relations, …."""
+    """Return whether an object converts to Arrow, as pandas, polars, pyarrow and DuckDB objects do."""
     return any(hasattr(source, name) for name in ("__arrow_c_stream__", "__arrow_c_array__")) or _is_lazy(source)
 
 
@@ -32,26 +32,26 @@ def _is_lazy(source: Any) -> bool:
 
 
 def frame(spark: SparkSession, source: Any) -> DataFrame:
-    """A table that this process holds as a frame, with `PROBLEM` behind its own columns.
+    """Convert an in-memory table to a Spark DataFrame, adding the `PROBLEM` column.
 
     Raises:
-        InvalidRequest: a column is of a type that no topic has.
+        InvalidRequest: A column has an unsupported type.
     """
     import pyarrow
 
     table, problems = _table(source)
     schema = readable(table.schema)
     parts = [normalized(batch, schema) for batch in table.to_batches()]
-    whole = pyarrow.Table.from_batches(parts, pyarrow.schema([*schema, pyarrow.field(PROBLEM, pyarrow.string())]))
+    combined = pyarrow.Table.from_batches(parts, pyarrow.schema([*schema, pyarrow.field(PROBLEM, pyarrow.string())]))
     if any(problems):
-        known = whole.column(PROBLEM).to_pylist()
-        merged = [one or other for one, other in zip(known, problems, strict=True)]
-        whole = whole.set_column(len(schema), PROBLEM, pyarrow.array(merged, pyarrow.string()))
-    return spark.createDataFrame(whole, schema=ddl(whole.schema))
+        cast_problems = combined.column(PROBLEM).to_pylist()
+        merged = [problem or other for problem, other in zip(cast_problems, problems, strict=True)]
+        combined = combined.set_column(len(schema), PROBLEM, pyarrow.array(merged, pyarrow.string()))
+    return spark.createDataFrame(combined, schema=ddl(combined.schema))
 
 
 def _table(source: Any) -> tuple[pyarrow.Table, Sequence[str | None]]:
-    """A source as an Arrow table, and what is wrong with its rows (empty when nothing is)."""
+    """Convert a source to an Arrow table. Also return each row's problem, or an empty sequence if there are none."""
     import pyarrow
 
     try:
@@ -61,15 +61,11 @@ def _table(source: Any) -> tuple[pyarrow.Table, Sequence[str | None]]:
             return pyarrow.Table.from_batches([pyarrow.record_batch(source)]), ()
         return pyarrow.table(source.collect() if _is_lazy(source) else source), ()
     except (pyarrow.ArrowException, TypeError, ValueError) as error:
-        raise InvalidRequest(f"The frame cannot be taken over: {str(error).splitlines()[0][:300]}.") from error
+        raise InvalidRequest(f"Cannot convert the input to Arrow: {str(error).splitlines()[0][:300]}.") from error
 
 
 def as_polars(table: pyarrow.Table) -> polars.DataFrame:
-    """A table as a polars DataFrame.
-
-    Raises:
-        NotReady: polars is not installed.
-    """
+    """Convert an Arrow table to polars. Raises `NotReady` if polars is not installed."""
     try:
         import polars
     except ImportError as error:
@@ -78,8 +74,11 @@ def as_polars(table: pyarrow.Table) -> polars.DataFrame:
 
 
 def as_pandas(table: pyarrow.Table) -> pandas.DataFrame:
-    """A table as a pandas DataFrame: integers and booleans in pandas' types that know NA (``Int64``, ``boolean``), NULL or not, so that a column
-    has the same type whatever it holds, and none is rounded to a float; times with their zone, decimals as `Decimal`."""
+    """Convert an Arrow table to pandas, keeping time zones and `Decimal` values.
+
+    Integers and booleans always use nullable dtypes (``Int64``, ``boolean``), so that a column's type does not depend
+    on its values and no integer is rounded to a float.
+    """
     import pandas
     import pyarrow
 
@@ -88,48 +87,50 @@ def as_pandas(table: pyarrow.Table) -> pandas.DataFrame:
 
 
 def _from_pandas(source: Any) -> tuple[pyarrow.Table, Sequence[str | None]]:
-    """A pandas DataFrame, with an index that has a name. NaN stays NaN in columns of floats; elsewhere it is NULL, as NA and NaT are, but a delete
-    is not guessed from them."""
+    """Convert a pandas DataFrame, including a named index.
+
+    NaN stays NaN in float columns. Elsewhere NaN, NA and NaT become NULL, but never imply a delete.
+    """
     import pyarrow
 
     if any(name is not None for name in source.index.names):
         source = source.reset_index()
     arrays, problems = [], []
-    for place in range(source.shape[1]):
-        column = source.iloc[:, place]
-        floats = getattr(column.dtype, "kind", "") == "f" and type(column.dtype).__module__.startswith("numpy")
+    for index in range(source.shape[1]):
+        column = source.iloc[:, index]
+        is_float = getattr(column.dtype, "kind", "") == "f" and type(column.dtype).__module__.startswith("numpy")
         arrays.append(
-            pyarrow.array(column.to_numpy(), from_pandas=False) if floats else pyarrow.Array.from_pandas(column)
+            pyarrow.array(column.to_numpy(), from_pandas=False) if is_float else pyarrow.Array.from_pandas(column)
         )
-        if source.columns[place] == "value" and not floats:
+        if source.columns[index] == "value" and not is_float:
             problems = _guessed_deletes(source, column)
     return pyarrow.Table.from_arrays(arrays, [str(name) for name in source.columns]), problems
 
 
 def _guessed_deletes(source: Any, column: Any) -> list[str | None]:
-    """By row what is missing in the column ``value`` of a pandas frame otherwise than by None, and not flagged as a delete."""
+    """Return a problem for each row whose ``value`` is NaN, NA or NaT and that is not flagged as a tombstone."""
     import pandas
 
     flag = next((source[name] for name in ("tombstone", "_tombstone") if name in source.columns), None)
-    flagged = [False] * len(column) if flag is None else [one is True or str(one) == "True" for one in flag]
+    flagged = [False] * len(column) if flag is None else [item is True or str(item) == "True" for item in flag]
     missing = {pandas.NA: "NA", pandas.NaT: "NaT"}
-    found: list[str | None] = []
-    for value, lost, said in zip(column, column.isna(), flagged, strict=True):
-        guessed = lost and value is not None and not said
-        name = next((name for sign, name in missing.items() if value is sign), "NaN")
-        found.append(
-            f"value is {name}: a delete is not guessed; a value of None, or a tombstone flag, says it"
-            if guessed
+    problems: list[str | None] = []
+    for value, is_missing, is_tombstone in zip(column, column.isna(), flagged, strict=True):
+        ambiguous = is_missing and value is not None and not is_tombstone
+        name = next((name for sentinel, name in missing.items() if value is sentinel), "NaN")
+        problems.append(
+            f"value is {name}, which is not treated as a delete; to delete the key, use None or set the tombstone flag"
+            if ambiguous
             else None
         )
-    return found
+    return problems
 
 
 def readable(schema: pyarrow.Schema) -> pyarrow.Schema:
-    """The schema in types that Spark knows.
+    """Convert a schema to types that Spark supports.
 
     Raises:
-        InvalidRequest: naming a column that has no such type, or two of one name.
+        InvalidRequest: A column has an unsupported type or a duplicate name.
     """
     import pyarrow
 
@@ -138,55 +139,68 @@ def readable(schema: pyarrow.Schema) -> pyarrow.Schema:
 
 
 def require_once(names: Sequence[str]) -> None:
-    """Refuse columns of one name, or of names that differ in case alone: which of them is meant is not guessed.
-
-    Raises:
-        InvalidRequest: naming them.
-    """
+    """Raise `InvalidRequest` if two columns have the same name, ignoring case."""
     seen: dict[str, str] = {}
     for name in names:
         if name.lower() in seen:
             raise InvalidRequest(
-                f"Two columns have one name: {seen[name.lower()]} and {name}. Rename or drop one of them. Nothing was written.",
+                f"Two columns have the same name: {seen[name.lower()]} and {name}. Nothing was written. Rename or drop"
+                " one of them.",
                 columns=[name],
             )
         seen[name.lower()] = name
 
 
-def _readable(kind: Any, where: str) -> Any:
+def _readable(data_type: Any, path: str) -> Any:
     import pyarrow
     from pyarrow import types as are
 
     wider = {"uint8": "int16", "uint16": "int32", "uint32": "int64", "halffloat": "float32", "date64[ms]": "date32"}
-    if str(kind) in wider:
-        return getattr(pyarrow, wider[str(kind)])()
-    if are.is_uint64(kind):
+    if str(data_type) in wider:
+        return getattr(pyarrow, wider[str(data_type)])()
+    if are.is_uint64(data_type):
         return pyarrow.decimal128(20, 0)
-    if are.is_dictionary(kind):
-        return _readable(kind.value_type, where)
-    if are.is_string(kind) or are.is_large_string(kind) or str(kind) == "string_view":
+    if are.is_dictionary(data_type):
+        return _readable(data_type.value_type, path)
+    if are.is_string(data_type) or are.is_large_string(data_type) or str(data_type) == "string_view":
         return pyarrow.string()
-    if are.is_binary(kind) or are.is_large_binary(kind) or are.is_fixed_size_binary(kind) or str(kind) == "binary_view":
+    if (
+        are.is_binary(data_type)
+        or are.is_large_binary(data_type)
+        or are.is_fixed_size_binary(data_type)
+        or str(data_type) == "binary_view"
+    ):
         return pyarrow.binary()
-    if are.is_decimal(kind) and kind.precision <= 38 and 0 <= kind.scale <= kind.precision:
-        return pyarrow.decimal128(kind.precision, kind.scale)
-    if are.is_timestamp(kind):
-        return pyarrow.timestamp("us", "UTC" if kind.tz else None)
-    if are.is_struct(kind):
+    if are.is_decimal(data_type) and data_type.precision <= 38 and 0 <= data_type.scale <= data_type.precision:
+        return pyarrow.decimal128(data_type.precision, data_type.scale)
+    if are.is_timestamp(data_type):
+        return pyarrow.timestamp("us", "UTC" if data_type.tz else None)
+    if are.is_struct(data_type):
         return pyarrow.struct(
-            [pyarrow.field(field.name, _readable(field.type, f"{where}.{field.name}")) for field in kind]
+            [pyarrow.field(field.name, _readable(field.type, f"{path}.{field.name}")) for field in data_type]
         )
-    if are.is_map(kind):
-        return pyarrow.map_(_readable(kind.key_type, where), _readable(kind.item_type, where))
-    if are.is_list(kind) or are.is_large_list(kind) or are.is_fixed_size_list(kind) or "list_view" in str(kind):
-        return pyarrow.list_(_readable(kind.value_type, f"{where}[]"))
-    if are.is_boolean(kind) or are.is_integer(kind) or are.is_floating(kind) or are.is_date(kind) or are.is_null(kind):
-        return kind
-    raise InvalidRequest(f"Column {where} is {kind}, which no topic has. Cast it before the append.", column=where)
+    if are.is_map(data_type):
+        return pyarrow.map_(_readable(data_type.key_type, path), _readable(data_type.item_type, path))
+    if (
+        are.is_list(data_type)
+        or are.is_large_list(data_type)
+        or are.is_fixed_size_list(data_type)
+        or "list_view" in str(data_type)
+    ):
+        return pyarrow.list_(_readable(data_type.value_type, f"{path}[]"))
+    if (
+        are.is_boolean(data_type)
+        or are.is_integer(data_type)
+        or are.is_floating(data_type)
+        or are.is_date(data_type)
+        or are.is_null(data_type)
+    ):
+        return data_type
+    raise InvalidRequest(f"Column {path} has the unsupported type {data_type}. Cast it before the append.", column=path)
 
 
 def ddl(schema: pyarrow.Schema) -> str:
-    """A readable schema as Spark's DDL."""
+    """Format a schema from `readable` as Spark DDL."""
     return ", ".join(f"{_quoted(field.name)} {_sql(field.type)}" for field in schema)
 
 
@@ -194,7 +208,7 @@ def _quoted(name: str) -> str:
     return "`" + name.replace("`", "``") + "`"
 
 
-def _sql(kind: Any) -> str:
+def _sql(data_type: Any) -> str:
     from pyarrow import types as are
 
     names = {
@@ -210,40 +224,40 @@ def _sql(kind: Any) -> str:
         "date32[day]": "DATE",
         "null": "VOID",
     }
-    if are.is_decimal(kind):
-        return f"DECIMAL({kind.precision},{kind.scale})"
-    if are.is_timestamp(kind):
-        return "TIMESTAMP_LTZ" if kind.tz else "TIMESTAMP_NTZ"
-    if are.is_struct(kind):
-        return f"STRUCT<{', '.join(f'{_quoted(field.name)}: {_sql(field.type)}' for field in kind)}>"
-    if are.is_map(kind):
-        return f"MAP<{_sql(kind.key_type)}, {_sql(kind.item_type)}>"
-    return f"ARRAY<{_sql(kind.value_type)}>" if are.is_list(kind) else names[str(kind)]
+    if are.is_decimal(data_type):
+        return f"DECIMAL({data_type.precision},{data_type.scale})"
+    if are.is_timestamp(data_type):
+        return "TIMESTAMP_LTZ" if data_type.tz else "TIMESTAMP_NTZ"
+    if are.is_struct(data_type):
+        return f"STRUCT<{', '.join(f'{_quoted(field.name)}: {_sql(field.type)}' for field in data_type)}>"
+    if are.is_map(data_type):
+        return f"MAP<{_sql(data_type.key_type)}, {_sql(data_type.item_type)}>"
+    return f"ARRAY<{_sql(data_type.value_type)}>" if are.is_list(data_type) else names[str(data_type)]
 
 
-# ---- here, and within Spark's tasks ----
+# ---- runs on the driver and on executors ----
 
 
 def normalized(batch: pyarrow.RecordBatch, schema: pyarrow.Schema) -> pyarrow.RecordBatch:
-    """A batch in the types of a readable schema, with `PROBLEM`: what of a row those types cannot hold. A column that it lacks is NULL."""
+    """Cast a batch to a schema from `readable`. Lossy casts are reported in `PROBLEM`; missing columns are NULL."""
     import pyarrow
     from pyarrow import compute
 
     problems: list[str | None] = [None] * batch.num_rows
     arrays = []
     for field in schema:
-        place = batch.schema.get_field_index(field.name)
-        if place < 0:
+        index = batch.schema.get_field_index(field.name)
+        if index < 0:
             arrays.append(pyarrow.nulls(batch.num_rows, field.type))
             continue
-        column = batch.column(place)
+        column = batch.column(index)
         if pyarrow.types.is_timestamp(column.type) and column.type.unit == "ns":
-            whole = compute.multiply(compute.divide(column.cast(pyarrow.int64()), 1000), 1000)
-            for row in compute.indices_nonzero(compute.not_equal(column.cast(pyarrow.int64()), whole)).to_pylist():
+            truncated = compute.multiply(compute.divide(column.cast(pyarrow.int64()), 1000), 1000)
+            for row in compute.indices_nonzero(compute.not_equal(column.cast(pyarrow.int64()), truncated)).to_pylist():
                 problems[row] = (
-                    problems[row] or f"{field.name} has nanoseconds, a timestamp has microseconds: {column[row]}"
+                    problems[row] or f"{field.name} has nanoseconds, but timestamps store microseconds: {column[row]}"
                 )
-            column = whole.cast(column.type)
+            column = truncated.cast(column.type)
         try:
             arrays.append(column.cast(field.type))
         except pyarrow.ArrowException as error:
@@ -258,43 +272,45 @@ def normalized(batch: pyarrow.RecordBatch, schema: pyarrow.Schema) -> pyarrow.Re
 
 
 def parquet(spark: SparkSession, paths: Sequence[str]) -> DataFrame:
-    """Parquet files, read by pyarrow, as a frame: `SRC`, their columns, `PROBLEM`. A column that only some files have is NULL in the others.
+    """Read Parquet files with pyarrow, adding `SRC` and `PROBLEM`. A column missing from a file is NULL there.
 
     Raises:
-        InvalidRequest: a column is of a type that no topic has, or has different types in two files.
+        InvalidRequest: A column has an unsupported type, or different types in two files.
 
-    Cost: two small Spark jobs here, one of which reads the footer of each file (a file elsewhere than on this machine's disk is fetched for
-    that); the files are read when the frame is evaluated, each by one task.
+    Cost: two small Spark jobs, one of which reads every footer (downloading remote files to do so). The rows are read
+    lazily, with one task per file.
     """
     import pyarrow
 
-    found = [bytes(row["schema"]) for row in read_by(spark, paths, schema_of, "schema BINARY").collect()]
-    schema = united([pyarrow.ipc.read_schema(pyarrow.py_buffer(one)) for one in found])
+    serialized = [bytes(row["schema"]) for row in read_by(spark, paths, schema_of, "schema BINARY").collect()]
+    schema = united([pyarrow.ipc.read_schema(pyarrow.py_buffer(data)) for data in serialized])
     read = functools.partial(parquet_batches, schema=schema, src=SRC)
-    whole = pyarrow.schema([pyarrow.field(SRC, pyarrow.string()), *schema, pyarrow.field(PROBLEM, pyarrow.string())])
-    return read_by(spark, paths, read, ddl(whole))
+    output_schema = pyarrow.schema(
+        [pyarrow.field(SRC, pyarrow.string()), *schema, pyarrow.field(PROBLEM, pyarrow.string())]
+    )
+    return read_by(spark, paths, read, ddl(output_schema))
 
 
 def united(schemas: Sequence[pyarrow.Schema]) -> pyarrow.Schema:
-    """The columns of several files, in types that Spark knows; one without a value in a file (Arrow's null) has its type from the others.
+    """Merge file schemas into one that Spark supports. A null-typed column takes its type from the other files.
 
     Raises:
-        InvalidRequest: a column is of a type that no topic has, or has different types in two files.
+        InvalidRequest: A column has an unsupported type, or different types in two files.
     """
     import pyarrow
 
-    found: dict[str, Any] = {}
+    types: dict[str, Any] = {}
     for field in (field for schema in schemas for field in readable(schema)):
-        known = found.setdefault(field.name, field.type)
+        known = types.setdefault(field.name, field.type)
         if pyarrow.types.is_null(known):
-            found[field.name] = field.type
+            types[field.name] = field.type
         elif known != field.type and not pyarrow.types.is_null(field.type):
             raise different(f"column {field.name}: {_sql(known)} and {_sql(field.type)}")
-    return readable(pyarrow.schema(found.items()))
+    return readable(pyarrow.schema(types.items()))
 
 
 def schema_of(_: str, data: Any) -> Iterator[pyarrow.RecordBatch]:
-    """A Parquet file's schema, as Arrow writes it."""
+    """Yield a Parquet file's serialized Arrow schema."""
     import pyarrow
     from pyarrow import parquet as files
 
@@ -304,12 +320,12 @@ def schema_of(_: str, data: Any) -> Iterator[pyarrow.RecordBatch]:
 
 
 def parquet_batches(uri: str, data: Any, *, schema: pyarrow.Schema, src: str) -> Iterator[pyarrow.RecordBatch]:
-    """The rows of a Parquet file in the types of `united`."""
+    """Yield the rows of a Parquet file, cast to the schema from `united`."""
     import pyarrow
     from pyarrow import parquet as files
 
     for batch in files.ParquetFile(data).iter_batches(batch_size=20_000):
-        made = normalized(batch, schema)
+        converted = normalized(batch, schema)
         yield pyarrow.RecordBatch.from_arrays(
-            [pyarrow.array([uri] * batch.num_rows), *made.columns], [src, *made.schema.names]
+            [pyarrow.array([uri] * batch.num_rows), *converted.columns], [src, *converted.schema.names]
         )

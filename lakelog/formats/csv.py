@@ -1,6 +1,7 @@
-"""CSV as RFC 4180 has it: quoted fields with delimiters, line breaks and doubled quotes; an empty field is NULL, a quoted empty one is text.
+"""Read RFC 4180 CSV strictly, with Python's csv module.
 
-Python's csv module reads, strictly: a quote that is not closed, or text after a closing one, is refused, not guessed at.
+Quoted fields may contain delimiters, line breaks and doubled quotes. An empty field is NULL, and a quoted empty field
+is an empty string. An unclosed quote, or text after a closing quote, is an error.
 """
 
 from __future__ import annotations
@@ -19,98 +20,108 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import InvalidRequest
 from lakelog.formats.files import read_by
 from lakelog.model.names import shown
+from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
     import pyarrow
     from pyspark.sql import DataFrame, SparkSession
 
 DELIMITERS = (",", ";", "\t", "|")
-# What every encoding of text can write and read.
+# Text that every usable encoding can round-trip.
 SAMPLE = 'key,"value"\n'
 QUOTED = re.compile('"(?:[^"]|"")*"')
-# A batch of records ends at so many characters, or records.
+# The maximum characters and records in one Arrow batch.
 CHARACTERS, RECORDS = 1 << 22, 20_000
 
 
 @dataclass(frozen=True)
 class CsvOptions:
-    """How a CSV file is written: its delimiter, its encoding, and the unquoted text that means NULL (None: the empty one, where that is safe)."""
+    """CSV reader options. ``null`` is the unquoted text for NULL; None means an empty field, where that is safe."""
 
     delimiter: str = ","
     encoding: str = "utf-8"
     null: str | None = None
 
     def check(self) -> None:
-        """Refuse what no file is written in.
-
-        Raises:
-            InvalidRequest: naming the option.
-        """
+        """Raise `InvalidRequest` if an option is invalid."""
         if not isinstance(self.delimiter, str) or len(self.delimiter) != 1 or self.delimiter in '"\r\n':
             raise InvalidRequest(
-                f"delimiter={self.delimiter!r}: it is one character, for example ';', and neither a quote nor a line break."
+                f"{_format_option('delimiter', self.delimiter)}: must be one character other than a quote or a line"
+                " break, for example ';'."
             )
         if not isinstance(self.null, (str, type(None))):
-            raise InvalidRequest(f"null is the text that means NULL; {self.null!r} is none.")
+            raise InvalidRequest(f"{_format_option('null', self.null)}: must be a string, the text that means NULL.")
         try:
-            # As files are read; codecs that do not make text of octets, or not piece by piece, fail here.
-            written = SAMPLE.encode(self.encoding)
-            read = codecs.getincrementaldecoder(self.codec)("surrogateescape").decode(written, True)
+            # Decode as the reader does, which rejects codecs that are not for text or are not incremental.
+            encoded = SAMPLE.encode(self.encoding)
+            decoded = codecs.getincrementaldecoder(self.codec)("surrogateescape").decode(encoded, True)
         except (LookupError, TypeError, ValueError):
-            read = None
-        if read != SAMPLE:
+            decoded = None
+        if decoded != SAMPLE:
             raise InvalidRequest(
-                f"encoding={self.encoding!r}: there is no such encoding of text. Name one, for example utf-8, cp1252 or utf-16."
+                f"{_format_option('encoding', self.encoding)}: there is no such text encoding. Use, for example, utf-8,"
+                " cp1252 or utf-16."
             )
 
     @property
+    def encoding_hint(self) -> str:
+        """An example of the encoding option, for error messages."""
+        return choose_hint("encoding='cp1252'", "--encoding cp1252")
+
+    @property
     def codec(self) -> str:
-        """The encoding; of UTF-8, with or without a mark at the beginning."""
+        """The codec for decoding. For UTF-8, it accepts a byte order mark."""
         name = codecs.lookup(self.encoding).name
         return "utf-8-sig" if name == "utf-8" else name
 
     @property
     def octets(self) -> str:
-        """The encoding that makes a line's octets of its text; of UTF-8 without a mark."""
+        """The codec that turns a line back into bytes. For UTF-8, it adds no byte order mark."""
         return self.codec.removesuffix("-sig")
 
     @property
     def errors(self) -> str:
-        """How octets that are no text are read: as lone surrogates, which no text has; not at all where a character has several octets at least."""
+        """The error handler: invalid bytes become lone surrogates, except in encodings such as UTF-16."""
         try:
             return "surrogateescape" if "\udc80".encode(self.octets, "surrogateescape") == b"\x80" else "strict"
         except ValueError:
             return "strict"
 
 
-def frame(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tuple[DataFrame, list[str]]:
-    """CSV files as a frame of text: ``src``, ``line`` (where the record begins), ``problem`` (what makes it unreadable), ``rest`` (whether that
-    concerns the rest of the file, which is not read), ``raw`` (the lines of a record that cannot be read alone), ``c0``, ``c1``, ….
+def _format_option(name: str, value: object) -> str:
+    return choose_hint(f"{name}={value!r}", f"--{name} {value!r}")
 
-    Returns:
-        (the frame, the names in the first line, which every file must have).
+
+def frame(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tuple[DataFrame, list[str]]:
+    """Read CSV files as strings. Return the DataFrame and the header's column names, which all files must share.
+
+    The columns are ``src``, ``line`` (where the record starts), ``problem`` (why it is unreadable), ``rest`` (whether
+    the rest of the file was skipped too), ``raw`` (the text of an unreadable record), and ``c0``, ``c1``, and so on.
 
     Raises:
-        InvalidRequest: options, encoding or first line are wrong.
+        InvalidRequest: The options, the encoding or the header are invalid.
 
-    Cost: two small Spark jobs here; the files are read when the frame is evaluated, each by one task.
+    Cost: two small Spark jobs. The rows are read lazily, with one task per file.
     """
     options.check()
-    names, of = header(spark, paths, options)
+    names, header_file = header(spark, paths, options)
     columns = ", ".join(f"c{index} STRING" for index in range(len(names)))
-    # Plain values: what travels to Spark's tasks must not need this package there.
-    said = {name: getattr(options, name) for name in ("delimiter", "encoding", "codec", "octets", "errors")}
-    read = functools.partial(batches, names=names, of=of, options=SimpleNamespace(**said, null=options.null or ""))
+    # Send plain values, because executors may not have lakelog installed.
+    attributes = ("delimiter", "encoding", "encoding_hint", "codec", "octets", "errors")
+    values = {name: getattr(options, name) for name in attributes}
+    read = functools.partial(
+        batches, names=names, of=header_file, options=SimpleNamespace(**values, null=options.null or "")
+    )
     return read_by(
         spark, paths, read, f"src STRING, line BIGINT, problem STRING, rest BOOLEAN, raw STRING, {columns}"
     ), names
 
 
 def header(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tuple[list[str], str]:
-    """The column names in the first line of a file, and which file.
+    """Return the column names in the header of one of the files, and that file's path.
 
     Raises:
-        InvalidRequest: there is none, it cannot be read, a name repeats, or the delimiter is another.
+        InvalidRequest: The header is missing or unreadable, repeats a name, or uses another delimiter.
     """
     from pyspark.sql import functions as F
 
@@ -120,17 +131,17 @@ def header(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tu
         F.col("_metadata.file_path").alias("src"),
         F.btrim("value", F.lit(" \r")).alias("t"),
     )
-    # Without the text: Spark Connect sends none that is not UTF-8.
+    # Collect only the bytes: Spark Connect cannot send a string that is not valid UTF-8.
     first = lines.filter(F.length("t") > 0).select("line", "src").limit(1).collect()
     if not first:
-        raise InvalidRequest(f"{paths[0]}: a CSV file begins with a line of column names.")
+        raise InvalidRequest(f"{paths[0]}: a CSV file must start with a line of column names.")
     src = shown(str(first[0]["src"]))
     try:
         text = codecs.getincrementaldecoder(options.codec)().decode(bytes(first[0]["line"])).rstrip("\r\n")
         names = next(csv.reader([text], delimiter=options.delimiter, strict=True))
     except UnicodeDecodeError as error:
         raise InvalidRequest(
-            f"{src}, line 1: is not {options.encoding} text. Name the encoding (encoding='cp1252', for example)."
+            f"{src}, line 1: is not {options.encoding} text. Specify the encoding, for example {options.encoding_hint}."
         ) from error
     except csv.Error as error:
         raise InvalidRequest(
@@ -143,7 +154,7 @@ def header(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tu
     if repeated or "" in names:
         nameless = "column {} has no name.".format(names.index("") + 1 if "" in names else 0)
         if names[0] == "":
-            nameless += " pandas writes its index so: write the file with to_csv(…, index=False), or name the index."
+            nameless += " If it is a pandas index, write the file with to_csv(…, index=False), or name the index."
         raise InvalidRequest(
             f"{src}, line 1: "
             + (f"the column {repeated[0]!r} is named twice." if repeated and repeated[0] else nameless)
@@ -152,30 +163,30 @@ def header(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tu
 
 
 def _other_delimiter(text: str, options: CsvOptions) -> str:
-    """A sentence where the first line looks like columns with another delimiter than the one named."""
-    found: list[tuple[int, str]] = []
+    """Return a hint if the header appears to use another delimiter, otherwise an empty string."""
+    candidates: list[tuple[int, str]] = []
     for other in DELIMITERS:
         with contextlib.suppress(csv.Error):
-            found.append((len(next(csv.reader([text], delimiter=other, strict=True))), other))
-    columns, delimiter = max(found, default=(1, ""))
+            candidates.append((len(next(csv.reader([text], delimiter=other, strict=True))), other))
+    columns, delimiter = max(candidates, default=(1, ""))
     if columns == 1 or delimiter == options.delimiter:
         return ""
-    return f" It looks like one of {columns} columns with another delimiter. Name it: delimiter={delimiter!r}."
+    return f" It looks like {columns} columns with another delimiter. Use {_format_option('delimiter', delimiter)}."
 
 
-# ---- within Spark's tasks ----
+# ---- runs on executors ----
 
 
 def batches(
     src: str, data: Any, *, names: list[str], of: str, options: SimpleNamespace
 ) -> Iterator[pyarrow.RecordBatch]:
-    """The records of a file; one that cannot be read has a problem in place of its fields.
+    """Yield a file's records as Arrow batches. An unreadable record has a problem instead of fields.
 
-    Behind a problem of the ``rest`` of the file nothing is read: where the next record begins, or what its fields are, is not certain.
+    Reading stops after a problem that makes later record boundaries or columns uncertain; ``rest`` marks that row.
     """
     rows: list[tuple[Any, ...]] = []
     size, first = 0, True
-    nothing = [None] * len(names)
+    nulls = [None] * len(names)
     for line, fields, raw, problem in records(data, options):
         rest = problem is not None
         if first and not rest:
@@ -184,12 +195,13 @@ def batches(
                 continue
             rest, problem = (
                 True,
-                f"names the columns {', '.join(fields)[:200]}, but {of} names {', '.join(names)[:200]}: append it alone",
+                f"has the columns {', '.join(fields)[:200]}, but {of} has {', '.join(names)[:200]}:"
+                " append it separately",
             )
         elif problem is None and len(fields) != len(names):
-            problem = f"does not have as many fields as the first line names: {len(fields)} instead of {len(names)}"
+            problem = f"does not have as many fields as the header: {len(fields)} instead of {len(names)}"
         lines = "" if rest else "".join(raw)
-        rows.append((src, line, problem, rest, lines, *(nothing if problem else with_nulls(fields, raw, options))))
+        rows.append((src, line, problem, rest, lines, *(nulls if problem else with_nulls(fields, raw, options))))
         if rest:
             break
         size += len(lines)
@@ -201,17 +213,17 @@ def batches(
 
 
 def records(data: Any, options: SimpleNamespace) -> Iterator[tuple[int, list[str], list[str], str | None]]:
-    """(line where the record begins, its fields, its raw lines, what makes it unreadable); after an unreadable one there is no other."""
+    """Yield (first line number, fields, raw lines, problem) for each record, stopping after the first problem."""
     csv.field_size_limit(2**31 - 1)
     lines = io.TextIOWrapper(data, encoding=options.codec, errors=options.errors, newline="\n")
     raw: list[str] = []
 
-    def fed() -> Iterator[str]:
-        for one in lines:
-            raw.append(one)
-            yield one
+    def track_lines() -> Iterator[str]:
+        for line in lines:
+            raw.append(line)
+            yield line
 
-    reader, before = csv.reader(fed(), delimiter=options.delimiter, strict=True), 0
+    reader, lines_read = csv.reader(track_lines(), delimiter=options.delimiter, strict=True), 0
     while True:
         try:
             fields = next(reader)
@@ -219,75 +231,77 @@ def records(data: Any, options: SimpleNamespace) -> Iterator[tuple[int, list[str
             return
         except csv.Error as error:
             reason = str(error).partition(" - ")[0]
-            says = f"is not CSV: {reason}; quotes within a field are doubled, line breaks are quoted"
-            says = "a quoted field is not closed" if "unexpected end" in reason else says
-            yield before + 1, [], raw, says
+            problem = f"is not CSV: {reason}; quotes within a field must be doubled, and line breaks quoted"
+            problem = "a quoted field is not closed" if "unexpected end" in reason else problem
+            yield lines_read + 1, [], raw, problem
             return
         except UnicodeDecodeError:
             yield (
-                before + 1,
+                lines_read + 1,
                 [],
                 raw,
-                f"is not {options.encoding} text, here or shortly after: name the encoding (encoding='cp1252', for example)",
+                f"is not {options.encoding} text, here or shortly after: specify the encoding, for example"
+                f" {options.encoding_hint}",
             )
             return
         except (OSError, EOFError, ValueError) as error:
             yield (
-                before + 1,
+                lines_read + 1,
                 [],
                 raw,
-                f"cannot be read, here or shortly after: the file is broken, or not what its name says ({error})",
+                f"cannot be read, here or shortly after: the file is corrupt or has the wrong extension ({error})",
             )
             return
         if fields:
-            yield before + 1, fields, raw, None
-        before = reader.line_num
+            yield lines_read + 1, fields, raw, None
+        lines_read = reader.line_num
         raw.clear()
 
 
 def with_nulls(fields: list[str], raw: list[str], options: SimpleNamespace) -> Sequence[str | None]:
-    """The fields, those that mean NULL as None: no quoted one does."""
+    """Replace unquoted fields that equal the NULL marker with None."""
     if options.null not in fields:
         return fields
-    text, at = "".join(raw), 0
+    text, position = "".join(raw), 0
     if '"' not in text:
         return [None if field == options.null else field for field in fields]
-    found: list[str | None] = []
+    values: list[str | None] = []
     for field in fields:
-        quoted = QUOTED.match(text, at)
-        found.append(None if field == options.null and not quoted else field)
-        at = text.find(options.delimiter, quoted.end() if quoted else at) + 1
-    return found
+        quoted = QUOTED.match(text, position)
+        values.append(None if field == options.null and not quoted else field)
+        position = text.find(options.delimiter, quoted.end() if quoted else position) + 1
+    return values
 
 
 def batch(rows: list[tuple[Any, ...]], options: SimpleNamespace) -> pyarrow.RecordBatch:
-    """Rows as Arrow; those whose text, or the problem that quotes it, is not of the encoding get that for a problem in place of their fields."""
+    """Convert rows to an Arrow batch. A row with undecodable bytes gets an encoding problem instead of its fields."""
     import pyarrow
 
-    kinds = {1: pyarrow.int64(), 3: pyarrow.bool_()}
+    types = {1: pyarrow.int64(), 3: pyarrow.bool_()}
 
-    def made() -> pyarrow.RecordBatch:
+    def build() -> pyarrow.RecordBatch:
         columns = list(zip(*rows))  # noqa: B905
-        # Of a record that can be read its fields say all.
+        # Keep the raw text only for unreadable records.
         columns[4] = tuple(
-            None if problem is None else as_read(raw, options) for problem, raw in zip(columns[2], columns[4])  # noqa: B905
+            None if problem is None else as_read(raw, options)
+            for problem, raw in zip(columns[2], columns[4])  # noqa: B905
         )
-        arrays = [pyarrow.array(column, kinds.get(index, pyarrow.string())) for index, column in enumerate(columns)]
+        arrays = [pyarrow.array(column, types.get(index, pyarrow.string())) for index, column in enumerate(columns)]
         names = ["src", "line", "problem", "rest", "raw", *[f"c{index}" for index in range(len(arrays) - 5)]]
         return pyarrow.RecordBatch.from_arrays(arrays, names)
 
     try:
-        return made()
+        return build()
     except UnicodeEncodeError:
-        says = f"is not {options.encoding} text: name the encoding (encoding='cp1252', for example)"
+        encoding_problem = f"is not {options.encoding} text: specify the encoding, for example {options.encoding_hint}"
         for index, (src, line, problem, rest, raw, *fields) in enumerate(rows):
             if any(holds_octets(text) for text in (problem, *fields) if text):
-                rows[index] = (src, line, says, rest, raw, *[None] * len(fields))
-        return made()
+                rows[index] = (src, line, encoding_problem, rest, raw, *[None] * len(fields))
+        return build()
 
 
 def as_read(raw: str, options: SimpleNamespace) -> str | None:
-    """A record's lines without the end of the last; where they are no text, their octets: ``{"hex": "…"}``."""
+    """Return a record's raw text without its final line break, or ``{"hex": "…"}`` if it has undecodable bytes."""
     lines = raw.removesuffix("\n").removesuffix("\r")
     if not holds_octets(lines):
         return lines or None
@@ -295,5 +309,5 @@ def as_read(raw: str, options: SimpleNamespace) -> str | None:
 
 
 def holds_octets(text: str) -> bool:
-    """Whether there are octets in a text that are none in its encoding: read as lone surrogates."""
-    return not text.isascii() and any("\udc80" <= sign <= "\udcff" for sign in text)
+    """Return whether a string contains undecodable bytes, which were read as lone surrogates."""
+    return not text.isascii() and any("\udc80" <= char <= "\udcff" for char in text)

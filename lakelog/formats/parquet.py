@@ -1,4 +1,4 @@
-"""Parquet files as Spark reads them, several at once, whose columns may differ."""
+"""Read Parquet files with Spark, merging their schemas."""
 
 from __future__ import annotations
 
@@ -13,49 +13,49 @@ if TYPE_CHECKING:
 
 
 def frame(spark: SparkSession, paths: Sequence[str]) -> DataFrame | None:
-    """The files' rows; None where Spark cannot read a column (timestamps of nanoseconds).
+    """Read Parquet files. Return None if Spark does not support a column type (nanosecond timestamps).
 
-    A column that only some files have is NULL in the others, as it would be if each were appended by itself.
+    A column missing from a file is NULL there, as it would be if the file were appended alone.
 
     Raises:
-        InvalidRequest: a column has different types in two files, two columns have one name, or there is no file.
+        InvalidRequest: A column has different types in two files, a name is duplicated, or there is no file.
 
     Cost: the footer of each file is read.
     """
     try:
-        # Without it Spark takes the columns of one of the files for those of all.
+        # Without mergeSchema, Spark applies one file's schema to all of them.
         rows = spark.read.option("mergeSchema", "true").parquet(*paths)
-        # Spark Connect looks at the files only when it is asked for something.
+        # Spark Connect analyzes lazily, so trigger schema errors here.
         rows.schema  # noqa: B018
         return rows
     except Exception as error:
         if "PARQUET_TYPE_ILLEGAL" in str(error):
             return None
-        refused = refusal(error, paths)
-        if refused is None:
+        translated = refusal(error, paths)
+        if translated is None:
             raise
-        raise refused from error
+        raise translated from error
 
 
 def refusal(error: Exception, paths: Sequence[str]) -> InvalidRequest | None:
-    """What Spark says of files as it reads their columns, in our words; None where it is something else."""
+    """Translate a Spark schema error to `InvalidRequest`. Return None for other errors."""
     if "CANNOT_MERGE" in str(error):
-        says = re.search(r'data types "([^"]*)" and "([^"]*)"', str(error))
-        return different(f"{says.group(1)} and {says.group(2)}" if says else "different ones")
+        match = re.search(r'data types "([^"]*)" and "([^"]*)"', str(error))
+        return different(f"{match.group(1)} and {match.group(2)}" if match else "the schemas cannot be merged")
     if "UNABLE_TO_INFER_SCHEMA" in str(error):
         return InvalidRequest(f"{', '.join(paths[:3])}: there is no Parquet file. Nothing was written.")
     if "COLUMN_ALREADY_EXISTS" in str(error):
-        says = re.search(r"The column `(.*)` already exists", str(error))
-        name = f": {says.group(1)}" if says else ""
+        match = re.search(r"The column `(.*)` already exists", str(error))
+        name = f": {match.group(1)}" if match else ""
         return InvalidRequest(
-            f"{', '.join(paths[:3])}: two columns have one name, or names that differ in case alone{name}. Rename or drop one of them. Nothing was"
-            " written."
+            f"{', '.join(paths[:3])}: two columns have the same name, ignoring case{name}. Nothing was written."
+            " Rename or drop one of them."
         )
     return None
 
 
-def different(kinds: str) -> InvalidRequest:
-    """The refusal of files whose columns have different types."""
+def different(details: str) -> InvalidRequest:
+    """Build the error for files whose column types conflict."""
     return InvalidRequest(
-        f"Parquet files of one append have columns of the same types; these have {kinds}. Append them one by one, or cast."
+        f"The Parquet files have conflicting column types: {details}. Append them one by one, or cast the columns."
     )

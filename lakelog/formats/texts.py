@@ -1,4 +1,4 @@
-"""What a text must look like to be a number or a time: Spark's own casts also take what they have to cut, complete or guess."""
+"""Strict checks of strings as numbers and times. Spark's own casts silently truncate, complete or guess."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ if TYPE_CHECKING:
 
 UTC = ("UTC", "Etc/UTC", "Z", "GMT", "Etc/GMT", "+00:00")
 DAY = r"\d{4}-\d{1,2}-\d{1,2}"
-# Microseconds; zeros beyond them lose nothing.
+# Up to microseconds. Further digits must be zeros.
 CLOCK = r"\d{1,2}:\d{1,2}(:\d{1,2}(\.\d{0,6}0*)?)?"
-# Three letters say no zone for certain: BST is Dhaka's to Java, London's to most; IST, CST and AST are several zones' too.
+# Three-letter zones are ambiguous: Java reads BST as Dhaka, not London. IST, CST and AST also name several zones.
 ABBREVIATION = r"(?!UTC|GMT)[A-Za-z]{3}\s*\z"
 ZONE = rf" ?(Z|[+-]\d{{1,2}}(:?\d{{2}}(:?\d{{2}})?)?|(?!{ABBREVIATION})[A-Za-z][A-Za-z0-9_+/:-]*)"
 TIMES = {
@@ -21,28 +21,27 @@ TIMES = {
     "timestamp": rf"\A\s*{DAY}([ T]{CLOCK}({ZONE})?)?\s*\z",
     "timestamp_ntz": rf"\A\s*{DAY}([ T]{CLOCK})?\s*\z",
 }
-NO_ZONE = ": three letters are no zone for certain, write an offset (+01:00) or a region (Europe/London)"
+NO_ZONE = ": three-letter time zones are ambiguous, use an offset (+01:00) or a region (Europe/London)"
 NUMBER = r"(?i)\A\s*[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?\s*\z"
 NO_NUMBER = r"(?i)\A\s*(nan|[+-]?inf(inity)?)\s*\z"
 
 
-def spells(text: Column, kind: str) -> Column:
-    """Whether a text says all of a time of this type (``date``, ``timestamp``, ``timestamp_ntz``), and no more than that, or is the number that a
-    ``decimal(…)`` may be made of; true for other types."""
+def spells(text: Column, type_name: str) -> Column:
+    """Test whether a string is exactly a date, timestamp or decimal of the given type. True for other types."""
     from pyspark.sql import functions as F
 
-    if kind.startswith("decimal"):
+    if type_name.startswith("decimal"):
         return text.rlike(NUMBER)
-    return text.rlike(TIMES[kind]) if kind in TIMES else F.lit(True)
+    return text.rlike(TIMES[type_name]) if type_name in TIMES else F.lit(True)
 
 
 def has_more_places(text: Column, scale: int) -> Column:
-    """Whether a number's text has more decimal places than a DECIMAL of this scale, which would round it; zeros at its end are none."""
+    """Test whether a DECIMAL of this scale would round a numeric string. Trailing zeros do not count."""
     from pyspark.sql import functions as F
 
     mantissa = F.regexp_replace(text, "(?i)e.*", "")
     digits = F.regexp_replace(mantissa, "[^0-9]", "")
-    # Of a number with an exponent beyond an INT no DECIMAL is made.
+    # An exponent that overflows INT fails the DECIMAL cast anyway.
     exponent = F.coalesce(F.regexp_extract(text, r"(?i)e([+-]?\d+)", 1).try_cast("int"), F.lit(0))
     zeros = F.length(F.regexp_extract(digits, "(0*)$", 1))
     places = F.length(F.regexp_extract(mantissa, r"\.(\d*)", 1)) - zeros - exponent.cast("bigint")
@@ -50,24 +49,24 @@ def has_more_places(text: Column, scale: int) -> Column:
 
 
 def spells_number(text: Column, value: Column) -> Column:
-    """Whether a text says the FLOAT or DOUBLE that was made of it: a number that is not too large for it, NaN or infinity by its name."""
+    """Test whether a string cast to FLOAT or DOUBLE is a number within range, or a literal NaN or infinity."""
     return (text.rlike(NUMBER) & is_finite(value)) | text.rlike(NO_NUMBER)
 
 
 def is_finite(value: Column) -> Column:
-    """Whether a FLOAT or DOUBLE is a number."""
+    """Test whether a FLOAT or DOUBLE is neither NaN nor infinite."""
     from pyspark.sql import functions as F
 
     return ~F.isnan(value) & (F.abs(value) != F.lit(float("inf")))
 
 
 def reads_in_utc(spark: SparkSession) -> bool:
-    """Whether the session reads a time without a zone as one in UTC; where it does not, `instant_of` does."""
+    """Return whether the session time zone is UTC. If it is not, parse timestamps with `instant_of`."""
     return spark.conf.get("spark.sql.session.timeZone") in UTC
 
 
 def instant_of(text: Column) -> Column:
-    """The TIMESTAMP that a text says, in UTC where it has no zone, whatever zone the session is in; NULL where it says none."""
+    """Parse a TIMESTAMP, assuming UTC instead of the session time zone if it has no zone. NULL if it is invalid."""
     from pyspark.sql import functions as F
 
     day, clock = F.trim(text).rlike(rf"\A{DAY}\z"), F.trim(text).rlike(rf"\A{DAY}[ T]{CLOCK}\z")
@@ -80,13 +79,13 @@ def instant_of(text: Column) -> Column:
 
 
 def abbreviates_zone(text: Column) -> Column:
-    """Whether a time's zone is written in three letters that do not say which one it is."""
+    """Test whether a timestamp string ends in an ambiguous three-letter time zone."""
     return text.rlike(rf"\A\s*{DAY}[ T]{CLOCK} ?{ABBREVIATION}")
 
 
 def as_text(text: Column) -> Column:
-    """What was read as a text, as a table can hold it: itself, or where it is none its octets: ``{"hex": "…"}``."""
+    """Return a string unchanged if it is valid UTF-8, otherwise its bytes as ``{"hex": "…"}``."""
     from pyspark.sql import functions as F
 
-    octets = F.concat(F.lit('{"hex": "'), F.lower(F.hex(text)), F.lit('"}'))
-    return F.when(F.is_valid_utf8(text), text).otherwise(octets)
+    as_hex = F.concat(F.lit('{"hex": "'), F.lower(F.hex(text)), F.lit('"}'))
+    return F.when(F.is_valid_utf8(text), text).otherwise(as_hex)

@@ -1,4 +1,4 @@
-"""Records of Python values as lines of NDJSON: octets, decimals, times and NaN too, as strictly as a line of a file."""
+"""Serialize Python records to NDJSON, so that they are validated like a file. Handles bytes, decimals, times, NaN."""
 
 from __future__ import annotations
 
@@ -17,65 +17,61 @@ if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
 
-def require_names_of_text(kind: DataType, where: str) -> None:
-    """Refuse records of JSON for a type with a map whose keys are no text: JSON has no other names, and what they would mean is not guessed.
-
-    Raises:
-        InvalidRequest: naming the map.
-    """
+def require_names_of_text(data_type: DataType, path: str) -> None:
+    """Raise `InvalidRequest` if a type contains a map with non-string keys, which JSON cannot represent."""
     from pyspark.sql.types import ArrayType, MapType, StructType
 
-    if isinstance(kind, MapType):
-        if kind.keyType.simpleString() != "string":
+    if isinstance(data_type, MapType):
+        if data_type.keyType.simpleString() != "string":
             raise InvalidRequest(
-                f"{where} is a {kind.simpleString()}: names in JSON and in dicts of records are text, keys of that map are not. Append a DataFrame,"
-                " a frame of pandas, polars or Arrow, or Parquet. Nothing was written."
+                f"{path} is a {data_type.simpleString()}, but JSON and dict records support only string map keys. Nothing"
+                " was written. Append Parquet, or a Spark, pandas, polars or Arrow DataFrame."
             )
-        require_names_of_text(kind.valueType, f"{where}[]")
-    elif isinstance(kind, ArrayType):
-        require_names_of_text(kind.elementType, f"{where}[]")
-    elif isinstance(kind, StructType):
-        for field in kind.fields:
-            require_names_of_text(field.dataType, f"{where}.{field.name}")
+        require_names_of_text(data_type.valueType, f"{path}[]")
+    elif isinstance(data_type, ArrayType):
+        require_names_of_text(data_type.elementType, f"{path}[]")
+    elif isinstance(data_type, StructType):
+        for field in data_type.fields:
+            require_names_of_text(field.dataType, f"{path}.{field.name}")
 
 
-def lines(records: Iterable[Any], kinds: Mapping[str, DataType]) -> Iterator[str]:
-    """Each record as a line.
+def lines(records: Iterable[Any], types: Mapping[str, DataType]) -> Iterator[str]:
+    """Yield each record as an NDJSON line.
 
     Args:
-        records: the records, consumed one by one.
-        kinds: the types of ``key`` and ``value``.
+        records: The records, consumed lazily.
+        types: The types of ``key`` and ``value``.
 
     Raises:
-        InvalidRequest: something is not a record.
-        InvalidRecords: a record holds what no line can.
+        InvalidRequest: A record is not a mapping.
+        InvalidRecords: A record contains a value that cannot be serialized.
     """
     for number, record in enumerate(records):
         if not isinstance(record, Mapping):
             raise InvalidRequest(f"Record {number} is a {type(record).__name__}: append takes records as dicts.")
         try:
-            yield line(record, kinds)
+            yield line(record, types)
         except (TypeError, ValueError, RecursionError) as error:
-            says = (
+            reason = (
                 str(error)
                 if not isinstance(error, UnicodeEncodeError)
-                else "has half of a surrogate pair, which is no text"
+                else "has half of a surrogate pair, which is not valid Unicode"
             )
-            problem = {"record": number, "reason": says}
+            problem = {"record": number, "reason": reason}
             raise InvalidRecords(
-                f"record {number}: {says}. Nothing of the batch was written.", problems=[problem], count=1
+                f"record {number}: {reason}. The batch was not written.", problems=[problem], count=1
             ) from error
 
 
-def line(record: Mapping[str, Any], kinds: Mapping[str, DataType]) -> str:
-    """A record as a line of NDJSON."""
+def line(record: Mapping[str, Any], types: Mapping[str, DataType]) -> str:
+    """Serialize one record."""
     try:
         text = json.dumps(record, ensure_ascii=False, allow_nan=False)
-        # JSON's own writer makes text of names that are none.
+        # json.dumps silently converts non-string keys to strings.
         _require_names(record, "the record")
     except (TypeError, ValueError):
         members = [
-            f"{json.dumps(_name(name, 'the record'))}: {_member(name, value, kinds)}" for name, value in record.items()
+            f"{json.dumps(_name(name, 'the record'))}: {_member(name, value, types)}" for name, value in record.items()
         ]
         text = "{" + ", ".join(members) + "}"
     if not text.isascii():
@@ -83,68 +79,73 @@ def line(record: Mapping[str, Any], kinds: Mapping[str, DataType]) -> str:
     return text
 
 
-def _require_names(value: Any, where: str) -> None:
+def _require_names(value: Any, path: str) -> None:
     if isinstance(value, dict):
-        for name, one in value.items():
-            _name(name, where)
-            if isinstance(one, (dict, list, tuple)):
-                _require_names(one, f"{where}.{name}")
+        for name, item in value.items():
+            _name(name, path)
+            if isinstance(item, (dict, list, tuple)):
+                _require_names(item, f"{path}.{name}")
     else:
-        for one in value:
-            if isinstance(one, (dict, list, tuple)):
-                _require_names(one, f"{where}[]")
+        for item in value:
+            if isinstance(item, (dict, list, tuple)):
+                _require_names(item, f"{path}[]")
 
 
-def _name(name: Any, where: str) -> str:
+def _name(name: Any, path: str) -> str:
     if not isinstance(name, str):
-        raise TypeError(f"{where} has a name that is no text: {name!r}")
+        raise TypeError(f"{path} has a field name that is not a string: {name!r}")
     return name
 
 
-def _member(name: str, value: Any, kinds: Mapping[str, DataType]) -> str:
+def _member(name: str, value: Any, types: Mapping[str, DataType]) -> str:
     value = _plain(value, name)
     if name == "timestamp" and isinstance(value, datetime.datetime):
         return str((_in_utc(value) - EPOCH) // datetime.timedelta(milliseconds=1))
-    return spelled(value, kinds.get(name), name)
+    return spelled(value, types.get(name), name)
 
 
 def _in_utc(value: datetime.datetime) -> datetime.datetime:
     return value if value.tzinfo else value.replace(tzinfo=datetime.timezone.utc)
 
 
-def spelled(value: Any, kind: DataType | None, where: str) -> str:
-    """A Python value as JSON, for a place of a declared type."""
+def spelled(value: Any, data_type: DataType | None, path: str) -> str:
+    """Serialize a Python value to JSON for a field of the given type."""
     from pyspark.sql.types import ArrayType, MapType, StructType
 
-    value = _plain(value, where)
+    value = _plain(value, path)
     if isinstance(value, Mapping):
-        inside = []
-        for name, one in value.items():
-            _name(name, where)
-            below = kind[name].dataType if isinstance(kind, StructType) and name in kind.names else None
-            below = kind.valueType if isinstance(kind, MapType) else below
-            inside.append(f"{json.dumps(name, ensure_ascii=False)}: {spelled(one, below, f'{where}.{name}')}")
-        return "{" + ", ".join(inside) + "}"
+        members = []
+        for name, item in value.items():
+            _name(name, path)
+            item_type = (
+                data_type[name].dataType if isinstance(data_type, StructType) and name in data_type.names else None
+            )
+            item_type = data_type.valueType if isinstance(data_type, MapType) else item_type
+            members.append(f"{json.dumps(name, ensure_ascii=False)}: {spelled(item, item_type, f'{path}.{name}')}")
+        return "{" + ", ".join(members) + "}"
     if isinstance(value, (list, tuple)):
-        below = kind.elementType if isinstance(kind, ArrayType) else None
-        return "[" + ", ".join(spelled(one, below, f"{where}[]") for one in value) + "]"
+        item_type = data_type.elementType if isinstance(data_type, ArrayType) else None
+        return "[" + ", ".join(spelled(item, item_type, f"{path}[]") for item in value) + "]"
     if isinstance(value, (float, Decimal)):
-        return _number(value, kind, where)
+        return _number(value, data_type, path)
     if isinstance(value, (bytes, bytearray, memoryview)):
         return json.dumps({"hex": bytes(value).hex()})
     if isinstance(value, datetime.date):
-        return json.dumps(_time(value, kind, where))
+        return json.dumps(_time(value, data_type, path))
     if isinstance(value, uuid.UUID):
         return json.dumps(str(value))
     if value is None or isinstance(value, (bool, int, str)):
         return json.dumps(value, ensure_ascii=False)
-    raise TypeError(f"{where} is a {type(value).__name__}, which no record can hold")
+    raise TypeError(f"{path} is a {type(value).__name__}, which is not a supported type")
 
 
-def _plain(value: Any, where: str) -> Any:
-    """A value of numpy's as Python has it. What is masked, and what numpy itself would make an integer or None of (times finer than microseconds,
-    NaT, spans of time), is not guessed."""
-    # Texts and octets are Python's already; made anew, they would lose zeros at their end.
+def _plain(value: Any, path: str) -> Any:
+    """Convert a NumPy value to Python.
+
+    Reject masked values, and those that NumPy would turn into an integer or None: NaT, timedeltas, and times finer
+    than microseconds.
+    """
+    # NumPy strings and bytes already subclass Python's. Converting them would drop trailing NULs.
     if (
         type(value).__module__.partition(".")[0] != "numpy"
         or not hasattr(value, "tolist")
@@ -154,37 +155,37 @@ def _plain(value: Any, where: str) -> Any:
     import numpy
 
     if numpy.ma.is_masked(value):
-        raise ValueError(f"{where} is masked: a missing value is None")
+        raise ValueError(f"{path} is masked: use None for a missing value")
     if value.dtype.kind == "m" or value.dtype.names:
-        raise TypeError(f"{where} is a {value.dtype}, which no record can hold")
+        raise TypeError(f"{path} is a {value.dtype}, which is not a supported type")
     if value.dtype.kind != "M":
         return value.tolist()
     if value.ndim:
         return list(value)
     micros = value.astype("datetime64[us]")
-    found = micros.tolist() if numpy.datetime_data(value.dtype)[0] in ("ns", "ps", "fs", "as") else value.tolist()
-    if not isinstance(found, datetime.date) or micros.astype(value.dtype) != value:
-        raise ValueError(f"{where} is {value}: a timestamp has a value, and microseconds")
-    return found
+    converted = micros.tolist() if numpy.datetime_data(value.dtype)[0] in ("ns", "ps", "fs", "as") else value.tolist()
+    if not isinstance(converted, datetime.date) or micros.astype(value.dtype) != value:
+        raise ValueError(f"{path} is {value}: expected a valid timestamp with at most microsecond precision")
+    return converted
 
 
-def _number(value: float | Decimal, kind: DataType | None, where: str) -> str:
+def _number(value: float | Decimal, data_type: DataType | None, path: str) -> str:
     if math.isfinite(value):
         return format(value, "f") if isinstance(value, Decimal) else repr(float(value))
-    if kind is None or kind.simpleString() not in ("float", "double"):
-        raise ValueError(f"{where} is {value}, which only FLOAT and DOUBLE have; a missing value is None")
+    if data_type is None or data_type.simpleString() not in ("float", "double"):
+        raise ValueError(f"{path} is {value}, which only FLOAT and DOUBLE allow; use None for a missing value")
     return '"NaN"' if math.isnan(value) else '"Infinity"' if value > 0 else '"-Infinity"'
 
 
-def _time(value: datetime.date, kind: DataType | None, where: str) -> str:
+def _time(value: datetime.date, data_type: DataType | None, path: str) -> str:
     if value != value or getattr(value, "nanosecond", False):
-        raise ValueError(f"{where} is {value}: a timestamp has a value, and microseconds")
+        raise ValueError(f"{path} is {value}: expected a valid timestamp with at most microsecond precision")
     if not isinstance(value, datetime.datetime):
         return value.isoformat()
-    if kind is not None and kind.simpleString() == "date":
-        raise ValueError(f"{where} is a time, the topic has a date")
-    if kind is not None and kind.simpleString() == "timestamp_ntz":
+    if data_type is not None and data_type.simpleString() == "date":
+        raise ValueError(f"{path} is a datetime, but its type in the topic is DATE")
+    if data_type is not None and data_type.simpleString() == "timestamp_ntz":
         if value.tzinfo:
-            raise ValueError(f"{where} has a time zone, the topic's TIMESTAMP_NTZ has none")
+            raise ValueError(f"{path} has a time zone, but its type in the topic is TIMESTAMP_NTZ")
         return value.isoformat()
     return _in_utc(value).isoformat()

@@ -1,4 +1,4 @@
-"""What an input is, told from its content and never from the time: the token of a job that may be run again."""
+"""Identify input files by name and content, never by time, to derive the idempotency token of a rerunnable job."""
 
 from __future__ import annotations
 
@@ -15,34 +15,36 @@ from lakelog.errors import NotFound, Refused
 from lakelog.model.names import local_path
 
 BLOCK = 1 << 20
-# What Hadoop's patterns have beside those of a shell; only Spark knows what these mean.
+# Hadoop glob syntax that Python's glob lacks. Such patterns are left to Spark.
 HADOOPS = re.compile(r"[{}\\]|\[\^")
 
 
 def matched(path: str) -> list[str]:
-    """What a path of this machine stands for: itself, where there is such a file or folder; else, as a pattern, all that it fits, in order.
+    """Expand a local glob pattern to sorted paths, excluding hidden files.
 
-    Names that Spark passes over (`is_hidden`) fit no pattern. What fits nothing, and a URI of another file system, stays as it is.
+    An existing path, a pattern without matches and a remote URI are returned unchanged.
     """
     local = local_path(path)
     if local is None or os.path.exists(local) or HADOOPS.search(local):
         return [path]
-    found = sorted(one for one in glob.glob(local) if not is_hidden(os.path.basename(one)))
-    return [f"{path.removesuffix(local)}{one}" for one in found] or [path]
+    matches = sorted(match for match in glob.glob(local) if not is_hidden(os.path.basename(match)))
+    return [f"{path.removesuffix(local)}{match}" for match in matches] or [path]
 
 
 def is_hidden(name: str) -> bool:
-    """Whether Spark passes over a file or folder of this name: it begins with a dot, or with _ where it is no partition (_day=1), or is a copy
-    that is under way (._COPYING_)."""
+    """Return whether Spark skips this name: ``.x``, ``_x`` (but not a partition, ``_day=1``) or ``x._COPYING_``."""
     return name.startswith(".") or (name.startswith("_") and "=" not in name) or name.endswith("._COPYING_")
 
 
 @dataclass(frozen=True)
 class InputIdentity:
-    """What files are: ``text``, the same for files of the same names and content in the same order, and how those that are read were when it was made.
+    """The identity of a set of input files.
 
-    The order is that in which an append reads them: by path, whatever the order they are named in. ``earlier``: the text for the order they are
-    named in, where it is another: what an older lakelog called them.
+    Attributes:
+        text: Equal for files with the same names and content in read order, which is by path, not argument order.
+        paths: The paths as given.
+        seen: The location, size and modification time of each visible file when the identity was computed.
+        earlier: The identity in argument order, as older lakelog versions computed it, if that differs from ``text``.
     """
 
     text: str
@@ -51,23 +53,26 @@ class InputIdentity:
     earlier: str | None = field(default=None, compare=False)
 
     def require_unchanged(self) -> None:
-        """Called when the files were read, before anything is written.
+        """Check that the files are unchanged. Call this after reading them and before writing.
 
         Raises:
-            Refused: one of them, or what lies in a folder, is no longer as it was when the identity was made (SOURCE_CHANGED).
+            Refused: A file was changed, added or removed since the identity was computed (SOURCE_CHANGED).
 
-        Cost: each file is asked for its size and time.
+        Cost: one stat per file.
         """
         try:
-            now = {
-                (one.place, one.size, one.modified) for files in _listed(self.paths) for one in files if not one.hidden
+            current = {
+                (file.place, file.size, file.modified)
+                for files in _listed(self.paths)
+                for file in files
+                if not file.hidden
             }
         except NotFound:
-            now = set()
-        changed = sorted(place for place, _, _ in now.symmetric_difference(self.seen))
+            current = set()
+        changed = sorted(location for location, _, _ in current.symmetric_difference(self.seen))
         if changed:
             raise Refused(
-                f"{changed[0]} was changed while it was read: somebody is still writing it. Nothing was written. Run again when it is complete.",
+                f"{changed[0]} changed while it was being read. Nothing was written. Retry when the file is complete.",
                 name="SOURCE_CHANGED",
                 file=changed[0],
             )
@@ -75,8 +80,7 @@ class InputIdentity:
 
 @dataclass(frozen=True)
 class _File:
-    """A file: where it lies, its path within its file system, its name, octets, and the time of its last change in nanoseconds; whether it is one
-    that Spark passes over in its folder."""
+    """An input file: its full location (``place``), its path within ``system``, and its mtime in nanoseconds."""
 
     place: str
     system: Any
@@ -87,7 +91,7 @@ class _File:
     hidden: bool
 
     def line(self) -> bytes:
-        """Name, size and digest of the content. Cost: the file is read once."""
+        """Return the name, size and content digest as one line. Cost: the file is read once."""
         content = hashlib.sha256()
         with self.system.open_input_stream(self.path, compression=None) as stream:
             while block := stream.read(BLOCK):
@@ -96,18 +100,22 @@ class _File:
 
 
 def of_files(paths: Sequence[str]) -> InputIdentity:
-    """Name, size and SHA-256 digest of the files (of those in a folder, for a folder), in one text of fixed length.
+    """Compute an identity from the names, sizes and SHA-256 digests of files. Directories are expanded.
 
     Raises:
-        NotFound: a path that is none.
+        NotFound: A path does not exist.
 
     Cost: every file is read once.
     """
-    found = [one for files in _listed(paths) for one in files]
-    named = [one.line() for one in found]
-    read = [line for _, line in sorted(zip(found, named, strict=True), key=lambda pair: pair[0].place)]
-    text, earlier = (_text(order, lines) for order, lines in ((sorted(paths, key=_place), read), (paths, named)))
-    seen = tuple((one.place, one.size, one.modified) for one in found if not one.hidden)
+    all_files = [file for files in _listed(paths) for file in files]
+    in_argument_order = [file.line() for file in all_files]
+    in_read_order = [
+        line for _, line in sorted(zip(all_files, in_argument_order, strict=True), key=lambda pair: pair[0].place)
+    ]
+    text, earlier = (
+        _text(order, lines) for order, lines in ((sorted(paths, key=_place), in_read_order), (paths, in_argument_order))
+    )
+    seen = tuple((file.place, file.size, file.modified) for file in all_files if not file.hidden)
     return InputIdentity(text, tuple(paths), seen, None if earlier == text else earlier)
 
 
@@ -117,50 +125,49 @@ def _text(paths: Sequence[str], lines: Sequence[bytes]) -> str:
 
 
 def _place(location: str) -> str:
-    """A path as files are ordered by it."""
+    """Normalize a path for sorting."""
     local = local_path(location)
     return location.rstrip("/") if local is None else os.path.abspath(local)
 
 
 def _listed(paths: Sequence[str]) -> list[list[_File]]:
-    """The files that each path stands for, by path; those in a folder, for a folder.
-
-    Raises:
-        NotFound: a path that is none.
-    """
+    """List the files under each path, sorted. Raises `NotFound` if a path does not exist."""
     from pyarrow import fs
 
     listed = []
     for location in paths:
         system, path = filesystem(location)
-        found = system.get_file_info(path)
-        entries = [found]
-        if found.type == fs.FileType.Directory:
+        info = system.get_file_info(path)
+        entries = [info]
+        if info.type == fs.FileType.Directory:
             entries = system.get_file_info(fs.FileSelector(path, recursive=True))
-        if found.type == fs.FileType.NotFound:
+        if info.type == fs.FileType.NotFound:
             raise NotFound(
-                f"{location}: there is no such file. Patterns are matched on this machine's disk alone: elsewhere, name the files."
+                f"{location}: there is no such file. Patterns are expanded only on the local disk; on other file"
+                " systems, list the files."
             )
-        files = sorted((one for one in entries if one.type == fs.FileType.File), key=lambda one: str(one.path))
-        whole, above = _place(location), len(path.rstrip("/"))
-        named = [(one, str(one.path)[above:]) for one in files]
+        files = sorted(
+            (entry for entry in entries if entry.type == fs.FileType.File), key=lambda entry: str(entry.path)
+        )
+        base, prefix_length = _place(location), len(path.rstrip("/"))
+        relative_paths = [(entry, str(entry.path)[prefix_length:]) for entry in files]
         listed.append(
             [
                 _File(
-                    whole + below,
+                    base + relative,
                     system,
-                    one.path,
-                    one.base_name,
-                    int(one.size),
-                    int(one.mtime_ns or 0),
-                    _lies_hidden(below),
+                    entry.path,
+                    entry.base_name,
+                    int(entry.size),
+                    int(entry.mtime_ns or 0),
+                    _lies_hidden(relative),
                 )
-                for one, below in named
+                for entry, relative in relative_paths
             ]
         )
     return listed
 
 
-def _lies_hidden(below: str) -> bool:
-    """Whether Spark passes over a file of a folder, by its path there."""
-    return any(is_hidden(name) for name in below.split("/"))
+def _lies_hidden(relative: str) -> bool:
+    """Return whether Spark skips a file, given its path relative to the directory being read."""
+    return any(is_hidden(name) for name in relative.split("/"))

@@ -1,4 +1,4 @@
-"""The refusal of a request whose records are wrong: which ones, where they are in the input, and why."""
+"""Build the error for invalid records: which ones, where they are in the input, and why."""
 
 from __future__ import annotations
 
@@ -23,38 +23,38 @@ def refused(
     offsets: bool = False,
     remedy: str = "",
 ) -> InvalidRecords:
-    """The error that lists what is wrong: the first records by position, with the file, and the line in text files.
+    """Build an `InvalidRecords` error that lists the first invalid records with their locations.
 
     Args:
-        problems: the staged rows whose ``problem`` is set.
-        positions: (src, block, Spark partition) to (position of its first record, its lowest ``row_order``, position of its last).
-        count: how many records are wrong.
-        listed: how many of them the error lists.
-        text_files: the NDJSON files of the request, all of them, to number their lines.
-        numbered: ``line`` is the line of the file already.
-        offsets: ``line`` is the offset in the partition ``src`` of the log that the record comes from.
-        remedy: a sentence, with a blank before it, that says what else there is to know.
+        problems: The staged rows whose ``problem`` is set.
+        positions: The position range of each group, from `groups.positions_of`.
+        count: The total number of invalid records.
+        listed: How many of them to list.
+        text_files: All NDJSON files of the request, needed to compute line numbers.
+        numbered: Whether ``line`` already is the line number in the file.
+        offsets: Whether ``src`` and ``line`` are the partition and offset in a source log.
+        remedy: A sentence to add to the message, with a leading space.
     """
     from pyspark.sql import functions as F
 
     names = [row["name"] for row in problems.select(F.split("problem", "\t")[0].alias("name")).distinct().collect()]
-    told = listing(problems, positions, listed=listed, text_files=text_files, numbered=numbered, offsets=offsets)
+    entries = listing(problems, positions, listed=listed, text_files=text_files, numbered=numbered, offsets=offsets)
     name = next(
         (name for name in ("INVALID_TIMESTAMP", "INVALID_RECORD", "MESSAGE_TOO_LARGE") if name in names),
         "INVALID_RECORD",
     )
-    first = told[0]
+    first = entries[0]
     more = f" (and {count - 1} more)" if count > 1 else ""
     return InvalidRecords(
-        f"{place(first)}: {first['reason']}{more}. Nothing of the batch was written.{remedy}",
+        f"{place(first)}: {first['reason']}{more}. The batch was not written.{remedy}",
         name=name,
-        problems=told,
+        problems=entries,
         count=count,
     )
 
 
 def place(problem: Mapping[str, Any]) -> str:
-    """Where a record that is wrong stands, as messages say it: file and line, partition and offset, or its number in the request."""
+    """Format an invalid record's location: file and line, partition and offset, or its index in the request."""
     where = [f"{word} {problem[word]}" for word in ("line", "row", "offset") if word in problem]
     return (
         ", ".join([str(problem["file"]), *where])
@@ -72,34 +72,37 @@ def listing(
     numbered: bool = False,
     offsets: bool = False,
 ) -> list[dict[str, Any]]:
-    """The first rows whose ``problem`` is set, each with its place in the input and the reason; arguments as for `refused`."""
+    """List the first invalid records with their locations and reasons. See `refused` for the arguments."""
     rows = problems.orderBy(*ORDER).limit(listed).select(*ORDER, "line", "problem").collect()
     lines = _line_numbers(problems.sparkSession, text_files) if text_files else {}
     first_of_file: dict[str, int] = {}
     for (source, _, _), (base, _, _) in positions.items():
         first_of_file[source] = min(base, first_of_file.get(source, base))
-    told: list[dict[str, Any]] = []
+    entries: list[dict[str, Any]] = []
     for row in rows:
         group = (row["src"], row["block"], row["row_order"] >> 33)
-        base, least, _ = positions[group]
-        entry: dict[str, Any] = {"record": base + row["row_order"] - least, "reason": row["problem"].split("\t", 1)[1]}
+        base, min_order, _ = positions[group]
+        entry: dict[str, Any] = {
+            "record": base + row["row_order"] - min_order,
+            "reason": row["problem"].split("\t", 1)[1],
+        }
         if offsets:
             entry |= {"file": row["src"], "offset": row["line"]}
         elif row["src"]:
             entry["file"] = file_shown(row["src"])
-            before, least_line = lines.get(group, (0, 0))
+            before, min_line = lines.get(group, (0, 0))
             if numbered:
                 entry["line"] = row["line"]
             elif lines:
-                entry["line"] = before + row["line"] - least_line + 1
+                entry["line"] = before + row["line"] - min_line + 1
             else:
                 entry["row"] = entry["record"] - first_of_file[row["src"]] + 1
-        told.append(entry)
-    return told
+        entries.append(entry)
+    return entries
 
 
 def file_shown(source: str) -> str:
-    """A file of a request as people write its path."""
+    """Convert a ``file:`` URI to a plain path for messages. Return other URIs unchanged."""
     from urllib.parse import unquote, urlparse
 
     parsed = urlparse(source)
@@ -107,7 +110,7 @@ def file_shown(source: str) -> str:
 
 
 def _line_numbers(spark: SparkSession, files: Sequence[str]) -> dict[tuple[Any, ...], tuple[int, int]]:
-    """(file, block, Spark partition) to (lines of the file before it, its lowest row number), blank lines included."""
+    """Map (file, block, Spark partition) to (number of preceding lines, lowest row number), counting blank lines."""
     from pyspark.sql import functions as F
 
     rows = (
@@ -122,9 +125,9 @@ def _line_numbers(spark: SparkSession, files: Sequence[str]) -> dict[tuple[Any, 
         .orderBy("src", "block")
         .collect()
     )
-    found: dict[tuple[Any, ...], tuple[int, int]] = {}
+    starts: dict[tuple[Any, ...], tuple[int, int]] = {}
     before: dict[str, int] = {}
     for row in rows:
-        found[(row["src"], row["block"], row["task"])] = (before.get(row["src"], 0), row["least"])
+        starts[(row["src"], row["block"], row["task"])] = (before.get(row["src"], 0), row["least"])
         before[row["src"]] = before.get(row["src"], 0) + row["n"]
-    return found
+    return starts

@@ -1,7 +1,7 @@
-"""What row rules found in a request, and the records that are put aside: a staged request whose rows are judged (model/row_rules.py).
+"""Summarize the row rule results of a staged request, and split it into accepted and quarantined records.
 
-The summary counts groups of rows (file, split, Spark partition, partition); what is put aside is told from the same figures, so that a request is
-read no more often than without rules, but for the records put aside themselves.
+The counts come from the same aggregation as the request's group statistics. Rules therefore add no pass over the
+input, except to read the quarantined records themselves.
 """
 
 from __future__ import annotations
@@ -17,17 +17,25 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
 
 Group = tuple[Any, ...]
-# What an invalid record's problem is called; the text beside it may name the time of the append.
+# The error name of an invalid record. Its message is left out, because it may contain the time of the append.
 PROBLEM = "split(problem, '\\t')[0]"
 ASIDE_COLUMNS = ("partition", "key", "value", "headers", "timestamp", "tombstone", "src", "problem", "raw")
 
 
 @dataclass(frozen=True)
 class Screening:
-    """What was found: ``records`` of the request, ``invalid`` ones, how many break each rule (``broken``), how many are kept out (``aside``).
+    """The row rule results of a request.
 
-    ``problems``: the first records that are kept out, with the rules that each breaks, where the request is refused for them. ``rows``: the judged
-    request; ``rules``: what it was judged by.
+    Attributes:
+        rules: The rules that were evaluated.
+        records: The number of records in the request.
+        invalid: The number of invalid records.
+        broken: The number of records that failed each rule.
+        aside: The number of records that are not accepted.
+        rows: The request's rows with their rule results.
+        positions: The position range of each group.
+        good_before: The number of accepted records before each group.
+        problems: The first rejected records and the rules they failed, if they cause the request to be rejected.
     """
 
     rules: RowRules
@@ -42,24 +50,24 @@ class Screening:
 
 
 def let_in(rules: RowRules) -> Column:
-    """Whether a judged row of a request is let in: it can be read, and breaks no rule that keeps it out."""
+    """Test whether a row is accepted: it is valid and fails no blocking rule."""
     from pyspark.sql import functions as F
 
     return F.col("problem").isNull() & ~rules.kept_out()
 
 
 def figures(rules: RowRules) -> list[Column]:
-    """What the summary of a request counts of judged rows, by group."""
+    """Return the aggregates that row rules add to the group statistics."""
     from pyspark.sql import functions as F
 
     return [*rules.counts(), F.count_if(~let_in(rules)).alias("aside")]
 
 
-def digest(found: Screening) -> str:
-    """Equal for requests of equal records, of which the same ones are kept out. Cost: one Spark job, which reads the request again."""
+def digest(results: Screening) -> str:
+    """Hash a request's records and whether each is accepted. Cost: one Spark job that rereads the request."""
     from pyspark.sql import functions as F
 
-    stamp = F.when(F.col("stamped"), F.col("timestamp")).alias("t")
+    timestamp = F.when(F.col("stamped"), F.col("timestamp")).alias("t")
     record = F.to_json(
         F.struct(
             "key",
@@ -67,113 +75,122 @@ def digest(found: Screening) -> str:
             "headers",
             "tombstone",
             "partition",
-            stamp,
+            timestamp,
             "raw",
             F.expr(PROBLEM).alias("problem"),
-            let_in(found.rules).alias("in"),
+            let_in(results.rules).alias("in"),
         )
     )
-    # Sums, in which equal records count as often as they are there; of halves, which no request is long enough to make too large.
-    number = F.xxhash64(record)
-    halves = F.sum(F.shiftright(number, 32)).alias("high"), F.sum(number.bitwiseAND(F.lit(0xFFFFFFFF))).alias("low")
-    row = found.rows.agg(*halves).collect()[0]
+    # Summing the hashes counts duplicates. Summing their 32-bit halves separately avoids overflow.
+    record_hash = F.xxhash64(record)
+    halves = (
+        F.sum(F.shiftright(record_hash, 32)).alias("high"),
+        F.sum(record_hash.bitwiseAND(F.lit(0xFFFFFFFF))).alias("low"),
+    )
+    row = results.rows.agg(*halves).collect()[0]
     total = (((row["high"] or 0) << 32) + (row["low"] or 0)) % 2**64
-    return hashlib.sha256(f"{found.records} {found.aside} {total}".encode()).hexdigest()
+    return hashlib.sha256(f"{results.records} {results.aside} {total}".encode()).hexdigest()
 
 
 def screening(
     rules: RowRules, rows: DataFrame, groups: Sequence[Row], positions: Mapping[Group, tuple[int, int, int]]
 ) -> Screening:
-    """The figures of all groups together.
+    """Combine the rule results of all groups.
 
     Args:
-        rules: what the rows were judged by.
-        rows: the judged request.
-        groups: the summary's groups, in input order.
-        positions: (src, block, Spark partition) to (position of its first record, its lowest ``row_order``, position of its last record), where
-            records put aside count as well.
+        rules: The rules that were evaluated.
+        rows: The request's rows with their rule results.
+        groups: The group statistics, in input order.
+        positions: The position range of each group, counting quarantined records too.
     """
-    broken: dict[str, int] = {}
-    good, before = 0, dict[Group, int]()
+    failures: dict[str, int] = {}
+    accepted, before = 0, dict[Group, int]()
     for row in groups:
         for name, count in counted(rules, row.asDict()).items():
-            broken[name] = broken.get(name, 0) + count
-        before.setdefault((row["src"], row["block"], row["task"]), good)
-        good += row["all"] - row["aside"]
-    records, aside = sum(row["all"] for row in groups), sum(row["aside"] for row in groups)
+            failures[name] = failures.get(name, 0) + count
+        before.setdefault((row["src"], row["block"], row["task"]), accepted)
+        accepted += row["all"] - row["aside"]
+    records, rejected = sum(row["all"] for row in groups), sum(row["aside"] for row in groups)
     invalid = sum(row["problems"] for row in groups)
-    return Screening(rules, records, invalid, broken, aside, rows, positions, before)
+    return Screening(rules, records, invalid, failures, rejected, rows, positions, before)
 
 
 def renumbered(groups: Sequence[Row]) -> dict[Group, int]:
-    """(src, block, Spark partition) to the lowest ``row_order`` of its rows that are let in, when these alone are numbered anew.
+    """Map (src, block, Spark partition) to its lowest ``row_order`` after `good_rows` has renumbered the rows.
 
-    Numbers rise within a Spark partition in the order in which its rows were numbered before.
+    Renumbering preserves the order within each Spark partition.
     """
     sizes: dict[Group, tuple[int, int]] = {}
     for row in groups:
         group = (row["src"], row["block"], row["task"])
-        least, count = sizes.get(group, (row["least"], 0))
-        sizes[group] = (min(least, row["least"]), count + row["all"] - row["aside"])
-    found, inside = dict[Group, int](), dict[int, int]()
-    for group, (_, count) in sorted(sizes.items(), key=lambda one: one[1][0]):
-        found[group] = (group[2] << 33) + inside.get(group[2], 0)
-        inside[group[2]] = inside.get(group[2], 0) + count
-    return found
+        min_order, count = sizes.get(group, (row["least"], 0))
+        sizes[group] = (min(min_order, row["least"]), count + row["all"] - row["aside"])
+    starts, task_counts = dict[Group, int](), dict[int, int]()
+    for group, (_, count) in sorted(sizes.items(), key=lambda item: item[1][0]):
+        starts[group] = (group[2] << 33) + task_counts.get(group[2], 0)
+        task_counts[group[2]] = task_counts.get(group[2], 0) + count
+    return starts
 
 
 def good_rows(rows: DataFrame, rules: RowRules) -> DataFrame:
-    """The judged rows that are let in, numbered anew without gaps (`renumbered`)."""
+    """Return the accepted rows, renumbered without gaps."""
     from pyspark.sql import functions as F
 
     return rows.filter(let_in(rules)).withColumn("row_order", F.monotonically_increasing_id())
 
 
-def aside(found: Screening, *, ordered: bool, partitions: int) -> DataFrame:
-    """The records that are kept out.
+def aside(results: Screening, *, ordered: bool, partitions: int) -> DataFrame:
+    """Return the records to quarantine, with `ASIDE_COLUMNS` and these columns:
 
-    Columns: `ASIDE_COLUMNS`, ``rules`` (the names of those that it breaks), ``record`` (its position in the request), ``identity`` (the same for
-    the same record when the request is read again, however Spark splits it) and ``position``: how many records of its partition that are let in
-    stand before it, where that is ``ordered`` (else NULL).
+    * ``rules``: the names of the rules that the record failed.
+    * ``record``: its position in the request.
+    * ``identity``: stable when the request is read again, however Spark splits it.
+    * ``position``: the number of accepted records before it in its partition if ``ordered``, otherwise NULL.
 
-    Cost, when it is read: the request is read again; the records put aside are sorted. Where a topic has several partitions and
-    places are wanted, the places of all records are sorted by partition.
+    Cost when evaluated: the request is reread and the quarantined records are sorted. With ``ordered`` and several
+    partitions, the positions of all records are sorted by partition.
     """
     from pyspark.sql import Window
     from pyspark.sql import functions as F
 
-    rules, rows = found.rules, found.rows
+    rules, rows = results.rules, results.rows
     group = F.concat_ws("\t", F.coalesce("src", F.lit("")), "block", F.shiftright("row_order", 33).cast("string"))
-    keys = {key: "\t".join([key[0] or "", str(key[1]), str(key[2])]) for key in found.positions}
-    out = rows.filter(~let_in(rules)).withColumn("g", group)
-    first = _by_group({keys[key]: base - least for key, (base, least, _) in found.positions.items()}, out)
-    out = out.withColumn("record", F.col("row_order") + first)
+    keys = {key: "\t".join([key[0] or "", str(key[1]), str(key[2])]) for key in results.positions}
+    rejected = rows.filter(~let_in(rules)).withColumn("g", group)
+    first = _by_group(
+        {keys[key]: base - min_order for key, (base, min_order, _) in results.positions.items()}, rejected
+    )
+    rejected = rejected.withColumn("record", F.col("row_order") + first)
     time = F.when(F.col("problem").isNotNull() & F.col("stamped"), F.unix_micros("timestamp")).alias("time")
     content = F.to_json(
         F.struct("key", "value", "headers", "tombstone", "partition", "raw", F.expr(PROBLEM).alias("problem"), time)
     )
-    same = Window.partitionBy("content").orderBy("record")
-    out = out.withColumn("content", F.sha2(content, 256))
-    out = out.withColumn("identity", F.concat_ws("#", "content", F.row_number().over(same).cast("string")))
-    nowhere = F.lit(None).cast("bigint")
+    duplicates = Window.partitionBy("content").orderBy("record")
+    rejected = rejected.withColumn("content", F.sha2(content, 256))
+    rejected = rejected.withColumn(
+        "identity", F.concat_ws("#", "content", F.row_number().over(duplicates).cast("string"))
+    )
+    no_position = F.lit(None).cast("bigint")
     if not ordered:
-        placed = out.withColumn("position", nowhere)
+        positioned = rejected.withColumn("position", no_position)
     elif partitions == 1:
-        before = _by_group({keys[key]: count for key, count in found.good_before.items()}, out)
-        least = _by_group({keys[key]: least for key, (_, least, _) in found.positions.items()}, out)
-        inside = F.row_number().over(Window.partitionBy("g").orderBy("row_order")) - 1
-        placed = out.withColumn("position", (before + F.col("row_order") - least - inside).cast("bigint"))
+        before = _by_group({keys[key]: count for key, count in results.good_before.items()}, rejected)
+        min_order = _by_group({keys[key]: min_order for key, (_, min_order, _) in results.positions.items()}, rejected)
+        rejected_before = F.row_number().over(Window.partitionBy("g").orderBy("row_order")) - 1
+        positioned = rejected.withColumn(
+            "position", (before + F.col("row_order") - min_order - rejected_before).cast("bigint")
+        )
     else:
-        places = rows.select("src", "block", "row_order", "partition", let_in(rules).alias("good"))
+        positions = rows.select("src", "block", "row_order", "partition", let_in(rules).alias("good"))
         running = (
             Window.partitionBy("partition")
             .orderBy("src", "block", "row_order")
             .rowsBetween(Window.unboundedPreceding, -1)
         )
-        places = places.withColumn("position", F.coalesce(F.count_if("good").over(running), F.lit(0))).filter(
+        positions = positions.withColumn("position", F.coalesce(F.count_if("good").over(running), F.lit(0))).filter(
             ~F.col("good")
         )
-        places = places.select(
+        positions = positions.select(
             F.col("row_order").alias("p_order"),
             F.col("src").alias("p_src"),
             F.col("block").alias("p_block"),
@@ -184,13 +201,13 @@ def aside(found: Screening, *, ordered: bool, partitions: int) -> DataFrame:
             & F.col("src").eqNullSafe(F.col("p_src"))
             & (F.col("block") == F.col("p_block"))
         )
-        placed = out.join(places, same_row, "left")
+        positioned = rejected.join(positions, same_row, "left")
     names = F.when(F.col("problem").isNull(), rules.names()).otherwise(F.array(F.expr(PROBLEM)))
-    return placed.select(*ASIDE_COLUMNS, names.alias("rules"), "record", "identity", "position")
+    return positioned.select(*ASIDE_COLUMNS, names.alias("rules"), "record", "identity", "position")
 
 
 def _by_group(numbers: Mapping[str, int], rows: DataFrame) -> Column:
-    """A number by the group ``g`` of a row: a literal, or a map of literals where groups have different ones."""
+    """Look up a number by the group column ``g``. Use a plain literal if all groups have the same number."""
     from pyspark.sql import functions as F
 
     if len(set(numbers.values())) == 1:

@@ -1,4 +1,4 @@
-"""A request made ready: validated record by record, evaluated once, kept, and summed up."""
+"""Stage an append request: validate each record, materialize the rows if needed, and summarize them."""
 
 from __future__ import annotations
 
@@ -20,29 +20,35 @@ from lakelog.model.records import any_set, header_octets, instant, looked_up, oc
 from lakelog.model.row_rules import BROKEN, RowRules, judged
 from lakelog.model.segments import Share
 from lakelog.model.topic_log import TopicLog
+from lakelog.text import format_count
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
 
 
 def partition_of(log: TopicLog, key: Column) -> Column:
-    """The partition of a record that is given to none: by the hash of its key."""
+    """Compute the default partition of a record from the hash of its key."""
     from pyspark.sql import functions as F
 
     return F.lit(0) if log.partitions == 1 else F.pmod(F.xxhash64(key), F.lit(log.partitions)).cast("int")
 
 
 def validated(log: TopicLog, request: DataFrame, now: int) -> DataFrame:
-    """The request with partitions given, sizes counted, nulls made tombstones, and the first problem of each record named (SEMANTICS 1.9)."""
+    """Assign partitions and timestamps, compute sizes, turn null values into tombstones, and validate each record.
+
+    ``problem`` holds a record's first problem, in this order: unparsable, timestamp out of range, invalid, too large.
+    """
     from pyspark.sql import functions as F
 
     config = log.config
-    stamp = instant(now, "row_order")
+    append_time = instant(now, "row_order")
     size = F.expr(f"{octets('key', log.types.key)} + {octets('value', log.types.value)}") + header_octets(
         F.col("headers")
     )
-    keyless = F.lit(config.policy("compact"))
-    problem = F.when(keyless & F.col("key").isNull(), "INVALID_RECORD\thas no key, and the log is compacted by key")
+    key_required = F.lit(config.policy("compact"))
+    problem = F.when(
+        key_required & F.col("key").isNull(), "INVALID_RECORD\thas no key, and the log is compacted by key"
+    )
     problem = problem.when(
         F.col("key").isNotNull() & ~F.expr(any_set("key", log.types.key)),
         "INVALID_RECORD\thas a key whose fields are all null",
@@ -62,16 +68,17 @@ def validated(log: TopicLog, request: DataFrame, now: int) -> DataFrame:
     if config.text("compaction.header.invalid") == "reject":
         problem = problem.when(
             log.rule.invalid_version(),
-            f"INVALID_RECORD\tthe header {log.rule.header} is no version in {log.rule.encoding} (compaction.header.invalid=reject)",
+            f"INVALID_RECORD\tthe header {log.rule.header} is not a valid {log.rule.encoding} version"
+            " (compaction.header.invalid=reject)",
         )
-    created = config.text("message.timestamp.type") == "CreateTime"
-    late = _window_problem(now, config) if created else F.lit(None).cast("string")
-    large = F.when(
+    uses_create_time = config.text("message.timestamp.type") == "CreateTime"
+    out_of_range = _window_problem(now, config) if uses_create_time else F.lit(None).cast("string")
+    too_large = F.when(
         size > config.number("max.message.bytes"),
         F.concat(
             F.lit("MESSAGE_TOO_LARGE\thas "),
             size.cast("string"),
-            F.lit(f" octets, more than max.message.bytes={config.number('max.message.bytes')}"),
+            F.lit(f" bytes, more than max.message.bytes={config.number('max.message.bytes')}"),
         ),
     )
     return request.select(
@@ -81,12 +88,12 @@ def validated(log: TopicLog, request: DataFrame, now: int) -> DataFrame:
         "key",
         "value",
         "headers",
-        (F.coalesce("timestamp", stamp) if created else stamp).alias("timestamp"),
+        (F.coalesce("timestamp", append_time) if uses_create_time else append_time).alias("timestamp"),
         F.col("timestamp").isNotNull().alias("stamped"),
         (F.col("tombstone") | F.col("value").isNull()).alias("tombstone"),
         "expected_offset",
         size.alias("octets"),
-        F.coalesce("problem", late, problem, large).alias("problem"),
+        F.coalesce("problem", out_of_range, problem, too_large).alias("problem"),
         "raw",
         *list_warning_columns(request),
     )
@@ -102,25 +109,32 @@ def _window_problem(now: int, config: TopicConfig) -> Column:
     bounds += [("after", ms > F.lit(min(now + after, LONG_MAX)), after)] if after < LONG_MAX else []
     for side, outside, span in bounds:
         setting = f"message.timestamp.{side}.max.ms"
-        says = F.concat(
+        message = F.concat(
             F.lit("INVALID_TIMESTAMP\ttimestamp "),
             ms.cast("string"),
             F.lit(" ("),
             F.date_format(F.col("timestamp"), "yyyy-MM-dd HH:mm:ss"),
-            F.lit(f") lies more than {setting}={span} {side} now, which is {now}: correct it, or raise that setting"),
+            F.lit(f") is more than {setting}={span} {side} now, which is {now}: correct it, or raise that setting"),
         )
-        problem = problem.when((ms != -1) & outside, says)
+        problem = problem.when((ms != -1) & outside, message)
     return problem
 
 
 @dataclass(frozen=True)
 class Batch:
-    """A staged request that may be written: its rows, its share of each partition, and where groups of rows begin.
+    """A staged request that is ready to be written.
 
-    ``bases`` are (src, block, Spark partition, what makes a ``row_order`` of that group its position in the request, the group's last position);
-    ``conditional`` counts the records that expect an offset. ``screening``: what row rules found, where there are any; records that they
-    keep out are not among ``rows``. ``assumed``: the rules that keep records out are left to the write, which fails (SOURCE_CHANGED, or what a
-    rule raises) where a record breaks one.
+    Attributes:
+        rows: The records to write, without quarantined ones.
+        shares: The statistics of each topic partition.
+        bases: Per group: src, block, Spark partition, the number to add to ``row_order`` to get the position in the
+            request, and the group's last position.
+        records: The number of records.
+        conditional: The number of records with an expected offset.
+        screening: The row rule results, if there are rules.
+        assumed: Whether blocking rules are deferred to the write. If a record fails one, the write fails with
+            SOURCE_CHANGED or with the rule's own error.
+        warnings: The number of records that each warning affects.
     """
 
     rows: DataFrame
@@ -133,9 +147,9 @@ class Batch:
     warnings: Mapping[str, int] = field(default_factory=dict)
 
     def located(self) -> DataFrame:
-        """The rows with ``record``, the position in the request, and ``position``, the one in the partition's share.
+        """Return the rows with their position in the request (``record``) and in their partition (``position``).
 
-        Cost: one partition, none; several, one shuffle and sort by partition.
+        Cost: a shuffle and sort if the batch spans several partitions, otherwise none.
         """
         from pyspark.sql import Window
         from pyspark.sql import functions as F
@@ -145,10 +159,10 @@ class Batch:
             rows = self.rows
             base, last = (
                 looked_up(
-                    [by_task.get(number, (0, -1))[place] for number in range(max(by_task, default=0) + 1)],
+                    [by_task.get(number, (0, -1))[index] for number in range(max(by_task, default=0) + 1)],
                     task.cast("int"),
                 )
-                for place in (0, 1)
+                for index in (0, 1)
             )
         else:
             ddl = "b_src STRING, b_block BIGINT, b_task BIGINT, b_base BIGINT, b_last BIGINT"
@@ -159,13 +173,13 @@ class Batch:
                 & (task == F.col("b_task"))
             )
             rows, base, last = self.rows.join(F.broadcast(frame), same_group, "left"), F.col("b_base"), F.col("b_last")
-        # A source that gives other rows when it is read again, or rows that would have been refused, fails here, before anything is committed.
+        # If rereading the source yields extra or invalid rows, fail here, before anything is committed.
         position = F.col("row_order") + base
         changed = F.raise_error(F.lit(tables.SOURCE_CHANGED)).cast("bigint")
-        as_checked = (position <= last) & F.col("problem").isNull()
+        unchanged = (position <= last) & F.col("problem").isNull()
         if not self.conditional:
-            as_checked = as_checked & (F.coalesce("expected_offset", F.lit(UNCONDITIONAL)) <= UNCONDITIONAL)
-        rows = rows.withColumn("record", F.when(as_checked, position).otherwise(changed))
+            unchanged = unchanged & (F.coalesce("expected_offset", F.lit(UNCONDITIONAL)) <= UNCONDITIONAL)
+        rows = rows.withColumn("record", F.when(unchanged, position).otherwise(changed))
         if len(self.shares) == 1:
             return rows.withColumn("position", F.col("record"))
         return rows.withColumn(
@@ -176,29 +190,28 @@ class Batch:
 def staged(
     log: TopicLog, request: Request, now: int, *, listed: int = 20, rules: RowRules | None = None, assume: bool = False
 ) -> Batch:
-    """Sum a request up, so that what is counted here is what is written later.
+    """Validate and summarize a request, ensuring that the rows counted here are the rows written later.
 
-    A frame is evaluated exactly once and kept: it might give other rows, or another order, the next time. What is repeatable (`Request`) is
-    read again by the write instead, which refuses what would have been refused here. Records of files and frames
-    that expect offsets are kept as well, for these are checked before the write.
+    Input that is not repeatable is evaluated once and materialized, since it might return other rows or another order
+    next time. So are records with expected offsets, which are checked before the write. Repeatable input is read
+    again by the write, which repeats the validation.
 
-    With ``rules`` the batch tells what they found (``screening``). Where they put records aside, the batch is the records that are let in; a
-    request with expected offsets is not split, and so is one whose rules refuse it as a whole: who called decides by what was found.
-    What is read twice would have its rules evaluated twice; with ``assume`` those that keep records out are evaluated by the write alone (see
-    `Batch`), as long as no record is expected to break one.
+    With ``rules``, the results are in `Batch.screening`. If the rules quarantine records, the batch contains only the
+    accepted ones. A request is not split if it has expected offsets or if its rules reject entire batches; the caller
+    then decides from the results. ``assume`` avoids evaluating blocking rules twice for repeatable input by deferring
+    them to the write. Use it when no record is expected to fail.
 
     Raises:
-        InvalidRequest: a record expects an offset below -1, while expected offsets are checked.
-        InvalidRecords: with the list of what is wrong, unless such records are put aside, which those behind a file's first unreadable one
-            cannot be; nothing was written.
+        InvalidRequest: Expected offsets are checked and one is below -1.
+        InvalidRecords: Records are invalid and are not quarantined. The unread rest of a corrupt file never is.
 
-    Cost: one Spark job; what is not repeatable is kept in memory, or on local disk where there is too much of it.
+    Cost: one Spark job. Materialized rows are held in memory and spill to local disk.
     """
     checked = log.config.flag("check.expected.offsets")
     rows = validated(log, request.rows, now)
-    left: RowRules | None = None
+    deferred: RowRules | None = None
     if rules is not None and assume and request.repeatable:
-        rules, left = rules.parted()
+        rules, deferred = rules.parted()
     if rules is not None:
         rows = judged(rows, log.types, rules, now, unless="problem")
     if not request.repeatable:
@@ -213,40 +226,41 @@ def staged(
     positions = positions_of(groups)
     if not request.offsets:
         require_each_file_once(groups, positions)
-    below = sum(row["below"] for row in groups)
-    if below and checked:
+    invalid_offsets = sum(row["below"] for row in groups)
+    if invalid_offsets and checked:
         raise InvalidRequest(
-            f"{below} records expect an offset below -1: an offset is 0 or more, -1 is unconditional. Nothing was written."
+            f"Found {format_count(invalid_offsets, 'record')} with an expected offset below -1. Nothing was written. Use 0 or"
+            " more, or -1 for an unconditional append."
         )
     if rules is None:
         return _batch(rows, _without_problems(rows, groups, positions, request, listed))
-    whole = not rules.quarantine or bool(conditional and checked)
-    _without_problems(rows, groups, positions, request, listed, of_files=not whole)
-    found = screening.screening(rules, rows, groups, positions)
-    if left is not None:
-        rows = judged(rows.drop(BROKEN), log.types, left, now, unless="problem")
-        batch = replace(_batch(rows.withColumn("problem", _problem(left)), groups), assumed=True)
-    elif not found.aside:
+    all_or_nothing = not rules.quarantine or bool(conditional and checked)
+    _without_problems(rows, groups, positions, request, listed, of_files=not all_or_nothing)
+    results = screening.screening(rules, rows, groups, positions)
+    if deferred is not None:
+        rows = judged(rows.drop(BROKEN), log.types, deferred, now, unless="problem")
+        batch = replace(_batch(rows.withColumn("problem", _problem(deferred)), groups), assumed=True)
+    elif not results.aside:
         batch = _batch(rows.withColumn("problem", _problem(rules)), groups)
-    elif whole:
+    elif all_or_nothing:
         batch = _batch(rows, groups)
-        broken = rows.withColumn("problem", _problem(rules)).filter("problem IS NOT NULL")
-        told = listing(
-            broken,
+        failing = rows.withColumn("problem", _problem(rules)).filter("problem IS NOT NULL")
+        problems = listing(
+            failing,
             positions,
             listed=listed,
             text_files=request.text_files,
             numbered=request.numbered,
             offsets=request.offsets,
         )
-        found = replace(found, problems=told)
+        results = replace(results, problems=problems)
     else:
         batch = _batch(screening.good_rows(rows, rules), groups, screening.renumbered(groups))
-    return replace(batch, screening=found)
+    return replace(batch, screening=results)
 
 
 def _problem(rules: RowRules) -> Column:
-    """A judged row's problem, that it breaks rules included."""
+    """Return a row's problem, counting a failed blocking rule as one."""
     from pyspark.sql import functions as F
 
     names = F.array_join(rules.names(splitting=True), ", ")
@@ -256,22 +270,24 @@ def _problem(rules: RowRules) -> Column:
 def _without_problems(
     rows: DataFrame, groups: list[Row], positions: Any, request: Request, listed: int, *, of_files: bool = False
 ) -> list[Row]:
-    """The groups of a request, or the refusal of what is wrong in it; ``of_files``: of what hides the rest of a file alone, for other records that are
-    wrong are put aside."""
+    """Return the groups, or raise `InvalidRecords` if any record has a problem.
+
+    With ``of_files``, only problems that make the rest of a file unreadable count; the others are quarantined.
+    """
     from pyspark.sql import functions as F
 
-    wrong = sum(row["of_files" if of_files else "problems"] for row in groups)
-    if wrong:
+    count = sum(row["of_files" if of_files else "problems"] for row in groups)
+    if count:
         problems = rows.filter(of_file() if of_files else F.col("problem").isNotNull())
         raise refused(
             problems,
             positions,
-            wrong,
+            count,
             listed=listed,
             text_files=request.text_files,
             numbered=request.numbered,
             offsets=request.offsets,
-            remedy=" The rest of that file was not read and cannot be put aside: mend the file, or leave it out."
+            remedy=" The rest of that file is unreadable and cannot be quarantined. Fix the file, or leave it out."
             if of_files
             else "",
         )
@@ -279,36 +295,36 @@ def _without_problems(
 
 
 def summed(rows: DataFrame, now: int) -> Batch:
-    """Some rows of a staged request as a batch: their shares, and positions from 0 on. Cost: one Spark job."""
+    """Build a batch from a subset of staged rows, with positions starting at 0. Cost: one Spark job."""
     return _batch(rows, grouped(rows, now))
 
 
 def _batch(rows: DataFrame, groups: list[Row], renumbered: Mapping[Group, int] | None = None) -> Batch:
-    """Rows as a batch, by their groups; of those that are let in alone with the numbers that they begin with (``renumbered``)."""
-    counted = "all" if renumbered is None else "records"
-    begin = renumbered or {}
+    """Build a batch from rows and their groups. Pass ``renumbered`` if ``rows`` has only the accepted records."""
+    count_column = "all" if renumbered is None else "records"
+    starts = renumbered or {}
     bases = [
-        (*group, first - begin.get(group, least), last)
-        for group, (first, least, last) in positions_of(groups, counted).items()
+        (*group, first - starts.get(group, min_order), last)
+        for group, (first, min_order, last) in positions_of(groups, count_column).items()
     ]
     shares: dict[int, Share] = {}
     for row in groups:
-        if not row[counted]:
+        if not row[count_column]:
             continue
-        old = shares.get(row["partition"])
+        previous = shares.get(row["partition"])
         shares[row["partition"]] = Share(
             row["partition"],
-            row[counted] + (old.records if old else 0),
-            row["octets"] + (old.octets if old else 0),
-            old.first_ms if old else row["first_ms"],
-            max(row["largest_ms"], old.largest_ms if old else row["largest_ms"]),
-            old.undated if old else row["undated"],
+            row[count_column] + (previous.records if previous else 0),
+            row["octets"] + (previous.octets if previous else 0),
+            previous.first_ms if previous else row["first_ms"],
+            max(row["largest_ms"], previous.largest_ms if previous else row["largest_ms"]),
+            previous.undated if previous else row["undated"],
         )
     return Batch(
         rows,
         shares,
         bases,
-        sum(row[counted] for row in groups),
+        sum(row[count_column] for row in groups),
         sum(row["conditional"] for row in groups),
         warnings=count_warnings(rows, groups),
     )

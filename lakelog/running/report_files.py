@@ -1,6 +1,6 @@
 """Write a run's JSON report and its Prometheus metrics, the latter for node_exporter's textfile collector.
 
-prometheus_client is imported on demand, so that runs without a metrics file do not pay for it.
+prometheus_client is imported on demand, so that runs without a metrics file do not need it.
 """
 
 from __future__ import annotations

@@ -10,6 +10,7 @@ import contextlib
 import logging
 import time
 import uuid
+import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
@@ -284,5 +285,8 @@ def _write_files(result: Run, report: str | PathLike[str] | None, metrics: str |
                 report_files.write(file, result.to_json() + "\n")
             else:
                 report_files.write_metrics(file, result)
+        except ImportError as error:
+            # spark-submit --py-files ships lakelog without its dependencies.
+            warnings.warn(f"{file} was not written: {error}. Install prometheus-client on the driver.", stacklevel=2)
         except OSError as error:
             LOGGER.warning("%s: cannot write the %s of run %s: %s", result.topic, label, result.run, error)

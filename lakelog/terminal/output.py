@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.model.config import did_you_mean
+from lakelog.results import format_warnings
 from lakelog.text import format_count
 
 if TYPE_CHECKING:
@@ -166,7 +167,7 @@ def appended(result: Appended) -> None:
     action = "already appended" if result.repeated else "appended"
     line(f"{result.topic}: {action} {format_count(result.records, 'record')}{spans(result.offsets)}")
     print_quarantined(result.topic, result.quarantined)
-    _print_rule_warnings(result.warnings)
+    print_warnings(result.warnings)
     if result.repeated:
         say(f"Token {result.token} was already committed, so this is the original result. Nothing was written.")
     if result.expected_offsets_checked is False:
@@ -179,9 +180,10 @@ def print_quarantined(topic: str, records: int) -> None:
         say(f"{format_count(records, 'record')} quarantined. See `lakelog quarantine list {topic}`.")
 
 
-def _print_rule_warnings(failures: Mapping[str, int]) -> None:
-    for rule, records in failures.items():
-        say(f"Warning: {format_count(records, 'record')} failed rule {rule}")
+def print_warnings(warnings: Mapping[str, int]) -> None:
+    """Print the warnings of an append to stderr."""
+    for warning in format_warnings(warnings):
+        say(f"Warning: {warning}")
 
 
 def loaded(result: Loaded) -> None:
@@ -191,7 +193,7 @@ def loaded(result: Loaded) -> None:
         f"{result.topic}: loaded {format_count(result.records, 'record')} in {format_count(result.chunks, 'chunk')}"
         f"{resumed}{spans(result.offsets)}"
     )
-    _print_rule_warnings(result.warnings)
+    print_warnings(result.warnings)
 
 
 def spans(offsets: Mapping[int, tuple[int, int]]) -> str:
@@ -216,6 +218,8 @@ def verified(result: Verified) -> None:
             f"    partition {row['partition']}, key {cell(row['key'])}: {row['difference']}:"
             f" offset {expected} expected, {actual} found"
         )
+    for warning in result.warnings:
+        say(f"Warning: {warning}")
     if result.unproved is not None:
         say(f"{result.topic}: {result.unproved}: lakelog snapshot create {result.topic}")
     elif result.share < 1:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from lakelog.terminal.output import cell, created, line, print_quarantined, say, spans, table
+from lakelog.terminal.output import cell, created, line, print_quarantined, print_warnings, say, spans, table
 from lakelog.text import format_count, format_size
 
 if TYPE_CHECKING:
@@ -166,6 +166,7 @@ def taken(result: Taken) -> None:
     else:
         line(f"{result.topic}: nothing new in {result.source}{previous}")
     print_quarantined(result.topic, result.quarantined)
+    print_warnings(result.warnings)
     if result.passed_over:
         more = f" and {len(result.passed_over) - 3} more" if len(result.passed_over) > 3 else ""
         say(f"Skipped files that are empty or still being written: {', '.join(result.passed_over[:3])}{more}")
