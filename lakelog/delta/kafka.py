@@ -1,7 +1,7 @@
-"""Spark's Kafka source: where a topic's partitions begin and end, its records between two offsets, and what its errors mean.
+"""Read offsets and messages through Spark's Kafka source, and translate its errors.
 
-Reads are bounded: each is from offsets to offsets, and fails where the broker no longer holds them. Only Spark speaks to the broker, so that what is
-reached, and how it is secured, is the same on a laptop, a cluster and Spark Connect.
+Reads cover fixed offset ranges and fail if the broker has deleted them. Only Spark contacts the broker, so networking
+and security work the same way locally, on a cluster and over Spark Connect.
 """
 
 from __future__ import annotations
@@ -17,14 +17,15 @@ from typing import TYPE_CHECKING
 from lakelog.errors import Conflict, InvalidConfig, LakelogError, NotFound, NotReady
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame, SparkSession
+    from pyspark.sql import DataFrame, DataFrameReader, SparkSession
 
-# As Spark's options spell it.
+# Spark's value for the earliest available offset.
 EARLIEST = -2
 ISOLATION = "kafka.isolation.level"
-# What Java's messages say of records that the broker no longer holds.
+# Errors about messages that the broker has deleted.
 LOST = re.compile(
-    r"KAFKA_DATA_LOSS|data may have been lost|OffsetOutOfRangeException|is greater than the end offset|don't match what are assigned",
+    r"KAFKA_DATA_LOSS|data may have been lost|OffsetOutOfRangeException|is greater than the end offset"
+    r"|don't match what are assigned",
     re.IGNORECASE,
 )
 MISSING = re.compile(
@@ -39,10 +40,10 @@ DENIED = re.compile(
     r"|(?:Topic|Group|Cluster)AuthorizationException)[: ]*([^\n]{0,200})"
 )
 UNREACHABLE = re.compile(
-    r"(TimeoutException|DisconnectException|NetworkException|Timed out waiting for a node assignment|BrokerNotAvailable|NotLeaderOrFollower"
-    r"|LeaderNotAvailable)"
+    r"(TimeoutException|DisconnectException|NetworkException|Timed out waiting for a node assignment"
+    r"|BrokerNotAvailable|NotLeaderOrFollower|LeaderNotAvailable)"
 )
-# Java does not say why; a name that cannot be resolved, or options that do not go together.
+# The client gives no reason. The usual ones are an unknown host and conflicting options.
 REFUSED = re.compile(r"Failed to (create new KafkaAdminClient|construct kafka (consumer|admin client))", re.IGNORECASE)
 UNSOUND = re.compile(
     r"(ConfigException|No resolvable bootstrap urls|IllegalArgumentException|KafkaException)[: ]*([^\n]{0,200})"
@@ -51,7 +52,7 @@ UNSOUND = re.compile(
 
 @dataclass(frozen=True)
 class Connection:
-    """A topic of a Kafka cluster: its bootstrap servers, Spark's options with secrets in them, and these secrets, so that no message tells them."""
+    """A Kafka topic with its servers, resolved client options, and the secrets to redact from error messages."""
 
     servers: str
     topic: str
@@ -62,31 +63,31 @@ class Connection:
         return f"kafka://{self.servers}/{self.topic}"
 
     def settings(self) -> dict[str, str]:
-        """The options of any read; records of transactions that were not committed are left out unless they say otherwise."""
-        own = {"kafka.bootstrap.servers": self.servers, "includeHeaders": "true", "failOnDataLoss": "true"}
-        return {ISOLATION: "read_committed", **self.options, **own}
+        """Return Spark's read options. Uncommitted transactions are skipped unless an option overrides that."""
+        fixed = {"kafka.bootstrap.servers": self.servers, "includeHeaders": "true", "failOnDataLoss": "true"}
+        return {ISOLATION: "read_committed", **self.options, **fixed}
 
     def scrubbed(self, text: str) -> str:
-        """A text without the secrets."""
+        """Redact the secrets in a text."""
         for secret in sorted(self.secrets, key=len, reverse=True):
             text = text.replace(secret, "***")
         return text
 
 
 class Lost(Conflict):
-    """The broker no longer holds offsets that were to be read; who reads knows which, or tries again."""
+    """The broker has deleted offsets that were to be read. The caller finds out which, or retries."""
 
 
 def ends(spark: SparkSession, connection: Connection) -> dict[int, int]:
-    """Partition to its end: the offset behind its last record, or marker of a transaction; with ``read_committed`` behind the last that is decided.
+    """Fetch each partition's end offset, including transaction markers. Under ``read_committed``, the stable offset.
 
     Raises:
-        NotFound: there is no such topic.
-        Conflict: the broker does not answer (NETWORK_EXCEPTION).
+        NotFound: The topic does not exist.
+        Conflict: The broker is unreachable (NETWORK_EXCEPTION).
         NotReady: Spark has no Kafka source.
-        InvalidConfig: the settings of the connection are wrong, or the broker denies access.
+        InvalidConfig: The connection options are wrong, or the broker denies access.
 
-    Cost: a streaming query that begins at the end, and so reads nothing.
+    Cost: One streaming query that starts at the end and reads nothing.
     """
     with door(connection):
         stream = (
@@ -97,55 +98,76 @@ def ends(spark: SparkSession, connection: Connection) -> dict[int, int]:
         query = stream.select("partition").writeStream.format("noop").trigger(availableNow=True).start()
         query.awaitTermination()
         progress = query.lastProgress
-        # In JSON alone it is the same on Spark Connect.
-        said = None if progress is None else json.loads(progress.json)["sources"][0]["endOffset"]
-    if not said:
+        # Only the JSON form of the progress is the same over Spark Connect.
+        reported = None if progress is None else json.loads(progress.json)["sources"][0]["endOffset"]
+    if not reported:
         raise Conflict(
-            f"{connection}: the broker did not tell where the topic ends. Nothing was written; try again.",
+            f"{connection}: the broker did not return the end offsets. Nothing was written. Retry later.",
             name="NETWORK_EXCEPTION",
         )
-    found = (json.loads(said) if isinstance(said, str) else said)[connection.topic]
-    return {int(index): int(end) for index, end in sorted(found.items(), key=lambda one: int(one[0]))}
+    offsets = (json.loads(reported) if isinstance(reported, str) else reported)[connection.topic]
+    return {int(index): int(end) for index, end in sorted(offsets.items(), key=lambda item: int(item[0]))}
 
 
 def records(spark: SparkSession, connection: Connection, spans: Mapping[int, tuple[int, int]]) -> DataFrame:
-    """The records of some partitions from offset to offset (exclusive), with the columns of Spark's Kafka source. Nothing is read yet."""
-
-    def offsets(place: int) -> str:
-        return json.dumps({connection.topic: {str(index): span[place] for index, span in sorted(spans.items())}})
-
-    assigned = json.dumps({connection.topic: sorted(spans)})
+    """Return a lazy frame of the messages in an offset range [start, end) of each given partition."""
     with door(connection):
-        reader = spark.read.format("kafka").options(
-            **connection.settings(), assign=assigned, startingOffsets=offsets(0)
-        )
-        return reader.option("endingOffsets", offsets(1)).load()
+        return _build_reader(spark, connection, spans).load()
+
+
+def _build_reader(spark: SparkSession, connection: Connection, spans: Mapping[int, tuple[int, int]]) -> DataFrameReader:
+    starting, ending = (
+        json.dumps({connection.topic: {str(index): span[bound] for index, span in sorted(spans.items())}})
+        for bound in (0, 1)
+    )
+    assigned = json.dumps({connection.topic: sorted(spans)})
+    return spark.read.format("kafka").options(
+        **connection.settings(), assign=assigned, startingOffsets=starting, endingOffsets=ending
+    )
+
+
+def fetch_last_messages(
+    spark: SparkSession, connection: Connection, spans: Mapping[int, tuple[int, int]]
+) -> dict[int, tuple[int, int]]:
+    """Fetch the offset and timestamp (ms) of the last message in each range that still has one. Runs one Spark job."""
+    if not spans:
+        return {}
+    with door(connection):
+        return collect_last_messages(_build_reader(spark, connection, spans).option("failOnDataLoss", "false").load())
+
+
+def collect_last_messages(messages: DataFrame) -> dict[int, tuple[int, int]]:
+    """Return the offset and timestamp (ms) of each partition's last message in a frame."""
+    from pyspark.sql import functions as F
+
+    rows = messages.groupBy("partition").agg(F.max("offset"), F.max_by(F.unix_millis("timestamp"), "offset")).collect()
+    return {partition: (offset, timestamp) for partition, offset, timestamp in rows}
 
 
 def firsts(
     spark: SparkSession, connection: Connection, partitions: Sequence[int], until: Mapping[int, int]
 ) -> dict[int, int]:
-    """Partition to the offset of the first record below its end; that end where there is none. Cost: one Spark job, of each a record is read."""
-    read = [
+    """Fetch the offset of each partition's first message, or its end offset if it is empty. Runs one Spark job."""
+    frames = [
         records(spark, connection, {index: (EARLIEST, until[index])}).select("partition", "offset").limit(1)
         for index in partitions
         if until[index] > 0
     ]
-    found: dict[int, int] = {}
-    if read:
+    offsets: dict[int, int] = {}
+    if frames:
         with door(connection):
-            rows = reduce(lambda one, other: one.unionAll(other), read).collect()
-        found = {row["partition"]: int(row["offset"]) for row in rows}
-    return {index: found.get(index, until[index]) for index in partitions}
+            rows = reduce(lambda left, right: left.unionAll(right), frames).collect()
+        offsets = {row["partition"]: int(row["offset"]) for row in rows}
+    return {index: offsets.get(index, until[index]) for index in partitions}
 
 
 def require_held(spark: SparkSession, connection: Connection, partition: int, span: tuple[int, int]) -> None:
-    """Look whether the broker's log of a partition reaches back to where a span begins, with or without records there.
+    """Require a partition's log to reach back to the start of a range, whether or not it has messages there.
 
     Raises:
-        Lost: it begins behind that.
+        Lost: The log starts later.
 
-    Cost: one small Spark job.
+    Cost: One small Spark job.
     """
     with door(connection):
         records(spark, connection, {partition: span}).select("offset").limit(1).collect()
@@ -153,10 +175,10 @@ def require_held(spark: SparkSession, connection: Connection, partition: int, sp
 
 @contextlib.contextmanager
 def door(connection: Connection) -> Iterator[None]:
-    """Turn what Spark's Kafka source says into lakelog's errors, without the connection's secrets.
+    """Translate the errors of Spark's Kafka source, and redact the connection's secrets.
 
     Raises:
-        Lost: offsets that were to be read are gone.
+        Lost: The broker has deleted offsets that were to be read.
     """
     try:
         yield
@@ -166,49 +188,53 @@ def door(connection: Connection) -> Iterator[None]:
             raise error from None
         raise
     except Exception as error:
-        ours = translated(str(error), connection)
-        told = any(secret in text for secret in connection.secrets for text in (str(error), str(error.__cause__)))
-        if ours is None and not told:
+        translation = translated(str(error), connection)
+        has_secret = any(secret in text for secret in connection.secrets for text in (str(error), str(error.__cause__)))
+        if translation is None and not has_secret:
             raise
-        if ours is None:
-            first = connection.scrubbed(str(error).strip().splitlines()[0][:300])
-            ours = InvalidConfig(
-                f"{connection}: the source cannot be read: {first}. Nothing was written. Correct the source's options."
+        if translation is None:
+            first_line = connection.scrubbed(str(error).strip().splitlines()[0][:300])
+            translation = InvalidConfig(
+                f"{connection}: the source cannot be read: {first_line}. Nothing was written. Correct the source's options."
             )
-        raise ours from (None if connection.secrets else error)
+        raise translation from (None if connection.secrets else error)
 
 
 def translated(text: str, connection: Connection) -> LakelogError | None:
-    """What a message of Spark or Java means; None where it says nothing of Kafka."""
+    """Translate a Spark or Java error message. Return None if it is not about Kafka."""
     text = connection.scrubbed(text)
     if LOST.search(text):
-        return Lost(f"{connection}: messages were removed while they were read. Nothing was written; try again.")
+        return Lost(f"{connection}: messages were deleted while they were being read. Nothing was written. Retry.")
     if MISSING.search(text):
         return NotReady(
-            f"{connection}: Spark has no Kafka source. Start it with spark.jars.packages=org.apache.spark:spark-sql-kafka-0-10_2.13 at its own version,"
-            " or let lakelog start it (local_session(kafka=True)). Nothing was written."
+            f"{connection}: Spark has no Kafka source. Nothing was written. Add"
+            " org.apache.spark:spark-sql-kafka-0-10_2.13 for your Spark version to spark.jars.packages, or use"
+            " local_session(kafka=True)."
         )
     if UNKNOWN.search(text):
         return NotFound(
-            f"{connection}: there is no such topic, or not all of its partitions. Nothing was written. Correct the topic or bootstrap_servers.",
+            f"{connection}: there is no such topic, or a partition is missing. Nothing was written. Correct the topic"
+            " name or bootstrap_servers.",
             name="UNKNOWN_TOPIC_OR_PARTITION",
         )
-    if found := DENIED.search(text):
+    if match := DENIED.search(text):
         return InvalidConfig(
-            f"{connection}: the broker denies access: {found[2] or found[1]}. Nothing was written. Correct the source's options."
+            f"{connection}: the broker denies access: {match[2] or match[1]}. Nothing was written. Correct the"
+            " source's options."
         )
     if UNREACHABLE.search(text):
         return Conflict(
-            f"{connection}: the broker does not answer. Nothing was written; try again when it does.",
+            f"{connection}: the broker is unreachable. Nothing was written. Check bootstrap_servers, or retry later.",
             name="NETWORK_EXCEPTION",
         )
     if REFUSED.search(text):
         return InvalidConfig(
-            f"{connection}: Kafka's client refuses its settings: there is no such host, or its options are wrong. Nothing was written. Correct"
-            " bootstrap_servers or the source's options."
+            f"{connection}: the Kafka client could not start, because the host is unknown or an option is invalid."
+            " Nothing was written. Correct bootstrap_servers or the source's options."
         )
-    if found := UNSOUND.search(text):
+    if match := UNSOUND.search(text):
         return InvalidConfig(
-            f"{connection}: {found[2] or found[1]}. Nothing was written. Correct bootstrap_servers or the source's options."
+            f"{connection}: {match[2] or match[1]}. Nothing was written. Correct bootstrap_servers or the source's"
+            " options."
         )
     return None

@@ -1,4 +1,4 @@
-"""Proof by recomputation: is the log as appends leave it, does it fit what it says of itself, and is silver what an independent fold gives?"""
+"""Verify a topic: check the log's commits, offsets and state, and compare the latest table with a recomputation."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.delta import past, tables
 from lakelog.errors import Damaged, NotFound
-from lakelog.latest import erased, evolution, merge, recompute
+from lakelog.latest import erased, evolution, merge, recompute, silver
 from lakelog.latest.control_rows import control_rows_of
 from lakelog.latest.erased import Erasure
 from lakelog.latest.progress import Progress, from_control_rows
@@ -18,23 +18,25 @@ from lakelog.log import inspection
 from lakelog.log.notes import WHOLE_HISTORY, describe_commit, foreign_commits, since_repair
 from lakelog.log.tail import LogEnd, newest_commit, true_end
 from lakelog.model import positions
+from lakelog.model.hints import rebuild_hint
 from lakelog.model.log_state import CONFIGURE, TRUNCATE
 from lakelog.model.positions import SnapshotPlace
 from lakelog.model.segments import Tail
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Verified
+from lakelog.text import format_count
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 
-# So often a moment is looked for at which nobody writes silver.
+# Attempts to read both table versions without a concurrent write to silver.
 LOOKS = 5
 
 
 @dataclass(frozen=True)
 class View:
-    """Log and latest table of one moment, each at a version, and the keys that were erased by then."""
+    """The log and the latest table at consistent versions, with the erasures up to that moment."""
 
     end: LogEnd
     held: Progress
@@ -42,27 +44,30 @@ class View:
 
     @classmethod
     def of(cls, log: TopicLog) -> View:
-        """The log's end by its rows (`true_end`), and how far silver is by its own.
+        """Read the log's end (`true_end`) and the merge progress from the rows of each table.
 
         Raises:
-            NotFound: silver is gone.
-            Damaged: the log has no state, or silver does not say how far it is.
+            NotFound: Silver is missing.
+            Damaged: The log has no state, or silver has no merge progress.
 
-        Cost: looks at newest commits; where the lake has erasures a small Spark job; as `true_end`, and two small Spark jobs.
+        Cost: A few metadata reads, `true_end`, and two small Spark jobs (three if the lake has erasures).
         """
         for _ in range(LOOKS):
             version = tables.newest_version(log.spark, log.silver)
-            gone, at = erased.entries(log.spark, log.root, log.uuid), tables.newest_version(log.spark, log.table)
+            erasures, log_version = (
+                erased.entries(log.spark, log.root, log.uuid),
+                tables.newest_version(log.spark, log.table),
+            )
             if tables.newest_version(log.spark, log.silver) == version:
                 break
-        # Where others write silver again and again: it was looked at before the log, which so holds what silver does.
+        # Even if every attempt raced, silver's version was read first, so the log contains all that silver does.
         rows = control_rows_of(past.pinned(log.spark, log.silver, version), log.silver)
-        return cls(true_end(log, at=at), from_control_rows(log.silver, rows, version), gone)
+        return cls(true_end(log, at=log_version), from_control_rows(log.silver, rows, version), erasures)
 
 
 @dataclass(frozen=True)
 class Chosen:
-    """The snapshot that stands for what the log does not hold, None where it holds all, or none will do; ``lost``: those that cannot be read."""
+    """The snapshot that replaces missing log records, if one is needed and usable. ``lost`` lists unreadable ones."""
 
     place: SnapshotPlace | None = None
     base: Base | None = None
@@ -71,64 +76,75 @@ class Chosen:
 
 @dataclass(frozen=True)
 class Snapshots:
-    """A topic's live snapshots, and silver's rows of one of them, which raise `NotFound` where they are gone, `Damaged` where its control rows are."""
+    """A topic's live snapshots, and a function that reads one.
+
+    ``rows`` raises `NotFound` if the snapshot's rows are missing, and `Damaged` if its control rows are.
+    """
 
     live: Sequence[SnapshotPlace]
     rows: Callable[[SnapshotPlace], DataFrame]
 
     def base(self, log: TopicLog, view: View) -> Chosen:
-        """What stands for the records that the log does not hold: the oldest from whose end it tells everything, without keys erased since."""
-        end, held = view.end, view.held
+        """Choose the oldest snapshot after which the log is complete, and remove the keys erased since."""
+        end, progress = view.end, view.held
         if not end.lacks:
             return Chosen()
         states = {index: tail.state for index, tail in end.tails.items()}
-        able = [
-            one
-            for one in positions.usable(states, end.ends(), self.live)
-            if all(one.ends[index] <= held.next.get(index, -1) for index in states)
+        usable = [
+            snapshot
+            for snapshot in positions.usable(states, end.ends(), self.live)
+            if all(snapshot.ends[index] <= progress.next.get(index, -1) for index in states)
         ]
-        for tried, one in enumerate(able):
-            # One whose files are gone proves nothing, be they its rows' or those that say how far it is.
+        for tried, snapshot in enumerate(usable):
+            # Skip a snapshot whose data or progress files are missing.
             with contextlib.suppress(NotFound, Damaged):
-                return Chosen(one, Base(erased.without(self.rows(one), log.uuid, view.gone), one.ends), able[:tried])
-        return Chosen(lost=able)
+                return Chosen(
+                    snapshot,
+                    Base(erased.without(self.rows(snapshot), log.uuid, view.gone), snapshot.ends),
+                    usable[:tried],
+                )
+        return Chosen(lost=usable)
 
 
 def verify(log: TopicLog, snapshots: Snapshots, share: float = 1.0) -> Verified:
-    """Look at every commit, every offset, what log and silver say of themselves, and every row, or a share of the keys.
+    """Check every commit and offset, the state of both tables, and the rows of the latest table.
 
     Args:
-        log: the topic.
-        snapshots: its live ones; where the log does not hold all records, the oldest from whose end it tells everything stands for what is gone.
-            Where deletes beyond each of them have left the log, that is no fault, but nothing is recomputed, and ``unproved`` says so: only that the
-            files of silver are there is looked at, and that no key stands twice.
-        share: of the keys that are recomputed.
+        log: The topic.
+        snapshots: Its live snapshots. If the log is incomplete, the oldest one after which it is complete replaces the
+            missing records. If deletes newer than every snapshot have left the log, that is not a problem, but nothing
+            is recomputed (see ``unproved``): silver is checked only for missing files and duplicate keys.
+        share: The fraction of keys to recompute.
 
-    Cost: the history of the log, one pass over the log for its offsets, one fold of the merged part, one full join with silver.
+    Cost: The log's history, one scan of its offsets, one fold of the merged records and a full join with silver. With
+    several partitions, one more shuffle of silver's keys.
     """
     commits = tables.history(log.spark, log.table, WHOLE_HISTORY)
     problems = [
         f"another writer changed the log: {describe_commit(row)}" for row in foreign_commits(since_repair(commits))
     ]
     if not problems:
-        # What a RESTORE took back, as whoever writes the log next is told.
+        # Report appends lost to a Delta RESTORE, with the error that the next writer would get.
         problems += _refused(log)
     with tables.door(log.table):
-        records, found = inspection.problems(log)
-    problems += found
-    found, view = _state_problems(log)
-    problems += found
+        records, new_problems = inspection.problems(log)
+    problems += new_problems
+    new_problems, view = _state_problems(log)
+    problems += new_problems
     if view is None:
         return Verified(log.name, records, 0, len(commits), problems, share=0.0)
     chosen = snapshots.base(log, view)
     if not log.config.policy("delete"):
-        problems += _uncovered(view.end, [one for one in snapshots.live if one not in chosen.lost], chosen.lost)
+        problems += _uncovered(
+            view.end, [snapshot for snapshot in snapshots.live if snapshot not in chosen.lost], chosen.lost
+        )
+    warnings = [] if problems else _check_key_placement(log, view.held)
     if chosen.base is None and view.end.lacks:
         problems += recompute.twice(log, view.held)
         unproved = None if problems else _unproved(view.end, chosen.lost)
-        return Verified(log.name, records, 0, len(commits), problems, share=0.0, unproved=unproved)
+        return Verified(log.name, records, 0, len(commits), problems, share=0.0, unproved=unproved, warnings=warnings)
     compared = recompute.compared(log, view.held, view.end, chosen.base, share)
-    told = None if chosen.place is None else str(chosen.place)
+    base_name = None if chosen.place is None else str(chosen.place)
     return Verified(
         log.name,
         records,
@@ -137,8 +153,33 @@ def verify(log: TopicLog, snapshots: Snapshots, share: float = 1.0) -> Verified:
         [*problems, *compared.problems],
         compared.differences,
         share,
-        told,
+        base_name,
+        warnings=warnings,
     )
+
+
+def _check_key_placement(log: TopicLog, progress: Progress) -> list[str]:
+    """Warn about keys that are live in one partition and also occur, live or deleted, in another."""
+    from pyspark.sql import functions as F
+
+    if log.partitions == 1:
+        return []
+    position = F.struct("partition", "offset")
+    with tables.door(log.silver):
+        keys = silver.rows(log, progress.version).groupBy("key")
+        spread = keys.agg(
+            F.min(position).alias("low"), F.max(position).alias("high"), F.bool_and("tombstone").alias("deleted")
+        ).filter("low.partition <> high.partition AND NOT deleted")
+        count, example = spread.agg(F.count(F.lit(1)), F.min(F.struct("low", "high"))).collect()[0]
+    if not count:
+        return []
+    records = " and ".join(f"partition {partition} offset {offset}" for partition, offset in example)
+    return [
+        f"Found {format_count(count, 'key')} in more than one partition, for example at {records}. The latest table has"
+        " one row per partition and key, so an outdated or deleted row can stay live. For one row per key, load a new"
+        " topic that is partitioned by key: use BatchAppender(partition_by_key=True), a Kafka source without mirror, or"
+        " records without a partition."
+    ]
 
 
 def _refused(log: TopicLog) -> list[str]:
@@ -150,44 +191,46 @@ def _refused(log: TopicLog) -> list[str]:
 
 
 def _state_problems(log: TopicLog) -> tuple[list[str], View | None]:
-    """What log and silver say of themselves that cannot be; both as they were looked at, None where they are not to be compared."""
+    """Check the state of the log and silver. Return the problems and a view, or None if they cannot be compared."""
     try:
         view = View.of(log)
     except (Damaged, NotFound) as error:
         return [str(error)], None
-    end, held = view.end, view.held
+    end, progress = view.end, view.held
     intent = end.intent
-    begun = (
-        [f"the operation {intent.operation} was begun and is not finished: the next command that writes finishes it"]
-        if intent
-        else []
-    )
+    pending = [f"the operation {intent.operation} is unfinished; the next write will complete it"] if intent else []
     if intent is not None and intent.operation not in (CONFIGURE, TRUNCATE):
-        return begun, None
-    found = [
+        return pending, None
+    problems = [
         f"partition {index}: {text}"
         for index, tail in sorted(end.tails.items())
-        for text in _wrong(tail, held.next.get(index))
+        for text in _wrong(tail, progress.next.get(index))
     ]
-    found += begun
-    if found:
-        return found, view
-    for look in (lambda: merge.require_same_log(log, held, end), lambda: evolution.require_own(log, held.version)):
+    problems += pending
+    if problems:
+        return problems, view
+    for check in (
+        lambda: merge.require_same_log(log, progress, end),
+        lambda: evolution.require_own(log, progress.version),
+    ):
         try:
-            look()
+            check()
         except Damaged as error:
-            found.append(str(error))
-    if held.uuid != log.uuid:
-        found.append(f"silver was made for another topic ({held.uuid})")
-    if held.rule != log.rule and not held.empty:
-        found.append(f"silver was made under the rule {held.rule}, the topic says {log.rule}: run merge with rebuild")
-        return found, None
-    return found, view
+            problems.append(str(error))
+    if progress.uuid != log.uuid:
+        problems.append(f"the latest table belongs to another topic ({progress.uuid})")
+    if progress.rule != log.rule and not progress.empty:
+        problems.append(
+            f"the latest table was built with the ordering rule {progress.rule}, but the topic now uses {log.rule}."
+            f" Run {rebuild_hint(log.name)}"
+        )
+        return problems, None
+    return problems, view
 
 
 def _wrong(tail: Tail, merged: int | None) -> list[str]:
-    """What of a partition's state and progress cannot be."""
-    state, found = tail.state, []
+    """List the inconsistencies in a partition's state and merge progress."""
+    state, problems = tail.state, []
     firsts = [first for _, first in state.epochs]
     numbers = [number for number, _ in state.epochs]
     if (
@@ -196,45 +239,45 @@ def _wrong(tail: Tail, merged: int | None) -> list[str]:
         or firsts != sorted(firsts)
         or firsts[-1] > tail.end
     ):
-        found.append(
-            f"its epochs {[list(pair) for pair in state.epochs]} do not follow one upon the other up to epoch {state.epoch}"
+        problems.append(
+            f"its epochs {[list(pair) for pair in state.epochs]} are not an ascending sequence up to {state.epoch}"
         )
     if not state.origin <= state.start <= tail.end:
-        found.append(f"the log start {state.start} lies outside [{state.origin}, {tail.end}]")
+        problems.append(f"the log start {state.start} lies outside [{state.origin}, {tail.end}]")
     if max(state.cleaned, state.deletes_from) > tail.end:
-        found.append(f"it was cleaned up to {max(state.cleaned, state.deletes_from)}, beyond its end {tail.end}")
+        problems.append(f"it was cleaned up to {max(state.cleaned, state.deletes_from)}, beyond its end {tail.end}")
     if state.records_from > tail.end:
-        found.append(f"it lacks records below {state.records_from}, beyond its end {tail.end}")
+        problems.append(f"it lacks records below {state.records_from}, beyond its end {tail.end}")
     if merged is None:
-        found.append("silver has no progress of it")
+        problems.append("the latest table has no merge progress for it")
     elif not state.start <= merged <= tail.end:
-        found.append(f"silver holds it up to {merged}, outside the log [{state.start}, {tail.end})")
-    return found
+        problems.append(f"it is merged up to {merged}, outside the log [{state.start}, {tail.end})")
+    return problems
 
 
 def _uncovered(end: LogEnd, snapshots: Sequence[SnapshotPlace], lost: Sequence[SnapshotPlace]) -> list[str]:
-    """That nothing stands for what the log does not hold: no snapshot, or ``lost`` ones alone."""
+    """Report records that are missing from the log and are not covered by a readable snapshot."""
     states = {index: tail.state for index, tail in end.tails.items()}
-    gone = [one for one in states.values() if one.lacks]
-    if not gone or positions.covering(states, end.ends(), snapshots):
+    incomplete = [state for state in states.values() if state.lacks]
+    if not incomplete or positions.covering(states, end.ends(), snapshots):
         return []
     return [
-        f"{gone[0].gone}, and {_no_snapshot(lost)} holds them: silver cannot be proved."
-        " Take a snapshot of it, if it is sound: what is merged from then on can be proved again"
+        f"{incomplete[0].gone}, and {_no_snapshot(lost)} covers the missing records, so the latest table cannot be verified."
+        " If you trust it, take a snapshot so that later merges can be verified"
     ]
 
 
 def _no_snapshot(lost: Sequence[SnapshotPlace]) -> str:
-    """What sentences call the snapshot that is missing: there is none, or the files of those that there are (``lost``) are gone."""
-    named = ", ".join(str(one.point) for one in lost)
-    return f"no snapshot whose files are there (those of {named} are gone, some or all)" if lost else "no snapshot"
+    """Describe the lack of a snapshot, naming those whose files are missing."""
+    names = ", ".join(str(snapshot.point) for snapshot in lost)
+    return f"no readable snapshot (files of {names} are missing)" if lost else "no snapshot"
 
 
 def _unproved(end: LogEnd, lost: Sequence[SnapshotPlace]) -> str | None:
-    gone = [tail.state for _, tail in sorted(end.tails.items()) if tail.state.lacks]
-    if not gone:
+    incomplete = [tail.state for _, tail in sorted(end.tails.items()) if tail.state.lacks]
+    if not incomplete:
         return None
     return (
-        f"{gone[0].gone}, and there is {_no_snapshot(lost)} from whose end on it tells everything:"
-        " the latest table was not recomputed. Take a snapshot: what is merged from then on can be proved"
+        f"{incomplete[0].gone}, and there is {_no_snapshot(lost)} after which the log is complete, so the latest table was"
+        " not recomputed. Take a snapshot so that later merges can be verified"
     )

@@ -1,11 +1,11 @@
-"""Messages of a topic of Kafka into a topic's log: each once, up to where the topic ends now.
+"""Append the messages of a Kafka topic exactly once, up to its current end offsets.
 
-A mirror keeps partitions, offsets and timestamps: where its log ends is where reading goes on, so that the append, on condition that the log still ends
-there, needs no other checkpoint. Else records get offsets of the log's own, and the ledger says up to which offsets of the source they are there, in
-the commit of these records.
+A mirror keeps partitions, offsets and timestamps. It resumes at the log's end offsets and appends on condition that
+they are unchanged, so it needs no checkpoint. Otherwise records get new offsets, and the consumed Kafka offsets are
+committed to the ledger together with the records.
 
-Where a source begins is said in the log, before its first message is taken, by the first run that looks at it, whether it holds messages by then or
-not: a mirror's state says so, else the first entry of the ledger. What the source removes from then on is missed, and named.
+The first run records the source's start offsets before it reads any message, even if the source is empty: in the log
+state for a mirror, otherwise in the first ledger entry. Messages that Kafka deletes after that are reported as lost.
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from lakelog.delta import kafka
+from lakelog.delta import kafka, tables
 from lakelog.delta.kafka import Connection
 from lakelog.errors import Conflict, ExpectedOffsetMismatch, FencedEpoch, InvalidConfig, LakelogError
 from lakelog.formats.decoding import Decoding
 from lakelog.inputs.kafka import KafkaRecords
 from lakelog.inputs.sources import FileOptions
-from lakelog.log import ledger, withdrawn
+from lakelog.log import bronze, ledger, withdrawn
 from lakelog.log.append import AppendOptions
 from lakelog.log.ledger import SourceToken
 from lakelog.log.state import change_state, require_writable
 from lakelog.log.tail import LogEnd, log_end
 from lakelog.model.mirroring import Mirrored, require_writer
-from lakelog.model.records import columns
+from lakelog.model.records import columns, looked_up
 from lakelog.results import Appended
 from lakelog.running_results import Taken, TakenBatch
 from lakelog.sources import offsets, secrets
@@ -36,13 +36,22 @@ from lakelog.sources.offsets import Step
 from lakelog.topic import Topic
 
 ATTEMPTS = 20
+# How far back from an end offset to search for the last message. Transaction markers occupy offsets too.
+LAST_MESSAGE_WINDOW = 100
 
 
 @dataclass(frozen=True)
 class Position:
-    """Where a source is: how it is reached and decoded, up to which offsets its messages are in the log (``at``), and where it ends.
+    """The read position in a Kafka source.
 
-    ``known``: ``at`` without partitions of which nothing was taken yet. ``epoch``: the log's, of which this is said: a restore takes it back.
+    Attributes:
+        connection: How to reach the source.
+        decoding: How to decode its messages.
+        at: The next offset to read, by partition.
+        ends: The source's end offsets.
+        known: ``at`` without the partitions that the log has no record of yet.
+        epoch: The log epoch in which the position is valid. A restore rewinds it.
+        last: Offset and timestamp of the last consumed message by partition, from the ledger. Empty for a mirror.
     """
 
     connection: Connection
@@ -51,63 +60,66 @@ class Position:
     ends: Mapping[int, int]
     known: Mapping[int, int]
     epoch: int
+    last: offsets.LastMessages
 
 
 def look(topic: Topic, source: KafkaSource) -> Position:
-    """What of a topic of Kafka is to be taken.
+    """Find the read position and the end offsets of a Kafka source.
 
     Raises:
-        NotFound: there is no such topic in the cluster.
-        InvalidConfig: its options, a schema file or a reference to a secret are wrong; the topic's timestamps would not be the source's.
-        InvalidRequest: a mirror has other partitions than its source (MIRROR_PARTITIONS).
-        Refused: the source holds less than was taken of it (SOURCE_REPLACED); the log is no mirror of it (LOG_MIRRORED).
-        Conflict: the broker does not answer (NETWORK_EXCEPTION).
+        NotFound: The Kafka topic does not exist.
+        InvalidConfig: An option, schema file or secret reference is wrong, or a mirror would not keep timestamps.
+        InvalidRequest: A mirror's partitions differ from its source's (MIRROR_PARTITIONS).
+        Refused: The source ends before the read position (SOURCE_REPLACED), or the log is not a mirror of it
+            (LOG_MIRRORED).
+        Conflict: The broker is unreachable (NETWORK_EXCEPTION).
 
-    Cost: a streaming query that reads nothing tells where the source ends; the ledger, or the log's end, is read by one small Spark query.
-    At first one message of each partition is read, and a commit says in the log where the source begins.
+    Cost: One empty streaming query for the end offsets, and one small query for the ledger or the log's end. The first
+    call also reads one message per partition and commits the start offsets.
     """
     where = f"sources of {topic.name}: {source}"
-    found = secrets.resolved(source.options, where)
-    connection = Connection(source.bootstrap_servers, source.topic, found.options, found.secrets)
+    resolved = secrets.resolved(source.options, where)
+    connection = Connection(source.bootstrap_servers, source.topic, resolved.options, resolved.secrets)
     decoding = Decoding.of(source.decode, f"{where}: decode")
     ends = kafka.ends(topic.spark, connection)
     epoch = log_end(topic.log).epoch
-    if source.mirror:
-        at = _mirrored(topic, source, connection, ends)
-    else:
-        at = offsets.taken(ledger.entries(topic.log, source.identity))
+    entries = {} if source.mirror else ledger.entries(topic.log, source.identity)
+    at = _mirrored(topic, source, connection, ends) if source.mirror else offsets.taken(entries)
     unknown = [index for index in ends if index not in at]
-    # After a restore to before a source's first messages it begins where it did then, not at what the source still holds.
-    begun = offsets.begun(withdrawn.told(topic.log, source.identity)) if unknown and epoch else {}
-    firsts = offsets.beginnings(unknown, at, begun)
-    if offsets.beyond({**at, **firsts}, ends):
-        # Another process may have taken what came since it was asked where the source ends.
+    # After a restore to before the first message, resume at the original start offsets, not at Kafka's current ones.
+    original_starts = offsets.begun(withdrawn.told(topic.log, source.identity)) if unknown and epoch else {}
+    starts = offsets.beginnings(unknown, at, original_starts)
+    if offsets.beyond({**at, **starts}, ends):
+        # Another process may have consumed messages that arrived after the end offsets were fetched.
         ends = kafka.ends(topic.spark, connection)
-    offsets.require_not_replaced(topic.name, source, {**at, **firsts}, ends)
-    if unknown and not firsts:
+    offsets.require_not_replaced(topic.name, source, {**at, **starts}, ends)
+    if unknown and not starts:
         at = kafka.firsts(topic.spark, connection, unknown, ends)
         if not _said(topic, source, at, epoch):
             return look(topic, source)
-    return Position(connection, decoding, {**at, **firsts}, ends, at, epoch)
+    return Position(connection, decoding, {**at, **starts}, ends, at, epoch, offsets.find_last_messages(entries))
 
 
 def _said(topic: Topic, source: KafkaSource, firsts: Mapping[int, int], epoch: int) -> bool:
-    """Say in the ledger where a source begins; False where another process did, or the log was restored. It is no batch, and passes no gate."""
-    nothing = topic.spark.createDataFrame([], columns(key=topic.types.key, value=topic.types.value))
+    """Record the start offsets in the ledger, bypassing the quality gate.
+
+    Return False if another process recorded them first, or if the log was restored.
+    """
+    empty = topic.spark.createDataFrame([], columns(key=topic.types.key, value=topic.types.value))
     token = SourceToken.of(source.identity, [offsets.entry({}, offsets.start(firsts))])
     topic._ready()
     try:
-        return not topic._append(nothing, FileOptions(), AppendOptions(token=token, epoch=epoch)).repeated
+        return not topic._append(empty, FileOptions(), AppendOptions(token=token, epoch=epoch)).repeated
     except FencedEpoch:
         return False
 
 
 def _mirrored(topic: Topic, source: KafkaSource, connection: Connection, ends: Mapping[int, int]) -> dict[int, int]:
-    """Where a mirror's log ends; one that is empty begins where its source does."""
+    """Return a mirror's end offsets. An empty log first becomes a mirror that starts where its source does."""
     offsets.require_same_partitions(topic.name, source, topic.partitions, ends)
     if topic.config.text("message.timestamp.type") != "CreateTime":
         raise InvalidConfig(
-            f"{topic.name}: a mirror keeps the timestamps of its source: set message.timestamp.type=CreateTime.",
+            f"{topic.name}: a mirror keeps the timestamps of its source. Set message.timestamp.type=CreateTime.",
             setting="message.timestamp.type",
         )
     mirrored = Mirrored(source.identity, {})
@@ -122,12 +134,12 @@ def _mirrored(topic: Topic, source: KafkaSource, connection: Connection, ends: M
         if _begin(topic, source, end, starts):
             return {index: tail.end for index, tail in sorted(log_end(topic.log).tails.items())}
     raise Conflict(
-        f"{topic.name}: other writers were first {ATTEMPTS} times in a row. Nothing was written; try again later."
+        f"{topic.name}: could not start the mirror after {ATTEMPTS} commit conflicts. Nothing was written. Retry later."
     )
 
 
 def _begin(topic: Topic, source: KafkaSource, end: LogEnd, firsts: Mapping[int, int]) -> bool:
-    """Say in the log's state that it mirrors a source, from these offsets on; False where the log is no longer as known: it must be empty still."""
+    """Mark an empty log as a mirror from the given offsets. Return False if the log has changed since ``end``."""
     require_writable(topic.log, end)
     identity = uuid.uuid4().hex
     states = {
@@ -137,33 +149,37 @@ def _begin(topic: Topic, source: KafkaSource, end: LogEnd, firsts: Mapping[int, 
 
 
 def take(topic: Topic, source: KafkaSource, *, tell: Callable[[int, int], None] = lambda done, total: None) -> Taken:
-    """Append the messages of a topic of Kafka that the topic's log does not hold yet, up to where it ends now.
+    """Append the new messages of a Kafka topic, up to its current end offsets.
 
     Args:
-        topic: the topic.
-        source: the topic of Kafka.
-        tell: called with (offsets done, offsets in all) after each append.
+        topic: The destination.
+        source: The Kafka topic.
+        tell: Called with (offsets done, total offsets) after each append.
 
     Raises:
-        What `look` and `Topic.append` name. Refused: the source removed messages before they were taken (SOURCE_TRUNCATED), and it is named which.
-        What was appended before a refusal stays in the log: ``taken`` in its details says it.
+        Refused: Kafka deleted unread messages (SOURCE_TRUNCATED), or the topic was recreated (SOURCE_REPLACED).
+        LakelogError: See `look` and `Topic.append`. Earlier appends stay in the log and are listed under ``taken`` in
+            the error's details.
 
-    Cost: as `look`; for each ``max_offsets`` an append, which reads them once and keeps them in memory or on local disk.
+    Cost: `look`, plus one append per ``max_offsets``, staged in memory or on local disk. Detecting a recreated topic
+    takes one small Spark job per call and one per append.
     """
     done: list[TakenBatch] = []
-    late = 0
+    conflicts = 0
     position = look(topic, source)
     at, known = position.at, position.known
     total, count = sum(position.ends[index] - offset for index, offset in at.items()), 0
     try:
+        if total:
+            _require_same_topic(topic, source, position)
         while (step := offsets.next_step(source, at, position.ends)) is not None:
-            answer = _append(topic, source, position, known, step)
-            if answer is None:
-                # Another process took some of it meanwhile, or the log was restored: what is left now?
-                late += 1
-                if late == ATTEMPTS:
+            result = _append(topic, source, position, known, step)
+            if result is None:
+                # Another process consumed part of the range, or the log was restored.
+                conflicts += 1
+                if conflicts == ATTEMPTS:
                     raise Conflict(
-                        f"{topic.name}: other processes took {source} first {ATTEMPTS} times in a row; try again later."
+                        f"{topic.name}: other processes consumed {source} first on {ATTEMPTS} attempts. Retry later."
                     )
                 position = look(topic, source)
                 at, known = position.at, position.known
@@ -172,11 +188,12 @@ def take(topic: Topic, source: KafkaSource, *, tell: Callable[[int, int], None] 
                 TakenBatch(
                     step.names(source.topic),
                     0,
-                    answer.version,
-                    answer.records,
-                    answer.offsets,
-                    answer.quarantined,
-                    answer.run,
+                    result.version,
+                    result.records,
+                    result.offsets,
+                    result.quarantined,
+                    result.run,
+                    warnings=result.warnings,
                 )
             )
             at = known = step.ends
@@ -188,17 +205,43 @@ def take(topic: Topic, source: KafkaSource, *, tell: Callable[[int, int], None] 
         raise
 
 
+def _require_same_topic(topic: Topic, source: KafkaSource, position: Position) -> None:
+    """Detect a recreated topic that has outgrown the read position, by reading the last consumed messages again.
+
+    Spark does not expose Kafka's topic id. Messages that retention or compaction has removed cannot be compared.
+    """
+    from pyspark.sql import functions as F
+
+    expected = position.last
+    # A select may have replaced Kafka's timestamps.
+    if source.mirror and not source.mapping.select:
+        starts = [position.at[index] - LAST_MESSAGE_WINDOW for index in range(topic.partitions)]
+        # The constant bound lets Delta skip files.
+        recent = (F.col("offset") >= min(starts)) & (F.col("offset") >= looked_up(starts, F.col("partition")))
+        with tables.door(topic.log.table):
+            expected = kafka.collect_last_messages(bronze.records(topic.log).filter(recent))
+    spans = {index: (offset, offset + 1) for index, (offset, _) in expected.items()}
+    actual = kafka.fetch_last_messages(topic.spark, position.connection, spans)
+    offsets.require_same_messages(topic.name, source, expected, actual)
+
+
 def _append(
     topic: Topic, source: KafkaSource, position: Position, known: Mapping[int, int], step: Step
 ) -> Appended | None:
-    """A step's append; None where another process was first, or the log was restored."""
-    mirrored = Mirrored(source.identity, step.spans, known) if source.mirror else None
-    token = None if source.mirror else SourceToken.of(source.identity, [offsets.entry(known, step)])
+    """Append one step. Return None if another process appended it first, or if the log was restored."""
+    mirrored, token = None, None
+    if source.mirror:
+        mirrored = Mirrored(source.identity, step.spans, known)
+    else:
+        tails = {index: (max(first, end - LAST_MESSAGE_WINDOW), end) for index, (first, end) in step.read.items()}
+        last = kafka.fetch_last_messages(topic.spark, position.connection, tails)
+        token = SourceToken.of(source.identity, [offsets.entry(known, step, last)])
     span = step.read or {index: (end, end) for index, (_, end) in step.spans.items()}
     try:
         with kafka.door(position.connection):
             frame = kafka.records(topic.spark, position.connection, span)
-            return appended(topic, KafkaRecords(frame, position.decoding, mirrored=mirrored), token, position.epoch)
+            records = KafkaRecords(frame, position.decoding, mirrored=mirrored)
+            return appended(topic, records, token, position.epoch, **source.mapping.arguments())
     except ExpectedOffsetMismatch:
         if mirrored is None:
             raise
@@ -208,25 +251,25 @@ def _append(
 
 
 def _lost(topic: Topic, source: KafkaSource, position: Position, step: Step) -> LakelogError:
-    """What to say when a read failed because messages are gone: which."""
+    """Find the missing offsets after a read failed with data loss, and build the error."""
     ends = kafka.ends(topic.spark, position.connection)
     offsets.require_not_replaced(topic.name, source, {index: first for index, (first, _) in step.read.items()}, ends)
-    gone = {}
+    missing = {}
     for index, first in kafka.firsts(
         topic.spark, position.connection, [index for index in step.read if index in ends], ends
     ).items():
         start = step.read[index][0]
         if first > start and _is_lost(topic, position.connection, index, start, min(first, ends[index])):
-            gone[index] = (start, first)
-    if gone:
-        return offsets.lost(topic.name, source, gone)
+            missing[index] = (start, first)
+    if missing:
+        return offsets.lost(topic.name, source, missing)
     return Conflict(
-        f"{topic.name}: {source} removed messages while they were read. Nothing of them was written; try again."
+        f"{topic.name}: {source} deleted messages while they were being read. This batch was not written. Retry."
     )
 
 
 def _is_lost(topic: Topic, connection: Connection, index: int, start: int, end: int) -> bool:
-    """Whether the broker holds no log at an offset; one that its cleaner emptied it does hold."""
+    """Return whether an offset is below the broker's log start. A gap left by compaction is not a loss."""
     try:
         kafka.require_held(topic.spark, connection, index, (start, end))
     except kafka.Lost:
@@ -235,7 +278,7 @@ def _is_lost(topic: Topic, connection: Connection, index: int, start: int, end: 
 
 
 def _taken(topic: str, source: KafkaSource, done: list[TakenBatch], at: Mapping[int, int]) -> Taken:
-    records, spans = sum(one.records for one in done), joined([one.offsets for one in done])
+    records, spans = sum(batch.records for batch in done), joined([batch.offsets for batch in done])
     return Taken(
         topic, str(source), len(done), 0, records, spans, list(done), kind="range", ends=dict(sorted(at.items()))
     )

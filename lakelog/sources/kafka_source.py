@@ -1,4 +1,4 @@
-"""A Kafka topic as a source, as ``lakelog.toml`` and the command line say it. A value; no I/O."""
+"""The settings of a Kafka source, parsed from ``lakelog.toml`` or the command line. No I/O."""
 
 from __future__ import annotations
 
@@ -11,19 +11,27 @@ from typing import Any
 from lakelog.errors import InvalidConfig
 from lakelog.formats.credentials import require_references
 from lakelog.formats.decoding import form
+from lakelog.model.mapping import RowMapping
 
 URI = re.compile(r"kafka://([^/?#]+)/([A-Za-z0-9._-]+)")
-# What the source says itself.
+# Client options that lakelog and Spark set themselves.
 OWN = ("kafka.bootstrap.servers", "kafka.auto.offset.reset", "kafka.enable.auto.commit")
 
 
 @dataclass(frozen=True)
 class KafkaSource:
-    """A topic of Kafka whose messages are taken once each, partition by partition.
+    """A Kafka topic whose messages are appended exactly once.
 
-    ``name``: what the ledger calls it; else the topic. ``mirror``: messages keep partition, offset and timestamp. ``decode``: by side, how octets
-    become the declared type (json, avro:FILE, debezium). ``options``: of Kafka's client, ``kafka.security.protocol`` and so on; secrets by reference.
-    ``starting_offsets``: partition to the offset below which nothing is read. ``max_offsets``: so many offsets are one append at most.
+    Attributes:
+        topic: The Kafka topic.
+        bootstrap_servers: Comma-separated ``HOST:PORT`` pairs.
+        name: The source's name in the ledger. Defaults to ``topic``.
+        mirror: Keep each message's partition, offset and timestamp.
+        decode: The formats of ``key`` and ``value`` (json, avro, debezium), and decoder options.
+        options: Kafka client options, such as ``kafka.security.protocol``. Secrets are given by reference.
+        starting_offsets: The lowest offset to read, by partition.
+        max_offsets: The maximum number of offsets in one append.
+        mapping: The ``select``, ``where`` and ``delete_when`` expressions to apply after decoding.
     """
 
     topic: str
@@ -34,10 +42,11 @@ class KafkaSource:
     options: Mapping[str, str] = field(default_factory=dict)
     starting_offsets: Mapping[int, int] = field(default_factory=dict)
     max_offsets: int = 1_000_000
+    mapping: RowMapping = RowMapping()
 
     @property
     def identity(self) -> str:
-        """What the ledger and the log know it by."""
+        """The source's identifier in the ledger and in a mirror's log state."""
         return f"kafka {self.name or self.topic}"
 
     def __str__(self) -> str:
@@ -45,60 +54,62 @@ class KafkaSource:
 
 
 def is_uri(text: str) -> bool:
-    """Whether a text is meant as a Kafka topic's address."""
+    """Return whether text is meant as a Kafka URI."""
     return text.startswith("kafka:")
 
 
 def of_uri(text: str) -> KafkaSource:
-    """The source of ``kafka://HOST:PORT,HOST:PORT/TOPIC``.
+    """Parse ``kafka://HOST:PORT,HOST:PORT/TOPIC``.
 
     Raises:
-        InvalidConfig: it is written otherwise.
+        InvalidConfig: The URI is malformed.
     """
-    found = URI.fullmatch(text)
-    if found is None:
+    match = URI.fullmatch(text)
+    if match is None:
         raise InvalidConfig(
-            f"{text}: write a topic of Kafka as kafka://HOST:PORT/TOPIC; servers are separated by commas."
+            f"{text} is not a valid Kafka URI. Use kafka://HOST:PORT/TOPIC, with commas between servers."
         )
-    return KafkaSource(found[2], found[1])
+    return KafkaSource(match[2], match[1])
 
 
-def of_settings(said: Mapping[str, Any], where: str, folder: Any) -> KafkaSource:
-    """The source of a table of settings, whose names and kinds are right.
+def of_settings(settings: Mapping[str, Any], where: str, folder: Any) -> KafkaSource:
+    """Build a source from settings whose names and types are already validated.
 
     Args:
-        said: the settings; ``kafka`` is the topic.
-        where: the setting's name, for messages.
-        folder: what schema files are relative to.
+        settings: The settings. ``kafka`` is the topic.
+        where: The source's place in the configuration, for error messages.
+        folder: The base of relative schema paths.
 
     Raises:
-        InvalidConfig: naming the setting.
+        InvalidConfig: A setting is missing or invalid.
     """
-    if "bootstrap_servers" not in said:
+    if "bootstrap_servers" not in settings:
         raise InvalidConfig(
-            f'{where} needs bootstrap_servers: {{kafka = "{said["kafka"]}", bootstrap_servers = "broker:9092"}}.',
+            f'{where} needs bootstrap_servers: {{kafka = "{settings["kafka"]}", bootstrap_servers = "broker:9092"}}.',
             setting=where,
         )
-    if not re.fullmatch(r"[A-Za-z0-9._-]+", said["kafka"]):
+    if not re.fullmatch(r"[A-Za-z0-9._-]+", settings["kafka"]):
         raise InvalidConfig(
-            f"{where}.kafka: {said['kafka']} is no topic of Kafka's: letters, digits, dots, _ and -.",
+            f"{where}.kafka: {settings['kafka']!r} is not a valid Kafka topic name. Use letters, digits, dots, _ and -.",
             setting=f"{where}.kafka",
         )
-    if said.get("max_offsets", 1) < 1:
-        raise InvalidConfig(f"{where}.max_offsets must be at least 1.", setting=f"{where}.max_offsets")
-    options = _texts(said.get("options", {}), f"{where}.options")
+    if settings.get("max_offsets", 1) < 1:
+        raise InvalidConfig(
+            f"{where}.max_offsets must be at least 1, got {settings['max_offsets']}.", setting=f"{where}.max_offsets"
+        )
+    options = _texts(settings.get("options", {}), f"{where}.options")
     for name in options:
         if not name.startswith("kafka.") or name in OWN:
             raise InvalidConfig(
-                f"{where}.options: {name} cannot be set. Options are those of Kafka's client, such as kafka.security.protocol.",
+                f"{where}.options: {name} cannot be set. Use Kafka client options, such as kafka.security.protocol.",
                 setting=f"{where}.options.{name}",
             )
     require_references(options, f"{where}.options")
-    decode = decoding(_texts(said.get("decode", {}), f"{where}.decode"), f"{where}.decode", folder)
-    own = {**said, "topic": said["kafka"], "options": options, "decode": decode}
-    own["starting_offsets"] = _offsets(said.get("starting_offsets", {}), f"{where}.starting_offsets")
-    del own["kafka"]
-    return KafkaSource(**own)
+    decode = decoding(_texts(settings.get("decode", {}), f"{where}.decode"), f"{where}.decode", folder)
+    fields = {**settings, "topic": settings["kafka"], "options": options, "decode": decode}
+    fields["starting_offsets"] = _offsets(settings.get("starting_offsets", {}), f"{where}.starting_offsets")
+    del fields["kafka"]
+    return KafkaSource(**fields)
 
 
 def decoding(said: Mapping[str, str], where: str, folder: Any) -> dict[str, str]:
@@ -117,23 +128,27 @@ def decoding(said: Mapping[str, str], where: str, folder: Any) -> dict[str, str]
     return found
 
 
-def _texts(said: Mapping[str, Any], where: str) -> dict[str, str]:
-    """A table of texts; of a table within it (TOML's dotted names) the names joined."""
-    found: dict[str, str] = {}
-    for name, value in said.items():
+def _texts(settings: Mapping[str, Any], where: str) -> dict[str, str]:
+    """Flatten nested TOML tables of strings into dotted names."""
+    flattened: dict[str, str] = {}
+    for name, value in settings.items():
         if isinstance(value, Mapping):
-            found |= {f"{name}.{inside}": text for inside, text in _texts(value, f"{where}.{name}").items()}
+            flattened |= {f"{name}.{suffix}": text for suffix, text in _texts(value, f"{where}.{name}").items()}
         elif isinstance(value, str) and value:
-            found[name] = value
+            flattened[name] = value
         else:
             raise InvalidConfig(f"{where}.{name} must be text.", setting=f"{where}.{name}")
-    return found
+    return flattened
 
 
-def _offsets(said: Mapping[str, Any], where: str) -> dict[int, int]:
-    found = {}
-    for index, offset in said.items():
+def _offsets(settings: Mapping[str, Any], where: str) -> dict[int, int]:
+    offsets = {}
+    for index, offset in settings.items():
         if not str(index).isdecimal() or type(offset) is not int or offset < 0:
-            raise InvalidConfig(f"{where} is a table of partitions and offsets: {{0 = 120, 1 = 95}}.", setting=where)
-        found[int(index)] = offset
-    return dict(sorted(found.items()))
+            raise InvalidConfig(
+                f"{where} must be a table of partitions and offsets, such as {{0 = 120, 1 = 95}}, got"
+                f" {index} = {offset!r}.",
+                setting=where,
+            )
+        offsets[int(index)] = offset
+    return dict(sorted(offsets.items()))

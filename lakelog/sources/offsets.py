@@ -1,4 +1,4 @@
-"""What is to be read of a topic of Kafka: from where the log stands to where the topic ends, in steps. Decisions as values; no I/O."""
+"""Plan and validate the offset ranges to read from a Kafka source. No I/O."""
 
 from __future__ import annotations
 
@@ -9,33 +9,37 @@ from typing import Any
 from lakelog.errors import InvalidConfig, InvalidRequest, Refused
 from lakelog.log.ledger import Entry
 from lakelog.sources.kafka_source import KafkaSource
+from lakelog.text import format_count
 
 Offsets = Mapping[int, int]
+# The offset and timestamp (ms) of the last message, by partition.
+LastMessages = Mapping[int, tuple[int, int]]
 
 
 @dataclass(frozen=True)
 class Step:
-    """One append: ``spans`` are partition to [from, to) of the offsets that it covers, ``read`` those that are read of them."""
+    """One append: the offset ranges it covers (``spans``), the parts it reads (``read``), and the position after it."""
 
     spans: Mapping[int, tuple[int, int]]
     read: Mapping[int, tuple[int, int]]
     ends: Mapping[int, int] = field(default_factory=dict)
 
     def names(self, topic: str) -> list[str]:
-        """What it took, as Kafka names partitions."""
+        """Describe each range, with partitions named as in Kafka."""
         return [f"{topic}-{index} [{first}, {end})" for index, (first, end) in sorted(self.spans.items())]
 
 
 def require_same_partitions(topic: str, source: KafkaSource, partitions: int, ends: Offsets) -> None:
-    """Refuse to mirror a source that has other partitions than the topic.
+    """Require a mirror to have the same partitions as its source.
 
     Raises:
         InvalidRequest: MIRROR_PARTITIONS.
     """
     if sorted(ends) != list(range(partitions)):
         raise InvalidRequest(
-            f"{topic}: {source} has {len(ends)} partitions, the topic has {partitions}: a mirror has those of its source. Nothing was written."
-            f" Mirror it into a topic with partitions={len(ends)}; without mirror = true records go where the hash of their key says.",
+            f"{topic}: {source} has {format_count(len(ends), 'partition')}, the topic has {partitions}. A mirror needs"
+            f" the same number. Nothing was written. Mirror it into a topic with partitions={len(ends)}, or remove"
+            " mirror = true to partition records by key.",
             name="MIRROR_PARTITIONS",
             partitions=partitions,
             source_partitions=len(ends),
@@ -43,12 +47,12 @@ def require_same_partitions(topic: str, source: KafkaSource, partitions: int, en
 
 
 def beyond(at: Offsets, ends: Offsets) -> dict[int, int]:
-    """The partitions of which more was taken than the source holds."""
+    """Return the read positions that are past the end of their partition."""
     return {index: offset for index, offset in sorted(at.items()) if ends.get(index, -1) < offset}
 
 
 def require_not_replaced(topic: str, source: KafkaSource, at: Offsets, ends: Offsets) -> None:
-    """Refuse a source that ends before what was taken of it: it was made anew, or lost its end.
+    """Reject a source that ends before the read position, because it was recreated or lost its newest messages.
 
     Raises:
         Refused: SOURCE_REPLACED.
@@ -57,118 +61,151 @@ def require_not_replaced(topic: str, source: KafkaSource, at: Offsets, ends: Off
     if shorter:
         where = ", ".join(
             (f"partition {index} ends at {ends[index]}" if index in ends else f"there is no partition {index}")
-            + f", up to {offset} was taken"
+            + f", but the read position is {offset}"
             for index, offset in shorter.items()
         )
-        remedy = (
-            "Mirror it into another topic"
-            if source.mirror
-            else "Give the source another name, then all that it holds is taken"
-        )
         raise Refused(
-            f"{topic}: {source} holds fewer offsets than were taken of it: {where}. It was made anew, or its brokers lost records; with"
-            f" read_committed a transaction may be open. Nothing was written. {remedy}.",
+            f"{topic}: {source} ends before the read position: {where}. The Kafka topic was recreated, its brokers lost"
+            " messages, or a transaction is still open under read_committed. Nothing was written."
+            f" {_advise_reload(source)}",
             name="SOURCE_REPLACED",
             expected=shorter,
             actual={index: ends.get(index, 0) for index in shorter},
         )
 
 
-def require_starts(topic: str, source: KafkaSource, starts: Offsets, ends: Offsets) -> None:
-    """Refuse a mirror that would begin beyond its source's end: the log's origin is said once, for good.
+def require_same_messages(topic: str, source: KafkaSource, expected: LastMessages, actual: LastMessages) -> None:
+    """Reject a source that now has a different message at an offset that was already consumed.
 
     Raises:
-        InvalidConfig: naming the partition.
+        Refused: SOURCE_REPLACED.
+    """
+    for index, (offset, timestamp) in sorted(actual.items()):
+        if expected[index] != (offset, timestamp):
+            raise Refused(
+                f"{topic}: offset {offset} of partition {index} of {source} is not the message that was read earlier:"
+                f" its timestamp is {timestamp}, expected {expected[index][1]}. The Kafka topic was recreated, or"
+                f" bootstrap_servers points to another cluster. Nothing was written. {_advise_reload(source)}",
+                name="SOURCE_REPLACED",
+                source=str(source),
+                partition=index,
+                offset=offset,
+            )
+
+
+def _advise_reload(source: KafkaSource) -> str:
+    if source.mirror:
+        return "Mirror it into a new topic."
+    return "Give the source another name to read it from the beginning. Keys that it no longer contains stay live."
+
+
+def require_starts(topic: str, source: KafkaSource, starts: Offsets, ends: Offsets) -> None:
+    """Reject mirror start offsets past the source's end, because a log's origin cannot be changed later.
+
+    Raises:
+        InvalidConfig: The message names the partition.
     """
     for index, start in sorted(starts.items()):
         if start > ends[index]:
             raise InvalidConfig(
-                f"{topic}: starting_offsets {index} = {start} lies beyond the end of {source}, whose partition {index} ends at {ends[index]}."
-                " Nothing was written.",
+                f"{topic}: starting_offsets {index} = {start} lies beyond the end of {source}, whose partition {index}"
+                f" ends at {ends[index]}. Nothing was written. Correct starting_offsets.",
                 setting="starting_offsets",
             )
 
 
-def lost(topic: str, source: KafkaSource, gone: Mapping[int, tuple[int, int]]) -> Refused:
-    """The refusal of a source that no longer holds offsets which the log does not hold yet: ``gone`` is partition to [first, end) of those."""
-    where = ", ".join(f"offsets [{first}, {end}) of partition {index}" for index, (first, end) in sorted(gone.items()))
-    starting = ", ".join(f"{index} = {end}" for index, (_, end) in sorted(gone.items()))
+def lost(topic: str, source: KafkaSource, missing: Mapping[int, tuple[int, int]]) -> Refused:
+    """Build the error for unread offsets that Kafka has deleted, given as a range per partition."""
+    ranges = ", ".join(
+        f"offsets [{first}, {end}) of partition {index}" for index, (first, end) in sorted(missing.items())
+    )
+    starting = ", ".join(f"{index} = {end}" for index, (_, end) in sorted(missing.items()))
     return Refused(
-        f"{topic}: {where} of {source} are gone: the source removed them before they were taken. None of them was written, and none is passed over"
-        f" without a word. Bring them back at the source; or, if they may be missing here, say so: starting_offsets = {{{starting}}}.",
+        f"{topic}: {ranges} of {source} were deleted before they were read. This batch was not written. Restore them"
+        f" in Kafka, or accept the loss with starting_offsets = {{{starting}}}.",
         name="SOURCE_TRUNCATED",
-        expected={index: first for index, (first, _) in sorted(gone.items())},
-        actual={index: end for index, (_, end) in sorted(gone.items())},
+        expected={index: first for index, (first, _) in sorted(missing.items())},
+        actual={index: end for index, (_, end) in sorted(missing.items())},
         source=str(source),
     )
 
 
 def next_step(source: KafkaSource, at: Offsets, ends: Offsets) -> Step | None:
-    """What the next append covers; None where the log holds all.
+    """Plan the next append, or return None if the source is fully consumed.
 
     Args:
-        source: says how many offsets an append takes at most, and below which nothing is read.
-        at: partition to the offset up to which its messages are in the log.
-        ends: partition to the source's end.
+        source: Supplies ``max_offsets`` and ``starting_offsets``.
+        at: The next offset to read, by partition.
+        ends: The source's end offsets.
     """
-    moving = {
+    pending = {
         index: (max(first, source.starting_offsets.get(index, 0)), ends[index])
         for index, first in at.items()
         if ends[index] > first
     }
-    if not moving:
+    if not pending:
         return None
-    most = max(source.max_offsets // len(moving), 1)
-    stop = {index: min(first + most, end) if first < end else end for index, (first, end) in moving.items()}
-    spans = {index: (at[index], stop[index]) for index in sorted(moving)}
-    read = {index: (moving[index][0], stop[index]) for index in sorted(moving) if moving[index][0] < stop[index]}
+    limit = max(source.max_offsets // len(pending), 1)
+    stop = {index: min(first + limit, end) if first < end else end for index, (first, end) in pending.items()}
+    spans = {index: (at[index], stop[index]) for index in sorted(pending)}
+    read = {index: (pending[index][0], stop[index]) for index in sorted(pending) if pending[index][0] < stop[index]}
     return Step(spans, read, {**at, **stop})
 
 
 def start(firsts: Offsets) -> Step:
-    """The step that covers nothing, and says where a source begins."""
+    """Return the empty step that records a source's start offsets."""
     return Step({index: (first, first) for index, first in firsts.items()}, {}, firsts)
 
 
-def entry(known: Offsets, step: Step) -> Entry:
-    """What the ledger says of a step, under the name of what it said before it (``known``): no two steps follow on the same.
+def entry(known: Offsets, step: Step, last: LastMessages | None = None) -> Entry:
+    """Build the ledger entry of a step. It is named after the previous position, so only one step can follow that.
 
-    ``from``: where it began with partitions of which nothing was known.
+    The entry stores the new position (``to``), the start offsets of new partitions (``from``), and the last message
+    read from each partition (``last``).
     """
     name = ",".join(f"{index}:{offset}" for index, offset in sorted(known.items())) or "start"
-    begun = {str(index): first for index, (first, _) in sorted(step.spans.items()) if index not in known}
-    return Entry(
-        name, 0, "", more={"to": {str(index): offset for index, offset in sorted(step.ends.items())}, "from": begun}
-    )
+    details: dict[str, Any] = {
+        "to": {str(index): offset for index, offset in sorted(step.ends.items())},
+        "from": {str(index): first for index, (first, _) in sorted(step.spans.items()) if index not in known},
+    }
+    if last:
+        details["last"] = {str(index): list(message) for index, message in sorted(last.items())}
+    return Entry(name, 0, "", more=details)
+
+
+def find_last_messages(entries: Mapping[str, Entry]) -> LastMessages:
+    """Return the last consumed message of each partition for which the ledger records one."""
+    messages = [item for stored in entries.values() for item in (stored.more or {}).get("last", {}).items()]
+    return {int(index): (offset, timestamp) for index, (offset, timestamp) in sorted(messages)}
 
 
 def begun(withdrawn: Iterable[Mapping[str, Any]]) -> dict[int, int]:
-    """Where a source was begun with, by what a restore took out of the ledger: from there on its messages were in the log once."""
-    found: dict[int, int] = {}
-    for more in withdrawn:
-        for index, offset in more.get("from", {}).items():
-            found[int(index)] = min(int(offset), found.get(int(index), int(offset)))
-    return found
+    """Return a source's original start offsets from the ledger entries that a restore withdrew."""
+    starts: dict[int, int] = {}
+    for details in withdrawn:
+        for index, offset in details.get("from", {}).items():
+            starts[int(index)] = min(int(offset), starts.get(int(index), int(offset)))
+    return starts
 
 
 def beginnings(unknown: Iterable[int], at: Offsets, begun: Offsets) -> dict[int, int]:
-    """Where partitions begin of which nothing was taken yet, as far as that is known: others at the first message that the source holds.
+    """Return the start offsets of unread partitions, or nothing if the source has never been read.
+
+    A partition resumes at its original start offset. One without it was added after the first run and starts at 0, so
+    that messages deleted from it are reported as lost.
 
     Args:
-        unknown: the partitions.
-        at: where the others stand, by the ledger.
-        begun: as `begun` tells.
-
-    Gives: those of ``begun`` where they did. The others at 0 where the source was taken from before: they were added since, and what the source
-    has removed of them is missed when it is read.
+        unknown: The partitions that are not in the ledger.
+        at: The read position of the other partitions.
+        begun: The original start offsets, after a restore.
     """
     return {index: begun.get(index, 0) for index in unknown if index in begun or at or begun}
 
 
 def taken(entries: Mapping[str, Entry]) -> dict[int, int]:
-    """Up to which offsets a source's messages are in the log, by the ledger; empty where none are."""
-    found: dict[int, int] = {}
-    for one in entries.values():
-        for index, offset in (one.more or {})["to"].items():
-            found[int(index)] = max(int(offset), found.get(int(index), 0))
-    return dict(sorted(found.items()))
+    """Return the read position recorded in the ledger. It is empty before the first run."""
+    position: dict[int, int] = {}
+    for stored in entries.values():
+        for index, offset in (stored.more or {})["to"].items():
+            position[int(index)] = max(int(offset), position.get(int(index), 0))
+    return dict(sorted(position.items()))

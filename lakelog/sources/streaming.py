@@ -1,8 +1,9 @@
-"""Batches of a Structured Streaming query into a topic's log, each once: what ``foreachBatch`` calls."""
+"""Append the batches of a Structured Streaming query exactly once, through ``foreachBatch``."""
 
 from __future__ import annotations
 
 import json
+import logging
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
@@ -15,122 +16,156 @@ from lakelog.inputs.kafka import KafkaRecords
 from lakelog.lake.lake import Lake
 from lakelog.log import ledger, withdrawn
 from lakelog.log.ledger import Entry, SourceToken
+from lakelog.model.mapping import RowMapping
 from lakelog.quality import quarantine
+from lakelog.results import format_warnings
 from lakelog.topic import Topic
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
+logger = logging.getLogger("lakelog")
+
 
 @dataclass(frozen=True)
 class BatchAppender:
-    """Appends each batch of a streaming query to a topic, once, however often the query repeats it: ``writeStream.foreachBatch(BatchAppender(…))``.
+    """A ``foreachBatch`` function that appends each batch to a topic exactly once, even if the query retries it.
 
-    The query's checkpoint gives it an identity, and each batch a number: under both the log remembers the batch for good, in the commit of its records.
-    A query with a new checkpoint is another one. It holds plain values alone, so that Spark Connect can send it to its server, where lakelog must be
-    installed too.
+    The query id from the checkpoint and the batch number are committed with the records and never expire. A query with
+    a new checkpoint counts as a new query. Over Spark Connect, lakelog must also be installed on the server. Warnings
+    go to the ``lakelog`` logger.
+
+    Each batch costs one append, two small Spark jobs and a permanent ledger row. Trigger it once a minute or with
+    ``availableNow``, not every second.
 
     Attributes:
-        root: the lake.
-        topic: the topic.
-        checkpoint: the query's ``checkpointLocation``.
-        decode: of a Kafka source's frame, by side: json, debezium, avro:FILE. Else the frame is taken as `Topic.append` takes frames.
+        root: The lake's root.
+        topic: The topic's name.
+        checkpoint: The query's ``checkpointLocation``.
+        decode: How to decode a frame from Spark's Kafka source: a format such as ``"debezium"``, or a mapping of
+            ``key``, ``value`` and decoder options. Without it, the frame is passed to `Topic.append`.
+        partition_by_key: Choose each record's partition by the hash of its key. By default the input's partition is
+            kept, so a key that occurs in two Kafka partitions gets two rows in the latest table.
+        select: Spark SQL expressions that rename, cast and drop columns, as in `Topic.append`.
+        where: A condition for the rows to keep.
+        delete_when: A condition for the rows that are deletes.
+        preset: A predefined mapping, as in `Topic.append`.
 
-    Raises, when it is called, what `Topic.append` raises, and Refused (STREAM_REWOUND) where a restore took earlier batches out of the log, which the
-    query does not send again: it then stops, and repeats the batch when it is started again.
-
-    Cost: an append for each batch, two small Spark jobs for the identity and what a restore took back, and a row in the log's ledger for good: a
-    trigger each minute or ``availableNow``, not each second.
+    Example:
+        >>> appender = BatchAppender("/data/lake", "orders", checkpoint, decode="json", partition_by_key=True)
+        >>> stream.writeStream.foreachBatch(appender).option("checkpointLocation", checkpoint).start()
     """
 
+    # Plain values only, so that Spark Connect can send the object to its server.
     root: str
     topic: str
     checkpoint: str
-    decode: Mapping[str, str] = field(default_factory=dict)
+    decode: str | Mapping[str, str] = field(default_factory=dict)
+    partition_by_key: bool = False
+    select: str | Sequence[str] | None = None
+    where: str | None = None
+    delete_when: str | None = None
+    preset: str | None = None
 
     def __call__(self, batch: DataFrame, number: int) -> None:
-        """Append a batch."""
+        """Append a batch. After an error the query stops, and it retries the batch when restarted.
+
+        Raises:
+            Refused: A restore removed earlier batches that the query will not send again (STREAM_REWOUND).
+            LakelogError: See `Topic.append`.
+        """
         spark = batch.sparkSession
+        mapping = RowMapping.of(self.select, self.where, self.delete_when, self.preset)
         entry = Entry(f"batch {number}", 0, "", more={"number": number})
-        source = KafkaRecords(batch, Decoding.of(self.decode, "decode"), partitioned=True) if self.decode else batch
+        source: DataFrame | KafkaRecords = batch
+        if self.decode:
+            source = KafkaRecords(batch, Decoding.of(self.decode, "decode"), partitioned=not self.partition_by_key)
+        elif self.partition_by_key:
+            source = batch.drop("partition" if "key" in batch.columns else "_partition")
         topic, query = Lake(spark, self.root).topic(self.topic), f"stream {query_of(spark, self.checkpoint)}"
         require_not_rewound(topic, query, number)
-        topic.append(source, token=SourceToken.of(query, [entry]))
+        result = topic.append(source, token=SourceToken.of(query, [entry]), **mapping.arguments())
+        for warning in format_warnings(result.warnings):
+            logger.warning("%s: batch %d: %s", topic.name, number, warning)
 
 
 def require_not_rewound(topic: Topic, query: str, number: int) -> None:
-    """Refuse a batch while earlier ones lie in the quarantine: a restore took them out of the log, and the query goes on from its own checkpoint.
+    """Reject a batch while earlier batches are in the quarantine after a restore. The query will not resend them.
 
     Raises:
         Refused: STREAM_REWOUND.
 
-    Cost: one small Spark query; where a restore took batches back, two more.
+    Cost: One small Spark query, or three if a restore removed batches.
     """
-    aside = withdrawn.entries(topic.log, query)
-    missing = rewound(aside, ledger.entries(topic.log, query), number) if aside else {}
-    if gone := _in_quarantine(topic, missing):
-        named = ", ".join(map(str, gone[:10])) + (f" and {len(gone) - 10} more" if len(gone) > 10 else "")
+    withdrawn_entries = withdrawn.entries(topic.log, query)
+    missing = rewound(withdrawn_entries, ledger.entries(topic.log, query), number) if withdrawn_entries else {}
+    if quarantined := _in_quarantine(topic, missing):
+        numbers = ", ".join(map(str, quarantined[:10])) + (
+            f" and {len(quarantined) - 10} more" if len(quarantined) > 10 else ""
+        )
         raise Refused(
-            f"{topic.name}: a restore took what the {query} appended as batch {named} out of the log; the query goes on at batch {number}, and does"
-            " not send that again. Nothing was written. Requeue the records (requeue(rule='RESTORED')), or drop them, and start the query again; or"
-            " give it a new checkpoint, with which it takes all that its source holds.",
+            f"{topic.name}: a restore removed batch {numbers} of {query} from the log, but the query resumes at batch"
+            f" {number}. Nothing was written. Requeue the removed records with requeue(rule='RESTORED') or drop them,"
+            " then restart the query. Alternatively, give it a new checkpoint to read its whole source again.",
             name="STREAM_REWOUND",
-            expected=gone,
+            expected=quarantined,
             actual=number,
         )
 
 
 def _in_quarantine(topic: Topic, missing: Mapping[int, Sequence[Mapping[str, Any]]]) -> list[int]:
-    """Which of these batches have records in the quarantine still, neither requeued nor dropped; each with its entries that were put aside."""
+    """Return the batches that still have quarantined records, given each batch's withdrawn ledger entries."""
     from pyspark.sql import functions as F
 
-    places = [
+    ranges = [
         (number, int(index), first, end, begun, ended)
-        for number, lives in missing.items()
-        for entry in lives
+        for number, entries in missing.items()
+        for entry in entries
         for index, (first, end) in entry["offsets"].items()
         for begun, ended in entry["lives"]
     ]
     log = topic.log
-    if not places or not quarantine.exists(log):
+    if not ranges or not quarantine.exists(log):
         return []
     spans = frames.small_frame(
-        log.spark, "number BIGINT, index INT, first BIGINT, end BIGINT, begun BIGINT, ended BIGINT", places
+        log.spark, "number BIGINT, index INT, first BIGINT, end BIGINT, begun BIGINT, ended BIGINT", ranges
     )
-    held = quarantine.rows(log).filter(F.col("reason") == quarantine.RESTORED).select("partition", "offset", "epoch")
-    same = (
+    restored = (
+        quarantine.rows(log).filter(F.col("reason") == quarantine.RESTORED).select("partition", "offset", "epoch")
+    )
+    in_batch = (
         (F.col("partition") == F.col("index")) & (F.col("offset") >= F.col("first")) & (F.col("offset") < F.col("end"))
     )
-    same &= (F.col("epoch") >= F.col("begun")) & (F.col("epoch") < F.col("ended"))
+    in_batch &= (F.col("epoch") >= F.col("begun")) & (F.col("epoch") < F.col("ended"))
     with tables.door(log.quarantine), interpreted(log.spark):
         return sorted(
-            row["number"] for row in held.join(F.broadcast(spans), same).select("number").distinct().collect()
+            row["number"] for row in restored.join(F.broadcast(spans), in_batch).select("number").distinct().collect()
         )
 
 
 def rewound(
-    aside: Sequence[Mapping[str, Any]], known: Collection[str], number: int
+    withdrawn_entries: Sequence[Mapping[str, Any]], known: Collection[str], number: int
 ) -> dict[int, list[Mapping[str, Any]]]:
-    """Which batches before one a restore took out of the log, by number, each with its entries that were put aside.
+    """Group by batch number the withdrawn entries of earlier batches that are not back in the log.
 
     Args:
-        aside: the query's entries that were put aside, each time that they were.
-        known: the names of those in the ledger.
-        number: the batch that is to be appended.
+        withdrawn_entries: The query's ledger entries that restores withdrew, once for each withdrawal.
+        known: The names of its entries in the ledger.
+        number: The batch about to be appended.
     """
-    found: dict[int, list[Mapping[str, Any]]] = {}
-    for entry in aside:
-        before = int(entry["more"].get("number", entry["name"].removeprefix("batch ")))
-        if before < number and entry["name"] not in known:
-            found.setdefault(before, []).append(entry)
-    return dict(sorted(found.items()))
+    batches: dict[int, list[Mapping[str, Any]]] = {}
+    for entry in withdrawn_entries:
+        earlier = int(entry["more"].get("number", entry["name"].removeprefix("batch ")))
+        if earlier < number and entry["name"] not in known:
+            batches.setdefault(earlier, []).append(entry)
+    return dict(sorted(batches.items()))
 
 
 def query_of(spark: SparkSession, checkpoint: str) -> str:
-    """The identity of the query that a checkpoint belongs to.
+    """Read the id of the streaming query that owns a checkpoint.
 
     Raises:
-        InvalidRequest: there is none.
+        InvalidRequest: The location is not a checkpoint.
     """
     from pyspark.errors import PySparkException
 
@@ -139,5 +174,5 @@ def query_of(spark: SparkSession, checkpoint: str) -> str:
         return str(json.loads("".join(row["value"] for row in lines))["id"])
     except (PySparkException, ValueError, KeyError) as error:
         raise InvalidRequest(
-            f"{checkpoint} is no checkpoint of a streaming query: name the one that its option checkpointLocation names. Nothing was written."
+            f"{checkpoint} is not a streaming checkpoint. Nothing was written. Pass the query's checkpointLocation."
         ) from error

@@ -1,16 +1,16 @@
-"""Rows of a Delta table into a topic's log: those that were appended to it since the last time, version by version, once each.
+"""Append the changes of a Delta table exactly once, version by version.
 
-The ledger says up to which version the rows are in the log, in the commit of these rows. Versions that changed or removed rows are refused: a log
-has nothing to say of them.
+The consumed version is committed to the ledger together with its rows. Appends are read from the files they added.
+Every other change is read from the table's change data feed.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from lakelog.delta import past, tables
+from lakelog.delta import change_feed, past, tables
 from lakelog.errors import LakelogError, NotFound, Refused
 from lakelog.log import ledger
 from lakelog.log.ledger import Entry, SourceToken
@@ -19,187 +19,215 @@ from lakelog.log.tail import log_end
 from lakelog.running_results import Taken, TakenBatch
 from lakelog.sources.configured import TableSource
 from lakelog.sources.directory import appended, joined
+from lakelog.sources.table_changes import build_records
 from lakelog.topic import Topic
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row
 
-# Operations that add rows, and no more than that, where they are told to append.
+# Operations that only add rows when they run in append mode.
 APPENDS = ("WRITE", "STREAMING UPDATE", "COPY INTO")
 BEFORE = -1
 SLACK = 100
+RELOAD_ADVICE = (
+    "Load the table into a new topic. Giving the source another name also reloads it, but rows that were deleted from"
+    " the table then stay live in this topic."
+)
 
 
 @dataclass(frozen=True)
 class Position:
-    """What is to be taken of a table: its identity, the version up to which its rows are in the log (None: none yet), versions with more.
+    """The read position in a Delta source.
 
-    ``epoch``: the log's, of which this is said: a restore takes back what the ledger says.
+    Attributes:
+        identity: The table's id.
+        taken: The last consumed version, or None before the first load.
+        versions: The later versions that changed rows.
+        epoch: The log epoch in which the position is valid. A restore rewinds it.
+        rewrites: A description of each of those versions that is not a plain append.
     """
 
     identity: str
     taken: int | None
     versions: list[int]
     epoch: int
+    rewrites: dict[int, str]
 
 
 def look(topic: Topic, source: TableSource) -> Position:
-    """What of a table is to be taken.
+    """Find the versions of a table that are not in the log yet.
 
     Raises:
-        NotFound: there is no such table.
-        Refused: it is another table than the one that was taken (SOURCE_REPLACED), a version changed or removed rows (SOURCE_REWRITTEN), or its
-            history does not reach back to what was taken (SOURCE_EXPIRED).
+        NotFound: The table does not exist.
+        Refused: The table was recreated (SOURCE_REPLACED), or its history no longer reaches back to the read position
+            (SOURCE_EXPIRED).
 
-    Cost: the ledger is read by one small Spark query, the table's history since then by another.
+    Cost: One small Spark query for the ledger and one for the table's history.
     """
     epoch = log_end(topic.log).epoch
     identity = tables.identity(topic.spark, source.ref)
     entries = ledger.entries(topic.log, *source.identities).values()
-    last = max(entries, key=lambda one: int((one.more or {})["to"]), default=None)
+    last = max(entries, key=lambda entry: int((entry.more or {})["to"]), default=None)
     if last is not None and last.content != identity:
         raise Refused(
-            f"{topic.name}: {source} is not the table whose rows were taken: it was made anew. Nothing was written. Give the source another name,"
-            " then all of it is taken.",
+            f"{topic.name}: {source} was recreated since it was last read. Nothing was written. {RELOAD_ADVICE}",
             name="SOURCE_REPLACED",
             expected=last.content,
             actual=identity,
             source=str(source),
         )
     newest = tables.newest_version(topic.spark, source.ref)
-    taken = None if last is None else int((last.more or {})["to"])
-    if taken is None and source.starting_version is not None:
-        taken = source.starting_version - 1
-    if taken is None:
-        return Position(identity, None, [newest], epoch)
-    if taken > newest:
+    consumed = None if last is None else int((last.more or {})["to"])
+    if consumed is None and source.starting_version is not None:
+        consumed = source.starting_version - 1
+    if consumed is None:
+        return Position(identity, None, [newest], epoch, {})
+    if consumed > newest:
         raise Refused(
-            f"{topic.name}: {source} is at version {newest}, but rows up to version {taken} were to be taken before. Nothing was written. Correct"
-            " starting_version, or give the source another name.",
+            f"{topic.name}: {source} is at version {newest}, but the next version to read is {consumed + 1}. Nothing was"
+            " written. Correct starting_version, or load the table into a new topic.",
             name="SOURCE_REPLACED",
-            expected=taken,
+            expected=consumed,
             actual=newest,
             source=str(source),
         )
-    # Some more than there were: others may commit meanwhile, and none may be missed.
-    rows = {int(row["version"]): row for row in tables.history(topic.spark, source.ref, newest - taken + SLACK)}
-    newest = max(rows)
-    wanted = range(taken + 1, newest + 1)
-    if any(version not in rows for version in wanted):
+    # Read extra commits, because concurrent writers push the wanted ones further back in the history.
+    commits = {int(row["version"]): row for row in tables.history(topic.spark, source.ref, newest - consumed + SLACK)}
+    newest = max(commits)
+    wanted = range(consumed + 1, newest + 1)
+    if any(version not in commits for version in wanted):
         raise Refused(
-            f"{topic.name}: the history of {source} does not reach back to version {taken + 1}. Nothing was written. Give the source another"
-            " name, then all rows it holds are taken; or name it anew with a starting_version.",
+            f"{topic.name}: the history of {source} does not reach back to version {consumed + 1}. Nothing was written."
+            f" {RELOAD_ADVICE}",
             name="SOURCE_EXPIRED",
             source=str(source),
         )
-    return Position(identity, taken, [version for version in wanted if _adds(topic.name, source, rows[version])], epoch)
+    versions = [version for version in wanted if _changes_rows(commits[version])]
+    rewrites = {version: describe_commit(commits[version]) for version in versions if not _is_append(commits[version])}
+    return Position(identity, consumed, versions, epoch, rewrites)
 
 
-def _adds(topic: str, source: TableSource, row: Row) -> bool:
-    """Whether a commit added rows; one that may have changed or removed some is refused."""
-    operation, how = str(row["operation"]).upper(), row["operationParameters"] or {}
-    if is_harmless(row):
-        return False
-    if operation.startswith("CREATE TABLE") and "SELECT" not in operation:
-        return False
-    if operation.startswith("CREATE TABLE AS") or (
-        operation in APPENDS
-        and str(how.get("mode", how.get("outputMode", "Append"))).lower() in ("append", "errorifexists")
-    ):
-        return True
-    raise Refused(
-        f"{topic}: {source} was changed otherwise than by appends: {describe_commit(row)}. Nothing of it was written. Give the source"
-        f" another name, then all rows it holds are taken; or name it anew with starting_version = {int(row['version']) + 1}, which leaves that out.",
-        name="SOURCE_REWRITTEN",
-        source=str(source),
-        version=int(row["version"]),
-    )
+def _changes_rows(commit: Row) -> bool:
+    operation = str(commit["operation"]).upper()
+    return not is_harmless(commit) and not (operation.startswith("CREATE TABLE") and "SELECT" not in operation)
+
+
+def _is_append(commit: Row) -> bool:
+    operation, parameters = str(commit["operation"]).upper(), commit["operationParameters"] or {}
+    mode = str(parameters.get("mode", parameters.get("outputMode", "Append"))).lower()
+    creates = commit["version"] == 0 or operation.startswith("CREATE TABLE AS")
+    return creates or (operation in APPENDS and mode in ("append", "errorifexists"))
 
 
 def take(topic: Topic, source: TableSource, *, tell: Callable[[int, int], None] = lambda done, total: None) -> Taken:
-    """Append the rows that were appended to a table since the last time, an append for each of its versions.
+    """Append the changes of a table since the last call, one append per version.
 
     Args:
-        topic: the topic.
-        source: the table.
-        tell: called with (versions done, versions in all) after each append.
+        topic: The destination.
+        source: The table.
+        tell: Called with (versions done, total versions) after each append.
 
     Raises:
-        What `look` and `Topic.append` name; versions before the one that was refused are in the log.
+        Refused: A version changed rows and has no change data feed (SOURCE_REWRITTEN), or its files were vacuumed
+            (SOURCE_EXPIRED).
+        LakelogError: See `look` and `Topic.append`. Versions before the failing one stay in the log.
 
-    Cost: as `look`; for each version the list of files that it and the one before it consist of, and an append of what is new.
+    Cost: `look`, plus one append per version. An append in the source costs two file listings; for other versions see
+    `build_records`.
     """
     done: list[TakenBatch] = []
     position = look(topic, source)
+    consumed = position.taken
     try:
-        # Each time another process is first, there is less left to be taken.
-        while True:
-            at = BEFORE if position.taken is None else position.taken
-            for count, version in enumerate(position.versions, start=1):
-                entry = Entry(str(at), 0, position.identity, more={"to": version})
-                rows = _rows(topic, source, version, whole=position.taken is None)
-                answer = appended(topic, rows, SourceToken.of(source.identity, [entry]), position.epoch)
-                if answer is None:
-                    position = look(topic, source)
-                    break
-                done.append(
-                    TakenBatch(
-                        [f"version {version}"],
-                        0,
-                        answer.version,
-                        answer.records,
-                        answer.offsets,
-                        answer.quarantined,
-                        answer.run,
-                    )
+        while pending := [version for version in position.versions if consumed is None or version > consumed]:
+            rows, version = _read_next(topic, source, position, pending[0])
+            entry = Entry(str(BEFORE if consumed is None else consumed), 0, position.identity, more={"to": version})
+            token = SourceToken.of(source.identity, [entry])
+            result = appended(topic, rows, token, position.epoch, **source.mapping.arguments())
+            if result is None:
+                # Another process appended this version first, or the log was restored.
+                position = look(topic, source)
+                consumed = position.taken
+                continue
+            done.append(
+                TakenBatch(
+                    [f"version {version}"],
+                    0,
+                    result.version,
+                    result.records,
+                    result.offsets,
+                    result.quarantined,
+                    result.run,
+                    warnings=result.warnings,
                 )
-                at = version
-                tell(count, len(position.versions))
-            else:
-                return _taken(topic.name, source, done, at)
+            )
+            consumed = version
+            tell(position.versions.index(version) + 1, len(position.versions))
+        return _taken(topic.name, source, done, consumed)
     except LakelogError as error:
-        error.details = {
-            **error.details,
-            "taken": _taken(topic.name, source, done, at if done else position.taken).to_dict(),
-        }
+        error.details = {**error.details, "taken": _taken(topic.name, source, done, consumed).to_dict()}
         raise
 
 
-def _rows(topic: Topic, source: TableSource, version: int, *, whole: bool) -> DataFrame:
-    """The rows that a version added; all that it has (``whole``)."""
-    from pyspark.sql import functions as F
+def _read_next(topic: Topic, source: TableSource, position: Position, version: int) -> tuple[DataFrame, int]:
+    """Return the records of a version and the last version they cover, which is a later one after a reload."""
 
-    rows = past.pinned(topic.spark, source.ref, version)
-    if whole or version == 0:
-        return rows
+    def read(at: int) -> DataFrame:
+        return past.pinned(topic.spark, source.ref, at)
+
+    if position.taken is None or version == 0:
+        return read(version), version
     try:
-        before = _files(past.pinned(topic.spark, source.ref, version - 1))
+        if version not in position.rewrites:
+            return _select_added_files(read(version), read(version - 1)), version
+        with change_feed.translate_missing_files(source.ref):
+            changes = change_feed.read_changes(topic.spark, source.ref, version)
+            if changes is None and source.reload_without_feed:
+                changes = change_feed.Changes(removed=read(version - 1), added=read(position.versions[-1]))
+                return build_records(changes, changes.added, topic.types, source.mapping), position.versions[-1]
+            if changes is not None:
+                return build_records(changes, read(version), topic.types, source.mapping), version
     except NotFound as error:
         raise Refused(
-            f"{topic.name}: version {version - 1} of {source} can be read no more, so what version {version} added cannot be told. Nothing of it was"
-            " written. Give the source another name, then all rows it holds are taken.",
+            f"{topic.name}: the changes in version {version} of {source} can no longer be read, because its files have"
+            f" expired. This version was not written. {RELOAD_ADVICE}",
             name="SOURCE_EXPIRED",
             source=str(source),
         ) from error
-    added = _files(rows) - before
-    return rows.filter(
+    raise Refused(
+        f"{topic.name}: {source} has a change that is not an append and has no readable change data feed:"
+        f" {position.rewrites[version]}. This version was not written. Set reload_without_feed = true on the source to"
+        " reload the table and delete the keys it no longer has. To read later changes incrementally, run ALTER TABLE"
+        f" {source.ref.sql()} SET TBLPROPERTIES (delta.enableChangeDataFeed = true).",
+        name="SOURCE_REWRITTEN",
+        source=str(source),
+        version=version,
+    )
+
+
+def _select_added_files(current: DataFrame, previous: DataFrame) -> DataFrame:
+    """Return the rows in the files that the previous version did not have."""
+    from pyspark.sql import functions as F
+
+    added = _files(current) - _files(previous)
+    return current.filter(
         F.element_at(F.split("_metadata.file_path", "/"), -1).isin(sorted(added)) if added else F.lit(False)
     )
 
 
 def _files(rows: DataFrame) -> set[str]:
-    """The names of the files that a table consists of; they are unique."""
+    """Return the names of a table's data files, which are unique."""
     return {path.rsplit("/", 1)[-1] for path in rows.inputFiles()}
 
 
-def _taken(topic: str, source: TableSource, done: Sequence[TakenBatch], position: Any) -> Taken:
-    spans = joined([one.offsets for one in done])
+def _taken(topic: str, source: TableSource, done: Sequence[TakenBatch], position: int | None) -> Taken:
+    spans = joined([batch.offsets for batch in done])
     return Taken(
         topic,
         str(source),
         len(done),
         0,
-        sum(one.records for one in done),
+        sum(batch.records for batch in done),
         spans,
         list(done),
         position=position,

@@ -1,4 +1,4 @@
-"""A topic for which no sources are configured, although its log was filled by some: a configuration that was not found, or is mistyped."""
+"""Detect a missing or mistyped configuration: a topic that was loaded from sources but has none configured."""
 
 from __future__ import annotations
 
@@ -10,35 +10,35 @@ from lakelog.log.tail import log_end
 from lakelog.sources.configured import Lookup
 from lakelog.topic import Topic
 
-# What a run takes; a stream is nothing that it could.
+# Streams are left out because they are not configured as sources.
 KINDS = ("directory ", "table ", "kafka ")
 
 
 def require_configured(topic: Topic, lookup: Lookup) -> None:
-    """Refuse to go on without sources where the log was filled by some and nothing says that there are none any more.
+    """Reject an unconfigured topic that was loaded from sources. An explicit ``sources = []`` is accepted.
 
     Raises:
-        InvalidConfig: naming them, and where sources were looked for.
+        InvalidConfig: The message names the earlier sources and the configuration file that was searched.
 
-    Cost: two small Spark queries; nothing where the topic is configured.
+    Cost: Two small Spark queries, or none if the topic is configured.
     """
     if lookup.missing is None:
         return
     mirrored = {tail.state.mirror for tail in log_end(topic.log).tails.values() if tail.state.mirror is not None}
     refuse(
         topic.name,
-        sorted({*(one for one in ledger.sources(topic.log) if one.startswith(KINDS)), *mirrored}),
+        sorted({*(source for source in ledger.sources(topic.log) if source.startswith(KINDS)), *mirrored}),
         lookup.missing,
     )
 
 
 def refuse(topic: str, taken: Sequence[str], missing: str) -> None:
-    """`require_configured`, where it is known what was taken from."""
+    """Raise the error of `require_configured` if there are earlier sources."""
     if taken:
         more = f" and {len(taken) - 3} more" if len(taken) > 3 else ""
         raise InvalidConfig(
-            f"{topic} has no sources, but its log was filled by some: {', '.join(taken[:3])}{more}. {missing} Nothing was done. If"
-            f" there are no sources any more, say so: [topics.{topic}] sources = [].",
+            f"{topic} has no sources configured, but was loaded from {', '.join(taken[:3])}{more}. {missing} Nothing"
+            f" was written. If the sources were removed on purpose, set [topics.{topic}] sources = [].",
             setting=f"topics.{topic}.sources",
             taken=list(taken),
         )
