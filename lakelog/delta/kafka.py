@@ -195,7 +195,8 @@ def door(connection: Connection) -> Iterator[None]:
         if translation is None:
             first_line = connection.scrubbed(str(error).strip().splitlines()[0][:300])
             translation = InvalidConfig(
-                f"{connection}: the source cannot be read: {first_line}. Nothing was written. Correct the source's options."
+                f"{connection}: the source cannot be read: {first_line}. Nothing was written. Correct the"
+                " source's options."
             )
         raise translation from (None if connection.secrets else error)
 

@@ -262,8 +262,8 @@ def _uncovered(end: LogEnd, snapshots: Sequence[SnapshotPlace], lost: Sequence[S
     if not incomplete or positions.covering(states, end.ends(), snapshots):
         return []
     return [
-        f"{incomplete[0].gone}, and {_no_snapshot(lost)} covers the missing records, so the latest table cannot be verified."
-        " If you trust it, take a snapshot so that later merges can be verified"
+        f"{incomplete[0].gone}, and {_no_snapshot(lost)} covers the missing records, so the latest table"
+        " cannot be verified. If you trust it, take a snapshot so that later merges can be verified"
     ]
 
 
@@ -278,6 +278,6 @@ def _unproved(end: LogEnd, lost: Sequence[SnapshotPlace]) -> str | None:
     if not incomplete:
         return None
     return (
-        f"{incomplete[0].gone}, and there is {_no_snapshot(lost)} after which the log is complete, so the latest table was"
-        " not recomputed. Take a snapshot so that later merges can be verified"
+        f"{incomplete[0].gone}, and there is {_no_snapshot(lost)} after which the log is complete, so the latest"
+        " table was not recomputed. Take a snapshot so that later merges can be verified"
     )

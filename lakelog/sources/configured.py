@@ -27,6 +27,7 @@ KINDS = {
     "encoding": str,
     "null": str,
     "starting_version": int,
+    "reload_without_feed": bool,
     "kafka": str,
     "bootstrap_servers": str,
     "mirror": bool,
@@ -38,7 +39,7 @@ KINDS = {
 # The settings specific to each type of source.
 OF: dict[str, tuple[str, ...]] = {
     "directory": ("pattern", "recursive", "format", "delimiter", "encoding", "null"),
-    "table": ("starting_version",),
+    "table": ("starting_version", "reload_without_feed"),
     "kafka": ("bootstrap_servers", "mirror", "decode", "options", "starting_offsets", "max_offsets"),
 }
 WORDS = {str: "a non-empty string", bool: "true or false", int: "an integer", dict: "a table of settings"}
@@ -98,12 +99,14 @@ class TableSource:
     Attributes:
         name: The source's name in the ledger; defaults to its location.
         starting_version: The first version to read. By default, the first read takes all current rows.
+        reload_without_feed: Reload the table when a version changed rows and has no change data feed.
         mapping: How rows become records.
     """
 
     table: str
     name: str | None = None
     starting_version: int | None = None
+    reload_without_feed: bool = False
     mapping: RowMapping = RowMapping()
 
     @property

@@ -90,7 +90,7 @@ def of_settings(settings: Mapping[str, Any], where: str, folder: Any) -> KafkaSo
         )
     if not re.fullmatch(r"[A-Za-z0-9._-]+", settings["kafka"]):
         raise InvalidConfig(
-            f"{where}.kafka: {settings['kafka']!r} is not a valid Kafka topic name. Use letters, digits, dots, _ and -.",
+            f"{where}.kafka: {settings['kafka']!r} is not a valid Kafka topic name. Use letters, digits, ., _ and -.",
             setting=f"{where}.kafka",
         )
     if settings.get("max_offsets", 1) < 1:

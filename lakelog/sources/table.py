@@ -84,8 +84,8 @@ def look(topic: Topic, source: TableSource) -> Position:
         return Position(identity, None, [newest], epoch, {})
     if consumed > newest:
         raise Refused(
-            f"{topic.name}: {source} is at version {newest}, but the next version to read is {consumed + 1}. Nothing was"
-            " written. Correct starting_version, or load the table into a new topic.",
+            f"{topic.name}: {source} is at version {newest}, but the next version to read is {consumed + 1}. Nothing"
+            " was written. Correct starting_version, or load the table into a new topic.",
             name="SOURCE_REPLACED",
             expected=consumed,
             actual=newest,
