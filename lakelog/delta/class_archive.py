@@ -1,9 +1,11 @@
-"""The archive of Spark's classes: Java reads and checks some 20 thousand of them at each start, or maps them into memory, ready, from a file.
+"""Speed up Spark startup with a Java class data sharing (CDS) archive.
 
-The file is Java's own (class data sharing), made once: a Java that was told to writes it when it ends. `lakelog doctor --spark` does that,
-and else a process in the background after the first command that started Spark.
-It belongs to one Java, one set of jars and one class path; Java compares them itself, and goes on without a word where they do not fit. What it
-does not look at is whether the file is whole. LAKELOG_CLASS_ARCHIVE=off is to do without.
+Without the archive, the JVM loads and verifies about 20,000 classes on every start. The archive is written once, when a
+recording JVM exits: either by `lakelog doctor --spark`, or by a background process after the first command that starts
+Spark.
+
+An archive is specific to a JVM and class path. Java silently ignores one that does not match, but does not detect a
+truncated file. Set LAKELOG_CLASS_ARCHIVE=off to disable the feature.
 """
 
 from __future__ import annotations
@@ -23,35 +25,38 @@ from pathlib import Path
 from lakelog.delta.prerequisites import cache_folder, java_command
 
 SWITCH = "LAKELOG_CLASS_ARCHIVE"
-# How many archives are kept, of other Javas or other jars; each is as large as README says.
+# Number of archives to keep, across Java versions and sets of jars.
 KEPT = 3
 QUIET = "-Xlog:cds=off -Xlog:cds+dynamic=off -Xlog:class+path=off"
-# How often it is tried in the background.
+# Maximum number of attempts to create an archive in the background.
 ATTEMPTS = 3
 LOWEST = ("nice", "-n", "19") if shutil.which("nice") else ()
-# What the process in the background does: the doctor's small lake goes the way of every verb.
-MAKER = "from lakelog.cli import doctor; from lakelog.terminal import settings; doctor.try_spark(settings.Settings(master='local[2]', memory='1g'))"
-# Of this process: archives that are being made, with the file that is written; those that are made when it ends.
+# The background process runs the doctor's smoke test, which exercises every operation.
+MAKER = (
+    "from lakelog.cli import doctor; from lakelog.terminal import settings;"
+    " doctor.try_spark(settings.Settings(master='local[2]', memory='1g'))"
+)
+# Archives that this process is recording (mapped to their temporary files), and those scheduled for exit.
 _pending: dict[Path, Path] = {}
 _later: set[Path] = set()
 
 
 @dataclass(frozen=True)
 class ClassArchive:
-    """Where the archive for one Java and one class path is, or will be."""
+    """The archive file for one JVM and class path. It may not exist yet."""
 
     file: Path
 
     @property
     def exists(self) -> bool:
-        """Whether it has been made, and is as long as it was then: Java maps it unseen, and breaks where it ends too early."""
+        """Whether the archive exists and has its recorded size. Java crashes on a truncated archive."""
         try:
             return self._lock.read_text().rpartition(" ")[2] == str(self.file.stat().st_size)
         except (OSError, ValueError):
             return False
 
     def java_options(self) -> str:
-        """The options of a Java that uses the archive, or within `recording` writes it; empty where there is none."""
+        """Return the JVM options that use the archive, or write it during `recording`. Empty if there is none."""
         pending = _pending.get(self.file)
         if pending is not None:
             return f'"-XX:ArchiveClassesAtExit={pending}" -XX:TieredStopAtLevel=1 {QUIET}'
@@ -59,15 +64,15 @@ class ClassArchive:
 
     @contextlib.contextmanager
     def recording(self) -> Iterator[bool]:
-        """Make the archive: a Java that is started by `java_options` within, and has ended, has written it.
+        """Record the archive from a JVM that starts with `java_options` and exits inside this context.
 
-        Where it wrote none, or not to the end, nothing is changed.
+        Nothing changes if the JVM does not write a complete archive.
 
-        Gives:
-            Whether it is being made: not when it is there, another process is at it, or nothing can be written in the cache folder.
+        Yields:
+            False if the archive exists, another process is recording it, or the cache directory is not writable.
         """
-        with _alone(self._lock) as mine:
-            if not mine or self.exists:
+        with _alone(self._lock) as acquired:
+            if not acquired or self.exists:
                 yield False
                 return
             with self._lock.open("ab") as attempts:
@@ -80,17 +85,17 @@ class ClassArchive:
                     with pending.open("rb") as written:
                         os.fsync(written.fileno())
                     os.replace(pending, self.file)
-                    with self._lock.open("a") as noted:
-                        noted.write(f" {self.file.stat().st_size}")
+                    with self._lock.open("a") as lock_file:
+                        lock_file.write(f" {self.file.stat().st_size}")
                     self._remove_others()
             finally:
                 del _pending[self.file]
                 pending.unlink(missing_ok=True)
 
     def make_later(self) -> None:
-        """When this process ends, begin another that makes the archive: of the lowest priority, and with nothing that this one has open.
+        """Schedule a detached, low-priority process to create the archive when this process exits.
 
-        It gives up where that came to nothing `ATTEMPTS` times: a container or a service ends its last process with its first.
+        Gives up after `ATTEMPTS` failures, because containers and services kill leftover processes.
         """
         if self.file not in _later and not self._tried_enough():
             _later.add(self.file)
@@ -108,8 +113,8 @@ class ClassArchive:
         environment = {name: value for name, value in os.environ.items() if name != "JDK_JAVA_OPTIONS"}
         with contextlib.suppress(OSError):
             self.file.parent.mkdir(parents=True, exist_ok=True)
-            with _alone(self._lock) as mine:
-                if not mine:
+            with _alone(self._lock) as acquired:
+                if not acquired:
                     return
             subprocess.Popen(
                 [*LOWEST, sys.executable, "-c", MAKER],
@@ -123,23 +128,23 @@ class ClassArchive:
 
     @property
     def _lock(self) -> Path:
-        """The file that the maker locks; a dot for every attempt, and the archive's size."""
+        """The lock file. It contains one dot per attempt, followed by the archive's size."""
         return self.file.with_suffix(".lock")
 
     def _remove_others(self) -> None:
-        """Of the archives beside this one keep the newest."""
-        others = sorted(self.file.parent.glob("*.jsa"), key=lambda one: one.stat().st_mtime, reverse=True)
-        for old in others[KEPT:]:
+        """Delete all but the newest archives."""
+        archives = sorted(self.file.parent.glob("*.jsa"), key=lambda archive: archive.stat().st_mtime, reverse=True)
+        for old in archives[KEPT:]:
             old.unlink(missing_ok=True)
             old.with_suffix(".lock").unlink(missing_ok=True)
 
 
 def class_archive(class_path: Sequence[Path], environment: Mapping[str, str] = os.environ) -> ClassArchive | None:
-    """The archive for the Java that Spark would start and the jars that go before Spark's own; None where there shall be none.
+    """Locate the archive for Spark's JVM. Return None if archiving is disabled or Java is missing.
 
     Args:
-        class_path: those jars.
-        environment: where JAVA_HOME, the cache folder and the switch are looked up.
+        class_path: The jars that precede Spark's own on the class path.
+        environment: Supplies JAVA_HOME, the cache directory and LAKELOG_CLASS_ARCHIVE.
     """
     java = java_command(environment)
     if environment.get(SWITCH, "").lower() in ("off", "0", "false", "no") or java is None:
@@ -151,27 +156,27 @@ def class_archive(class_path: Sequence[Path], environment: Mapping[str, str] = o
     parts = [str(home), str(spark), pyspark.__version__, *map(str, class_path)]
     for file in (home / "release", home / "lib" / "modules", home / "lib" / "server" / "libjvm.so", spark, *class_path):
         with contextlib.suppress(OSError):
-            found = file.stat()
-            # Whole seconds, as Java compares them: an image keeps no parts of them.
-            parts.append(f"{file.name} {found.st_size} {int(found.st_mtime)}")
+            stat = file.stat()
+            # Use whole seconds, as Java does. Container images drop the fraction.
+            parts.append(f"{file.name} {stat.st_size} {int(stat.st_mtime)}")
     key = hashlib.sha256("\n".join(parts).encode()).hexdigest()[:16]
     return ClassArchive(cache_folder(environment) / "classes" / f"spark-{pyspark.__version__}-{key}.jsa")
 
 
 def beside_spark(jars: Sequence[Path]) -> list[Path]:
-    """Of the jars that Delta needs, those that Spark does not bring itself, in whatever version: Spark's goes before."""
+    """Drop the jars that Spark already bundles in any version, so that Spark's copies take precedence."""
     import pyspark
 
     def artifact(name: str) -> str:
         return re.sub(r"-\d[^/]*$", "", name)
 
-    own = {artifact(name) for name in os.listdir(Path(pyspark.__file__).parent / "jars")}
-    return [jar for jar in jars if artifact(jar.name.partition("_")[2]) not in own]
+    bundled = {artifact(name) for name in os.listdir(Path(pyspark.__file__).parent / "jars")}
+    return [jar for jar in jars if artifact(jar.name.partition("_")[2]) not in bundled]
 
 
 @contextlib.contextmanager
 def _alone(file: Path) -> Iterator[bool]:
-    """Whether this process is the only one in here; the operating system's lock on a file, released by whatever ends the process."""
+    """Try to lock a file and yield whether that succeeded. The OS releases the lock if the process dies."""
     try:
         import fcntl
     except ImportError:  # Windows
@@ -185,10 +190,10 @@ def _alone(file: Path) -> Iterator[bool]:
         return
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        mine = True
+        acquired = True
     except OSError:
-        mine = False
+        acquired = False
     try:
-        yield mine
+        yield acquired
     finally:
         os.close(descriptor)

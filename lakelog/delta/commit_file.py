@@ -1,4 +1,4 @@
-"""A table's newest commit as its file in ``_delta_log``: whether a table is as it was last seen, without asking Spark."""
+"""Read commit files in a local ``_delta_log`` directly, to detect table changes without a Spark job."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from pyspark.sql import Row, SparkSession
 
 NAME = re.compile(r"\d{20}\.json")
-# What DESCRIBE HISTORY tells of a commit in the words of its file.
+# The DESCRIBE HISTORY columns that are copied unchanged from ``commitInfo``.
 HISTORY = (
     "userId",
     "userName",
@@ -37,7 +37,7 @@ HISTORY = (
 
 @dataclass(frozen=True)
 class CommitFile:
-    """A commit's version, and its file as the file system knows it: another table's of the same version differs."""
+    """A commit's version and file identity, which distinguishes it from the same version of a recreated table."""
 
     version: int
     inode: int
@@ -46,12 +46,12 @@ class CommitFile:
 
 
 def newest(spark: SparkSession, table: TableRef) -> CommitFile | None:
-    """The newest commit of a table on this machine's disk (a mounted one too).
+    """Find the latest commit of a table on a local or mounted disk.
 
     Returns:
-        None for tables elsewhere, and where there is no commit: then nothing is known, and Delta must be asked.
+        None if the table is remote or has no commit. The caller must then ask Delta.
 
-    Cost: the names of the folder are listed once; whether it still is costs less (`is_current`). No Spark job.
+    Cost: one directory listing. `is_current` is cheaper for checking a known commit.
     """
     folder = _folder(spark, table)
     if folder is None:
@@ -64,7 +64,7 @@ def newest(spark: SparkSession, table: TableRef) -> CommitFile | None:
 
 
 def at(spark: SparkSession, table: TableRef, version: int) -> CommitFile | None:
-    """The file of a commit, if it is the newest of the table. Cost: two files are asked for, however long the log."""
+    """Return the commit file of ``version`` if it is the latest, otherwise None. Cost: two stat calls."""
     folder = _folder(spark, table)
     if folder is None:
         return None
@@ -74,79 +74,76 @@ def at(spark: SparkSession, table: TableRef, version: int) -> CommitFile | None:
 
 
 def is_current(spark: SparkSession, table: TableRef, seen: CommitFile | None) -> bool:
-    """Whether a commit is still the table's newest: what was known then is known now.
-
-    Each look of Delta at a table lists the whole folder; this asks for two files.
-    """
+    """Return whether a commit is still the latest. Cost: two stat calls, whereas Delta lists the directory."""
     return seen is not None and seen == at(spark, table, seen.version)
 
 
 def is_there(spark: SparkSession, table: TableRef, seen: CommitFile) -> bool:
-    """Whether a commit is still the table's, the newest or not: it is the same table. One file is asked for."""
+    """Return whether a commit file is unchanged, so the table was not recreated. Cost: one stat call."""
     folder = _folder(spark, table)
     return folder is not None and seen == _file(folder, seen.version)
 
 
 def note(spark: SparkSession, table: TableRef, version: int) -> str | None:
-    """The user metadata that a commit carries; None where it carries none, is not there, or lies elsewhere. No Spark job."""
+    """Read a commit's ``userMetadata``. Return None if it has none, does not exist or is remote."""
     folder = _folder(spark, table)
     info = None if folder is None else _info(folder, version)
-    found = None if info is None else info.get("userMetadata")
-    return None if found is None else str(found)
+    metadata = None if info is None else info.get("userMetadata")
+    return None if metadata is None else str(metadata)
 
 
 def told(spark: SparkSession, table: TableRef) -> Row | None:
-    """What DESCRIBE HISTORY tells of the newest commit, by its file; None where there is none, it does not say, or lies elsewhere. No Spark job."""
+    """Build the DESCRIBE HISTORY row of the latest commit from its local file, or return None if impossible."""
     from pyspark.sql import Row
 
     folder, file = _folder(spark, table), newest(spark, table)
     if folder is None or file is None:
         return None
     info = _info(folder, file.version)
-    # With times in the commits the history tells those.
+    # With in-commit timestamps, the history does not use the file's modification time.
     if info is None or not isinstance(info.get("operation"), str) or "inCommitTimestamp" in info:
         return None
-    # To the millisecond, and in the time zone of this process, as Spark's rows have it.
+    # Match PySpark rows: millisecond precision, in the local time zone.
     time = datetime.datetime.fromtimestamp(file.modified_ns // 1_000_000 / 1000)  # noqa: DTZ006
-    said = {name: info.get(name) for name in HISTORY}
-    return Row(version=file.version, timestamp=time, **said, operationParameters=parameters_of(info))
+    fields = {name: info.get(name) for name in HISTORY}
+    return Row(version=file.version, timestamp=time, **fields, operationParameters=parameters_of(info))
 
 
 def is_gone(spark: SparkSession, table: TableRef) -> bool:
-    """Whether a table on this machine's disk is no more; False for tables elsewhere."""
+    """Return whether a local table's ``_delta_log`` is missing. Always False for remote tables."""
     folder = _folder(spark, table)
     return folder is not None and not os.path.isdir(folder)
 
 
 def _file(folder: str, version: int) -> CommitFile | None:
     try:
-        found = os.stat(os.path.join(folder, f"{version:020}.json"))
+        stat = os.stat(os.path.join(folder, f"{version:020}.json"))
     except OSError:
         return None
-    return CommitFile(version, found.st_ino, found.st_size, found.st_mtime_ns)
+    return CommitFile(version, stat.st_ino, stat.st_size, stat.st_mtime_ns)
 
 
 def _info(folder: str, version: int) -> dict[str, Any] | None:
-    """What a commit says of itself; None where it says nothing, or is not there."""
+    """Read a version's ``commitInfo``, or return None if it is unavailable."""
     with contextlib.suppress(OSError), open(os.path.join(folder, f"{version:020}.json"), "rb") as lines:
         return info_of(lines)
     return None
 
 
 def info_of(lines: Iterable[bytes]) -> dict[str, Any] | None:
-    """What a commit says of itself, by the lines of its file; None where it says nothing."""
-    # It is the first line that Delta writes.
-    line = next((one for one in lines if one.startswith(b'{"commitInfo"')), b"{}")
+    """Parse ``commitInfo`` from the lines of a commit file, or return None if it has none."""
+    # Delta writes it on the first line.
+    line = next((action for action in lines if action.startswith(b'{"commitInfo"')), b"{}")
     with contextlib.suppress(ValueError):
-        found = json.loads(line).get("commitInfo")
-        return found if isinstance(found, dict) else None
+        info = json.loads(line).get("commitInfo")
+        return info if isinstance(info, dict) else None
     return None
 
 
 def parameters_of(info: Mapping[str, Any]) -> dict[str, str | None]:
-    """The parameters of a commit's operation as DESCRIBE HISTORY tells them: each a text."""
-    found = info.get("operationParameters")
-    items = found.items() if isinstance(found, dict) else ()
+    """Return a commit's operation parameters as strings, as DESCRIBE HISTORY does."""
+    parameters = info.get("operationParameters")
+    items = parameters.items() if isinstance(parameters, dict) else ()
     return {name: value if value is None or isinstance(value, str) else json.dumps(value) for name, value in items}
 
 

@@ -1,4 +1,4 @@
-"""Which version a commit of ours got: it is known by what it carries, its user metadata, and not by the order of commits."""
+"""Tag commits with unique user metadata, so that their versions can be found despite concurrent writers."""
 
 from __future__ import annotations
 
@@ -19,50 +19,50 @@ if TYPE_CHECKING:
     from pyspark.sql import Row, SparkSession
 
 USER_METADATA = "spark.databricks.delta.commitInfo.userMetadata"
-# What stands before a sign in the condition of a statement.
+# Prefix of a commit tag embedded in a statement's predicate.
 MARK = "lakelog-note:"
 LAST_COMMIT = "spark.databricks.delta.lastCommitVersionInSession"
 
 
 def forget_version(spark: SparkSession) -> None:
-    """Before a commit whose version is asked for: an older one is not to be taken for it (`version_committed`)."""
+    """Clear the session's last commit version, so that `version_committed` cannot pick up a stale one."""
     with contextlib.suppress(Exception):
         spark.conf.unset(LAST_COMMIT)
 
 
 def carrying(user_metadata: str) -> dict[str, str]:
-    """The setting under which statements without options of their own (MERGE, CREATE) commit user metadata."""
+    """Return the session setting that attaches user metadata to statements without options (MERGE, CREATE)."""
     return {USER_METADATA: user_metadata}
 
 
-def carries(spark: SparkSession, sign: str) -> bool:
-    """Whether a statement that is run now commits this sign as its user metadata; serverless sessions refuse that setting."""
-    return setting(spark, USER_METADATA) == sign
+def carries(spark: SparkSession, tag: str) -> bool:
+    """Return whether the session will commit this tag as user metadata. Serverless sessions reject the setting."""
+    return setting(spark, USER_METADATA) == tag
 
 
-def marked(column: str, sign: str) -> str:
-    """A condition that always holds and has the sign in it, for a statement whose session does not carry it (`carries`).
+def marked(column: str, tag: str) -> str:
+    """Build an always-true predicate that embeds the tag, for sessions that cannot set user metadata.
 
-    Delta keeps the condition of a MERGE and of a DELETE with the commit; `sign_of` finds the sign there. It names a column, or Spark would
-    leave it out as always true.
+    Delta stores MERGE and DELETE predicates in the commit, where `sign_of` finds the tag. The predicate references a
+    column so that Spark does not optimize it away.
     """
-    return f"(CAST({column} AS STRING) IS NULL OR CAST({column} AS STRING) <> '{MARK}{sign.encode().hex()}')"
+    return f"(CAST({column} AS STRING) IS NULL OR CAST({column} AS STRING) <> '{MARK}{tag.encode().hex()}')"
 
 
 def sign_of(commit: Row) -> str | None:
-    """The user metadata of a commit as the history tells it, wherever it was put; None where it has none."""
+    """Return a history row's tag from its user metadata or predicate, or None."""
     if commit["userMetadata"]:
         return str(commit["userMetadata"])
-    found = re.search(rf"{MARK}([0-9a-f]+)", str((commit["operationParameters"] or {}).get("predicate")))
-    return bytes.fromhex(found[1]).decode() if found else None
+    match = re.search(rf"{MARK}([0-9a-f]+)", str((commit["operationParameters"] or {}).get("predicate")))
+    return bytes.fromhex(match[1]).decode() if match else None
 
 
-def version_before(spark: SparkSession, table: TableRef, sign: str) -> int | None:
-    """Before a table is created or replaced, where the session does not carry the sign (`carries`): its version, -1 where there is none.
+def version_before(spark: SparkSession, table: TableRef, tag: str) -> int | None:
+    """Return the table's version before an untagged CREATE or REPLACE, or -1 if it does not exist.
 
-    None where the session carries it, as nearly everywhere.
+    Returns None in the usual case that the session can tag the commit.
     """
-    if carries(spark, sign):
+    if carries(spark, tag):
         return None
     try:
         with door(table), interpreted(spark):
@@ -72,34 +72,38 @@ def version_before(spark: SparkSession, table: TableRef, sign: str) -> int | Non
 
 
 def signed(user_metadata: str | None) -> str:
-    """A commit's user metadata (a JSON object) with a sign by which the commit is known among all others."""
+    """Add a unique commit ID to user metadata (a JSON object)."""
     return json.dumps({**json.loads(user_metadata or "{}"), "commit": uuid.uuid4().hex})
 
 
-def version_committed(spark: SparkSession, table: TableRef, sign: str, before: int | None = None) -> int:
-    """The version of the commit just made, which carries ``sign`` as its user metadata.
+def version_committed(spark: SparkSession, table: TableRef, tag: str, before: int | None = None) -> int:
+    """Return the version of the commit just made with ``tag`` as its user metadata.
 
-    The session tells a version, but perhaps that of a commit that the caller made to another table meanwhile. Without a sign (``before``, as
-    `version_before` gave it) it is the first commit since then that has none: who creates or replaces a table fails where another one did.
+    The session's last commit version is only a hint, because the caller may have written another table since. If the
+    commit could not be tagged, pass ``before`` from `version_before`. The result is then the first untagged CREATE or
+    REPLACE after it, which is ours because a competing one would have made ours fail.
 
-    Cost: nothing where the commit's file lies on this machine's disk; else one small Spark job.
+    Cost: one small Spark job, or none if the table is on local disk.
     """
-    told = setting(spark, LAST_COMMIT)
+    last_version = setting(spark, LAST_COMMIT)
     if before is not None:
         version = _first_unsigned(spark, table, before)
     else:
         version = (
-            int(told)
-            if told and commit_file.note(spark, table, int(told)) == sign
-            else version_with(spark, table, sign)
+            int(last_version)
+            if last_version and commit_file.note(spark, table, int(last_version)) == tag
+            else version_with(spark, table, tag)
         )
     if version is None:
-        raise Damaged(f"{table}: the history does not show the commit that was just made. Look at it before going on.")
+        raise Damaged(
+            f"{table}: the commit that was just made is missing from the table history. Check DESCRIBE HISTORY before"
+            " writing again."
+        )
     return version
 
 
 def _first_unsigned(spark: SparkSession, table: TableRef, before: int) -> int | None:
-    """The first commit after a version that creates or replaces the table and carries no user metadata."""
+    """Find the first CREATE or REPLACE without user metadata after version ``before``."""
     from pyspark.sql import functions as F
 
     with door(table), interpreted(spark):
@@ -110,20 +114,25 @@ def _first_unsigned(spark: SparkSession, table: TableRef, before: int) -> int | 
         return writing.agg(F.min("version").alias("version")).collect()[0]["version"]  # type: ignore[no-any-return]
 
 
-def version_with(spark: SparkSession, table: TableRef, sign: str) -> int | None:
-    """The version of the commit whose user metadata contains a text; None when it cannot be found (any more).
+def version_with(spark: SparkSession, table: TableRef, tag: str) -> int | None:
+    """Find the version whose user metadata contains ``tag``, or return None if the history has none.
 
-    Cost: one small Spark job for the newest commit, one more for the newest hundred, then one that opens every commit file there is.
+    Cost: up to three Spark jobs, over the latest commit, the latest 100, and then the full history.
     """
     from pyspark.sql import functions as F
 
     for limit in (" LIMIT 1", " LIMIT 100", ""):
         with door(table), interpreted(spark):
             commits = spark.sql(f"DESCRIBE HISTORY {table.sql()}{limit}")
-            hidden = F.contains(F.element_at("operationParameters", F.lit("predicate")), F.lit(sign.encode().hex()))
-            found = (
-                commits.filter(F.contains("userMetadata", F.lit(sign)) | hidden).select("version").limit(1).collect()
+            in_predicate = F.contains(
+                F.element_at("operationParameters", F.lit("predicate")), F.lit(tag.encode().hex())
             )
-        if found:
-            return int(found[0]["version"])
+            matches = (
+                commits.filter(F.contains("userMetadata", F.lit(tag)) | in_predicate)
+                .select("version")
+                .limit(1)
+                .collect()
+            )
+        if matches:
+            return int(matches[0]["version"])
     return None

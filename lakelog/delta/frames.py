@@ -1,4 +1,4 @@
-"""Frames that belong to no table: a few rows of the driver's, sums, and what is computed once and kept."""
+"""DataFrame helpers: local relations, conversions for collect(), sums and local checkpoints."""
 
 from __future__ import annotations
 
@@ -14,25 +14,25 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession, WindowSpec
     from pyspark.sql.types import DataType
 
-# Over Spark Connect the plan of a frame that is kept tells the server, when it is collected, that it is no longer needed, and waits for the
-# answer. Collected as part of a cycle, while gRPC starts a thread and holds its lock, it would wait for ever (seen with pyspark 4.1.3). So the
-# last plans stay until they go one by one, from here; what else referred to them has been collected by then.
+# Over Spark Connect, garbage-collecting a checkpointed plan sends a blocking release request to the server. If the
+# cycle collector does that while gRPC holds its lock to start a thread, it deadlocks (seen with pyspark 4.1.3). Keeping
+# the most recent plans here means that they are freed on eviction instead, after their cycles are gone.
 _remembered: deque[object] = deque(maxlen=32)
-# Spark takes no larger number of rows.
+# The largest LIMIT that Spark accepts.
 MOST = 2**31 - 1
 
 
 def small_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, ...]]) -> DataFrame:
-    """A few rows of the driver's as a frame (a local relation: no Spark job and no Python worker, which a list of tuples would start).
+    """Build a local relation from a few rows. Unlike a list of tuples, it needs no Spark job or Python worker.
 
     Args:
-        spark: the session.
-        ddl: ``name TYPE, …`` of INT, BIGINT, STRING, BOOLEAN and TIMESTAMP.
-        rows: the values, in the order of the columns.
+        spark: The session.
+        ddl: ``name TYPE, …`` using INT, BIGINT, STRING, BOOLEAN and TIMESTAMP.
+        rows: The values, in column order.
     """
     import pyarrow
 
-    kinds = {
+    arrow_types = {
         "INT": pyarrow.int32(),
         "BIGINT": pyarrow.int64(),
         "STRING": pyarrow.string(),
@@ -40,9 +40,9 @@ def small_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, ...]]) 
         "TIMESTAMP": pyarrow.timestamp("us", "UTC"),
     }
     columns = [column.strip().rsplit(" ", 1) for column in ddl.split(",")]
-    schema = pyarrow.schema([(name, kinds[kind]) for name, kind in columns])
+    schema = pyarrow.schema([(name, arrow_types[type_name]) for name, type_name in columns])
     table = pyarrow.table([[row[index] for row in rows] for index in range(len(schema))], schema=schema)
-    # Spark Connect asks for the schema of an empty table, although Arrow has it. What TIMESTAMP means is a setting of the session.
+    # Spark Connect needs an explicit schema for an empty Arrow table. Plain TIMESTAMP depends on a session setting.
     return (
         spark.createDataFrame(table)
         if rows
@@ -51,12 +51,15 @@ def small_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, ...]]) 
 
 
 def at_most(rows: DataFrame, number: int) -> DataFrame:
-    """At most so many rows; of a number that Spark does not take, as many as it does."""
+    """Limit the number of rows, capping the limit at the largest that Spark accepts."""
     return rows.limit(min(number, MOST))
 
 
 def whole(*order: Column | str) -> WindowSpec:
-    """The window of all rows, in an order: one partition by its name, for Spark Connect warns its user of a window without. Cost: one task for all."""
+    """Build an ordered window over all rows, which runs in one task.
+
+    The constant partition key avoids Spark Connect's warning about unpartitioned windows.
+    """
     from pyspark.sql import Window
     from pyspark.sql import functions as F
 
@@ -64,43 +67,46 @@ def whole(*order: Column | str) -> WindowSpec:
 
 
 def in_python(rows: DataFrame) -> DataFrame:
-    """Rows as Python can hold them, for `json_values.plain`; rows that are none of Spark's are returned as they are.
+    """Convert columns so that they can be collected for `json_values.plain`. Non-Spark rows are unchanged.
 
-    A TIMESTAMP is its microseconds since 1970: PySpark makes a time of the machine's zone of it, which has no year 0 and no year 10000. A MAP with
-    times in it, or whose keys hold arrays, for which there is no dict, is the array of its entries. Of a text that is not UTF-8 a Connect session
-    hands on nothing: there its octets are U+FFFD, about as PySpark shows them on any other session, and any MAP with texts is the array of its entries.
+    - A TIMESTAMP becomes microseconds since 1970, because conversion to local time can overflow years 1 to 9999.
+    - Over Spark Connect, which cannot return invalid UTF-8, invalid bytes become U+FFFD, much as in classic PySpark.
+    - A MAP becomes an array of entries if it contains either of these types, or if its keys contain arrays.
     """
     fields = rows.schema.fields
     if not hasattr(rows, "sparkSession"):
         return rows
-    changed = {"timestamp", "string"} if over_connect(rows.sparkSession) else {"timestamp"}
-    if not any(_is_changed(field.dataType, changed) for field in fields):
+    type_names = {"timestamp", "string"} if over_connect(rows.sparkSession) else {"timestamp"}
+    if not any(_is_changed(field.dataType, type_names) for field in fields):
         return rows
     from pyspark.sql import functions as F
 
-    # Names of columns may be there twice.
-    numbered = rows.toDF(*[f"_{place}" for place in range(len(fields))])
+    # Column names may be duplicated.
+    numbered = rows.toDF(*[f"_{position}" for position in range(len(fields))])
     return numbered.select(
-        *[_changed(F.col(f"_{place}"), field.dataType, changed).alias(field.name) for place, field in enumerate(fields)]
+        *[
+            _changed(F.col(f"_{position}"), field.dataType, type_names).alias(field.name)
+            for position, field in enumerate(fields)
+        ]
     )
 
 
-def _is_changed(kind: Any, changed: Set[str]) -> bool:
-    within: list[Any] = kinds_within(kind)
-    maps = [one for one in within if one.typeName() == "map"]
-    arrays = (one.typeName() == "array" for found in maps for one in kinds_within(found.keyType))
-    return any(one.typeName() in changed for one in within) or any(arrays)
+def _is_changed(data_type: Any, type_names: Set[str]) -> bool:
+    nested_types: list[Any] = kinds_within(data_type)
+    maps = [nested for nested in nested_types if nested.typeName() == "map"]
+    arrays = (nested.typeName() == "array" for map_type in maps for nested in kinds_within(map_type.keyType))
+    return any(nested.typeName() in type_names for nested in nested_types) or any(arrays)
 
 
-def _changed(column: Column, kind: Any, changed: Set[str]) -> Column:
+def _changed(column: Column, data_type: Any, type_names: Set[str]) -> Column:
     from pyspark.sql import functions as F
 
-    name = kind.typeName()
-    # Of a struct with one name twice no field can be told from the other.
+    name = data_type.typeName()
+    # Fields with duplicate names cannot be addressed, so leave such a struct unchanged.
     if (
-        not _is_changed(kind, changed)
+        not _is_changed(data_type, type_names)
         or name == "struct"
-        and len({one.lower() for one in kind.names}) < len(kind.names)
+        and len({item.lower() for item in data_type.names}) < len(data_type.names)
     ):
         return column
     if name == "timestamp":
@@ -108,34 +114,34 @@ def _changed(column: Column, kind: Any, changed: Set[str]) -> Column:
     if name == "string":
         return F.make_valid_utf8(column)
     if name == "array":
-        return F.transform(column, lambda one: _changed(one, kind.elementType, changed))
+        return F.transform(column, lambda item: _changed(item, data_type.elementType, type_names))
     if name == "map":
         return F.transform(
             F.map_entries(column),
-            lambda one: F.struct(
-                _changed(one["key"], kind.keyType, changed), _changed(one["value"], kind.valueType, changed)
+            lambda item: F.struct(
+                _changed(item["key"], data_type.keyType, type_names),
+                _changed(item["value"], data_type.valueType, type_names),
             ),
         )
-    fields = [_changed(column[field.name], field.dataType, changed).alias(field.name) for field in kind.fields]
+    fields = [_changed(column[field.name], field.dataType, type_names).alias(field.name) for field in data_type.fields]
     return F.when(column.isNotNull(), F.struct(*fields))
 
 
 def sums(rows: DataFrame, **columns: Column) -> dict[str, int]:
-    """The sums of some columns over all rows; 0 of none. Cost: one Spark job."""
+    """Sum each column over all rows, returning 0 if there are none. Cost: one Spark job."""
     from pyspark.sql import functions as F
 
-    found = rows.agg(*[F.coalesce(F.sum(column), F.lit(0)).alias(name) for name, column in columns.items()]).collect()[
-        0
-    ]
-    return {name: int(found[name]) for name in columns}
+    totals = [F.coalesce(F.sum(column), F.lit(0)).alias(name) for name, column in columns.items()]
+    row = rows.agg(*totals).collect()[0]
+    return {name: int(row[name]) for name in columns}
 
 
 @contextlib.contextmanager
 def as_active(spark: SparkSession) -> Iterator[None]:
-    """What asks for this thread's active session in here gets a Connect session, whether it is that or not; a classic session is left as it is.
+    """Temporarily make a Spark Connect session this thread's active session. Does nothing for classic sessions.
 
-    pyspark 4.1.3 gives a frame that is kept to the active session, whose server may know of no such frame, and has that session parse the text of
-    a type.
+    pyspark 4.1.3 binds checkpointed DataFrames to the active session, whose server may not know them, and also uses
+    that session to parse type strings.
     """
     session: Any = spark
     if not over_connect(session):
@@ -151,25 +157,26 @@ def as_active(spark: SparkSession) -> Iterator[None]:
 
 
 def declared(spark: SparkSession, text: str, *, what: str) -> DataType:
-    """`declared_type`, parsed by this session. Over Spark Connect the server parses it; no Spark job."""
+    """Parse a type with `declared_type` in this session. Runs no Spark job."""
     with as_active(spark):
         return declared_type(text, what=what)
 
 
 def kept(frame: DataFrame) -> DataFrame:
-    """The frame, to be evaluated once, by the first Spark job that reads all of it, and kept from then on in memory or on local disk.
+    """Checkpoint a DataFrame lazily to memory or local disk, so that it is evaluated only once.
 
-    What is counted is what is written, and what is read several times is computed once. A Spark job of its own would only take longer.
+    This ensures that the rows counted are the rows written. The first job that reads the entire DataFrame materializes
+    it, which saves a separate job.
     """
     from pyspark import StorageLevel
 
-    def found() -> DataFrame:
+    def run_checkpoint() -> DataFrame:
         return frame.localCheckpoint(eager=False, storageLevel=StorageLevel.MEMORY_AND_DISK)
 
     session: Any = frame.sparkSession
     if not over_connect(session):
-        return found()
+        return run_checkpoint()
     with as_active(session):
-        rows: Any = found()
+        rows: Any = run_checkpoint()
     _remembered.append(rows._plan)
     return rows  # type: ignore[no-any-return]

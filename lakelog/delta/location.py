@@ -1,7 +1,7 @@
-"""Where a location lies: on this machine's disk, or elsewhere. Whatever looks at a table's files past Spark asks here first.
+"""Determine whether a location is on local disk. Check this before accessing table files without Spark.
 
-A path without a scheme belongs to Spark's default file system, which on a cluster is HDFS, DBFS or a bucket, and not the disk of the
-machine that this process runs on. The disk of a Spark Connect server is another machine's.
+A path without a scheme belongs to Spark's default file system, which on a cluster is HDFS, DBFS or an object store. A
+Spark Connect server's disk usually belongs to another machine.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from lakelog.model.names import local_path
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-# What this process found out: how full addresses of paths without a scheme begin.
+# Cached URI prefix of each session's default file system.
 _defaults: weakref.WeakKeyDictionary[SparkSession, str] = weakref.WeakKeyDictionary()
 
 
 def on_this_disk(spark: SparkSession | None, location: str) -> str | None:
-    """The path behind a location, where it certainly is one of this machine (a mounted one too); else None.
+    """Return the path of a location that is known to be on a local or mounted disk, otherwise None.
 
-    Without a session a path without a scheme is one of this machine: there is no Spark whose default file system it could be in.
+    Without a session, a path with no scheme is local.
 
-    Cost: none, but the first call of a session asks Spark once, without a job.
+    Cost: one request to Spark on the first call per session. Runs no Spark job.
     """
     path = local_path(location)
     if spark is None:
@@ -38,19 +38,19 @@ def on_this_disk(spark: SparkSession | None, location: str) -> str | None:
 
 
 def over_connect(spark: SparkSession) -> bool:
-    """Whether a session is a client of Spark Connect, whose server may be another machine and analyses a frame anew for every action."""
+    """Return whether this is a Spark Connect session, which may be remote and re-analyzes plans on every action."""
     return type(spark).__module__.startswith("pyspark.sql.connect")
 
 
 def address(spark: SparkSession, location: str) -> str:
-    """A location with its scheme, as storage tools outside of Spark name it."""
+    """Qualify a location with its scheme, for use by storage tools other than Spark."""
     if local_path(location) != location:
         return location
     return f"{_default(spark).rstrip('/')}{location}"
 
 
 def _shares_this_disk(spark: SparkSession) -> bool:
-    """Whether Spark's driver runs on this machine: always beside a classic session; of Spark Connect only a server that PySpark started here."""
+    """Return whether the driver runs on this machine: a classic session, or a Connect server PySpark started."""
     if not over_connect(spark):
         return True
     host = str(getattr(getattr(spark, "client", None), "host", ""))
@@ -58,20 +58,23 @@ def _shares_this_disk(spark: SparkSession) -> bool:
 
 
 def _default(spark: SparkSession) -> str:
-    """How the full address of a path without a scheme begins: ``file:``, ``hdfs://host:8020``; empty where Spark does not tell."""
+    """Return the default file system's prefix, such as ``file:`` or ``hdfs://host:8020``. Empty if unknown."""
     if spark not in _defaults:
         _defaults[spark] = _asked(spark)
     return _defaults[spark]
 
 
 def _asked(spark: SparkSession) -> str:
-    """The same, told by the full address in the error about a path that is not there: settings may stand in files, or change while it runs."""
-    nowhere = f"/lakelog-{uuid.uuid4().hex}"
+    """Extract the default file system from Spark's error for a nonexistent path.
+
+    The session configuration is unreliable here, because the setting can come from files or change at run time.
+    """
+    missing_path = f"/lakelog-{uuid.uuid4().hex}"
     try:
-        # Spark Connect analyses a frame only when it is asked for something.
-        spark.read.text(nowhere).schema  # noqa: B018
+        # Force analysis, which is lazy over Spark Connect.
+        spark.read.text(missing_path).schema  # noqa: B018
     except Exception as error:
-        found = re.search(rf"([A-Za-z][A-Za-z0-9+.-]+:[^\s]*?){nowhere}", str(error))
-        if found and condition_of(error).startswith("PATH_NOT_FOUND"):
-            return re.sub(r"^file:/*$", "file:", found[1])
+        match = re.search(rf"([A-Za-z][A-Za-z0-9+.-]+:[^\s]*?){missing_path}", str(error))
+        if match and condition_of(error).startswith("PATH_NOT_FOUND"):
+            return re.sub(r"^file:/*$", "file:", match[1])
     return ""

@@ -1,11 +1,11 @@
-"""A lock per table of a path lake: of all writers on this machine, and on those that mount the same file system, one commits at a time.
+"""Per-table locks that serialize commits on a local or mounted file system.
 
-Delta commits by a rename that must not replace a file. On a local file system it looks first and renames then, which is atomic only within
-one Java process: two processes can both be told that they won, and one commit is lost.
+Delta commits with a rename that must not overwrite a file. On a local file system it checks and then renames, which is
+atomic only within one JVM. Two processes can both report success while one commit is lost.
 
-The lock is the operating system's (``flock``), on a file below the lake's ``_lakelog/locks``: whatever ends a process releases it. The files
-are empty and stay; readers never lock. Tables of catalogs, and roots that are not on this machine's disk, need no lock of ours: their
-storage arbitrates, or nothing here can (object_store.py).
+The lock is an ``flock`` on an empty file under ``_lakelog/locks``, so the OS releases it if the process dies. Lock
+files are never deleted, and readers never lock. Catalog tables and remote roots are not locked: either their storage
+provides mutual exclusion, or a local lock could not help (see object_store.py).
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from lakelog.model.names import TableRef
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-# Seconds that a writer waits for the one before it. A merge or a large append may hold its table for minutes.
+# Seconds to wait for the lock. A merge or a large append can hold it for minutes.
 PATIENCE = 600.0
-# The name of the Conflict with a writer that holds a lock too long: to try again at once would be to wait as long again.
+# Error name for a lock timeout. Callers do not retry it, because that would repeat the wait.
 LOCKED = "TABLE_LOCKED"
-# How often a waiting writer looks again, in seconds.
+# Polling interval in seconds.
 PAUSE = 0.02
-# What a file system without locks answers.
+# Error codes from file systems that do not support locks.
 WITHOUT_LOCKS = (errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL)
 _registry = threading.Lock()
 _locks: dict[str, _TableLock] = {}
@@ -40,18 +40,19 @@ _locks: dict[str, _TableLock] = {}
 
 @contextlib.contextmanager
 def held(spark: SparkSession | None, table: TableRef, *, creating: bool = False) -> Iterator[None]:
-    """Hold a table's lock: no other process and no other thread of this one commits to it with lakelog. A thread may hold it repeatedly.
+    """Hold a table's reentrant lock, excluding other lakelog processes and threads.
 
-    A thread that holds it must not wait for another table's; but one that holds a log's may wait for the latest table's, as an import does.
+    To avoid deadlock, do not wait for a second table's lock. The only allowed nesting is the log first, then the latest
+    table, as in an import.
 
     Args:
-        spark: the session; None where delta-rs writes.
-        table: the table; without effect where there is no lock for it.
-        creating: the lake's folder may have to be made.
+        spark: The session, or None when writing with delta-rs.
+        table: The table. Nothing is locked if it is not on a local or mounted disk.
+        creating: Create the lake's directory if necessary.
 
     Raises:
-        Conflict: another writer held the lock for `PATIENCE` seconds; nothing was written.
-        InvalidRequest: the lock's file cannot be written; nothing was written.
+        Conflict: Another writer held the lock for `PATIENCE` seconds. Nothing was written.
+        InvalidRequest: The lock file cannot be opened. Nothing was written.
     """
     file = lock_file(spark, table)
     if file is None or not (creating or os.path.isdir(os.path.dirname(os.path.dirname(os.path.dirname(file))))):
@@ -67,7 +68,7 @@ def held(spark: SparkSession | None, table: TableRef, *, creating: bool = False)
 
 
 def lock_file(spark: SparkSession | None, table: TableRef) -> str | None:
-    """The file of a table's lock: ``root/_lakelog/locks/orders.bronze`` for ``root/orders/bronze``; None where there is none."""
+    """Return the lock file (``root/_lakelog/locks/orders.bronze`` for ``root/orders/bronze``), or None."""
     path = None if table.path is None else on_this_disk(spark, table.path)
     if path is None:
         return None
@@ -77,7 +78,7 @@ def lock_file(spark: SparkSession | None, table: TableRef) -> str | None:
 
 
 class _TableLock:
-    """A table's lock in this process: its threads take turns, and the one whose turn it is holds the file's lock."""
+    """A reentrant thread lock whose owner also holds the file lock."""
 
     def __init__(self, file: str) -> None:
         self.file = file
@@ -86,12 +87,12 @@ class _TableLock:
         self.descriptor: int | None = None
 
     def acquire(self) -> None:
-        until = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + PATIENCE
         if not self.turn.acquire(timeout=PATIENCE):
             raise self._too_long()
         try:
             if self.depth == 0:
-                self.descriptor = self._locked(until)
+                self.descriptor = self._locked(deadline)
             self.depth += 1
         except BaseException:
             self.turn.release()
@@ -104,8 +105,8 @@ class _TableLock:
             self.descriptor = None
         self.turn.release()
 
-    def _locked(self, until: float) -> int | None:
-        """The locked file's descriptor; None on a file system without locks."""
+    def _locked(self, deadline: float) -> int | None:
+        """Lock the file and return its descriptor, or None if the file system does not support locks."""
         try:
             import fcntl
         except ImportError:  # Windows
@@ -114,13 +115,13 @@ class _TableLock:
             descriptor = self._opened()
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                # The file may have been deleted by hand since it was opened: then others lock another one.
+                # If the file was deleted after we opened it, other writers are locking a different one.
                 if os.path.samestat(os.fstat(descriptor), os.stat(self.file)):
                     return descriptor
             except FileNotFoundError:
                 pass
             except BlockingIOError as error:
-                if time.monotonic() > until:
+                if time.monotonic() > deadline:
                     os.close(descriptor)
                     raise self._too_long() from error
                 time.sleep(PAUSE)
@@ -129,8 +130,8 @@ class _TableLock:
                 if error.errno not in WITHOUT_LOCKS:
                     raise self._unusable(error) from error
                 warnings.warn(
-                    f"{self.file}: this file system has no locks. Delta cannot arbitrate two writers there: let one process write at a"
-                    " time.",
+                    f"{self.file}: this file system does not support locks, so concurrent writers can lose commits."
+                    " Let only one process write at a time.",
                     stacklevel=2,
                 )
                 return None
@@ -142,19 +143,20 @@ class _TableLock:
             try:
                 return os.open(self.file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
             except PermissionError:
-                # Another user's; a lock needs no more than to read it.
+                # The file belongs to another user. Read access is enough to lock it.
                 return os.open(self.file, os.O_RDONLY | os.O_CLOEXEC)
         except OSError as error:
             raise self._unusable(error) from error
 
     def _too_long(self) -> Conflict:
         return Conflict(
-            f"Another writer has held {self.file} for {PATIENCE:.0f} seconds: it commits to that table. Nothing was written; try again when it"
-            " is done (fuser tells which process it is).",
+            f"Another writer has held {self.file} for {PATIENCE:.0f} seconds. Nothing was written. Try again when it"
+            " has finished; run `fuser` on that file to identify the process.",
             name=LOCKED,
         )
 
     def _unusable(self, error: OSError) -> InvalidRequest:
         return InvalidRequest(
-            f"{self.file} cannot be locked: {error.strerror}. Writers of this lake need the right to write there. Nothing was written."
+            f"{self.file} cannot be locked: {error.strerror}. Nothing was written. Give every writer of this lake"
+            " write access to that directory."
         )

@@ -1,12 +1,12 @@
-"""Object stores that do not arbitrate two writers by themselves: S3, under nearly every LogStore that Delta has.
+"""Detect S3 configurations in which concurrent writers can lose commits.
 
-A commit to Delta's log must not replace another one's file. Azure, Google Cloud Storage and HDFS see to that. On S3 Delta's default LogStore
-looks first and writes then: of two drivers that commit at once, one commit is lost, and neither is told.
+A Delta commit must never overwrite another commit's file. Azure, Google Cloud Storage and HDFS guarantee that. On S3,
+Delta's default LogStore checks and then writes, so one of two concurrent commits can be silently lost.
 
-S3 itself could refuse (a PUT with ``If-None-Match: *``), and delta-rs asks it to. Delta 4.4.0 has no LogStore that does: of those it brings,
-only the one with a lock table in DynamoDB arbitrates. Its LogStores for other stores do not, whatever scheme they are named for: the one for
-Google Cloud Storage creates files "unless they are there", which Hadoop's S3 connector (3.4.2) makes a look and a plain PUT of, or with
-``fs.s3a.create.performance`` a plain PUT alone (tried: of two drivers one lost a commit).
+S3 supports conditional PUTs (``If-None-Match: *``) and delta-rs uses them, but no LogStore in Delta 4.4.0 does. Only
+the DynamoDB LogStore is safe. LogStores meant for other storage systems do not help. For example, Hadoop's S3 connector
+(3.4.2) turns the GCS LogStore's create-if-absent into a check and a plain PUT, or just a PUT with
+``fs.s3a.create.performance``. In a test with two drivers, that lost a commit.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 S3_SCHEMES = ("s3", "s3a", "s3n")
-# Delta's LogStores that look first and write then, or rename, on S3 too.
+# Delta's LogStores that rely on check-then-write or rename, neither of which is atomic on S3.
 UNSAFE = re.compile(
     r"(io\.delta\.storage|org\.apache\.spark\.sql\.delta\.storage)\.(S3SingleDriver|GCS|HDFS|Azure|Local|Cloud)LogStore$"
 )
 REMEDY = (
-    "Let one process write at a time, or name a LogStore that can, such as Delta's with a lock table in DynamoDB (a jar of its own):"
-    " spark.delta.logStore.{scheme}.impl=io.delta.storage.S3DynamoDBLogStore."
+    "Let only one process write at a time, or configure a multi-writer LogStore such as Delta's DynamoDB LogStore (a"
+    " separate jar): spark.delta.logStore.{scheme}.impl=io.delta.storage.S3DynamoDBLogStore."
 )
-# delta-rs' names of Hadoop's settings of S3.
+# Hadoop S3 settings and their delta-rs equivalents.
 NATIVE = {
     "fs.s3a.endpoint": "aws_endpoint",
     "fs.s3a.endpoint.region": "aws_region",
@@ -43,64 +43,66 @@ NATIVE = {
 _warned: set[str] = set()
 
 
-def unarbitrated(root: str, told: Callable[[str], str | None], environment: Mapping[str, str] = os.environ) -> str:
-    """Why two writers of a lake could lose each other's commits, with the remedy; empty where they could not, or nothing is known.
+def unarbitrated(
+    root: str, get_setting: Callable[[str], str | None], environment: Mapping[str, str] = os.environ
+) -> str:
+    """Describe the risk of lost commits and its fix. Return an empty string if there is no known risk.
 
     Args:
-        root: the lake's.
-        told: gives a setting of the Spark session by its name, None where it is not set.
-        environment: Databricks commits to ``s3://`` by a service of its own.
+        root: The lake root.
+        get_setting: Returns a Spark setting by name, or None if it is not set.
+        environment: Used to detect Databricks, which has its own S3 commit service.
     """
     scheme = scheme_of(root)
     if "/" not in root or scheme not in S3_SCHEMES or environment.get("DATABRICKS_RUNTIME_VERSION"):
         return ""
-    store = log_store(root, told)
+    store = log_store(root, get_setting)
     if _arbitrates(store):
         return ""
-    which = store.rpartition(".")[2] or "Delta's default LogStore"
-    return f"{scheme}:// with {which} cannot arbitrate two writers: commits can be lost. {REMEDY.format(scheme=scheme)}"
+    store_name = store.rpartition(".")[2] or "Delta's default LogStore"
+    return (
+        f"{scheme}:// with {store_name} does not support concurrent writers: commits can be lost."
+        f" {REMEDY.format(scheme=scheme)}"
+    )
 
 
-def log_store(root: str, told: Callable[[str], str | None]) -> str:
-    """The class of the LogStore that is named for a root; empty where none is."""
-    return told(f"spark.delta.logStore.{scheme_of(root)}.impl") or ""
+def log_store(root: str, get_setting: Callable[[str], str | None]) -> str:
+    """Return the LogStore class configured for the root's scheme, or an empty string."""
+    return get_setting(f"spark.delta.logStore.{scheme_of(root)}.impl") or ""
 
 
 def _arbitrates(store: str) -> bool:
-    """Whether a LogStore, as `log_store` gives it, lets one of two writers win on S3; Delta's default does not."""
+    """Return whether a LogStore class is safe for concurrent writers on S3. The default (empty) is not."""
     return bool(store) and not UNSAFE.search(store)
 
 
 def only_spark_writes(spark: SparkSession, root: str) -> str:
-    """Why delta-rs must not write to a lake on S3 beside a session; empty where it may, or the lake lies elsewhere.
+    """Explain why delta-rs must not write to this S3 lake alongside Spark, or return an empty string if it may.
 
-    Cost: for a lake on S3 a question to the session; no job.
+    Cost: reads one session setting for a lake on S3.
     """
     if scheme_of(root) not in S3_SCHEMES:
         return ""
     if os.environ.get("DATABRICKS_RUNTIME_VERSION") or ".connect." in type(spark).__module__:
-        return "what commits to S3 for a session elsewhere is not known here"
+        return "lakelog cannot determine how a remote session commits to S3"
     store = log_store(root, lambda name: setting(spark, name))
-    return f"{store.rpartition('.')[2]} does not see what delta-rs commits to S3" if _arbitrates(store) else ""
+    return f"{store.rpartition('.')[2]} does not coordinate with delta-rs commits to S3" if _arbitrates(store) else ""
 
 
 def warn_of_two_writers(spark: SparkSession, table: TableRef) -> None:
-    """Warn once for each store in which commits of two writers could be lost.
-
-    Cost: for a table on S3 up to four questions to the session, the first time; no job.
-    """
-    place = table.path or ""
-    store = "/".join(place.split("/")[:3])
-    if scheme_of(place) not in S3_SCHEMES or store in _warned:
+    """Warn once per bucket if concurrent writers could lose commits. Runs no Spark job."""
+    path = table.path or ""
+    bucket = "/".join(path.split("/")[:3])
+    if scheme_of(path) not in S3_SCHEMES or bucket in _warned:
         return
-    _warned.add(store)
-    why = unarbitrated(place, lambda name: setting(spark, name))
-    if why:
-        warnings.warn(f"{store}: {why}", stacklevel=2)
+    _warned.add(bucket)
+    risk = unarbitrated(path, lambda name: setting(spark, name))
+    if risk:
+        warnings.warn(f"{bucket}: {risk}", stacklevel=2)
 
 
 def native_options(settings: Mapping[str, str]) -> dict[str, str]:
-    """delta-rs' options for what Spark's settings say of S3; what they do not say, the environment does (``AWS_…``)."""
+    """Convert Spark's S3 settings to delta-rs storage options. ``AWS_…`` variables supply the rest."""
     hadoop = {
         name.removeprefix("spark.hadoop."): value
         for name, value in settings.items()

@@ -1,7 +1,6 @@
-"""What a local Spark needs of this machine: a Java, the packages, and the Delta jars.
+"""Check and fetch what a local Spark session needs: Java, Python packages and the Delta jars.
 
-The jars come from Maven Central through Spark's own resolver at the first start, once, into a cache folder; every later start takes the
-files from there and needs no network.
+On first use, Spark's resolver downloads the jars from Maven Central into a cache. Later starts need no network.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from lakelog.errors import NotReady
 JAVA_MAJORS = (17, 21)
 DELTA_JAR = "io.delta:delta-spark_4.1_2.13:{version}"
 KAFKA_JAR = "org.apache.spark:spark-sql-kafka-0-10_2.13:{version}"
-# A resolver that asks Maven Central alone: quiet and quick. Spark's default asks a second repository for every artifact.
+# Use only Maven Central and the local Maven cache. Spark's default also queries a second remote repository.
 IVY_SETTINGS = """<ivysettings>
   <settings defaultResolver="chain"/>
   <resolvers><chain name="chain" returnFirst="true">
@@ -34,14 +33,14 @@ IVY_SETTINGS = """<ivysettings>
   </chain></resolvers>
 </ivysettings>
 """
-# File systems that Spark itself does not bring: by scheme the artifact that does. `missing_connector` names the version.
+# Connector artifacts for file systems that Spark does not bundle. `missing_connector` adds the version.
 CONNECTORS = {
     "s3a": "org.apache.hadoop:hadoop-aws",
     "abfs": "org.apache.hadoop:hadoop-azure",
     "abfss": "org.apache.hadoop:hadoop-azure",
     "gs": "com.google.cloud.bigdataoss:gcs-connector",
 }
-# What another program's settings would change about our Java process.
+# Environment variables through which another Spark installation would affect our JVM.
 LEAKING_VARIABLES = (
     "PYSPARK_SUBMIT_ARGS",
     "SPARK_HOME",
@@ -50,12 +49,13 @@ LEAKING_VARIABLES = (
     "SPARK_REMOTE",
     "SPARK_API_MODE",
 )
-# By these PySpark knows that the session of its process is one of Connect's. Its children inherit them: a notebook's `!lakelog`, which has none.
+# These put PySpark in Spark Connect mode. A child process, such as `!lakelog` in a notebook, inherits them but not the
+# session.
 CONNECT_MODE = ("SPARK_CONNECT_MODE_ENABLED", "SPARK_LOCAL_REMOTE")
 
 
 def java_command(environment: Mapping[str, str] = os.environ) -> str | None:
-    """The Java that Spark would start: ``JAVA_HOME/bin/java``, else the one on the path; None when there is none."""
+    """Find the Java that Spark would start, from JAVA_HOME or else the PATH. Return None if there is none."""
     home = environment.get("JAVA_HOME")
     if home:
         candidate = Path(home, "bin", "java")
@@ -64,67 +64,68 @@ def java_command(environment: Mapping[str, str] = os.environ) -> str | None:
 
 
 def java_major(command: str) -> int | None:
-    """The major version of a Java executable; None when it does not answer."""
+    """Return the major version of a Java executable, or None if it does not report one."""
     try:
-        answer = subprocess.run([command, "-version"], capture_output=True, text=True, timeout=30, check=False)
+        result = subprocess.run([command, "-version"], capture_output=True, text=True, timeout=30, check=False)
     except (OSError, subprocess.TimeoutExpired):
         return None
-    found = re.search(r'version "(\d+)(?:\.(\d+))?', answer.stderr + answer.stdout)
-    if not found:
+    match = re.search(r'version "(\d+)(?:\.(\d+))?', result.stderr + result.stdout)
+    if not match:
         return None
-    return int(found[2]) if found[1] == "1" and found[2] else int(found[1])
+    return int(match[2]) if match[1] == "1" and match[2] else int(match[1])
 
 
 def check_java(environment: Mapping[str, str] = os.environ) -> int:
-    """The major version of a Java that Spark 4.1 runs on.
+    """Check that Spark 4.1 supports the installed Java, and return its major version.
 
     Raises:
-        NotReady: there is none, or a version other than 17 or 21; then install one and point JAVA_HOME at it.
+        NotReady: Java is missing, or is not version 17 or 21.
     """
     remedy = "Install a JDK 17 or 21 (Debian: apt-get install openjdk-17-jre-headless) and set JAVA_HOME to it."
     command = java_command(environment)
     if command is None:
-        where = (
-            f"JAVA_HOME={environment['JAVA_HOME']} holds no bin/java"
+        reason = (
+            f"JAVA_HOME={environment['JAVA_HOME']} has no bin/java"
             if environment.get("JAVA_HOME")
             else "no java on the PATH"
         )
-        raise NotReady(f"Spark needs Java 17 or 21: {where}. {remedy}")
+        raise NotReady(f"Spark needs Java 17 or 21: {reason}. {remedy}")
     major = java_major(command)
     if major not in JAVA_MAJORS:
         raise NotReady(
-            f"Spark needs Java 17 or 21, but {command} is {f'version {major}' if major else 'not a working Java'}. {remedy}"
+            f"Spark needs Java 17 or 21, but {command} is {f'version {major}' if major else 'not a working Java'}."
+            f" {remedy}"
         )
     return major
 
 
 def check_extras() -> tuple[str, str]:
-    """The versions of pyspark and delta-spark.
+    """Check that the ``local`` extra is installed, and return the pyspark and delta-spark versions.
 
     Raises:
-        NotReady: one of them is not installed; then install ``lakelog[local]``.
+        NotReady: A required package is missing.
     """
     try:
         versions = metadata.version("pyspark"), metadata.version("delta-spark")
     except metadata.PackageNotFoundError as error:
-        raise NotReady(f"{error.name} is not installed. Install it with: pip install 'lakelog[local]'") from error
+        raise NotReady(f"{error.name} is not installed. Run `pip install '.[local]'` in a lakelog checkout.") from error
     if importlib.util.find_spec("pandas") is None or importlib.util.find_spec("pyarrow") is None:
-        raise NotReady("pandas or pyarrow is not installed. Install them with: pip install 'lakelog[local]'")
+        raise NotReady("pandas or pyarrow is not installed. Run `pip install '.[local]'` in a lakelog checkout.")
     return versions
 
 
 def missing_connector(scheme: str, settings: Mapping[str, str]) -> str:
-    """What is to be done before Spark can open a file system; empty where it can, or nothing is known.
+    """Explain how to add the connector for a file system. Return an empty string if none is known to be missing.
 
     Args:
-        scheme: of the URI, such as ``s3a``.
-        settings: Spark's, as they were given; they may bring the connector.
+        scheme: The URI scheme, such as ``s3a``.
+        settings: The user's Spark settings, which may already supply the connector.
     """
-    named = " ".join(
+    configured_jars = " ".join(
         text for name, text in settings.items() if name.startswith(("spark.jars", "spark.driver.extraClassPath"))
     )
-    found = importlib.util.find_spec("pyspark")
-    if found is None or scheme not in ("s3", *CONNECTORS):
+    spec = importlib.util.find_spec("pyspark")
+    if spec is None or scheme not in ("s3", *CONNECTORS):
         return ""
     if scheme == "s3":
         return (
@@ -133,36 +134,40 @@ def missing_connector(scheme: str, settings: Mapping[str, str]) -> str:
             else "Spark calls this file system s3a: write s3a:// in place of s3://."
         )
     group, artifact = CONNECTORS[scheme].split(":")
-    jars = Path((found.submodule_search_locations or [""])[0], "jars")
-    if artifact in named or any(jars.glob(f"{artifact}*.jar")) or f"spark.hadoop.fs.{scheme}.impl" in settings:
+    jars = Path((spec.submodule_search_locations or [""])[0], "jars")
+    if (
+        artifact in configured_jars
+        or any(jars.glob(f"{artifact}*.jar"))
+        or f"spark.hadoop.fs.{scheme}.impl" in settings
+    ):
         return ""
     hadoop = next((jar.stem.rpartition("-")[2] for jar in jars.glob("hadoop-client-api-*.jar")), "VERSION")
     version = hadoop if group == "org.apache.hadoop" else "hadoop3-2.2.28"
     return (
-        f"Spark has no connector for {scheme}://. Write into lakelog.toml, under [session.config]:"
+        f"Spark has no connector for {scheme}://. Add this to lakelog.toml, under [session.config]:"
         f' "spark.jars.packages" = "{group}:{artifact}:{version}".'
     )
 
 
 def cache_folder(environment: Mapping[str, str] = os.environ) -> Path:
-    """Where jars and logs are kept: LAKELOG_CACHE, else ``lakelog`` in the user's cache folder."""
+    """Return the directory for jars and logs: LAKELOG_CACHE, or ``lakelog`` in the user's cache directory."""
     if environment.get("LAKELOG_CACHE"):
         return Path(environment["LAKELOG_CACHE"])
     return Path(environment.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "lakelog"
 
 
 def jar_folder() -> Path:
-    """Where the Delta jars for the installed pyspark and delta-spark are kept.
+    """Return the cache directory of the Delta jars for the installed pyspark and delta-spark.
 
     Raises:
-        NotReady: an extra is missing.
+        NotReady: A required package is missing.
     """
     spark_version, delta_version = check_extras()
     return cache_folder() / "jars" / f"spark-{spark_version}-delta-{delta_version}"
 
 
 def cached_jars(folder: Path) -> list[Path]:
-    """The jars of a complete cache folder, sorted; empty when it is not complete (the manifest is written last)."""
+    """List the cached jars, sorted, or nothing if the cache is incomplete. The manifest is written last."""
     manifest = folder / "MANIFEST"
     if not manifest.exists():
         return []
@@ -171,49 +176,51 @@ def cached_jars(folder: Path) -> list[Path]:
 
 
 def kafka_folder() -> Path:
-    """Where the jars of Spark's Kafka source for the installed pyspark are kept.
+    """Return the cache directory of the Kafka connector jars for the installed pyspark.
 
     Raises:
-        NotReady: an extra is missing.
+        NotReady: A required package is missing.
     """
     return cache_folder() / "jars" / f"spark-{check_extras()[0]}-kafka"
 
 
 def kafka_jars(say: Callable[[str], None]) -> list[Path]:
-    """The jars of Spark's Kafka source that fit the installed pyspark; else as `delta_jars`.
+    """Return the Kafka connector jars for the installed pyspark, downloading them like `delta_jars`.
 
-    They come out later than Spark, and a mirror may lack some: then those of the patch before it, which are made for the same Spark.
+    Falls back to earlier patch releases, because the connector is published after Spark and mirrors can lag.
     """
     version = check_extras()[0]
     minor, _, patch = version.rpartition(".")
     older = [f"{minor}.{number}" for number in range(int(patch) - 1, -1, -1)] if patch.isdigit() else []
-    wanted = [KAFKA_JAR.format(version=one) for one in [version, *older]]
-    return _jars(kafka_folder(), wanted, f"the Kafka jars for Spark {version}", "60 MB", say)
+    candidates = [KAFKA_JAR.format(version=release) for release in [version, *older]]
+    return _jars(kafka_folder(), candidates, f"the Kafka jars for Spark {version}", "60 MB", say)
 
 
 def delta_jars(say: Callable[[str], None]) -> list[Path]:
-    """The Delta jars that fit the installed pyspark and delta-spark, fetched at the first call.
+    """Return the Delta jars for the installed pyspark and delta-spark, downloading them on first use.
 
     Args:
-        say: told one line when something is fetched; not called when the cache is complete.
+        say: Called with a one-line message if a download is needed.
 
     Raises:
-        NotReady: an extra is missing, Java does not fit, or the resolver failed (its last lines are in the message).
+        NotReady: A package is missing, Java is unsupported, or the download failed.
     """
     version = check_extras()[1]
     return _jars(jar_folder(), [DELTA_JAR.format(version=version)], f"the Delta {version} jars", "90 MB", say)
 
 
-def _jars(folder: Path, wanted: Sequence[str], what: str, size: str, say: Callable[[str], None]) -> list[Path]:
-    """The jars of a package and of all it needs, in a folder of the cache: of the first of these that is there as a whole."""
+def _jars(
+    folder: Path, candidates: Sequence[str], description: str, size: str, report: Callable[[str], None]
+) -> list[Path]:
+    """Return the cached jars, or download the first available candidate package and its dependencies."""
     jars = cached_jars(folder)
     if jars:
         return jars
     check_java()
-    say(f"lakelog: fetching {what} from Maven Central into {folder} (once, about {size})")
+    report(f"lakelog: fetching {description} from Maven Central into {folder} (once, about {size})")
     folder.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=folder.parent) as work:
-        resolved = _first(wanted, Path(work))
+        resolved = _first(candidates, Path(work))
         folder.mkdir(exist_ok=True)
         for jar in resolved:
             os.replace(jar, folder / jar.name)
@@ -223,22 +230,22 @@ def _jars(folder: Path, wanted: Sequence[str], what: str, size: str, say: Callab
     return cached_jars(folder)
 
 
-def _first(wanted: Sequence[str], work: Path) -> list[Path]:
-    """`_resolve` of the first package that is there."""
-    first: NotReady | None = None
-    for number, coordinates in enumerate(wanted):
+def _first(candidates: Sequence[str], work: Path) -> list[Path]:
+    """Download the first candidate package that exists in the repository."""
+    first_error: NotReady | None = None
+    for number, coordinates in enumerate(candidates):
         try:
             (work / str(number)).mkdir()
             return _resolve(coordinates, work / str(number))
         except NotReady as error:
-            first = first or error
+            first_error = first_error or error
             if "not found" not in str(error):
                 break
-    raise first or NotReady("There is nothing to fetch.")
+    raise first_error or NotReady("There is nothing to fetch.")
 
 
 def _resolve(coordinates: str, work: Path) -> list[Path]:
-    """Let Spark's resolver put a package and all it needs into ``work``; an empty script is what it then runs."""
+    """Download a package and its dependencies into ``work`` by running spark-submit on an empty script."""
     import pyspark
 
     (work / "ivysettings.xml").write_text(IVY_SETTINGS)
@@ -258,24 +265,24 @@ def _resolve(coordinates: str, work: Path) -> list[Path]:
     ]
     environment = {name: value for name, value in os.environ.items() if name not in LEAKING_VARIABLES}
     environment |= {"PYSPARK_PYTHON": sys.executable, "PYSPARK_DRIVER_PYTHON": sys.executable}
-    answer = subprocess.run(command, capture_output=True, text=True, env=environment, check=False)
+    result = subprocess.run(command, capture_output=True, text=True, env=environment, check=False)
     jars = sorted((work / "ivy" / "jars").glob("*.jar"))
-    if answer.returncode != 0 or not jars:
-        trouble = [
+    if result.returncode != 0 or not jars:
+        error_lines = [
             line.strip()
-            for line in answer.stderr.splitlines()
+            for line in result.stderr.splitlines()
             if "unresolved" in line.lower() or "exception" in line.lower()
         ]
-        reason = "; ".join(trouble[:3]) or answer.stderr.strip()[-300:]
+        reason = "; ".join(error_lines[:3]) or result.stderr.strip()[-300:]
         raise NotReady(
-            f"The jars could not be fetched ({coordinates}): {reason}. "
-            "Behind a proxy or mirror, name an Ivy settings file in LAKELOG_IVY_SETTINGS; `lakelog doctor` shows the rest."
+            f"The jars could not be fetched ({coordinates}): {reason}. To use a proxy or mirror, set"
+            " LAKELOG_IVY_SETTINGS to an Ivy settings file. Run `lakelog doctor` to check the rest of the setup."
         )
     return jars
 
 
 def raise_only() -> None:
-    """Have PySpark raise the errors of queries, and not print them beside that, as lines of JSON on stderr."""
+    """Stop PySpark from logging query errors to stderr as JSON in addition to raising them."""
     from pyspark.logger import PySparkLogger
 
     for name in ("SQLQueryContextLogger", "DataFrameQueryContextLogger"):

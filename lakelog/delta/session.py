@@ -1,6 +1,7 @@
-"""The door to Spark: the session of what started this process, or a local one with Delta, for laptops, jobs on one machine, and tests.
+"""Get a Spark session: the one provided by the platform, or a local one with Delta.
 
-On a cluster that brings Spark and Delta (Databricks, spark-submit, Spark Connect) its own session is used: nothing else in lakelog builds one.
+On Databricks, under spark-submit and over Spark Connect, lakelog uses the existing session. No other module creates
+one.
 """
 
 from __future__ import annotations
@@ -34,15 +35,15 @@ DELTA_CONF = {
     "spark.sql.extensions": "io.delta.sql.DeltaSparkSessionExtension",
     "spark.sql.catalog.spark_catalog": "org.apache.spark.sql.delta.catalog.DeltaCatalog",
 }
-# Most of what a small job costs is Java compiling Spark's planner. Its methods wait longer for the second, costly compiler; loops over rows,
-# which count otherwise, do not. A merge of 10 thousand records into 4 million keys took a tenth to a third less from the second one on.
+# A small job spends most of its time JIT-compiling Spark's planner. These thresholds delay C2 compilation of methods,
+# but not of hot loops. Repeated merges of 10,000 records into 4 million keys took 10% to 33% less time.
 JAVA_OPTIONS = (
     "-XX:+UseParallelGC -XX:+IgnoreUnrecognizedVMOptions"
     " -XX:Tier4InvocationThreshold=50000 -XX:Tier4MinInvocationThreshold=6000 -XX:Tier4CompileThreshold=150000"
 )
 LAUNCHER_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto"
-# The classes that make columns. For each column PySpark asks what the class is, for which Java looks in all its jars, and what its member is:
-# more than a third of the messages between Python and Java in an append.
+# The JVM classes that build columns. PySpark looks up the class (searching all jars) and the member for every column,
+# which accounts for over a third of the Py4J calls in an append.
 ASKED_FOR = ("functions", "org.apache.spark.sql.functions", "PythonUtils", "PythonSQLUtils")
 LOG4J = """rootLogger.level = error
 rootLogger.appenderRef.stderr.ref = console
@@ -53,13 +54,13 @@ appender.console.layout.type = PatternLayout
 appender.console.layout.pattern = %d{HH:mm:ss} %p %c{1}: %m%n
 """
 LOOPBACK = {"spark.driver.host": "127.0.0.1", "spark.driver.bindAddress": "127.0.0.1"}
-# Set in a process whose Spark was configured by what started it: Databricks (serverless too), spark-submit.
+# Set if the launcher has configured Spark: Databricks (including serverless) or spark-submit.
 LAUNCHERS = ("DATABRICKS_RUNTIME_VERSION", "PYSPARK_GATEWAY_PORT")
-# A spark.log of more octets makes way for a new one.
+# Rotate spark.log when it exceeds this many bytes.
 LOG_MOST = 16 * 1024 * 1024
-# How Java begins when it says why it does not start.
+# Prefixes of the lines in which Java reports a startup failure.
 NOT_STARTED = ("Error", "Invalid", "Unrecognized", "Conflicting", "Exception in thread", "Could not")
-# What every start of Spark writes.
+# Prefixes of the lines that Spark prints on every start.
 CHATTER = (
     "WARNING: Using incubator",
     "Using Spark's default",
@@ -71,51 +72,52 @@ CHATTER = (
 
 @contextlib.contextmanager
 def _output_to(log: Path) -> Iterator[None]:
-    """Send this process's standard output and error to a file: the Java process started meanwhile keeps it for its whole life.
+    """Redirect stdout and stderr to a file, which a JVM started in this context inherits for its lifetime.
 
-    Whoever reads the command's output through a pipe then sees its end when the command ends, however long Java takes to end.
+    This keeps the JVM from holding the command's output pipe open after the command exits.
     """
     sys.stdout.flush()
     sys.stderr.flush()
-    kept = {}
-    for number in (1, 2):
-        with contextlib.suppress(OSError):  # it is closed
-            kept[number] = os.dup(number)
+    saved = {}
+    for descriptor in (1, 2):
+        with contextlib.suppress(OSError):  # the stream is closed
+            saved[descriptor] = os.dup(descriptor)
     try:
         with log.open("ab") as target:
-            for number in kept:
-                os.dup2(target.fileno(), number)
+            for descriptor in saved:
+                os.dup2(target.fileno(), descriptor)
         yield
     finally:
-        for number, original in kept.items():
-            os.dup2(original, number)
+        for descriptor, original in saved.items():
+            os.dup2(original, descriptor)
             os.close(original)
 
 
 @contextlib.contextmanager
 def _starting() -> Iterator[None]:
-    """The environment in which Spark's scripts start Java: without other programs' settings, and told what they would find out slowly."""
+    """Set up the environment for Spark's launch scripts, hiding the settings of other Spark installations."""
     import pyspark
 
-    changed = {name: os.environ.pop(name, None) for name in (*LEAKING_VARIABLES, "SPARK_LAUNCHER_OPTS")}
-    # Where Spark is; else a Python is started to tell. And a Java that only puts together the command line of the other compiles nothing.
+    saved = {name: os.environ.pop(name, None) for name in (*LEAKING_VARIABLES, "SPARK_LAUNCHER_OPTS")}
+    # Setting SPARK_HOME saves starting Python to find it. The short-lived launcher JVM needs no optimizing compiler.
     os.environ |= {
         "SPARK_HOME": str(Path(pyspark.__file__).parent),
-        "SPARK_LAUNCHER_OPTS": changed["SPARK_LAUNCHER_OPTS"] or LAUNCHER_OPTIONS,
+        "SPARK_LAUNCHER_OPTS": saved["SPARK_LAUNCHER_OPTS"] or LAUNCHER_OPTIONS,
     }
     try:
         yield
     finally:
-        for name, before in changed.items():
+        for name, before in saved.items():
             os.environ.pop(name, None)
             if before is not None:
                 os.environ[name] = before
 
 
 def _log_file(folder: Path) -> Path:
-    """What Java prints to. A file that has grown too large is set aside; processes that write to it go on there.
+    """Return the JVM's log file, rotating it if it is too large.
 
-    Where it cannot be, because it is gone meanwhile or Windows holds it, it stays: no start fails for that.
+    Running processes keep writing to the rotated file. A failed rotation (the file has vanished, or Windows has it
+    locked) is ignored.
     """
     file = folder / "spark.log"
     with contextlib.suppress(OSError):
@@ -124,20 +126,20 @@ def _log_file(folder: Path) -> Path:
     return file
 
 
-def _reason(error: Exception, log: Path, before: int) -> str:
-    """The first line of an exception and of what Java wrote since its log was ``before`` octets long, each a sentence."""
-    with log.open("rb") as written:
-        written.seek(before)
-        lines = written.read().decode(errors="replace").splitlines()
-    told = [line.strip() for line in lines if line.strip() and not line.startswith(CHATTER)]
+def _reason(error: Exception, log: Path, log_offset: int) -> str:
+    """Summarize a startup failure from the exception and the JVM's log output after byte ``log_offset``."""
+    with log.open("rb") as stream:
+        stream.seek(log_offset)
+        lines = stream.read().decode(errors="replace").splitlines()
+    messages = [line.strip() for line in lines if line.strip() and not line.startswith(CHATTER)]
     # Other processes write to the same file.
-    told = [line for line in told if line.startswith(NOT_STARTED)] or told
+    messages = [line for line in messages if line.startswith(NOT_STARTED)] or messages
     first = (str(error).strip().splitlines() or [type(error).__name__])[0]
-    return " ".join(line if line.endswith(".") else f"{line}." for line in [first, *told[:2]])
+    return " ".join(line if line.endswith(".") else f"{line}." for line in [first, *messages[:2]])
 
 
 def _warehouse() -> str:
-    """A folder for tables without a path (Spark would make one where the command runs); removed at the end where nothing is in it."""
+    """Create a temporary warehouse directory, removed at exit if empty. Spark would use the working directory."""
     folder = os.path.join(tempfile.gettempdir(), f"lakelog-warehouse-{uuid.uuid4().hex}")
 
     def remove() -> None:
@@ -145,7 +147,7 @@ def _warehouse() -> str:
             os.rmdir(folder)
 
     atexit.register(remove)
-    os.mkdir(folder, 0o700)  # not before: a signal may end the process in between
+    os.mkdir(folder, 0o700)  # create it last, so that a signal cannot leave it behind
     return folder
 
 
@@ -154,9 +156,9 @@ def _tell(line: str) -> None:
 
 
 def launched_session(environment: Mapping[str, str] = os.environ) -> SparkSession | None:
-    """The session that Databricks or spark-submit made, or configured, for this process; None where neither started it.
+    """Return the session provided by Databricks or spark-submit, or None if neither launched this process.
 
-    It is taken as it is: no master, no jar and no setting of lakelog's. PySpark no longer prints errors in this process, it only raises them.
+    The session's configuration is left unchanged. PySpark's logging of query errors is disabled in this process.
     """
     if not any(environment.get(name) for name in LAUNCHERS):
         return None
@@ -175,22 +177,28 @@ def local_session(
     kafka: bool = False,
     say: Callable[[str], None] = _tell,
 ) -> SparkSession:
-    """A Spark session on this machine with Delta, quiet, in UTC; the running one when there is one.
+    """Start a local Spark session with Delta, in UTC, or return the session that is already running.
+
+    JVM output goes to ``spark.log`` in the cache directory. At startup, a log larger than 16 MiB is renamed to
+    ``spark.log.1``. PySpark still raises query errors in this process but no longer prints them.
 
     Args:
-        app: the application's name.
-        master: Spark's master; ``local[2]`` for two cores, ``spark://host:7077`` for a standalone cluster.
-        memory: heap of the Java process (``spark.driver.memory``), which does all the work.
-        config: further Spark settings; they win over lakelog's, but for ``spark.api.mode``: what is started is a classic one.
-        kafka: with Spark's Kafka source; a session that runs already is taken as it is.
-        say: told one line when the jars are fetched (first start only).
+        app: The application name.
+        master: The Spark master, such as ``local[2]`` for two cores or ``spark://host:7077`` for a standalone cluster.
+        memory: The driver's heap size (``spark.driver.memory``). In local mode the driver does all the work.
+        config: Additional Spark settings. They override lakelog's, except that ``spark.api.mode`` is always classic.
+        kafka: Include Spark's Kafka connector. Has no effect on a session that is already running.
+        say: Called with a one-line message when jars are downloaded, which happens only on first use.
 
     Returns:
-        The session; PySpark no longer prints errors in this process. What Java prints goes to ``spark.log`` in the cache folder; once it is
-        larger than 16 MiB a start begins a new one, and the old one is ``spark.log.1``.
+        The Spark session.
 
     Raises:
-        NotReady: Java, an extra or the jars are missing, or Java did not start; the message says which and what to do.
+        NotReady: Java, a required package or the jars are missing, or the JVM failed to start.
+
+    Example:
+        >>> spark = local_session(master="local[2]", memory="2g")
+        >>> lake = Lake(spark, "./lake")
     """
     check_extras()
     from pyspark.sql import SparkSession
@@ -221,37 +229,37 @@ def local_session(
         "spark.sql.sources.parallelPartitionDiscovery.parallelism": str(cores),
         "spark.sql.execution.arrow.pyspark.enabled": "true",
         "spark.databricks.delta.snapshotPartitions": "2",
-        # Generated classes are kept for the next statement of the same shape; an append and a merge together need more than Spark's 100.
+        # One append and one merge generate more classes than Spark's default cache of 100 holds.
         "spark.sql.codegen.cache.maxEntries": "1000",
         "spark.sql.catalogImplementation": "in-memory",
-        # Where in the program each column was made, told in error messages, costs more than making the column.
+        # Capturing a column's call site for error messages costs more than building the column.
         "spark.python.sql.dataFrameDebugging.enabled": "false",
-        # Options of a Kafka source are secrets too.
+        # Also redact the credentials in Kafka source options.
         "spark.redaction.regex": "(?i)secret|password|token|access[.]?key|credential|jaas",
         **{name: value for name, value in (config or {}).items() if name != "spark.jars"},
-        "spark.api.mode": "classic",  # whatever the environment or an installed package says
+        "spark.api.mode": "classic",  # overrides the environment and installed packages
     }
     if settings["spark.sql.catalogImplementation"] == "in-memory":
         settings.setdefault("spark.sql.warehouse.dir", _warehouse())
     if _is_alone(master):
         os.environ.setdefault("SPARK_LOCAL_IP", "127.0.0.1")
     os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
-    written = _log_file(folder)
-    before = written.stat().st_size if written.exists() else 0
+    log_path = _log_file(folder)
+    log_offset = log_path.stat().st_size if log_path.exists() else 0
     try:
-        with _output_to(written), _starting():
+        with _output_to(log_path), _starting():
             builder = SparkSession.builder.appName(app).master(master)
             for name, value in settings.items():
                 builder = builder.config(name, value)
             return _asking_once(builder.getOrCreate())
     except Exception as error:
         raise NotReady(
-            f"Spark did not start: {_reason(error, written, before)} See {written} and `lakelog doctor`."
+            f"Spark did not start: {_reason(error, log_path, log_offset)} See {log_path} and `lakelog doctor`."
         ) from error
 
 
 class _Remembered:
-    """A class of Java's of which each member is asked for once."""
+    """A proxy for a Java class that caches member lookups."""
 
     def __init__(self, java_class: Any) -> None:
         self._java_class = java_class
@@ -263,61 +271,65 @@ class _Remembered:
 
 
 def _asking_once(spark: SparkSession) -> SparkSession:
-    """The session, with the classes of `ASKED_FOR` remembered."""
+    """Cache Py4J lookups for the classes in `ASKED_FOR`, and return the session."""
     for name in ASKED_FOR:
         setattr(spark._jvm, name, _Remembered(getattr(spark._jvm, name)))
     return spark
 
 
 def _is_alone(master: str) -> bool:
-    """Whether all of Spark is one Java process; else workers on other machines call the driver, and need its jars."""
+    """Return whether Spark runs in one JVM. Otherwise executors must reach the driver and fetch its jars."""
     return master.startswith("local") and not master.startswith("local-cluster")
 
 
 def archives_classes(master: str, config: Mapping[str, str]) -> bool:
-    """Whether a session with these settings has all of Delta on Java's own class path, where Java archives classes."""
-    own = ("spark.jars", "spark.driver.extra", "spark.driver.userClassPath")
-    return _is_alone(master) and not any(name.startswith(own) for name in config)
+    """Return whether these settings allow Delta on the JVM's own class path, which the class archive requires."""
+    class_path_settings = ("spark.jars", "spark.driver.extra", "spark.driver.userClassPath")
+    return _is_alone(master) and not any(name.startswith(class_path_settings) for name in config)
 
 
 def is_running() -> bool:
-    """Whether this process has a session already, or one that another program configured."""
+    """Return whether this process already has a session, or its launcher has configured one."""
     return any(os.environ.get(name) for name in LAUNCHERS) or _running() is not None
 
 
 def _running() -> SparkSession | None:
-    """The session there is. Java knows it by the connection of this thread, which `cancel` closes: then it is the one that was made last."""
+    """Return the active session, or None.
+
+    The JVM tracks the active session per Py4J connection. After `cancel` closes that connection, this falls back to the
+    most recently created session.
+    """
     from pyspark.errors import PySparkRuntimeError
     from pyspark.sql import SparkSession
 
     try:
         return SparkSession.active()
-    except (PySparkRuntimeError, ImportError):  # or Connect's own packages are not there
+    except (PySparkRuntimeError, ImportError):  # ImportError: Spark Connect's dependencies are missing
         return None
 
 
 def _classes(jars: Sequence[Path], master: str, config: Mapping[str, str], java_options: str) -> dict[str, str]:
-    """The settings by which Java finds Delta's classes, in the archive of classes where it can, and its options.
+    """Build the class path and JVM option settings, using the class archive where possible.
 
-    Java archives what stands on its own class path. Executors in other processes, and jars of the user's that Delta's are to find, need
-    ``spark.jars``.
+    Java archives only classes on its own class path. Separate executors, and user jars that Delta must see, need
+    ``spark.jars`` instead.
     """
     if not archives_classes(master, config):
-        own = [config["spark.jars"]] if config.get("spark.jars") else []
-        return {"spark.jars": ",".join([*map(str, jars), *own]), "spark.driver.extraJavaOptions": java_options}
+        user_jars = [config["spark.jars"]] if config.get("spark.jars") else []
+        return {"spark.jars": ",".join([*map(str, jars), *user_jars]), "spark.driver.extraJavaOptions": java_options}
     class_path = beside_spark(jars)
     archive = class_archive(class_path)
-    shared = archive.java_options() if archive else ""
-    if archive and not shared:
+    archive_options = archive.java_options() if archive else ""
+    if archive and not archive_options:
         archive.make_later()
     return {
         "spark.driver.extraClassPath": os.pathsep.join(map(str, class_path)),
-        "spark.driver.extraJavaOptions": f"{java_options} {shared}".strip(),
+        "spark.driver.extraJavaOptions": f"{java_options} {archive_options}".strip(),
     }
 
 
 def setting(spark: SparkSession, name: str) -> str | None:
-    """A setting of a session; None where it is not set, or the session does not tell (serverless sessions tell a few)."""
+    """Return a session setting, or None if it is unset or hidden. Serverless sessions hide most settings."""
     try:
         return spark.conf.get(name, None)
     except Exception:

@@ -1,4 +1,4 @@
-"""A lake's small tables (`_lakelog/…`): made by the first who writes a row, changed by a MERGE that tries again beside other writers."""
+"""The lake's small system tables (`_lakelog/…`), created on first write and updated by MERGE with retries."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ ATTEMPTS = 20
 
 @dataclass(frozen=True)
 class SmallTable:
-    """Where it is, its columns (``name TYPE, …``, as `frames.small_frame` takes them), and those it is partitioned by."""
+    """A system table's location, columns (``name TYPE, …``) and partition columns."""
 
     table: TableRef
     columns: str
     partitioned_by: tuple[str, ...] = ()
 
     def read(self, spark: SparkSession) -> DataFrame | None:
-        """Its rows; None where there is no such table yet. No Spark job.
+        """Return the table's rows, or None if it does not exist yet. Runs no Spark job.
 
         Raises:
-            InvalidConfig: a newer lakelog wrote it.
+            InvalidConfig: A newer version of lakelog wrote the table.
         """
         properties = table_properties.read(spark, self.table)
         if properties is None:
@@ -40,12 +40,10 @@ class SmallTable:
         return tables.read(spark, self.table)
 
     def merge(self, spark: SparkSession, rows: Sequence[tuple[Any, ...]], *, on: str, clauses: str) -> bool:
-        """MERGE rows (alias ``s``) into the table (``t``), which is made if need be. Returns whether a row of it was changed.
+        """MERGE rows (alias ``s``) into the table (``t``), creating it if needed. Return whether any row changed.
 
         Raises:
-            Conflict: other writers were first again and again, or hold its lock; nothing was written.
-
-        Cost: one MERGE.
+            Conflict: Retries ran out, or waiting for the table lock timed out. Nothing was written.
         """
         if table_properties.read(spark, self.table) is None:
             self._create(spark)
@@ -57,7 +55,7 @@ class SmallTable:
                 if error.name == LOCKED or attempt == ATTEMPTS - 1:
                     raise
                 logging.getLogger("lakelog").warning(
-                    "%s: another writer was first; try %d of %d", self.table, attempt + 2, ATTEMPTS
+                    "%s: commit conflict with another writer; try %d of %d", self.table, attempt + 2, ATTEMPTS
                 )
         return False
 

@@ -1,4 +1,4 @@
-"""How a statement is run: one commit at a time, session settings for its length, and small ones without generated code."""
+"""Context managers for running statements: commit locking and temporary session settings."""
 
 from __future__ import annotations
 
@@ -17,45 +17,45 @@ from lakelog.model.names import TableRef
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
-# Spark writes a class for each statement whose numbers are new, and compiles it twice (for the planner and for its tasks): for few rows that
-# takes longer than to run without.
+# Spark generates a class for each statement with new literals and compiles it twice, on the driver and for the tasks.
+# For a few rows, interpreting is faster.
 INTERPRETED = {"spark.sql.codegen.wholeStage": "false", "spark.sql.codegen.factoryMode": "NO_CODEGEN"}
-# Up to so many records a statement is one over few rows.
+# Statements over at most this many records run without code generation.
 FEW = 10_000
-# Rows for few partitions go to a file each as they come; Spark would sort all of them by partition first, whole rows, even for one.
-# Times as 64-bit numbers: the 96-bit ones that Spark writes by default are larger, slower, and read by others as nanoseconds, of which 64 bits
-# hold the years 1677 to 2262.
-# Zstandard at level 1: less CPU than Snappy, Spark's default, and half of its octets (Delta has no table property for it, only its kernel has).
+# Concurrent writers spare Spark from sorting entire rows by partition, which it does even for a single partition.
+# Spark's default INT96 timestamps are larger and slower, and other engines read them as nanoseconds (1677 to 2262).
+# Zstandard level 1 uses less CPU than Snappy and half the space. Only Delta Kernel has a table property for it.
 WRITERS = {
     "spark.sql.maxConcurrentOutputFileWriters": "16",
     "spark.sql.parquet.outputTimestampType": "TIMESTAMP_MICROS",
     "spark.sql.parquet.compression.codec": "zstd",
     "parquet.compression.codec.zstd.level": "1",
 }
-# Delta refuses versions older than the retention of removed files, whether their files are there or not; lakelog decides which are kept.
+# Delta rejects versions older than the deleted-file retention even if their files exist. lakelog turns this off for the
+# versions that it retains.
 ENFORCE_RETENTION = "spark.databricks.delta.vacuum.enforceTimeTravelWithinDeletedFileRetentionDuration"
-# Under these Delta passes over a write without a word, once one with the same number was committed to the table: a caller's are of its own writes.
+# With these set, Delta silently skips a repeated transaction version. The caller's values must not affect our writes.
 WRITTEN_ONCE = ("spark.databricks.delta.write.txnAppId", "spark.databricks.delta.write.txnVersion")
-# What it was in Connect sessions before lakelog changed it; None where it was not set.
+# Each Spark Connect session's original value of ENFORCE_RETENTION, or None if it was unset.
 _enforced_before: weakref.WeakKeyDictionary[SparkSession, str | None] = weakref.WeakKeyDictionary()
-# What a commit carries and how it is written are settings of the Spark session.
+# Serializes writes, because commit metadata and writer options are session-wide settings.
 _settings_in_use = threading.RLock()
-# Held while a Connect session plans versions of tables under one setting or the other. No other lock is taken in here.
+# Held while a Spark Connect session analyzes a time travel query. Acquire no other lock while holding it.
 _planning = threading.RLock()
 _sharing = threading.Lock()
-# By session and settings: how many threads are at statements under them, and how they are set back.
+# For each (session, setting names): the number of threads using the override, and the stack that undoes it.
 _shared: dict[tuple[int, tuple[str, ...]], tuple[int, contextlib.ExitStack]] = {}
 
 
 @contextlib.contextmanager
 def committing(spark: SparkSession, table: TableRef, *, creating: bool = False) -> Iterator[None]:
-    """Every commit that lakelog makes is made in here: one at a time to a table (lock.py), and one at a time in this process. Where nothing
-    arbitrates writers of several processes, the first one warns (object_store.py).
+    """Lock a table and apply the settings of `writing`. Every lakelog commit runs inside this context.
 
-    What it writes is written as by `writing`.
+    Commits are serialized per table and within this process. Warns once if the storage does not support concurrent
+    writers.
 
     Raises:
-        Conflict: another process is at the table, and takes too long.
+        Conflict: Waiting for the table lock timed out.
     """
     warn_of_two_writers(spark, table)
     with held(spark, table, creating=creating), writing(spark):
@@ -64,54 +64,54 @@ def committing(spark: SparkSession, table: TableRef, *, creating: bool = False) 
 
 @contextlib.contextmanager
 def writing(spark: SparkSession) -> Iterator[None]:
-    """Every Parquet file that lakelog writes is written in here: as `WRITERS` say, without `WRITTEN_ONCE`, whatever the session's settings are."""
+    """Apply `WRITERS` and unset `WRITTEN_ONCE`. Every Parquet write by lakelog runs inside this context."""
     with _settings_in_use:
-        lifted = {name: None for name in WRITTEN_ONCE if setting(spark, name) is not None}
-        with during(spark, {**WRITERS, **lifted}):
+        unset = {name: None for name in WRITTEN_ONCE if setting(spark, name) is not None}
+        with during(spark, {**WRITERS, **unset}):
             yield
 
 
 @contextlib.contextmanager
 def interpreted(spark: SparkSession, when: bool = True) -> Iterator[None]:
-    """Statements planned in here are run without generated code; for few rows. Threads of one session may be in here at once."""
+    """Disable code generation for statements over few rows. Threads that share a session may overlap."""
     with _together(spark, INTERPRETED) if when else contextlib.nullcontext():
         yield
 
 
 @contextlib.contextmanager
-def _together(spark: SparkSession, wanted: Mapping[str, str]) -> Iterator[None]:
-    """`during` for statements that threads of one session may be at together: the first one sets, the last one sets back."""
-    place = (id(spark), tuple(wanted))
+def _together(spark: SparkSession, overrides: Mapping[str, str]) -> Iterator[None]:
+    """Share an override between threads: the first to enter applies it, and the last to exit undoes it."""
+    key = (id(spark), tuple(overrides))
     with _sharing:
-        inside, settings = _shared.get(place, (0, contextlib.ExitStack()))
-        if not inside:
-            settings.enter_context(during(spark, wanted))
-        _shared[place] = (inside + 1, settings)
+        users, settings = _shared.get(key, (0, contextlib.ExitStack()))
+        if not users:
+            settings.enter_context(during(spark, overrides))
+        _shared[key] = (users + 1, settings)
     try:
         yield
     finally:
         with _sharing:
-            inside, settings = _shared.pop(place)
-            if inside > 1:
-                _shared[place] = (inside - 1, settings)
+            users, settings = _shared.pop(key)
+            if users > 1:
+                _shared[key] = (users - 1, settings)
             else:
                 settings.close()
 
 
 @contextlib.contextmanager
-def during(spark: SparkSession, wanted: Mapping[str, str | None]) -> Iterator[None]:
-    """Session settings for the length of a statement, None for one that is unset, where the session may be told (serverless sessions go on without)."""
-    before = {name: setting(spark, name) for name in wanted}
-    with contextlib.ExitStack() as back:
+def during(spark: SparkSession, overrides: Mapping[str, str | None]) -> Iterator[None]:
+    """Temporarily override session settings. None unsets one. Rejected settings (serverless) are skipped."""
+    before = {name: setting(spark, name) for name in overrides}
+    with contextlib.ExitStack() as stack:
         for name, old in before.items():
-            back.callback(_set_back, spark, name, old)
-        for name, value in wanted.items():
+            stack.callback(_set_back, spark, name, old)
+        for name, value in overrides.items():
             _put(spark, name, value)
         yield
 
 
 def _set_back(spark: SparkSession, name: str, value: str | None) -> None:
-    """Set or unset one setting; what interrupts it (Ctrl-C) is raised once it is done."""
+    """Restore one setting, completing the change even if Ctrl-C interrupts it."""
     try:
         _put(spark, name, value)
     except BaseException:
@@ -126,11 +126,12 @@ def _put(spark: SparkSession, name: str, value: str | None) -> None:
 
 @contextlib.contextmanager
 def beyond_retention(spark: SparkSession) -> Iterator[None]:
-    """Statements in here may read versions older than their table's retention, where the session's settings may be changed (not serverless).
-    Threads of one session may be in here at once; a version that is not kept is then not refused to the others either.
+    """Allow time travel beyond the table's retention. Has no effect on serverless sessions.
 
-    On a Connect session the setting stays changed for the rest of its life, for its user's own statements too, and for sessions cloned from it: the
-    server analyses a frame that is made in here again whenever it is run. What `tables.read` reads there is asked for by `within_retention`.
+    The override is session-wide, so it also applies to other threads.
+
+    Over Spark Connect it is permanent, and also affects the user's own statements and cloned sessions, because the
+    server re-analyzes a DataFrame on every action. `tables.read` uses `within_retention` to keep the check.
     """
     if not over_connect(spark):
         with _together(spark, {ENFORCE_RETENTION: "false"}):
@@ -145,10 +146,10 @@ def beyond_retention(spark: SparkSession) -> Iterator[None]:
 
 
 def within_retention(rows: DataFrame) -> DataFrame:
-    """The rows of a version that lakelog does not keep: Delta refuses one that is older than its table's retention, when the rows are planned.
+    """Apply Delta's retention check to a time travel read of a version that lakelog does not retain.
 
-    A Connect session plans them here, under the setting that its caller had, at the cost of four messages to the server; no Spark job. The rows of
-    a version that is kept are refused if another thread runs them in just that moment.
+    Over Spark Connect, this analyzes the DataFrame under the user's original setting (four requests, no Spark job).
+    Another thread that reads an old retained version at that moment can fail.
     """
     spark = rows.sparkSession
     if over_connect(spark):
@@ -162,6 +163,6 @@ def within_retention(rows: DataFrame) -> DataFrame:
 
 @contextlib.contextmanager
 def planned_beyond_retention(spark: SparkSession) -> Iterator[None]:
-    """`beyond_retention` around what is only planned, not run: on a Connect session `within_retention` waits for its end."""
+    """Apply `beyond_retention` for analysis only. Over Spark Connect, `within_retention` waits until it exits."""
     with _planning if over_connect(spark) else contextlib.nullcontext(), beyond_retention(spark):
         yield

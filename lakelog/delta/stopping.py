@@ -1,4 +1,4 @@
-"""What a session is doing, and its end: of what it does, of itself, of one that is being made."""
+"""Monitor, cancel and stop a Spark session."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def running_tasks(spark: SparkSession) -> tuple[int, int] | None:
-    """Of the stages that are running: tasks that are done, and all of them. None where none runs, or the session does not tell (Connect)."""
+    """Count the (completed, total) tasks of the active stages. Return None if idle or over Spark Connect."""
     try:
         tracker = spark.sparkContext.statusTracker()
         stages = [stage for stage in map(tracker.getStageInfo, tracker.getActiveStageIds()) if stage is not None]
@@ -25,12 +25,12 @@ def running_tasks(spark: SparkSession) -> tuple[int, int] | None:
 
 
 def end(spark: SparkSession, *, patience: float) -> None:
-    """Stop a session and the Java process that was started for it; where that has not ended after ``patience`` seconds, kill it."""
+    """Stop a session and its JVM. Kill the JVM if it has not exited after ``patience`` seconds."""
     gateway = getattr(getattr(spark, "_sc", None), "_gateway", None)
-    # From a thread of its own: the caller's may be waiting for an answer of Java, and the next answer it reads would be that one.
-    stopping = threading.Thread(target=_stop, args=(spark,), daemon=True)
-    stopping.start()
-    stopping.join(patience)
+    # Use a separate thread: this thread's Py4J connection may still have a reply pending.
+    thread = threading.Thread(target=_stop, args=(spark,), daemon=True)
+    thread.start()
+    thread.join(patience)
     java = getattr(gateway, "proc", None)
     if java is None:
         return
@@ -42,21 +42,21 @@ def end(spark: SparkSession, *, patience: float) -> None:
 
 
 def cancel(spark: SparkSession) -> None:
-    """Cancel what a session is doing; the session stays. What this thread waits for is given up."""
+    """Cancel the session's jobs and abandon this thread's pending call. The session remains usable."""
 
-    def tell() -> None:
+    def cancel_jobs() -> None:
         with contextlib.suppress(Exception):
             spark.sparkContext.cancelAllJobs()
             return
-        # A Connect session has no context.
+        # A Spark Connect session has no SparkContext.
         with contextlib.suppress(Exception):
             spark.interruptAll()
 
-    # From a thread of its own, as in `end`.
-    telling = threading.Thread(target=tell, daemon=True)
-    telling.start()
-    telling.join(5)
-    # An answer that is still to come on this thread's connection would be taken for that of the next question.
+    # Use a separate thread, as `end` does.
+    thread = threading.Thread(target=cancel_jobs, daemon=True)
+    thread.start()
+    thread.join(5)
+    # Close this thread's connection, or a pending reply would be mistaken for the reply to the next call.
     client: Any = getattr(getattr(getattr(spark, "_sc", None), "_gateway", None), "_gateway_client", None)
     connection = client.get_thread_connection() if hasattr(client, "get_thread_connection") else None
     if connection is not None:
@@ -64,12 +64,12 @@ def cancel(spark: SparkSession) -> None:
 
 
 def give_up_start() -> None:
-    """End a Java process whose session was being made: the next start begins with another one. A session that is there is kept (`cancel`)."""
+    """Kill a JVM whose session is still starting. If the session already exists, only cancel its jobs."""
     context: Any = getattr(sys.modules.get("pyspark"), "SparkContext", None)
-    made = getattr(getattr(sys.modules.get("pyspark.sql"), "SparkSession", None), "_instantiatedSession", None)
+    session = getattr(getattr(sys.modules.get("pyspark.sql"), "SparkSession", None), "_instantiatedSession", None)
     java = getattr(getattr(context, "_gateway", None), "proc", None)
-    if made is not None:
-        cancel(made)
+    if session is not None:
+        cancel(session)
     elif java is not None:
         java.kill()
         context._gateway = context._jvm = None

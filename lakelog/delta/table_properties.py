@@ -1,4 +1,4 @@
-"""A Delta table's properties: read, and kept as long as the table has no other commit; changed. How lakelog names its own."""
+"""Read and change Delta table properties. Reads of a local table are cached until its next commit."""
 
 from __future__ import annotations
 
@@ -13,146 +13,151 @@ from lakelog.delta.statement import committing
 from lakelog.errors import Conflict, Damaged, InvalidConfig, NotFound
 from lakelog.model.config import Setting
 from lakelog.model.names import TableRef, literal
+from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 T = TypeVar("T")
-# What is lakelog's among them. A table whose FORMAT is greater was written by a newer lakelog; every table of a topic bears its IDENTITY.
+# lakelog's own properties. A higher FORMAT means a newer lakelog. Every table of a topic carries its IDENTITY.
 PREFIX = "lakelog."
 FORMAT, IDENTITY = f"{PREFIX}format", f"{PREFIX}topic.uuid"
 TYPES, PARTITIONS = f"{PREFIX}topic.types", f"{PREFIX}topic.partitions"
 FORMAT_VERSION = 2
-# What Spark shows in place of a value that it takes for a secret, by its name or by itself: url, token, hourly …
+# Spark shows this when a name or value matches its secret pattern, even by accident ("hourly" contains "url").
 REDACTED = "*********(redacted)"
-# A creation takes one or two seconds from its first file, from which on its path counts as taken, to its commit.
+# Seconds to wait for a concurrent CREATE, which occupies the path a second or two before it commits.
 PATIENCE = 10.0
-# What this process read, and at which commit of the table.
+# Cached properties, with the commit at which they were read.
 _known: dict[TableRef, tuple[CommitFile, dict[str, str]]] = {}
 
 
 def read(spark: SparkSession, table: TableRef) -> dict[str, str] | None:
-    """The table's properties; None when there is no such Delta table.
+    """Read a table's properties, or return None if there is no such Delta table.
 
-    Cost: no Spark job, but at most a small one where Spark hides a value; no look at the table where it is as it was.
+    Cost: no Spark job, except at most a small one if Spark redacts a value.
     """
     if table in _known and commit_file.is_current(spark, table, _known[table][0]):
         return dict(_known[table][1])
     newest = commit_file.newest(spark, table)
     try:
         with door(table):
-            found = {row[0]: row[1] for row in spark.sql(f"SHOW TBLPROPERTIES {table.sql()}").collect()}
-            if REDACTED in found.values():
-                found = dict(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["properties"])
+            properties = {row[0]: row[1] for row in spark.sql(f"SHOW TBLPROPERTIES {table.sql()}").collect()}
+            if REDACTED in properties.values():
+                properties = dict(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["properties"])
     except NotFound:
         return None
-    # They are at least as new as the commit seen before them.
+    # The properties are at least as recent as the commit that was looked up before them.
     if newest is not None:
-        _known[table] = (newest, found)
-    return dict(found)
+        _known[table] = (newest, properties)
+    return dict(properties)
 
 
 def parsed(
     table: object, stored: Mapping[str, str], name: str, parse: Callable[[str], T], *, optional: bool = False
 ) -> T:
-    """A property of a table of lakelog's as the value that it stands for; ``optional`` is one without which there is a default.
+    """Parse a lakelog table property. Set ``optional`` if it has a default, so the error suggests unsetting it.
 
     Raises:
-        Damaged: it is missing, or its text is none that lakelog writes.
+        Damaged: The property is missing or invalid.
     """
     try:
         return parse(stored[name])
     except (AttributeError, InvalidConfig, LookupError, StopIteration, TypeError, ValueError) as error:
-        found = f"is {stored[name]!r}, which lakelog does not write" if name in stored else "is missing"
+        problem = f"has the invalid value {stored[name]!r}" if name in stored else "is missing"
         remedy = (
-            f"or take it off for the default: ALTER TABLE … UNSET TBLPROPERTIES ('{name}')"
+            f"To use the default instead, run ALTER TABLE … UNSET TBLPROPERTIES ('{name}')"
             if optional
-            else "DESCRIBE HISTORY tells it"
+            else "DESCRIBE HISTORY shows the previous value"
         )
         raise Damaged(
-            f"{table}: its property {name} {found}. Give it the value that it had: ALTER TABLE … SET TBLPROPERTIES ('{name}' = '…'); {remedy}."
+            f"{table}: the property {name} {problem}. Restore its previous value with ALTER TABLE … SET TBLPROPERTIES"
+            f" ('{name}' = '…'). {remedy}."
         ) from error
 
 
 def settings(table: object, stored: Mapping[str, str], known: Mapping[str, Setting]) -> dict[str, str]:
-    """Those of a topic's or lake's settings that are among a table's properties, by their names there, as texts that can be parsed.
+    """Extract and validate the ``known`` settings from table properties. The values remain strings.
 
     Raises:
-        Damaged: naming one that cannot.
+        Damaged: A stored setting is invalid.
     """
-    found = {name: stored[PREFIX + name] for name in known if PREFIX + name in stored}
-    for name in found:
+    values = {name: stored[PREFIX + name] for name in known if PREFIX + name in stored}
+    for name in values:
         parsed(table, stored, PREFIX + name, known[name].parse, optional=True)
-    return found
+    return values
 
 
-def require_readable(what: str, stored: Mapping[str, str], table: object = None) -> None:
-    """Refuse a table of lakelog's, by its properties, that a newer version of it wrote; ``what`` is what it stands for, or the table.
+def require_readable(subject: str, stored: Mapping[str, str], table: object = None) -> None:
+    """Check that a table's format is not newer than this lakelog supports. ``subject`` names it in the error.
 
     Raises:
-        InvalidConfig: naming it and both formats.
-        Damaged: its format is no number.
+        InvalidConfig: The format is too new.
+        Damaged: The format is not a number.
     """
-    written = stored.get(FORMAT, "1")
-    if parsed(table or what, {FORMAT: written}, FORMAT, int) > FORMAT_VERSION:
+    stored_format = stored.get(FORMAT, "1")
+    if parsed(table or subject, {FORMAT: stored_format}, FORMAT, int) > FORMAT_VERSION:
         raise InvalidConfig(
-            f"{what} was written by a newer lakelog (format {written}, this one knows {FORMAT_VERSION}). Upgrade lakelog."
+            f"{subject} was written by a newer lakelog (format {stored_format}; this version supports format"
+            f" {FORMAT_VERSION}). Upgrade lakelog."
         )
 
 
-def require_writable(what: str, stored: Mapping[str, str]) -> None:
-    """Refuse to write a table of lakelog's, by its properties, that has an older format.
+def require_writable(subject: str, stored: Mapping[str, str]) -> None:
+    """Check that a table's format is not older than the one this lakelog writes.
 
     Raises:
-        InvalidConfig: naming it and both formats.
+        InvalidConfig: The lake needs an upgrade.
     """
-    written = stored.get(FORMAT, "1")
-    if int(written) < FORMAT_VERSION:
+    stored_format = stored.get(FORMAT, "1")
+    if int(stored_format) < FORMAT_VERSION:
         raise InvalidConfig(
-            f"{what} has format {written}, this lakelog writes format {FORMAT_VERSION}: it can be read as it is; to write it, upgrade the lake"
-            " once (lake upgrade), when no older lakelog writes it any more. Nothing was changed.",
+            f"{subject} has format {stored_format} and is read-only, because this version of lakelog writes format"
+            f" {FORMAT_VERSION}. Nothing was changed. Stop all older lakelog writers, then run"
+            f" {choose_hint('Lake.upgrade()', '`lakelog lake upgrade`')} once.",
             name="UNSUPPORTED_VERSION",
         )
 
 
 def appears(spark: SparkSession, table: TableRef, name: str, value: str | None = None) -> bool:
-    """Whether a table that another process is creating comes to have a property (this value, if given) within `PATIENCE` seconds."""
-    until = time.monotonic() + PATIENCE
+    """Wait up to `PATIENCE` seconds for a property (with ``value``, if given). Return whether it appeared."""
+    deadline = time.monotonic() + PATIENCE
     while True:
-        found = (read(spark, table) or {}).get(name)
-        if found is not None and value in (None, found):
+        actual = (read(spark, table) or {}).get(name)
+        if actual is not None and value in (None, actual):
             return True
-        if time.monotonic() > until:
+        if time.monotonic() > deadline:
             return False
         time.sleep(0.1)
 
 
 def wait_for(spark: SparkSession, table: TableRef, name: str, value: str | None = None) -> None:
-    """Give another process that is creating a table the time to, until it has a property (`appears`).
+    """Wait until a table that another process is creating has the given property.
 
     Raises:
-        Conflict: it has not.
+        Conflict: The wait timed out.
     """
     if not appears(spark, table, name, value):
         raise Conflict(
-            f"{table}: another process is creating it, or was cut off while it did. Try again; if this stays, and nobody is at it, look into"
-            " that place: there is no table of lakelog's in it. Delete what is there, then try again."
+            f"{table}: another process is creating this table, or was interrupted while creating it. Try again. If the"
+            " error persists and no other writer is running, the location has no lakelog table: check its contents,"
+            " delete them and try again."
         )
 
 
 def still_hold(table: TableRef, commit: CommitFile | None) -> None:
-    """Take note of this process' own commit of rows: where it follows on the commit that the properties were read at, they still hold."""
+    """Keep the cached properties valid after our own data commit, if no other commit came in between."""
     if commit is not None and table in _known and _known[table][0].version == commit.version - 1:
         _known[table] = (commit, _known[table][1])
 
 
 def change(spark: SparkSession, table: TableRef, changes: Mapping[str, str | None]) -> None:
-    """Set properties, or remove those given as None; at most two commits, each of which aborts writers in flight."""
-    kept = {name: value for name, value in changes.items() if value is not None}
-    gone = [name for name, value in changes.items() if value is None]
-    pairs = ", ".join(f"{literal(name)} = {literal(value)}" for name, value in sorted(kept.items()))
-    clauses = [f"SET TBLPROPERTIES ({pairs})"] if kept else []
-    clauses += [f"UNSET TBLPROPERTIES IF EXISTS ({', '.join(map(literal, sorted(gone)))})"] if gone else []
+    """Set properties, unsetting those given as None. Makes up to two commits, which abort concurrent writes."""
+    to_set = {name: value for name, value in changes.items() if value is not None}
+    to_unset = [name for name, value in changes.items() if value is None]
+    pairs = ", ".join(f"{literal(name)} = {literal(value)}" for name, value in sorted(to_set.items()))
+    clauses = [f"SET TBLPROPERTIES ({pairs})"] if to_set else []
+    clauses += [f"UNSET TBLPROPERTIES IF EXISTS ({', '.join(map(literal, sorted(to_unset)))})"] if to_unset else []
     for clause in clauses:
         with committing(spark, table), door(table):
             spark.sql(f"ALTER TABLE {table.sql()} {clause}")

@@ -1,7 +1,4 @@
-"""The door to Delta: names and paths of tables, how they are created, read, appended to under a guard, merged.
-
-Every Delta exception becomes one of ours at this door (delta/errors.py), and nowhere else. SQL names are quoted in table.py alone.
-"""
+"""Create, read, write and merge Delta tables, translating Delta's exceptions into lakelog errors."""
 
 from __future__ import annotations
 
@@ -27,15 +24,15 @@ from lakelog.model.names import TableRef, literal, quoted, schema_sql
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row, SparkSession
 
-# The greatest number that a version can have.
+# The highest possible table version.
 LONGEST = 2**63 - 1
-# Tables as this process analysed them (`analysed`), and which tables these were.
+# The DataFrames cached by `analysed`, each with the identity of the table it was analyzed for.
 _analysed: dict[TableRef, tuple[object, DataFrame]] = {}
 
 
 @contextlib.contextmanager
 def door(table: object) -> Iterator[None]:
-    """`errors.door`, where statements read what was analysed before: it is forgotten when the error says that it is out of date."""
+    """Translate errors like `errors.door`, and clear the cached DataFrames if a schema has changed."""
     try:
         with errors.door(table):
             yield
@@ -54,11 +51,11 @@ def create(
     replace: bool = False,
     user_metadata: str | None = None,
 ) -> int:
-    """Create a table with its first rows and its properties, or ``replace`` the one there by it, in one commit. Returns its version.
+    """Create or ``replace`` a table with its rows and properties in one commit, and return the version.
 
     Raises:
-        Conflict: the table came into being meanwhile.
-        NotFound: there is none to be replaced.
+        Conflict: Another writer created the table first.
+        NotFound: There is no table to replace.
     """
     from pyspark.sql import functions as F
 
@@ -67,103 +64,100 @@ def create(
         writer = writer.partitionedBy(*[F.col(name) for name in partitioned_by])
     for name, value in properties.items():
         writer = writer.tableProperty(name, value)
-    spark, sign = rows.sparkSession, signed(user_metadata)
-    with committing(spark, table, creating=True), door(table), during(spark, carrying(sign)):
+    spark, tag = rows.sparkSession, signed(user_metadata)
+    with committing(spark, table, creating=True), door(table), during(spark, carrying(tag)):
         forget_version(spark)
         if table.path is not None and commit_file.newest(spark, table) is None and is_cut_off(spark, table.path):
             remove(spark, table.path)
-        before = version_before(spark, table, sign)
+        before = version_before(spark, table, tag)
         try:
             writer.replace() if replace else writer.create()
         except Exception as error:
-            # By the path's files, or by the table: Delta asks for both, one after the other.
-            if any(sign in condition_of(error) for sign in ("ALREADY_EXISTS", "NON_EMPTY_LOCATION")):
-                raise Conflict(f"{table} was created by another writer meanwhile.") from error
+            # Delta checks separately for an existing table and for files at the path.
+            if any(name in condition_of(error) for name in ("ALREADY_EXISTS", "NON_EMPTY_LOCATION")):
+                raise Conflict(f"{table} was created by another writer at the same time.") from error
             raise
-        return version_committed(spark, table, sign, before)
+        return version_committed(spark, table, tag, before)
 
 
 def overwrite(
     rows: DataFrame, table: TableRef, *, partitioned_by: tuple[str, ...], user_metadata: str | None = None
 ) -> int:
-    """Replace all rows, the schema and the partitioning of a table in one commit; its properties and its identity stay.
+    """Replace a table's rows, schema and partitioning in one commit, keeping its properties and ID.
 
-    The rows may be made of the table itself, read in the transaction (`replace`). Where columns and partitioning stay as they are it is
-    left to `replace`. Else to Spark's older writer, the only one that changes types and keeps a partitioning: one by `writeTo` leaves
-    the table without any, and REPLACE TABLE makes another table.
+    ``rows`` may read the table itself. If the schema and partitioning are unchanged, this delegates to `replace`.
+    Otherwise it uses the V1 writer, because `writeTo` would drop the partitioning and REPLACE TABLE would create a
+    different table.
 
     Returns:
-        The version.
+        The committed version.
 
     Raises:
-        NotFound: the table is gone.
-        Conflict: another writer committed meanwhile.
+        NotFound: The table does not exist.
+        Conflict: Another writer committed concurrently.
     """
     from pyspark.sql import functions as F
 
     spark = rows.sparkSession
-    # Spark Connect looks anew at what the rows are made of.
+    # Spark Connect re-analyzes the source here, which can fail.
     with door(table):
-        same = dict(rows.dtypes) == dict(read(spark, table).dtypes)
-    if same and partition_columns(spark, table) == partitioned_by:
+        same_schema = dict(rows.dtypes) == dict(read(spark, table).dtypes)
+    if same_schema and partition_columns(spark, table) == partitioned_by:
         return replace(rows, table, F.lit(True), user_metadata=user_metadata)
-    sign = signed(user_metadata)
+    tag = signed(user_metadata)
     writer = rows.write.format("delta").mode("overwrite").partitionBy(*partitioned_by)
-    writer = writer.options(overwriteSchema="true", partitionOverwriteMode="static", userMetadata=sign)
+    writer = writer.options(overwriteSchema="true", partitionOverwriteMode="static", userMetadata=tag)
     with committing(spark, table), door(table):
         forget_version(spark)
         writer.saveAsTable(table.sql())
-        return version_committed(spark, table, sign)
+        return version_committed(spark, table, tag)
 
 
 def append(rows: DataFrame, table: TableRef) -> int:
-    """Add rows to a table in one commit, whatever other writers do. Returns the version."""
-    spark, sign = rows.sparkSession, signed(None)
+    """Append rows in one unconditional commit and return the version."""
+    spark, tag = rows.sparkSession, signed(None)
     with committing(spark, table), door(table):
         forget_version(spark)
-        rows.writeTo(table.sql()).option("userMetadata", sign).append()
-        return version_committed(spark, table, sign)
+        rows.writeTo(table.sql()).option("userMetadata", tag).append()
+        return version_committed(spark, table, tag)
 
 
 def replace(rows: DataFrame, table: TableRef, where: Column, *, user_metadata: str | None) -> int:
-    """Replace the rows of whole partitions (``where``) in one commit; the rows may be made of the table itself, read in the transaction.
+    """Overwrite the partitions that match ``where`` in one commit and return the version.
 
-    Every writer plans its rows within its transaction: what is committed before it begins is read, what is committed after conflicts.
-    This one, by name, finds no table where a writer to a path would make one.
-
-    Returns:
-        The version.
+    ``rows`` may read the table itself. It is planned inside the transaction, so it sees earlier commits and conflicts
+    with later ones. Writing by name fails if the table is missing, whereas writing to a path would create it.
 
     Raises:
-        Conflict: a commit of another writer touched those partitions.
+        Conflict: A concurrent commit changed those partitions.
     """
-    spark, sign = rows.sparkSession, signed(user_metadata)
+    spark, tag = rows.sparkSession, signed(user_metadata)
     with committing(spark, table), door(table):
         forget_version(spark)
-        rows.writeTo(table.sql()).option("userMetadata", sign).overwrite(where)
-        return version_committed(spark, table, sign)
+        rows.writeTo(table.sql()).option("userMetadata", tag).overwrite(where)
+        return version_committed(spark, table, tag)
 
 
 def size(spark: SparkSession, table: TableRef) -> int:
-    """Octets of the table's live files. Cost: a look at the table's state, at most one small Spark job."""
+    """Return the size of the table's live files in bytes. Cost: at most one small Spark job."""
     with door(table), interpreted(spark):
         return int(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["sizeInBytes"])
 
 
 def partition_columns(spark: SparkSession, table: TableRef) -> tuple[str, ...]:
-    """The columns whose values are the table's directories. Cost: as `size`."""
+    """Return the table's partition columns. Cost: at most one small Spark job."""
     with door(table), interpreted(spark):
         return tuple(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["partitionColumns"])
 
 
 def identity(spark: SparkSession, table: TableRef) -> str:
-    """Delta's own identity of a table: one that is made anew has another. Cost: as `size`."""
+    """Return Delta's table ID, which changes if the table is recreated. Cost: at most one small Spark job."""
     with door(table), interpreted(spark):
         return str(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["id"])
 
 
 def read(spark: SparkSession, table: TableRef, at: int | datetime.datetime | None = None) -> DataFrame:
-    """The table as it is, at a version, or at a time (see `version_at`)."""
+    """Read the current table, or the table as of a version or time (see `version_at`)."""
     if isinstance(at, datetime.datetime):
         at = version_at(spark, table, at)
     with door(table):
@@ -173,10 +167,10 @@ def read(spark: SparkSession, table: TableRef, at: int | datetime.datetime | Non
 
 
 def as_of(table: TableRef, version: int) -> str:
-    """The SELECT of a table's version.
+    """Build the SELECT statement for a table version.
 
     Raises:
-        NotFound: no table has so many versions.
+        NotFound: The version exceeds the 64-bit range.
     """
     if int(version) > LONGEST:
         raise errors.no_version(table, version)
@@ -184,63 +178,64 @@ def as_of(table: TableRef, version: int) -> str:
 
 
 def analysed(spark: SparkSession, table: TableRef, identity: object) -> DataFrame:
-    """The table as it is whenever a statement reads it; under a path, analysed once for all statements of this process.
+    """Return a DataFrame that reads the current table on every action. Path tables are analyzed only once.
 
-    Each name of a table in a statement is a look of Delta at its log before the one that reads it; this is none. A transaction reads the
-    table as it found it. Not as the session's cache has it, which does not see what other processes commit: a copy there is dropped.
-    Not for callers: frames of one analysis cannot be told apart in a join.
+    Reusing the analysis saves one Delta log refresh per table reference. Inside a transaction, the DataFrame reads that
+    transaction's snapshot. Any copy in Spark's cache is dropped, because it would miss commits by other processes. Do
+    not hand the result to users: its columns would be ambiguous in a self-join.
 
     Args:
-        spark: the session.
-        table: the table.
-        identity: equal as long as the table is the same, its columns and types included; `door` forgets what was wrong all the same.
+        spark: The session.
+        table: The table.
+        identity: A cache key that changes when the table or its schema does. `door` clears entries that turn out to be
+            stale anyway.
     """
-    kept = _analysed.get(table)
-    if kept is None or kept[0] != identity or kept[1].sparkSession is not spark:
-        kept = (identity, read(spark, table))
-        # Catalogs lend the means to read a table for a while only.
+    cached = _analysed.get(table)
+    if cached is None or cached[0] != identity or cached[1].sparkSession is not spark:
+        cached = (identity, read(spark, table))
+        # Do not cache catalog tables, because catalogs issue short-lived credentials.
         if table.path is not None:
-            _analysed[table] = kept
-    level = kept[1].storageLevel
-    return kept[1].unpersist() if level.useMemory or level.useDisk else kept[1]
+            _analysed[table] = cached
+    level = cached[1].storageLevel
+    return cached[1].unpersist() if level.useMemory or level.useDisk else cached[1]
 
 
 def version_at(spark: SparkSession, table: TableRef, at: datetime.datetime) -> int:
-    """The version that a table had at a time; after the newest commit, that one.
+    """Find the version that was current at a given time. A time after the last commit gives the latest version.
 
-    By the table's history, since ``TIMESTAMP AS OF`` is off by hours, silently, where the time zones of the session and of the Java process
-    differ, whatever offset the time states.
+    This reads the history because ``TIMESTAMP AS OF`` is silently off by hours when the session and JVM time zones
+    differ, even if the timestamp has an explicit offset.
 
     Raises:
-        NotFound: the table's history does not go back so far.
+        NotFound: The history does not go back that far.
 
-    Cost: one Spark job that opens every commit file there is.
+    Cost: one Spark job that opens every commit file.
     """
     from pyspark.sql import functions as F
 
     ms = (at - datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)) // datetime.timedelta(milliseconds=1)
     with door(table), interpreted(spark):
         commits = spark.sql(f"DESCRIBE HISTORY {table.sql()}").select("version", F.unix_millis("timestamp").alias("ms"))
-        known, first = commits.agg(F.max(F.when(F.col("ms") <= ms, F.col("version"))), F.min("ms")).collect()[0]
-    if known is None:
-        oldest = datetime.datetime.fromtimestamp(first / 1000, tz=datetime.timezone.utc).isoformat()
+        version, oldest_ms = commits.agg(F.max(F.when(F.col("ms") <= ms, F.col("version"))), F.min("ms")).collect()[0]
+    if version is None:
+        oldest = datetime.datetime.fromtimestamp(oldest_ms / 1000, tz=datetime.timezone.utc).isoformat()
         raise NotFound(
             f"{table}: there is nothing to read at {at.isoformat()}: its versions go back to {oldest}.",
             name="SNAPSHOT_NOT_FOUND",
         )
-    return int(known)
+    return int(version)
 
 
 def history(spark: SparkSession, table: TableRef, limit: int) -> list[Row]:
-    """The newest commits, newest first; one small Spark job that opens ``limit`` commit files, none for the newest on this machine's disk."""
-    if limit == 1 and (told := commit_file.told(spark, table)) is not None:
-        return [told]
+    """Read the latest commits, newest first. Cost: one small Spark job, or none for one commit on local disk."""
+    if limit == 1 and (latest := commit_file.told(spark, table)) is not None:
+        return [latest]
     with door(table), interpreted(spark):
         return list(spark.sql(f"DESCRIBE HISTORY {table.sql()} LIMIT {int(limit)}").collect())
 
 
 def newest_version(spark: SparkSession, table: TableRef) -> int:
-    """The version of the newest commit. Cost: as `history`."""
+    """Return the latest version. Cost: one small Spark job, or none on local disk."""
     return int(history(spark, table, 1)[0]["version"])
 
 
@@ -249,31 +244,31 @@ def merge(
 ) -> int | None:
     """MERGE a source (alias ``s``) into a table (alias ``t``).
 
-    The source must be deterministic: Delta reads it up to three times and is told not to copy it first.
+    The source must be deterministic, because Delta reads it up to three times and materialization is disabled.
 
     Args:
-        source: the rows, with a hint to broadcast them where they are few.
-        table: the target.
-        on: the condition, with literal partitions of ``t``.
-        clauses: the WHEN clauses.
-        scatter: shuffle the rows by the table's partitions before they are written; needless where there is one.
-        user_metadata: what the commit carries (a setting of the session while the statement runs).
+        source: The source rows, with a broadcast hint if they are few.
+        table: The target table.
+        on: The join condition, including literal partition values of ``t``.
+        clauses: The WHEN clauses.
+        scatter: Repartition by the table's partition columns before writing. Unnecessary for a single partition.
+        user_metadata: The commit metadata, set on the session while the statement runs.
 
     Returns:
-        The version, or None when no row was changed (then there is no commit).
+        The committed version, or None if no row changed and nothing was committed.
 
     Raises:
-        Conflict: a commit of another writer touched what this one read.
+        Conflict: A concurrent commit changed data that the MERGE read.
     """
-    spark, sign = source.sparkSession, signed(user_metadata)
+    spark, tag = source.sparkSession, signed(user_metadata)
     settings = {
         "spark.databricks.delta.merge.materializeSource": "none",
-        # The source has columns that the target must not get.
+        # The source has helper columns that must not be added to the target.
         "spark.databricks.delta.schema.autoMerge.enabled": "false",
         "spark.databricks.delta.merge.repartitionBeforeWrite.enabled": str(scatter).lower(),
-        # A small source is hashed, so that the rows of the table need no sort where the join cannot broadcast (full outer).
+        # A full outer join cannot broadcast. Hashing a small source avoids sorting the target.
         "spark.sql.adaptive.maxShuffledHashJoinLocalMapThreshold": "64MB",
-        **carrying(sign),
+        **carrying(tag),
     }
     view = f"lakelog_{uuid.uuid4().hex}"
     source.createOrReplaceTempView(view)
@@ -281,25 +276,25 @@ def merge(
         with committing(spark, table), door(table):
             forget_version(spark)
             with during(spark, settings):
-                condition = on if carries(spark, sign) else f"{on} AND {marked(f's.{quoted(source.columns[0])}', sign)}"
-                answer = spark.sql(
+                condition = on if carries(spark, tag) else f"{on} AND {marked(f's.{quoted(source.columns[0])}', tag)}"
+                metrics = spark.sql(
                     f"MERGE INTO {table.sql()} t USING {quoted(view)} s ON {condition} {clauses}"
                 ).collect()
-            if not answer or not answer[0][0]:
+            if not metrics or not metrics[0][0]:
                 return None
-            return version_committed(spark, table, sign)
+            return version_committed(spark, table, tag)
     finally:
         spark.catalog.dropTempView(view)
 
 
-def names(spark: SparkSession, schema: str, beginning: str) -> list[str]:
-    """The names of a catalog schema's tables and views that begin so (letters, digits and _), sorted; no temporary ones. No Spark job."""
+def names(spark: SparkSession, schema: str, prefix: str) -> list[str]:
+    """List a schema's permanent tables and views with a prefix (letters, digits and _), sorted. No Spark job."""
     with door(schema):
-        found = spark.sql(f"SHOW TABLES IN {schema_sql(schema)} LIKE {literal(f'{beginning}*')}").collect()
-    return sorted(row["tableName"] for row in found if not row["isTemporary"])
+        rows = spark.sql(f"SHOW TABLES IN {schema_sql(schema)} LIKE {literal(f'{prefix}*')}").collect()
+    return sorted(row["tableName"] for row in rows if not row["isTemporary"])
 
 
 def drop(spark: SparkSession, table: TableRef) -> None:
-    """Remove a table of a catalog with its files; nothing where there is none."""
+    """Drop a catalog table and its files, if it exists."""
     with door(table):
         spark.sql(f"DROP TABLE IF EXISTS {table.sql()}")
