@@ -1,4 +1,4 @@
-"""Silver's control rows as they are stored, in the reserved bucket -1: one per partition, in whatever state they are."""
+"""Read the latest table's control rows (one per partition, in bucket -1) without validating them."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row, SparkSession
 
 CONTROL_BUCKET = -1
-# The columns that control rows are read from; a table without them has none.
+# A table without these columns cannot have control rows.
 CONTROL_COLUMNS = frozenset({"bucket", "partition", "offset", "epoch", "control"})
 
 
 def control_rows(spark: SparkSession, table: TableRef, at: int | None = None) -> list[Row]:
-    """Silver's control rows, at a version or now. Cost: two small Spark jobs over one small file."""
+    """Read the control rows at version ``at`` (default: latest). Cost: two small Spark jobs over one file."""
     return control_rows_of(tables.read(spark, table, at), table)
 
 
 def has_control(columns: Iterable[str]) -> bool:
-    """Whether a table with these columns can have control rows; another one lies in silver's place."""
+    """Return whether the columns can hold control rows. If not, an unrelated table has replaced the latest table."""
     return CONTROL_COLUMNS.issubset(columns)
 
 
 def control_rows_of(silver: DataFrame, table: TableRef) -> list[Row]:
-    """The control rows of a state of silver. Cost: two small Spark jobs over one small file."""
+    """Collect the control rows from a DataFrame of the latest table. Cost: two small Spark jobs over one file."""
     with tables.door(table):
         if not has_control(silver.columns):
             return []
@@ -40,33 +40,33 @@ def control_rows_of(silver: DataFrame, table: TableRef) -> list[Row]:
 
 
 def last_merged(spark: SparkSession, table: TableRef, at: int | None = None) -> int | None:
-    """When a merge last wrote silver, in milliseconds; None where nothing says it. Cost: as of `control_rows`."""
+    """Return the time of the last merge in milliseconds, or None if unknown. Cost: same as `control_rows`."""
     with tables.door(table):
         rows = tables.read(spark, table, at).filter(f"bucket = {CONTROL_BUCKET}")
         return rows.selectExpr("unix_millis(max(merged_at)) AS ms").first()["ms"]  # type: ignore[index,no-any-return]
 
 
 def said(row: Row | Mapping[str, Any]) -> dict[str, Any]:
-    """What a control row says besides its place, in whatever state it is; nothing where that cannot be read."""
+    """Parse a control row's JSON. Return an empty dict if it is invalid."""
     with contextlib.suppress(TypeError, ValueError):
-        found = json.loads(row["control"])
-        return found if isinstance(found, dict) else {}
+        content = json.loads(row["control"])
+        return content if isinstance(content, dict) else {}
     return {}
 
 
 def fingerprint(rows: Iterable[Row]) -> str:
-    """One text for all control rows together, in whatever state they are (`fingerprint_of`)."""
+    """Hash all control rows, valid or not. `fingerprint_of` computes the same value in Spark."""
     return hashed(tuple(row) for row in rows)
 
 
 def hashed(rows: Iterable[tuple[Any, ...]]) -> str:
-    """One text for control rows, each given by its fields; NULLs are passed over."""
+    """Hash control rows given as tuples, skipping NULL fields as ``concat_ws`` does."""
     texts = sorted(" ".join(str(field) for field in row if field is not None) for row in rows)
     return hashlib.sha256("\n".join(texts).encode()).hexdigest()
 
 
 def fingerprint_of(silver: DataFrame) -> DataFrame:
-    """`fingerprint` of the control rows that a statement reads: one row with the column ``fingerprint``."""
+    """Compute the control rows' hash inside a query, as a single row with the column ``fingerprint``."""
     from pyspark.sql import functions as F
 
     text = F.concat_ws(" ", "partition", "offset", "epoch", "control")

@@ -1,9 +1,10 @@
-"""Keys that were erased, by digest: a lake's table ``_lakelog/erased`` (in a catalog ``lakelog_erased``), and rows left out by it.
+"""The list of erased keys (``_lakelog/erased``, or ``lakelog_erased`` in a catalog), and filters based on it.
 
-A row per erasure: the topic's identity, the digest of the key, and how far the log went then (epoch and end offset of each partition). A record of
-the key below that is erased data, wherever it comes from: a version of silver that is restored, a copy, an export. One that is appended later is
-a new record, and stays. The digest is salted with the topic's identity; a key that can be guessed can be guessed from it, so the list names no key
-but is no secret store either.
+Each row holds a topic ID, a key digest, and the log's epoch and end offsets at the time of the erasure. Earlier records
+of that key count as erased wherever they reappear: in a restored version, a snapshot copy or an export. Records
+appended later are kept.
+
+The digest is salted with the topic ID. The list contains no keys, but a guessable key can be confirmed against it.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 
 COLUMNS = "uuid STRING, id STRING, digest STRING, epoch INT, ends STRING, erased_at TIMESTAMP"
 MARKS = "e_digest STRING, e_partition INT, e_epoch INT, e_end BIGINT"
-# How values are written that are to be told apart, a key for its digest among them: with all microseconds, in no time zone of a session's.
+# to_json options for hashing: full microsecond precision, independent of the session time zone.
 JSON = {
     "timeZone": "UTC",
     "ignoreNullFields": "false",
@@ -37,7 +38,7 @@ JSON = {
 
 @dataclass(frozen=True)
 class Erasure:
-    """One key of a topic erased: ``id`` of the operation, the key's digest, the log's epoch and its ends then; ``at`` in milliseconds."""
+    """One erasure: topic ID, operation ID, key digest, the log's epoch and ends, and the time in milliseconds."""
 
     uuid: str
     id: str
@@ -47,39 +48,42 @@ class Erasure:
     at: int
 
     def row(self) -> tuple[Any, ...]:
-        """The row in the table's columns."""
+        """Encode the erasure as a table row."""
         ends = json.dumps({str(index): end for index, end in sorted(self.ends.items())})
         return (self.uuid, self.id, self.digest, self.epoch, ends, as_datetime(self.at))
 
 
-def digest_sql(uuid: str, kind: DataType, key: str = "key") -> str:
-    """The digest of a row's key, in SQL: SHA-256 of the topic's identity and the key as JSON, the same whatever the session's settings.
+def digest_sql(uuid: str, key_type: DataType, key: str = "key") -> str:
+    """Build the SQL for a key's digest: SHA-256 of the topic ID and the key as JSON.
 
-    Keys that are one to the fold have one digest: -0.0 is 0.0, within a STRUCT too.
+    The result does not depend on session settings. -0.0 is hashed as 0.0, including inside a STRUCT, because the merge
+    treats them as the same key.
     """
     options = ", ".join(literal(text) for pair in JSON.items() for text in pair)
-    return f"sha2(concat({literal(f'{uuid} ')}, to_json(struct({_one_zero(key, kind)} AS key), map({options}))), 256)"
+    return (
+        f"sha2(concat({literal(f'{uuid} ')}, to_json(struct({_one_zero(key, key_type)} AS key), map({options}))), 256)"
+    )
 
 
-def _one_zero(column: str, kind: DataType) -> str:
-    """A column with 0.0 for every -0.0 in it, in SQL; the column itself where its type has no floating numbers."""
+def _one_zero(column: str, data_type: DataType) -> str:
+    """Build SQL that replaces -0.0 with 0.0 in a column. Columns without floating-point values are unchanged."""
     from pyspark.sql.types import StructType
 
-    name = kind.simpleString()
+    name = data_type.simpleString()
     if name in ("float", "double"):
         return f"IF({column} = 0, CAST(0 AS {name}), {column})"
-    if not isinstance(kind, StructType):
+    if not isinstance(data_type, StructType):
         return column
-    fields = {field.name: (f"{column}.{quoted(field.name)}", field.dataType) for field in kind.fields}
-    changed = {name: _one_zero(*held) for name, held in fields.items()}
-    if all(changed[name] == column for name, (column, _) in fields.items()):
+    fields = {field.name: (f"{column}.{quoted(field.name)}", field.dataType) for field in data_type.fields}
+    normalized = {name: _one_zero(*child) for name, child in fields.items()}
+    if all(normalized[name] == column for name, (column, _) in fields.items()):
         return column
-    packed = ", ".join(f"{literal(name)}, {inner}" for name, inner in changed.items())
+    packed = ", ".join(f"{literal(name)}, {inner}" for name, inner in normalized.items())
     return f"IF({column} IS NULL, NULL, named_struct({packed}))"
 
 
 def text_digest(uuid: str, text: str) -> str:
-    """The digest of a key's text, as verdicts quote it."""
+    """Hash a key's text form, as it appears in quality verdicts."""
     return hashlib.sha256(f"{uuid} {text}".encode()).hexdigest()
 
 
@@ -88,20 +92,20 @@ def _table(root: str) -> SmallTable:
 
 
 def add(spark: SparkSession, root: str, erasure: Erasure) -> None:
-    """Enter an erasure; one whose ``id`` is there stays as it is. Cost: one small MERGE; the first one of a lake makes the table."""
+    """Record an erasure unless its ``id`` exists. Cost: one small MERGE, plus creating the table on first use."""
     _table(root).merge(spark, [erasure.row()], on="t.id = s.id", clauses="WHEN NOT MATCHED THEN INSERT *")
 
 
 def entries(spark: SparkSession, root: str, uuid: str) -> list[Erasure]:
-    """The erasures of a topic, oldest first; none where the lake has no list. Cost: at most one small Spark job."""
+    """Read a topic's erasures, oldest first. Cost: at most one small Spark job."""
     from pyspark.sql import functions as F
 
     rows = _table(root).read(spark)
     if rows is None:
         return []
-    mine = rows.filter(F.col("uuid") == uuid).withColumn("at", F.unix_millis("erased_at"))
+    topic_rows = rows.filter(F.col("uuid") == uuid).withColumn("at", F.unix_millis("erased_at"))
     with tables.door(_table(root).table), interpreted(spark):
-        found = mine.orderBy("at", "id").collect()
+        collected = topic_rows.orderBy("at", "id").collect()
     return [
         Erasure(
             row["uuid"],
@@ -111,40 +115,44 @@ def entries(spark: SparkSession, root: str, uuid: str) -> list[Erasure]:
             {int(index): end for index, end in json.loads(row["ends"]).items()},
             row["at"],
         )
-        for row in found
+        for row in collected
     ]
 
 
-def without(rows: DataFrame, uuid: str, held: Sequence[Erasure]) -> DataFrame:
-    """Rows (``key``, ``partition``, ``epoch``, ``offset``) without the erased ones. Cost: none for no erasures; else a digest a row."""
+def without(rows: DataFrame, uuid: str, erasures: Sequence[Erasure]) -> DataFrame:
+    """Filter out erased rows, using their ``key``, ``partition``, ``epoch`` and ``offset``.
+
+    Cost: one digest per row, or none if there are no erasures.
+    """
     from pyspark.sql import functions as F
 
-    if not held:
+    if not erasures:
         return rows
-    marks = F.broadcast(_marks(rows.sparkSession, held))
-    within = F.expr(
+    cutoffs = F.broadcast(_marks(rows.sparkSession, erasures))
+    is_erased = F.expr(
         f"e_digest = {digest_sql(uuid, rows.schema['key'].dataType)} AND {_below('partition', 'epoch', 'offset')}"
     )
-    return rows.join(marks, within, "left_anti")
+    return rows.join(cutoffs, is_erased, "left_anti")
 
 
 def sweep(
-    spark: SparkSession, table: TableRef, uuid: str, held: Sequence[Erasure], *, user_metadata: str | None = None
+    spark: SparkSession, table: TableRef, uuid: str, erasures: Sequence[Erasure], *, user_metadata: str | None = None
 ) -> int | None:
-    """Delete the erased rows of silver or of a copy of it. Returns the version, None where there were none.
+    """Delete erased rows from the latest table or a copy. Return the new version, or None if no row matched.
 
     Raises:
-        Conflict: a commit of another writer touched what this one read.
+        Conflict: A concurrent commit changed data that this transaction read.
 
-    Cost: the keys are read; the files with such rows are written again.
+    Cost: scans the keys and rewrites the files that contain erased rows.
     """
-    if not held:
+    if not erasures:
         return None
-    kind = tables.read(spark, table).schema["key"].dataType
+    key_type = tables.read(spark, table).schema["key"].dataType
     return tables.merge(
-        _marks(spark, held),
+        _marks(spark, erasures),
         table,
-        on=f"t.bucket >= 0 AND s.e_digest = {digest_sql(uuid, kind, 't.key')} AND {_below('t.partition', 't.epoch', 't.offset')}",
+        on=f"t.bucket >= 0 AND s.e_digest = {digest_sql(uuid, key_type, 't.key')}"
+        f" AND {_below('t.partition', 't.epoch', 't.offset')}",
         clauses="WHEN MATCHED THEN DELETE",
         scatter=False,
         user_metadata=user_metadata,
@@ -155,11 +163,11 @@ def _below(partition: str, epoch: str, offset: str) -> str:
     return f"e_partition = {partition} AND ({epoch} < e_epoch OR ({epoch} = e_epoch AND {offset} < e_end))"
 
 
-def _marks(spark: SparkSession, held: Sequence[Erasure]) -> DataFrame:
-    """A row per erased key and partition: the furthest of its erasures."""
-    most: dict[tuple[str, int], tuple[int, int]] = {}
-    for one in held:
-        for index, end in one.ends.items():
-            place = (one.digest, index)
-            most[place] = max(most.get(place, (-1, -1)), (one.epoch, end))
-    return frames.small_frame(spark, MARKS, [(*place, *end) for place, end in sorted(most.items())]).coalesce(1)
+def _marks(spark: SparkSession, erasures: Sequence[Erasure]) -> DataFrame:
+    """Build one row per erased key and partition, holding the position of its latest erasure."""
+    cutoffs: dict[tuple[str, int], tuple[int, int]] = {}
+    for erasure in erasures:
+        for index, end in erasure.ends.items():
+            key = (erasure.digest, index)
+            cutoffs[key] = max(cutoffs.get(key, (-1, -1)), (erasure.epoch, end))
+    return frames.small_frame(spark, MARKS, [(*key, *end) for key, end in sorted(cutoffs.items())]).coalesce(1)

@@ -1,7 +1,8 @@
-"""A large slice folded for a silver that holds no rows: a first merge, or silver computed anew.
+"""Fast path for merging a large range into an empty latest table, in a first merge or a rebuild.
 
-There is nothing to compare with, and most keys have one record. So the log is read twice in the place of a sort of whole rows: first a hash of
-each key, to find the keys that have several records, then to be written. Only records of those keys are ranked, without their values.
+There are no stored rows to compare with, and most keys have only one record. Instead of sorting entire rows, this reads
+the log twice: once for the key hashes, to find repeated keys, and once to write. Only the records of repeated keys are
+ranked, without their values.
 """
 
 from __future__ import annotations
@@ -19,32 +20,32 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
 ONE, SEVERAL = "hash IS NOT NULL AND records = 1", "hash IS NOT NULL AND records > 1"
-# What becomes of the records of a key: told by the ranking of those of keys with several, and by their tombstones of all others.
+# Counts that need ranking for repeated keys. For all other keys, the tombstone flag determines them.
 RANKED = ("inserted", "deleted", "late", "duplicates", "ignored_deletes")
 
 
 def large(start: Mapping[int, int], ends: Mapping[int, int]) -> bool:
-    """Whether a slice has more records than one task folds."""
+    """Return whether a range has too many records for a single task."""
     return sum(end - start[index] for index, end in ends.items()) > SMALL
 
 
 def fill(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> Compared:
-    """What the log, at a version of bronze, from ``start`` to ``ends`` (exclusive) does to a silver that holds no rows: `compare`, for a large slice.
+    """Compute the changes to an empty latest table from ``start`` to ``ends`` (exclusive) at log version ``at``.
 
-    Cost: the slice is read twice, first the keys alone; an aggregation over a hash of the keys. Where keys have several records, once more
-    without values, and those records are shuffled and sorted; then the second reading is joined with (partition, offset) of records.
+    Cost: two reads of the range, the first of keys only, and an aggregation by key hash. If keys repeat, their records
+    are read once more without values, shuffled and sorted, and the final read is joined on (partition, offset).
     """
     size = sum(end - start[index] for index, end in ends.items())
     rows = sliced(log, start, ends, at)
     with tables.door(log.silver):
-        seen = _seen(rows)
-        totals = {row["partition"]: row.asDict() for row in _totals(log, seen)}
+        by_hash = _seen(rows)
+        totals = {row["partition"]: row.asDict() for row in _totals(log, by_hash)}
         repeated = sum(total["repeated"] for total in totals.values())
         if repeated:
-            best = _best(log, rows, seen, repeated, size)
-            for row in figures(log, best, alone(best), best.winning()):
+            ranking = _best(log, rows, by_hash, repeated, size)
+            for row in figures(log, ranking, alone(ranking), ranking.winning()):
                 totals[row["partition"]] |= {name: totals[row["partition"]][name] + (row[name] or 0) for name in RANKED}
-            rows = _winners(rows, seen, best, totals)
+            rows = _winners(rows, by_hash, ranking, totals)
         else:
             rows = rows.filter("key IS NOT NULL")
     counts = {index: {name: int(total.get(name) or 0) for name in COUNTS} for index, total in totals.items()}
@@ -54,14 +55,14 @@ def fill(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: i
 
 
 def _hash() -> Column:
-    """A number that records of one key share, and hardly any others; NULL without a key."""
+    """Hash the key, preserving NULL."""
     from pyspark.sql import functions as F
 
     return F.when(F.col("key").isNotNull(), F.xxhash64("key"))
 
 
 def _seen(rows: DataFrame) -> DataFrame:
-    """By partition and hash: how many ``records``, whether one is a tombstone, the last ``offset``, and how many versions are ``invalid``."""
+    """Aggregate by partition and key hash: record count, any tombstone, last offset and invalid versions."""
     from pyspark.sql import functions as F
 
     invalid = F.col("invalid") if "invalid" in rows.columns else F.lit(False)
@@ -76,33 +77,33 @@ def _seen(rows: DataFrame) -> DataFrame:
     )
 
 
-def _totals(log: TopicLog, seen: DataFrame) -> list[Any]:
-    """By partition: counts of the keys with one record, how many have several (``repeated``) and how many records those have."""
+def _totals(log: TopicLog, by_hash: DataFrame) -> list[Any]:
+    """Collect each partition's totals, the outcomes of single-record keys, and the number of repeated keys."""
     from pyspark.sql import functions as F
 
-    none = F.lit(0).cast("bigint")
+    zero = F.lit(0).cast("bigint")
     return (
-        seen.groupBy("partition")
+        by_hash.groupBy("partition")
         .agg(
             F.sum("records").alias("records"),
-            F.coalesce(F.sum(F.expr("if(hash IS NULL, records, 0)")), none).alias("unkeyed"),
+            F.coalesce(F.sum(F.expr("if(hash IS NULL, records, 0)")), zero).alias("unkeyed"),
             F.sum("invalid").alias("invalid_versions")
             if log.rule.strategy == "header"
-            else none.alias("invalid_versions"),
+            else zero.alias("invalid_versions"),
             F.expr(f"count_if({ONE} AND NOT tombstone)").alias("inserted"),
             F.expr(f"count_if({ONE} AND tombstone)").alias("deleted"),
-            *[none.alias(name) for name in RANKED[2:]],
+            *[zero.alias(name) for name in RANKED[2:]],
             F.expr(f"count_if({SEVERAL})").alias("repeated"),
         )
         .collect()
     )
 
 
-def _best(log: TopicLog, rows: DataFrame, seen: DataFrame, repeated: int, size: int) -> Fold:
-    """The records of keys that have several, ranked, without their values."""
+def _best(log: TopicLog, rows: DataFrame, by_hash: DataFrame, repeated: int, size: int) -> Fold:
+    """Rank the records of repeated keys, without their values."""
     from pyspark.sql import functions as F
 
-    keys = seen.filter(SEVERAL).select("partition", "hash")
+    keys = by_hash.filter(SEVERAL).select("partition", "hash")
     keys = F.broadcast(keys) if repeated <= BROADCAST else keys
     invalid = ["invalid"] * ("invalid" in rows.columns)
     narrow = rows.select(
@@ -112,15 +113,19 @@ def _best(log: TopicLog, rows: DataFrame, seen: DataFrame, repeated: int, size: 
     return Fold(log.types, frames.kept(ranked(log, narrow)), size)
 
 
-def _winners(rows: DataFrame, seen: DataFrame, best: Fold, totals: Mapping[int, Mapping[str, int]]) -> DataFrame:
-    """The slice without the records that lose: by what loses, or by what wins where that is less and few enough to be broadcast."""
+def _winners(rows: DataFrame, by_hash: DataFrame, ranking: Fold, totals: Mapping[int, Mapping[str, int]]) -> DataFrame:
+    """Drop the losing records: anti-join the losers, or semi-join the winners if only they can be broadcast."""
     from pyspark.sql import functions as F
 
-    place = ["partition", "offset"]
-    win = sum(total["inserted"] + total["deleted"] for total in totals.values())
-    lose = sum(total["records"] - total["unkeyed"] for total in totals.values()) - win
-    if lose > BROADCAST >= win:
-        winning = seen.filter(ONE).select(*place).unionAll(best.rows.filter(best.winning()).select(*place))
-        return rows.join(F.broadcast(winning), place, "left_semi")
-    losing = best.rows.filter(~best.winning()).select(*place)
-    return rows.filter("key IS NOT NULL").join(F.broadcast(losing) if lose <= BROADCAST else losing, place, "left_anti")
+    join_keys = ["partition", "offset"]
+    winner_count = sum(total["inserted"] + total["deleted"] for total in totals.values())
+    loser_count = sum(total["records"] - total["unkeyed"] for total in totals.values()) - winner_count
+    if loser_count > BROADCAST >= winner_count:
+        winning = (
+            by_hash.filter(ONE).select(*join_keys).unionAll(ranking.rows.filter(ranking.winning()).select(*join_keys))
+        )
+        return rows.join(F.broadcast(winning), join_keys, "left_semi")
+    losing = ranking.rows.filter(~ranking.winning()).select(*join_keys)
+    return rows.filter("key IS NOT NULL").join(
+        F.broadcast(losing) if loser_count <= BROADCAST else losing, join_keys, "left_anti"
+    )

@@ -1,7 +1,7 @@
-"""The fold of a slice of the log: which record of each key wins, and which was the best before each record.
+"""Rank the records in a range of the log to find each key's winner.
 
-Counts are told by comparing each record with the best one *before it* in the log, in the slice or in silver: a record that lost to an
-earlier one was late. So they do not depend on how merges cut the log.
+A record counts as late if it loses to the best record before it in the log, whether that one is in the same range or
+already in the latest table. The counts therefore do not depend on how the log is split into merges.
 """
 
 from __future__ import annotations
@@ -21,19 +21,22 @@ from lakelog.model.topic_log import TopicLog
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
-# Up to this many winners are broadcast to the scan of silver, and up to this many octets of them; beyond, both sides are shuffled.
+# Row and byte limits for broadcasting the winners. Above them, both sides of the join are shuffled.
 BROADCAST, BROADCAST_OCTETS = 1_000_000, 64 << 20
-# A slice of at most so many records is folded by one task, without a shuffle.
+# Ranges of up to this many records are ranked by a single task, without a shuffle.
 SMALL = 100_000
 
 
 @dataclass(frozen=True)
 class Fold:
-    """A slice folded: ``rows`` is what is to be compared with silver.
+    """A ranked range of the log, ready to be compared with the latest table. Both DataFrames are checkpointed.
 
-    As a rule every record with its ``rank``, the ``best`` rank of its key and, where records have versions, the best one ``before`` it. Of a
-    large slice under ``offset`` the winners alone; then ``records`` are all of it. Both are kept. ``size``: at most so many records.
-    ``types``: the topic's.
+    Attributes:
+        types: The topic's key and value types.
+        rows: The records with their ``rank``, their key's ``best`` rank and, for versioned rules, the best rank
+            ``before`` them. For a large range under the ``offset`` strategy, only the winners.
+        size: An upper bound on the number of records.
+        records: All records, if ``rows`` has only the winners.
     """
 
     types: Types
@@ -42,26 +45,26 @@ class Fold:
     records: DataFrame | None = None
 
     def winning(self) -> Column:
-        """Whether a row is the winner of its key within the slice."""
+        """Build the condition that a row wins its key within the range."""
         from pyspark.sql import functions as F
 
         return F.col("key").isNotNull() & (F.col("rank") == F.col("best"))
 
-    def hinted(self, frame: DataFrame, *carried: str) -> DataFrame:
-        """A frame of at most as many rows as there are winners, with the hint to broadcast it where that pays.
+    def hinted(self, frame: DataFrame, *wide_columns: str) -> DataFrame:
+        """Add a broadcast hint to a DataFrame if it is small enough for the driver's memory.
 
         Args:
-            frame: numbers, beside what is ``carried``.
-            carried: ``key`` and ``value`` of the winners, where the rows hold them: the driver's memory must take them.
+            frame: Has at most one row per winner.
+            wide_columns: Which of ``key`` and ``value`` it includes. Its other columns are assumed to be small.
         """
         from pyspark.sql import functions as F
 
-        small = self.size <= BROADCAST and sum(self.octets[side] for side in carried) <= BROADCAST_OCTETS
+        small = self.size <= BROADCAST and sum(self.octets[side] for side in wide_columns) <= BROADCAST_OCTETS
         return F.broadcast(frame) if small else frame
 
     @cached_property
     def octets(self) -> dict[str, int]:
-        """Octets of all winners' keys (``key``) and of their values and headers (``value``). Cost: one small Spark job."""
+        """The bytes in the winners' keys (``key``) and values and headers (``value``). Cost: one small Spark job."""
         from pyspark.sql import functions as F
 
         key = F.expr(octets("key", self.types.key))
@@ -71,10 +74,10 @@ class Fold:
 
 
 def fold(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> Fold:
-    """The log, at a version of bronze, from ``start`` to ``ends`` (exclusive), and of each (partition, key) the record with the greatest rank.
+    """Rank the records from ``start`` to ``ends`` (exclusive) at log version ``at``, by (partition, key).
 
-    Cost: the slice is read once and kept, up to 100 thousand records with one sort by key and offset in one task. Beyond, offset
-    order: an aggregation over (partition, key) and a semi-join on (partition, offset); other rules: a shuffle and sort.
+    Cost: the range is read once and cached. Up to 100,000 records are sorted in one task. Larger ranges take an
+    aggregation and a semi-join under the ``offset`` strategy, or a shuffle and sort under the others.
     """
     from pyspark.sql import functions as F
 
@@ -103,7 +106,7 @@ def fold(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: i
 
 
 def sliced(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> DataFrame:
-    """The log's records from ``start`` to ``ends`` (exclusive), with bucket, version and flags as the rule sees them."""
+    """Read the records from ``start`` to ``ends`` (exclusive), adding their bucket, version and validity flag."""
     from pyspark.sql import functions as F
 
     rows = bronze.between(log, start, ends, at)
@@ -116,22 +119,22 @@ def sliced(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at:
 
 
 def ranked(log: TopicLog, rows: DataFrame) -> DataFrame:
-    """The rows with their ``rank``, the ``best`` of their key, and, where there are versions, the best one ``before`` them."""
+    """Add each row's ``rank``, its key's ``best`` rank and, for versioned rules, the best rank ``before`` it."""
     from pyspark.sql import Window
     from pyspark.sql import functions as F
 
-    whole = Window.partitionBy("partition", "key")
-    ordered = whole.orderBy("offset")
+    by_key = Window.partitionBy("partition", "key")
+    ordered = by_key.orderBy("offset")
     barrier = None
     if log.rule.barriers:
-        until_now = ordered.rowsBetween(Window.unboundedPreceding, Window.currentRow)
+        up_to_row = ordered.rowsBetween(Window.unboundedPreceding, Window.currentRow)
         unversioned_delete = F.when(F.col("tombstone") & F.col("version").isNull(), F.col("offset"))
         rows = rows.withColumn(
-            "barrier", F.coalesce(F.max(unversioned_delete).over(until_now), F.lit(-1).cast("bigint"))
+            "barrier", F.coalesce(F.max(unversioned_delete).over(up_to_row), F.lit(-1).cast("bigint"))
         )
         barrier = F.col("barrier")
     rows = rows.withColumn("rank", log.rule.rank(barrier=barrier))
     if not log.rule.versioned:
-        return rows.select("*", F.max("rank").over(whole).alias("best"))
+        return rows.select("*", F.max("rank").over(by_key).alias("best"))
     before = F.max("rank").over(ordered.rowsBetween(Window.unboundedPreceding, -1))
-    return rows.select("*", before.alias("before"), F.max("rank").over(whole).alias("best"))
+    return rows.select("*", before.alias("before"), F.max("rank").over(by_key).alias("best"))

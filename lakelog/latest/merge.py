@@ -1,4 +1,4 @@
-"""The merge job: how far the log is to be folded into silver, whether it may be, and what became of its records."""
+"""Run one merge attempt: validate the latest table against the log, choose the offset range, and commit."""
 
 from __future__ import annotations
 
@@ -8,30 +8,32 @@ from typing import Any, NamedTuple
 
 from lakelog.errors import Damaged, Refused, VersionMismatch
 from lakelog.latest import evolution, rebuild, upsert
-from lakelog.latest.progress import COUNTS, REPAIR, LogPlace, Progress, progress, require_held
+from lakelog.latest.progress import COUNTS, LogPlace, Progress, format_new_epoch_advice, progress, require_held
 from lakelog.log import bronze
 from lakelog.log.state import require_whole, require_writable
 from lakelog.log.tail import LogEnd, log_end
+from lakelog.model.hints import rebuild_hint, repair_hint
 from lakelog.model.snapshot_id import common_end
 from lakelog.model.steps import step_ends
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Merged
 
-# Where the log lacks records, a rebuild may not be: another rule could have kept others.
-NOT_WHOLE = " Where the latest table is not as it was left, run verify with repair: it begins with what a snapshot holds, or silver remembers."
-
 
 def not_whole(log: TopicLog, state: Progress | None) -> str:
-    """What to do where silver is to be computed anew, and the log lacks records."""
+    """Build the advice for a rebuild that is impossible because records were removed from the log."""
     if state is None or state.rule == log.rule:
-        return NOT_WHOLE
-    return f" Configure the topic back to the rule {state.rule}: the latest table was made under it, nothing has to be computed anew for that."
+        return (
+            f" If the latest table is damaged, run {repair_hint(log.name)}, which can also use snapshots and the"
+            " deletes that the table remembers."
+        )
+    return (
+        f" Configure the topic back to the rule {state.rule}. The latest table was built with it and needs no rebuild."
+    )
 
 
 @dataclass(frozen=True)
 class Span:
-    """What one merge folds: from the offsets ``start`` to ``ends``, of the log that has, where it moves a partition, these ``epochs`` and ``batches``
-    of the last records there."""
+    """A merge's offset range, with the epoch and batch ID of the last record in each partition that advances."""
 
     start: Mapping[int, int]
     ends: Mapping[int, int]
@@ -39,22 +41,27 @@ class Span:
     batches: Mapping[int, str | None] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, start: Mapping[int, int], places: Mapping[int, LogPlace]) -> Span:
-        """The span from some offsets to places in the log."""
-        moved = {index: place for index, place in sorted(places.items()) if place.end > start[index]}
+    def of(cls, start: Mapping[int, int], positions: Mapping[int, LogPlace]) -> Span:
+        """Create the range from the ``start`` offsets to the given log positions."""
+        moved = {index: position for index, position in sorted(positions.items()) if position.end > start[index]}
         return cls(
             dict(start),
-            {index: place.end for index, place in places.items()},
-            {index: place.epoch for index, place in moved.items()},
-            {index: place.batch for index, place in moved.items()},
+            {index: position.end for index, position in positions.items()},
+            {index: position.epoch for index, position in moved.items()},
+            {index: position.batch for index, position in moved.items()},
         )
 
 
 @dataclass(frozen=True)
 class MergeOptions:
-    """What a merge is asked: about so many records (rounded up to whole commits), silver anew, only if silver is at this version.
+    """The options of a merge.
 
-    ``admit``: is shown what is about to be written, and raises where that must not be. ``span``: fold exactly this, or refuse.
+    Attributes:
+        max_records: An approximate limit, rounded up to complete appends.
+        rebuild: Rebuild the latest table from the entire log.
+        expected_version: Merge only if the latest table is at this version.
+        admit: Called with the pending changes. It raises an error to reject them.
+        span: Merge exactly this range, or fail.
     """
 
     max_records: int | None = None
@@ -67,41 +74,44 @@ class MergeOptions:
 def merge(
     log: TopicLog, options: MergeOptions, *, now: int, known: LogEnd | None, from_rows: bool = False
 ) -> tuple[Merged | None, LogEnd | None]:
-    """One try of a merge, under one pinned view: silver's progress is read first, then bronze at one version.
+    """Make one merge attempt, reading the latest table's progress first and then the log at a pinned version.
+
+    The latest table is unchanged after any of the errors below.
 
     Args:
-        log: the topic's log.
-        options: what was asked.
-        now: the merge's time in milliseconds.
-        known: the log's end as this process last saw it.
-        from_rows: read silver's progress from its rows, whatever the newest commit's note says; after a try that failed.
+        log: The topic's log.
+        options: The merge options.
+        now: The merge time in milliseconds.
+        known: A cached log end.
+        from_rows: Read the progress from the control rows instead of the commit metadata. Used after a failed attempt.
 
     Returns:
-        (what was merged, or None when silver changed meanwhile; the log's end).
+        The result and the log end. The result is None if the caller should retry, because another writer changed the
+            latest table or its schema had to be updated first.
 
     Raises:
-        VersionMismatch: silver is at another version.
-        Refused: silver was made under another rule (RULE_CHANGED).
-        LogIncomplete: a rebuild needs records that are gone.
-        Damaged: silver is gone, another log's, or holds records that the log no longer holds.
-        Conflict: another commit touched the same buckets meanwhile, or an operation over several tables is not finished.
-        After any of them silver is as it was.
+        VersionMismatch: The latest table is not at the expected version.
+        Refused: The latest table was built with a different ordering rule (RULE_CHANGED).
+        LogIncomplete: A rebuild needs records that were removed.
+        Damaged: The latest table is missing, belongs to another log, or has records that the log has lost.
+        Conflict: A concurrent commit changed the same buckets, or a multi-table operation is pending.
     """
     known_rows = rebuild.found(log) if options.rebuild else None
     state = _progress(log, options, from_rows)
     if state is not None and options.expected_version is not None and state.version != options.expected_version:
         raise VersionMismatch(
-            f"{log.name}: silver is at version {state.version}, not at {options.expected_version}. Nothing was changed. Look at it, then decide.",
+            f"{log.name}: the latest table is at version {state.version}, not the expected version"
+            f" {options.expected_version}. Nothing was changed. Review its current state before retrying.",
             expected=options.expected_version,
             actual=state.version,
         )
-    anew = state is None or options.rebuild or (state.rule != log.rule and state.empty)
-    if anew and not options.rebuild:
+    needs_rebuild = state is None or options.rebuild or (state.rule != log.rule and state.empty)
+    if needs_rebuild and not options.rebuild:
         known_rows = rebuild.found(log)
-    # In this order: a log end read first could lie before what another merge has folded meanwhile.
+    # Read the log end after the progress. Otherwise a concurrent merge could move the progress past it.
     end = log_end(log, known=known, pin=True)
     require_writable(log, end)
-    if state is None or anew:
+    if state is None or needs_rebuild:
         require_whole(log, log.name, end, remedy=not_whole(log, state))
         _require_span(log, options, Span.of(end.starts(), places(end)))
         version, step = rebuild.rebuild(
@@ -114,54 +124,56 @@ def merge(
     if evolution.reconcile(log, evolution.require_own(log)):
         return None, end
     if options.span is None:
-        step_places = _up_to(log, state, end, options.max_records)
+        positions = _up_to(log, state, end, options.max_records)
     else:
-        step_places = _exactly(log, state, end, options.span.ends)
-        _require_span(log, options, Span.of(state.next, step_places))
-    ends = {index: place.end for index, place in step_places.items()}
+        positions = _exactly(log, state, end, options.span.ends)
+        _require_span(log, options, Span.of(state.next, positions))
+    ends = {index: position.end for index, position in positions.items()}
     if ends == state.next:
         return Merged(log.name, None, ends, ends), end
-    version, step = upsert.merge(log, state, step_places, bronze_version=end.version, now=now, admit=options.admit)
+    version, step = upsert.merge(log, state, positions, bronze_version=end.version, now=now, admit=options.admit)
     return (None if version is None else _merged(log.name, version, step, end.ends())), end
 
 
-def _require_span(log: TopicLog, options: MergeOptions, found: Span) -> None:
-    """Refuse a merge that is to fold one span alone where it would fold another: other offsets, or other records at them."""
-    wanted = options.span
-    if wanted is None or wanted == found:
+def _require_span(log: TopicLog, options: MergeOptions, actual: Span) -> None:
+    """Check that the merge covers exactly the offsets and records in ``options.span``, if that is set."""
+    expected = options.span
+    if expected is None or expected == actual:
         return
-    now = f"now they are {dict(found.start)} to {dict(found.ends)}"
-    if (wanted.start, wanted.ends) == (found.start, found.ends):
-        now = "the log was restored since, and holds others there"
+    difference = f"the merge now covers {dict(actual.start)} to {dict(actual.ends)}"
+    if (expected.start, expected.ends) == (actual.start, actual.ends):
+        difference = "the log has since been restored and has different records there"
     raise Refused(
-        f"{log.name}: the run that is to be accepted was about the records at offsets {dict(wanted.start)} to {dict(wanted.ends)}, {now}. Nothing was"
-        " changed. Merge again: what is to be written now is judged anew.",
+        f"{log.name}: the run you are accepting checked offsets {dict(expected.start)} to {dict(expected.ends)}, but"
+        f" {difference}. Nothing was changed. Merge again to validate the current records.",
         name="RUN_OUTDATED",
-        expected=dict(wanted.ends),
-        actual=dict(found.ends),
+        expected=dict(expected.ends),
+        actual=dict(actual.ends),
     )
 
 
 def _exactly(log: TopicLog, state: Progress, end: LogEnd, ends: Mapping[int, int]) -> dict[int, LogPlace]:
-    """The places at these ends, as far as appends end there; else the log's end."""
+    """Resolve end offsets to log positions. An offset that is not a batch boundary resolves to the log end."""
     last, start = places(end), state.next
     inside = {index: stop for index, stop in ends.items() if index in last and start[index] < stop < last[index].end}
-    known = bronze.batches_at(log, {index: stop - 1 for index, stop in inside.items()}, end.version) if inside else {}
-    found = {
-        index: LogPlace(stop, end.tails[index].state.epoch_at(stop - 1), known[index])
+    batch_ids = (
+        bronze.batches_at(log, {index: stop - 1 for index, stop in inside.items()}, end.version) if inside else {}
+    )
+    advanced = {
+        index: LogPlace(stop, end.tails[index].state.epoch_at(stop - 1), batch_ids[index])
         for index, stop in inside.items()
-        if index in known
+        if index in batch_ids
     }
-    kept = {
+    unchanged = {
         index: LogPlace(stop, end.tails[index].state.epoch_at(stop - 1), state.batches.get(index))
         for index, stop in ends.items()
         if index in last and stop == start[index] < last[index].end
     }
-    return {**last, **found, **kept}
+    return {**last, **advanced, **unchanged}
 
 
 def _progress(log: TopicLog, options: MergeOptions, from_rows: bool) -> Progress | None:
-    """Silver's progress; None where it cannot be read and silver is to be computed anew."""
+    """Read the merge progress. Return None if it is damaged and an unconditional rebuild was requested."""
     try:
         return progress(log, from_rows=from_rows)
     except Damaged:
@@ -171,14 +183,15 @@ def _progress(log: TopicLog, options: MergeOptions, from_rows: bool) -> Progress
 
 
 def require_rule(log: TopicLog, state: Progress) -> None:
-    """Refuse a silver that was made under another rule than the topic's.
+    """Check that the latest table was built with the topic's current ordering rule.
 
     Raises:
-        Refused: naming both (RULE_CHANGED).
+        Refused: The rules differ (RULE_CHANGED).
     """
     if state.rule != log.rule:
         raise Refused(
-            f"{log.name}: silver was made under the rule {state.rule}, the topic now says {log.rule}. Run merge with rebuild once.",
+            f"{log.name}: the latest table was built with the rule {state.rule}, but the topic now uses {log.rule}."
+            f" Run {rebuild_hint(log.name)} once.",
             name="RULE_CHANGED",
             expected=str(log.rule),
             actual=str(state.rule),
@@ -186,87 +199,96 @@ def require_rule(log: TopicLog, state: Progress) -> None:
 
 
 def require_same_log(log: TopicLog, state: Progress, end: LogEnd) -> None:
-    """Refuse a silver that holds what the log does not: at each merged offset, the log must still hold the append that ended there. Where it begins
-    there, its epochs tell whether it did.
+    """Check that the latest table was built from this log's current history.
+
+    In each partition, the last merged batch must still end at the merged offset. If the log now starts at that offset,
+    the epochs are compared instead.
 
     Raises:
-        Damaged: naming the partition.
+        Damaged: The histories differ in some partition.
 
-    Cost: one small Spark job where something was appended since the last merge; else none.
+    Cost: one small Spark job if anything was appended since the last merge.
     """
     require_held(log.name, state, end.ends())
-    for index, one in other_appends(log, state, end).items():
+    for index, mismatch in other_appends(log, state, end).items():
         raise Damaged(
-            f"{log.name}: silver holds partition {index} up to offset {state.next[index]} of the append {one.merged}, but the log holds"
-            f" {one.held or 'none'} there: offsets were given a second time. {REPAIR}",
-            expected=one.merged,
-            actual=one.held,
+            f"{log.name}: the latest table has merged partition {index} up to offset {state.next[index]}, ending with"
+            f" batch {mismatch.merged}, but the log has {mismatch.held or 'no batch'} there: offsets were reused."
+            f" {format_new_epoch_advice()}",
+            expected=mismatch.merged,
+            actual=mismatch.held,
         )
-    for index, shared in parted(state, end).items():
+    for index, diverged_at in parted(state, end).items():
         raise Damaged(
-            f"{log.name}: silver holds partition {index} up to offset {state.next[index]}, of epoch {state.marks[index].epoch}, but shares only what is"
-            f" below offset {shared} with the log: a restore or a repair began another history there. {REPAIR}",
+            f"{log.name}: the latest table has merged partition {index} up to offset {state.next[index]} in epoch"
+            f" {state.marks[index].epoch}, but the log diverged at offset {diverged_at} after a restore or repair."
+            f" {format_new_epoch_advice()}",
             expected=state.next[index],
-            actual=shared,
+            actual=diverged_at,
         )
 
 
 def parted(state: Progress, end: LogEnd) -> dict[int, int]:
-    """The partitions whose log begins at silver's progress and had other records below it, by its epochs; with the offset where they part."""
-    found = {}
+    """Return the offset where the epochs diverge, for partitions whose log starts at the merged offset."""
+    diverged = {}
     for index, mark in sorted(state.marks.items()):
-        told, stop = end.tails[index].state, state.next[index]
-        shared = common_end(told.epochs, mark.epoch, stop)
-        if told.origin < stop == told.start and shared < stop:
-            found[index] = shared
-    return found
+        log_state, stop = end.tails[index].state, state.next[index]
+        shared = common_end(log_state.epochs, mark.epoch, stop)
+        if log_state.origin < stop == log_state.start and shared < stop:
+            diverged[index] = shared
+    return diverged
 
 
 class Appends(NamedTuple):
-    """The append that silver holds last of a partition, and the one that ends there in the log; None where none does."""
+    """The ID of the last merged batch, and of the batch that ends at the same offset in the log (if any)."""
 
     merged: str
     held: str | None
 
 
 def other_appends(log: TopicLog, state: Progress, end: LogEnd) -> dict[int, Appends]:
-    """The partitions in which the last append that silver holds is not the one that ends there in the log. Cost: as `require_same_log`."""
-    wanted = {
+    """Find the partitions whose last merged batch differs from the log's. Cost: at most one small Spark job."""
+    merged = {
         index: batch for index, batch in state.batches.items() if state.next[index] > end.tails[index].state.start
     }
-    found = {index: end.tails[index].batch for index in wanted if end.tails[index].end == state.next[index]}
-    behind = {index: state.next[index] - 1 for index in wanted if index not in found}
+    in_log = {index: end.tails[index].batch for index in merged if end.tails[index].end == state.next[index]}
+    behind = {index: state.next[index] - 1 for index in merged if index not in in_log}
     if behind:
-        found |= bronze.batches_at(log, behind, end.version)
+        in_log |= bronze.batches_at(log, behind, end.version)
     return {
-        index: Appends(batch, found.get(index)) for index, batch in sorted(wanted.items()) if found.get(index) != batch
+        index: Appends(batch, in_log.get(index))
+        for index, batch in sorted(merged.items())
+        if in_log.get(index) != batch
     }
 
 
 def require_reached(log: TopicLog, state: Progress, end: LogEnd) -> None:
-    """Refuse a silver that was brought back by hand to before what the log still tells: what lies between would be lost without a word.
+    """Check that the log has everything after the merged offsets, which a manual rollback may have lowered.
+
+    Without this check, a merge would silently skip the removed records.
 
     Raises:
-        Damaged: the log of a partition begins above silver's progress, or deletes beyond it have left it.
+        Damaged: Records or tombstones beyond the merged offset were removed from the log.
     """
     for index, tail in sorted(end.tails.items()):
-        # A log that begins at its origin lost nothing, wherever that is.
+        # A log that still starts at its original offset has lost nothing, even if that offset is above 0.
         start = tail.state.tells_from if tail.state.lacks else 0
-        least = max(start, tail.state.deletes_from if state.by_hand else 0)
-        if state.next[index] < least:
-            what = {tail.state.start: "begins", tail.state.records_from: "holds every record"}.get(
-                least, "holds every delete"
+        min_offset = max(start, tail.state.deletes_from if state.by_hand else 0)
+        if state.next[index] < min_offset:
+            coverage = {tail.state.start: "starts at", tail.state.records_from: "has all records only from"}.get(
+                min_offset, "has all deletes only from"
             )
             raise Damaged(
-                f"{log.name}: silver holds partition {index} up to offset {state.next[index]}, but the log {what} from offset {least} on: silver was"
-                " brought back by hand to before that. Restore the topic to a later version of silver, or to a snapshot, with the log truncated.",
-                expected=least,
+                f"{log.name}: the latest table was manually rolled back to offset {state.next[index]} of partition"
+                f" {index}, but the log {coverage} offset {min_offset}. Restore the topic to a later version of the"
+                " latest table or to a snapshot, truncating the log.",
+                expected=min_offset,
                 actual=state.next[index],
             )
 
 
 def places(end: LogEnd) -> dict[int, LogPlace]:
-    """Partition to the log's end as a place."""
+    """Convert the log end to a position for each partition."""
     return {
         index: LogPlace(tail.end, tail.state.epoch_at(tail.end - 1), tail.batch)
         for index, tail in sorted(end.tails.items())
@@ -274,18 +296,21 @@ def places(end: LogEnd) -> dict[int, LogPlace]:
 
 
 def _up_to(log: TopicLog, state: Progress, end: LogEnd, max_records: int | None) -> dict[int, LogPlace]:
-    """Where this merge is to end, by partition: at the log's end, or after about ``max_records``, on whole commits."""
+    """Choose where the merge stops: at the log end, or on a batch boundary after about ``max_records``."""
     start, all_ends = state.next, end.ends()
     last = places(end)
     if max_records is None or sum(all_ends[index] - start[index] for index in all_ends) <= max_records:
         return last
     batches = bronze.batch_ends(log, start, end.version)
-    steps, known = step_ends(start, batches, max_records), {(one.partition, one.end): one.batch for one in batches}
+    steps, batch_ids = (
+        step_ends(start, batches, max_records),
+        {(batch_end.partition, batch_end.end): batch_end.batch for batch_end in batches},
+    )
     return {
         index: last[index]
         if step == all_ends[index]
         else LogPlace(
-            step, end.tails[index].state.epoch_at(step - 1), known.get((index, step)) or state.batches.get(index)
+            step, end.tails[index].state.epoch_at(step - 1), batch_ids.get((index, step)) or state.batches.get(index)
         )
         for index, step in steps.items()
     }

@@ -1,8 +1,8 @@
-"""How far silver is: per partition the last merged offset, its epoch, the append that ends there, the rule and the counts.
+"""Merge progress: each partition's last merged offset, epoch and batch ID, with the ordering rule and counts.
 
-The truth are silver's control rows, in the reserved bucket -1. The commit that writes them carries the same as its user metadata, so that
-the next merge has it from the newest commit alone. A merge writes all control rows and is gated by the digests of all of them, moved or not,
-so what a commit carries is what its rows say; where a gate fails, the rows are read.
+The control rows in bucket -1 of the latest table are authoritative. The commit that writes them copies them into its
+user metadata, so the next merge only has to read the latest commit. Every merge checks and rewrites the control rows of
+all partitions, which keeps the two in agreement. If that check fails, the retry reads the rows.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from lakelog.delta.commits import sign_of
 from lakelog.errors import Damaged, NotFound
 from lakelog.latest.control_rows import control_rows, control_rows_of, hashed
 from lakelog.log.notes import is_harmless, is_restore
+from lakelog.model.hints import repair_hint
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.snapshot_id import SnapshotId
@@ -39,20 +40,25 @@ COUNTS = (
     "ignored_deletes",
     "unkeyed",
 )
-# So many commits of silver are looked at for one that brought it back.
+# Number of recent commits to search for a manual rollback.
 LOOK_BACK = 50
-# The key of the user metadata, and how many characters a commit carries at most; beyond, the control rows are read.
+# The commit metadata key, and the maximum length in characters. Larger progress is stored only in the control rows.
 NOTE, NOTE_MOST = "lakelog.progress", 32_768
 
 
-# What to do where silver cannot be read.
-REPAIR = "Run verify with repair: it begins a new epoch at the log's end and computes the latest table anew."
-REBUILD = "Run verify with repair: it computes the latest table anew."
+def format_new_epoch_advice() -> str:
+    """Build the advice for a latest table that disagrees with the log's history."""
+    return f"Run {repair_hint()} to start a new epoch at the log end and rebuild the latest table."
+
+
+def format_rebuild_advice() -> str:
+    """Build the advice for a missing or damaged latest table."""
+    return f"Run {repair_hint()} to rebuild the latest table."
 
 
 @dataclass(frozen=True)
 class LogPlace:
-    """A place in a partition's log between two appends: the offset behind it, the generation, and the append that ends there, if any."""
+    """A batch boundary in a partition: the next offset, the epoch, and the ID of the batch ending there, if any."""
 
     end: int
     epoch: int
@@ -61,7 +67,7 @@ class LogPlace:
 
 @dataclass(frozen=True)
 class Mark:
-    """A partition's control row: last merged offset, epoch, and the rest as JSON."""
+    """A partition's control row: the last merged offset, its epoch, and the remaining fields as JSON."""
 
     offset: int
     epoch: int
@@ -69,19 +75,25 @@ class Mark:
 
     @property
     def digest(self) -> str:
-        """A text that is equal for equal rows, for the gate of a merge."""
+        """A hash of the row, which a merge uses to detect concurrent changes."""
         return hashlib.sha256(f"{self.offset} {self.epoch} {self.control}".encode()).hexdigest()
 
 
 def digest_sql(row: str = "") -> str:
-    """`Mark.digest` of a control row of silver, in SQL; ``row`` is its alias."""
+    """Build the SQL equivalent of `Mark.digest`. ``row`` is an optional table alias."""
     alias = f"{row}." if row else ""
     return f"sha2(concat_ws(' ', {alias}offset, {alias}epoch, {alias}control), 256)"
 
 
 @dataclass(frozen=True)
 class Progress:
-    """A mark per partition, and silver's version where it is known. ``by_hand``: another writer brought silver to this, by a RESTORE or otherwise."""
+    """The merge progress of all partitions.
+
+    Attributes:
+        marks: The control row of each partition.
+        version: The version of the latest table, if known.
+        by_hand: Whether an external RESTORE or write put the table in this state.
+    """
 
     marks: dict[int, Mark]
     version: int | None = None
@@ -98,28 +110,28 @@ class Progress:
         generation: int,
         remembers: bool = False,
     ) -> Progress:
-        """The progress of a silver that was just created, or computed anew up to ``ends``; with ``remembers`` rows of an earlier one stay in it."""
+        """Create the progress of a new or rebuilt table. ``remembers`` means deleted keys were carried over."""
         common = {
             "topic": uuid,
             "rule": rule.to_json(),
             "generation": generation,
             **({"remembers": True} if remembers else {}),
         }
-        return cls({index: _mark(place, common, counts.get(index, {})) for index, place in sorted(ends.items())})
+        return cls({index: _mark(position, common, counts.get(index, {})) for index, position in sorted(ends.items())})
 
     def after(self, ends: Mapping[int, LogPlace], counts: Mapping[int, Mapping[str, int]]) -> Progress:
-        """The progress when the log was merged up to ``ends``; a partition that does not move keeps its mark."""
+        """Return the progress after merging up to ``ends``. Partitions that do not advance are unchanged."""
         marks = dict(self.marks)
-        for index, place in ends.items():
-            if place.end > self.next[index]:
-                before, known = self.controls[index]["counts"], counts.get(index, {})
+        for index, position in ends.items():
+            if position.end > self.next[index]:
+                before, added = self.controls[index]["counts"], counts.get(index, {})
                 marks[index] = _mark(
-                    place, self.controls[index], {n: before.get(n, 0) + known.get(n, 0) for n in COUNTS}
+                    position, self.controls[index], {n: before.get(n, 0) + added.get(n, 0) for n in COUNTS}
                 )
         return Progress(marks)
 
     def restored(self, identity: str) -> Progress:
-        """The progress behind a fence: the same, but no merge that knew the one before can commit (its gate does not find it)."""
+        """Tag the progress with a restore ID, which fences every merge that read the previous progress."""
         marks = {
             index: Mark(
                 mark.offset, mark.epoch, json.dumps({**self.controls[index], "restore": identity}, sort_keys=True)
@@ -130,24 +142,24 @@ class Progress:
 
     @property
     def restore(self) -> str | None:
-        """The identity of the restore that silver came out of, if there was one and every partition says so."""
-        found = {control.get("restore") for control in self.controls.values()}
-        return found.pop() if len(found) == 1 else None
+        """The ID of the restore that produced this table, if all partitions record the same one."""
+        restore_ids = {control.get("restore") for control in self.controls.values()}
+        return restore_ids.pop() if len(restore_ids) == 1 else None
 
     @cached_property
     def controls(self) -> dict[int, dict[str, Any]]:
-        """Partition to what its control row says."""
+        """The parsed control JSON of each partition."""
         return {index: json.loads(mark.control) for index, mark in self.marks.items()}
 
     @property
     def is_told(self) -> bool:
-        """Whether each control row says what merges say: place, epoch, and as JSON the topic, the rule, the number of this silver, and counts."""
+        """Whether every control row has a valid position, topic ID, rule, generation and counts."""
         try:
             numbers = [part for index, mark in self.marks.items() for part in (index, mark.offset, mark.epoch)]
             for control in self.controls.values():
                 numbers += [control["generation"], *control["counts"].values()]
             rules = {(control["topic"], control["rule"]) for control in self.controls.values()}
-            return all(isinstance(one, int) for one in numbers) and all(
+            return all(isinstance(number, int) for number in numbers) and all(
                 topic and OrderingRule.from_json(rule) for topic, rule in rules
             )
         except (AttributeError, KeyError, TypeError, ValueError):
@@ -155,50 +167,50 @@ class Progress:
 
     @property
     def next(self) -> dict[int, int]:
-        """Partition to the first offset that is not merged yet."""
+        """The first unmerged offset of each partition."""
         return {index: mark.offset + 1 for index, mark in self.marks.items()}
 
     @property
     def snapshot_id(self) -> SnapshotId:
-        """What a snapshot of this state is called: its epoch, and the end offset of each partition."""
+        """The snapshot ID of this state: its epoch and end offsets."""
         return SnapshotId(max(mark.epoch for mark in self.marks.values()), self.next)
 
     @property
     def batches(self) -> dict[int, str]:
-        """Partition to the append that ends at the last merged offset, where that is known: of silver tables of format 1 it is not."""
+        """The ID of each partition's last merged batch, where known. Format 1 did not store it."""
         return {index: control["batch"] for index, control in self.controls.items() if control.get("batch")}
 
     @property
     def rule(self) -> OrderingRule:
-        """The rule silver was made under."""
+        """The ordering rule that the table was built with."""
         return OrderingRule.from_json(next(iter(self.controls.values()))["rule"])
 
     @property
     def uuid(self) -> str:
-        """The identity of the topic that silver was made for."""
+        """The ID of the topic that the table belongs to."""
         return str(next(iter(self.controls.values()))["topic"])
 
     @property
     def empty(self) -> bool:
-        """Whether silver holds no rows: nothing was merged yet, and nothing is remembered of what was merged into an earlier one."""
+        """Whether the table has no data rows: nothing was merged, and no deleted keys were carried over."""
         return not self.totals()["records"] and not any(control.get("remembers") for control in self.controls.values())
 
     @property
     def generation(self) -> int:
-        """How often silver was computed anew; where that count was lost once, from a time in milliseconds on."""
+        """The number of rebuilds. If the count was ever lost, it restarted from a timestamp in milliseconds."""
         return int(next(iter(self.controls.values()))["generation"])
 
     @property
     def fingerprint(self) -> str:
-        """One text for all control rows together (`fingerprint_of`)."""
+        """A hash of all control rows, equal to the result of `fingerprint_of`."""
         return hashed((index, mark.offset, mark.epoch, mark.control) for index, mark in self.marks.items())
 
     def totals(self) -> dict[str, int]:
-        """Counts since the topic was created or rebuilt, over all partitions."""
+        """Sum the counts of all partitions since the table was created or rebuilt."""
         return {name: sum(control["counts"].get(name, 0) for control in self.controls.values()) for name in COUNTS}
 
     def note(self) -> str | None:
-        """The user metadata of the commit that writes this progress; None when it would be too long, or would hide a RESTORE by hand."""
+        """Encode the progress as commit metadata. Return None if it is too long or would hide a manual rollback."""
         if self.by_hand:
             return None
         text = json.dumps(
@@ -207,47 +219,52 @@ class Progress:
         return text if len(text) <= NOTE_MOST else None
 
 
-def _mark(place: LogPlace, common: Mapping[str, Any], counts: Mapping[str, int]) -> Mark:
+def _mark(position: LogPlace, common: Mapping[str, Any], counts: Mapping[str, int]) -> Mark:
     return Mark(
-        place.end - 1, place.epoch, json.dumps({**common, "batch": place.batch, "counts": dict(counts)}, sort_keys=True)
+        position.end - 1,
+        position.epoch,
+        json.dumps({**common, "batch": position.batch, "counts": dict(counts)}, sort_keys=True),
     )
 
 
 def progress(log: TopicLog, *, from_rows: bool = False, passing_over: Sequence[int] = ()) -> Progress:
-    """How far silver is, by its newest commit; by its control rows where that is not a merge. Cost: as `tables.history`, else four small Spark jobs.
+    """Read the merge progress from the latest commit if that is a merge, otherwise from the control rows.
 
     Args:
-        log: the topic's log.
-        from_rows: do not believe the newest commit's note.
-        passing_over: versions that are no commits by hand.
+        log: The topic's log.
+        from_rows: Always read the control rows.
+        passing_over: Versions that should not count as external commits.
 
     Raises:
-        Damaged: there is no silver, it is another log's, or its control rows are not as merges leave them.
+        Damaged: The latest table is missing, belongs to another log, or has invalid control rows.
+
+    Cost: one read of the latest commit, or four small Spark jobs if the rows are needed.
     """
     spark, table = log.spark, log.silver
     try:
         newest = tables.history(spark, table, 1)[0]
     except NotFound as error:
-        raise Damaged(f"{table}: the latest table is gone. {REBUILD}") from error
-    noted, version = noted_progress(newest), int(newest["version"])
-    if noted is not None and not from_rows:
-        return own(log, noted)
-    rows = tables.history(spark, table, LOOK_BACK) if noted is None else []
-    found = from_control_rows(table, control_rows_of(past.pinned(spark, table, version), table), version)
-    by_hand = _brought_back([row for row in rows if row["version"] not in passing_over], found.marks)
-    return own(log, replace(found, by_hand=by_hand))
+        raise build_missing_table_error(table) from error
+    from_commit, version = noted_progress(newest), int(newest["version"])
+    if from_commit is not None and not from_rows:
+        return own(log, from_commit)
+    rows = tables.history(spark, table, LOOK_BACK) if from_commit is None else []
+    state = from_control_rows(table, control_rows_of(past.pinned(spark, table, version), table), version)
+    by_hand = _brought_back([row for row in rows if row["version"] not in passing_over], state.marks)
+    return own(log, replace(state, by_hand=by_hand))
 
 
 def own(log: TopicLog, state: Progress) -> Progress:
-    """The progress of a log's own silver.
+    """Check that the progress belongs to this log and covers all its partitions, and return it.
 
     Raises:
-        Damaged: it was made for another log, or does not say how far it is in every partition.
+        Damaged: It belongs to another log, or its partitions do not match.
     """
-    made_for = {control["topic"] for control in state.controls.values()}
-    if made_for != {log.uuid}:
+    topic_ids = {control["topic"] for control in state.controls.values()}
+    if topic_ids != {log.uuid}:
         raise Damaged(
-            f"{log.name}: {log.silver} is the latest table of another log. Bring the right one back, or run verify with repair: it computes it anew.",
+            f"{log.name}: {log.silver} is the latest table of another log. Put the correct table back, or run"
+            f" {repair_hint(log.name)} to rebuild it.",
             expected=log.uuid,
             actual=state.uuid,
         )
@@ -257,16 +274,16 @@ def own(log: TopicLog, state: Progress) -> Progress:
 
 
 def _brought_back(rows: Sequence[Row], marks: Mapping[int, Mark]) -> bool:
-    """Whether another writer brought silver to these marks, by its newest commits, newest first, since lakelog last wrote its progress with one.
+    """Return whether an external writer changed the progress since lakelog last recorded it in a commit.
 
-    By a RESTORE; or by a commit that may have changed rows, such as one that put the rows of an older version in their place: where the marks are no
-    longer those that were written, or nobody knows which were.
+    Any RESTORE counts. Another external data change, such as an overwrite with older rows, counts if ``marks`` differ
+    from the recorded progress or none is recorded. ``rows`` is the history, newest first.
     """
     changed = False
     for row in rows:
-        noted = noted_progress(row)
-        if noted is not None:
-            return changed and noted.marks != marks
+        recorded = noted_progress(row)
+        if recorded is not None:
+            return changed and recorded.marks != marks
         if is_restore(row):
             return True
         changed = changed or _is_foreign(row)
@@ -274,60 +291,67 @@ def _brought_back(rows: Sequence[Row], marks: Mapping[int, Mark]) -> bool:
 
 
 def _is_foreign(row: Row) -> bool:
-    """Whether a commit on silver may have changed rows and is not lakelog's, which signs all of its own (`commits.signed`)."""
-    sign = sign_of(row) or ""
-    return row["version"] != 0 and not is_harmless(row) and not ('"commit"' in sign or '"lakelog' in sign)
+    """Return whether a commit may have changed rows and lacks the tag that lakelog puts on its own commits."""
+    tag = sign_of(row) or ""
+    return row["version"] != 0 and not is_harmless(row) and not ('"commit"' in tag or '"lakelog' in tag)
 
 
 def noted_progress(newest: Row) -> Progress | None:
-    """The progress that silver's newest commit carries; None where it is not a merge."""
+    """Parse the progress from a commit's metadata. Return None if the commit is not a merge."""
     try:
-        noted = json.loads(sign_of(newest) or "{}").get(NOTE)
+        encoded = json.loads(sign_of(newest) or "{}").get(NOTE)
     except (ValueError, AttributeError):
-        noted = None
-    if noted and newest["operation"].upper().startswith(("MERGE", "WRITE", "CREATE")):
-        return Progress({int(index): Mark(*mark) for index, mark in noted.items()}, int(newest["version"]))
+        encoded = None
+    if encoded and newest["operation"].upper().startswith(("MERGE", "WRITE", "CREATE")):
+        return Progress({int(index): Mark(*mark) for index, mark in encoded.items()}, int(newest["version"]))
     return None
 
 
 def stored(spark: SparkSession, table: TableRef, at: int | None = None) -> Progress:
-    """The progress by silver's control rows.
+    """Read the progress from the control rows.
 
     Raises:
-        Damaged: as `from_control_rows`.
+        Damaged: The control rows are missing, duplicated or invalid.
     """
     return from_control_rows(table, control_rows(spark, table, at))
 
 
 def from_control_rows(
-    table: object, rows: Sequence[Row], version: int | None = None, *, remedy: str = REBUILD
+    table: object, rows: Sequence[Row], version: int | None = None, *, remedy: str | None = None
 ) -> Progress:
-    """The progress that control rows of silver say.
+    """Parse and validate control rows. ``remedy`` replaces the default advice in the error.
 
     Raises:
-        Damaged: there are none, or two for a partition, or one does not say what merges write.
+        Damaged: The control rows are missing, duplicated or invalid.
     """
-    found = Progress({row["partition"]: Mark(row["offset"], row["epoch"], row["control"]) for row in rows}, version)
-    if not rows or len(found.marks) < len(rows) or not found.is_told:
+    state = Progress({row["partition"]: Mark(row["offset"], row["epoch"], row["control"]) for row in rows}, version)
+    if not rows or len(state.marks) < len(rows) or not state.is_told:
         raise not_as_left(table, remedy)
-    return found
+    return state
 
 
-def not_as_left(table: object, remedy: str = REBUILD) -> Damaged:
-    """The refusal of a silver that does not say how far it is."""
-    return Damaged(f"{table}: the control rows of silver are not as lakelog left them. {remedy}")
+def not_as_left(table: object, remedy: str | None = None) -> Damaged:
+    """Build the error for a latest table whose progress cannot be read."""
+    advice = remedy or format_rebuild_advice()
+    return Damaged(f"{table}: the control rows that track merge progress are missing or invalid. {advice}")
+
+
+def build_missing_table_error(table: object) -> Damaged:
+    """Build the error for a latest table that does not exist."""
+    return Damaged(f"{table}: the latest table is missing. {format_rebuild_advice()}")
 
 
 def require_held(topic: str, state: Progress, ends: Mapping[int, int]) -> None:
-    """Refuse a silver that holds more than the log.
+    """Check that the merge progress is not ahead of the log.
 
     Raises:
-        Damaged: naming the partition.
+        Damaged: Some partition was merged beyond its log end.
     """
     for index, end in sorted(ends.items()):
         if end < state.next[index]:
             raise Damaged(
-                f"{topic}: silver holds partition {index} up to offset {state.next[index]}, its log ends at {end}: the log lost records. {REPAIR}",
+                f"{topic}: the latest table has merged partition {index} up to offset {state.next[index]}, but the log"
+                f" ends at {end}: the log lost records. {format_new_epoch_advice()}",
                 expected=state.next[index],
                 actual=end,
             )

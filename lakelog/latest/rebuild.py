@@ -1,4 +1,4 @@
-"""Silver computed anew from the whole log, in one commit that replaces all its rows, whatever state it is in."""
+"""Rebuild the latest table from the entire log in one commit, however damaged the table is."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Unread:
-    """Control rows that nobody can read, since a file of theirs is missing or broken; ``version``: silver's when that was found."""
+    """Indicates that the control rows at ``version`` are unreadable because a file is missing or corrupt."""
 
     version: int
 
 
 def found(log: TopicLog) -> list[Row] | Unread | None:
-    """Silver's control rows as they are, whatever they say, for `rebuild`; None where silver is gone. Cost: as of `control_rows`."""
+    """Read the raw control rows that guard a rebuild, or None if the table is missing. Cost: two small jobs."""
     try:
         version = tables.newest_version(log.spark, log.silver)
         try:
@@ -47,7 +47,7 @@ def found(log: TopicLog) -> list[Row] | Unread | None:
 def rebuild(
     log: TopicLog,
     starts: Mapping[int, int],
-    places: Mapping[int, LogPlace],
+    positions: Mapping[int, LogPlace],
     known: list[Row] | Unread | None,
     *,
     bronze_version: int,
@@ -55,74 +55,75 @@ def rebuild(
     admit: Admit | None = None,
     remember: Mapping[int, int] | None = None,
 ) -> tuple[int | None, Step]:
-    """Compute silver anew from the whole log under the topic's present rule, in one commit that replaces all rows; ``admit`` as for `merge`.
+    """Replace all rows of the latest table by merging the entire log under the current rule. Resets the counts.
 
-    Works whatever state silver is in: its control rows missing, lost or twice, another log's (its columns and properties are replaced), or gone.
-    The commit holds only if the control rows are still ``known``, whichever log's they are; where silver was gone, if it still is. Rows that cannot be
-    read are taken out first, in a commit of its own, if nobody wrote silver since.
+    This also works if the table is missing, has missing or duplicate control rows, or belongs to another log (its
+    schema and properties are then replaced). The commit succeeds only if the control rows still equal ``known``, or the
+    table is still missing. Unreadable control rows are first deleted in a separate commit.
 
     Args:
-        log: the topic's log.
-        starts: partition to its log start.
-        places: partition to where the log ends.
-        known: what `found` gave before the log's end was read: whatever fences silver, or goes on with it, since then is seen.
-        bronze_version: the log's, at that end.
-        now: the time in milliseconds.
-        admit: as for `merge`.
-        remember: the log may have been cleaned, deletes may have left it below an offset of each partition: those of them that silver has, stamped or
-            remembered, stay under the same rule, as far as the log reaches.
+        log: The topic's log.
+        starts: The log start offset of each partition.
+        positions: The log end of each partition.
+        known: The result of `found`. Read it before the log end, so that any later merge or restore is detected.
+        bronze_version: The version of the log table at that end.
+        now: The current time in milliseconds.
+        admit: Called with the pending changes. It raises an error to reject them.
+        remember: For a cleaned log, the offset in each partition below which tombstones may have been removed. If the
+            rule is unchanged, the table's own record of those deletes is carried over, up to the log end.
 
     Returns:
-        (silver's version, or None when another merge or rebuild was first; what the step did).
+        The new version (None if another merge or rebuild committed first) and the step's offsets and counts.
 
     Raises:
-        Conflict: another process makes a silver that was gone, or was cut off while it did; or it holds the lock.
+        Conflict: Another process holds the lock, is recreating the table, or was interrupted while recreating it.
 
-    Cost: the whole log is read, silver is written once. Counts start anew.
+    Cost: reads the entire log and writes the latest table once.
     """
     start = dict(starts)
-    ends = {index: place.end for index, place in places.items()}
+    ends = {index: position.end for index, position in positions.items()}
     counts: dict[int, dict[str, int]] = {}
     data = None
     readable = known if isinstance(known, list) else []
     generation, ours = _generation(log, readable, now)
-    # Under another rule their versions say nothing, and may be of another type.
+    # Versions stored under a different rule are not comparable, and may even have a different type.
     comparable = log.rule.versioned and known is not None and ours and _same_rule(log, readable)
     remembered = silver.withheld(log, remember) if comparable and remember is not None else None
     if any(end > start[index] for index, end in ends.items()):
-        # Where versions are remembered the rank of each winner is needed.
-        whole = remembered is None and large(start, ends)
+        # Comparing with remembered versions needs every winner's rank, which the fast path does not compute.
+        use_fast_path = remembered is None and large(start, ends)
         compared = (
             fill(log, start, ends, bronze_version)
-            if whole
+            if use_fast_path
             else compare(log, fold(log, start, ends, bronze_version), None)
         )
         changes = compared.changes
         if remembered is not None:
-            changes, stays = silver.carried(log, remembered, ends, changes)
+            changes, retained = silver.carried(log, remembered, ends, changes)
         counts, data = compared.counts, silver.stored_rows(log, changes, now)
-        data = data if remembered is None else data.unionAll(stays)
+        data = data if remembered is None else data.unionAll(retained)
         if admit is not None:
-            admit(Winners(changes, Step(start, ends, counts), None, places, anew=True))
+            admit(Winners(changes, Step(start, ends, counts), None, positions, anew=True))
     carried = remembered is not None and data is not None
-    after = Progress.start(places, counts, rule=log.rule, uuid=log.uuid, generation=generation, remembers=carried)
+    after = Progress.start(positions, counts, rule=log.rule, uuid=log.uuid, generation=generation, remembers=carried)
     return _written(log, after, data, known, replace=known is not None, ours=ours, now=now), Step(start, ends, counts)
 
 
 def create(
-    log: TopicLog, places: Mapping[int, LogPlace], known: list[Row] | Unread | None, *, replace: bool, now: int
+    log: TopicLog, positions: Mapping[int, LogPlace], known: list[Row] | Unread | None, *, replace: bool, now: int
 ) -> bool:
-    """Make an empty silver whose progress is at the log's end, or ``replace`` what is there by it, if its control rows are still ``known``.
+    """Create an empty latest table whose progress is at the log end.
 
-    Where ``known`` is None what is there, a table without control rows, is not looked at.
+    With ``replace``, the existing table is replaced if its control rows still equal ``known``. If ``known`` is None,
+    the existing table is not checked.
 
     Returns:
-        False when somebody else was first, then nothing was changed.
+        False if another writer committed first, in which case nothing was changed.
 
     Raises:
-        Conflict: as `rebuild`.
+        Conflict: See `rebuild`.
     """
-    after = Progress.start(places, {}, rule=log.rule, uuid=log.uuid, generation=0)
+    after = Progress.start(positions, {}, rule=log.rule, uuid=log.uuid, generation=0)
     return _written(log, after, None, known, replace=replace, ours=False, now=now) is not None
 
 
@@ -136,9 +137,9 @@ def _written(
     ours: bool,
     now: int,
 ) -> int | None:
-    """Write silver's rows and progress in one commit, if it is still as ``known``; returns its version, or None.
+    """Commit the rows and progress if the control rows still equal ``known``. Return the version, or None.
 
-    Where there is a silver, they ``replace`` its rows where it is ``ours``, and else the table.
+    With ``replace``, this topic's own table (``ours``) is overwritten, and any other table is replaced.
     """
     control = silver.control_frame(log, after, now)
     if isinstance(known, Unread):
@@ -146,11 +147,11 @@ def _written(
             return None
         known = []
     if known is not None:
-        # A statement that replaces the table reads it in its transaction too: what is committed meanwhile conflicts.
-        stands = tables.read(log.spark, log.silver)
-        # Spark Connect looks for the table no sooner than here.
+        # Read the control rows inside the replacing transaction, so that concurrent commits conflict.
+        current = tables.read(log.spark, log.silver)
+        # Spark Connect resolves the table only at this point.
         with door(log.silver):
-            control = gated(control, stands, fingerprint(known)) if has_control(stands.columns) else control
+            control = gated(control, current, fingerprint(known)) if has_control(current.columns) else control
     rows = control if data is None else data.unionAll(control)
     try:
         if replace and ours:
@@ -167,7 +168,7 @@ def _written(
         if error.name == LOCKED:
             raise
         if not replace:
-            # Its path is taken before there is a table.
+            # The other writer occupies the path before its table becomes visible.
             table_properties.wait_for(log.spark, log.silver, IDENTITY)
     except Exception as error:
         if not raised(error, PROGRESS_MOVED):
@@ -176,31 +177,33 @@ def _written(
 
 
 def _taken_out(log: TopicLog, known: Unread, like: DataFrame) -> bool:
-    """Take control rows that nobody can read out of silver, by their folder alone. Returns False where somebody wrote silver since they were looked at.
+    """Delete unreadable control rows by partition, without opening their files.
 
-    Where it is cut off silver does not say how far it is, as before. ``like``: rows with silver's columns.
+    Returns False if another writer has committed since ``known``. An interruption leaves the table without readable
+    progress, as it was before. ``like`` supplies the schema.
     """
     from pyspark.sql import functions as F
 
     with held(log.spark, log.silver):
         if tables.newest_version(log.spark, log.silver) != known.version:
             return False
-        made = tables.replace(
+        version = tables.replace(
             like.filter(F.lit(False)), log.silver, F.col("bucket") == CONTROL_BUCKET, user_metadata=None
         )
-    return made == known.version + 1
+    return version == known.version + 1
 
 
 def _same_rule(log: TopicLog, known: Sequence[Row]) -> bool:
-    """Whether silver's control rows say that it was made under the topic's present rule."""
+    """Return whether the control rows specify the topic's current ordering rule."""
     rules = {said(row).get("rule") for row in known}
     return all(rule is not None and OrderingRule.from_json(rule) == log.rule for rule in rules)
 
 
 def _generation(log: TopicLog, known: Sequence[Row], now: int) -> tuple[int, bool]:
-    """The number of a silver that is computed anew now, by the control rows of the one before, and whether that is this topic's.
+    """Return the rebuilt table's generation, and whether the existing table belongs to this topic.
 
-    One more than that one's; where the count is lost, the time in milliseconds, which no count has come to.
+    The generation is the previous one plus 1. If that is unknown, it is the current time in milliseconds, which exceeds
+    any earlier count.
     """
     controls = [said(row) for row in known]
     properties = table_properties.read(log.spark, log.silver) or {}

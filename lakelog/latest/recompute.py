@@ -1,7 +1,7 @@
-"""The latest table computed again by a fold of its own, plain and slow, and compared with silver row by row.
+"""Recompute the latest table with a simple, slow algorithm and compare it with the stored table row by row.
 
-It shares nothing with the merge but the rule's reading of a record's version: all records of a key are numbered in the rule's order, the first
-is the latest. Where the log does not hold all records, the rows of a snapshot stand for what came before.
+To be an independent check, this shares only the version extraction with the merge. It sorts each key's records by the
+ordering rule and takes the first. If the log is incomplete, a snapshot's rows stand in for the earlier records.
 """
 
 from __future__ import annotations
@@ -21,28 +21,30 @@ from lakelog.log.tail import LogEnd
 from lakelog.model.records import looked_up
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import plan, shaped
+from lakelog.text import format_count
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
     from pyspark.sql.types import DataType
 
-# So many differences are named; all are counted.
+# Maximum number of differences to list. All of them are counted.
 NAMED = 20
+# Each description follows a count of keys.
 SAYS = {
-    "twice": "keys stand more than once in silver",
-    "missing": "keys are missing in silver",
-    "unknown": "keys of silver are not in the log",
-    "other": "keys have another row in silver than the one the rule puts first",
-    "changed": "rows of silver differ from their record in the log",
-    "version": "rows of silver have another version than their record in the log",
-    "time": "rows of silver have another timestamp or epoch than their record in the log",
+    "twice": "duplicated in the latest table",
+    "missing": "missing from the latest table",
+    "unknown": "in the latest table but not in the log",
+    "other": "with the wrong record in the latest table",
+    "changed": "whose content differs between the latest table and the log",
+    "version": "whose version differs between the latest table and the log",
+    "time": "whose timestamp or epoch differs between the latest table and the log",
 }
 PARTS = 1_000_000
 
 
 @dataclass(frozen=True)
 class Comparison:
-    """Silver against the fold: keys compared, what is wrong in sentences, and the first differences, each with its partition and key."""
+    """The number of keys compared, a description of each kind of problem, and the first differences."""
 
     keys: int
     problems: list[str]
@@ -51,42 +53,44 @@ class Comparison:
 
 @dataclass(frozen=True)
 class Base:
-    """What stands for the records below some offsets: silver's rows of a snapshot that ends there."""
+    """A snapshot's rows, which stand in for the log below ``ends``."""
 
     rows: DataFrame
     ends: Mapping[int, int]
 
 
-def compared(log: TopicLog, held: Progress, end: LogEnd, base: Base | None = None, share: float = 1.0) -> Comparison:
-    """Silver against a fold of the merged part of the log.
+def compared(log: TopicLog, merged: Progress, end: LogEnd, base: Base | None = None, share: float = 1.0) -> Comparison:
+    """Compare the latest table with a recomputation from the merged part of the log.
 
     Args:
-        log: the topic.
-        held: silver's progress, and its version: silver is read at that one.
-        end: the log's end; the log is read at its version, which holds what silver does.
-        base: what stands for the log below its end offsets; None folds the log from its start.
-        share: of the keys, those chosen by their hash, the same ones each time.
+        log: The topic's log.
+        merged: The merge progress. The latest table is read at its version.
+        end: The log end. The log is read at its version, which must include everything merged.
+        base: A snapshot to start from. Defaults to the start of the log.
+        share: The fraction of keys to check, sampled deterministically by hash.
 
-    Cost: one pass over the log from the base on, a shuffle and sort by key, a shuffle of silver's keys, one full join. Where differences may be
-    those of a latest table that was brought back, one pass over the log's keys more.
+    Cost: one scan of the log after the base, a shuffle and sort by key, a shuffle of the stored keys and a full join.
+    Differences that a rollback could explain add one scan of the log's keys.
     """
     from pyspark.sql import functions as F
 
-    # Versions that were made under another rule say nothing under this one.
-    same_rule = held.rule == log.rule
-    base = None if base is None else _unexpired(log, held, end, base)
-    wanted = winners(
+    # Versions stored under a different rule are not comparable.
+    same_rule = merged.rule == log.rule
+    base = None if base is None else _unexpired(log, merged, end, base)
+    expected = winners(
         log,
-        held.next,
+        merged.next,
         base,
         share,
         remembered=same_rule,
         deletes_from=end.deletes_from(),
         at=end.version,
-        silver_at=held.version,
+        silver_at=merged.version,
     )
-    have = _stored(log, held, wanted.schema["version"].dataType if same_rule else None, share)
-    joined = wanted.join(have, (F.col("partition") == F.col("s_partition")) & (F.col("key") == F.col("s_key")), "full")
+    actual = _stored(log, merged, expected.schema["version"].dataType if same_rule else None, share)
+    joined = expected.join(
+        actual, (F.col("partition") == F.col("s_partition")) & (F.col("key") == F.col("s_key")), "full"
+    )
     changed = ~F.col("content").eqNullSafe(F.col("s_content")) | ~F.col("tombstone").eqNullSafe(F.col("s_tombstone"))
     difference = (
         F.when(F.col("copies") > 1, "twice")
@@ -97,7 +101,7 @@ def compared(log: TopicLog, held: Progress, end: LogEnd, base: Base | None = Non
         .when(F.xxhash64("version") != F.col("s_version"), "version")
         .when(F.col("time") != F.col("s_time"), "time")
     )
-    judged = frames.kept(
+    classified = frames.kept(
         joined.select(
             F.coalesce("partition", "s_partition").alias("partition"),
             F.coalesce("key", "s_key").alias("key"),
@@ -107,37 +111,38 @@ def compared(log: TopicLog, held: Progress, end: LogEnd, base: Base | None = Non
         )
     )
     with tables.door(log.silver):
-        counts = _counts(judged)
-        if (counts["unknown"] or counts["other"]) and _may_be_back(held, end):
-            place = ["partition", "key"]
-            judged = judged.join(_replaced_since(log, judged, held, end), place, "left_anti")
-            counts = _counts(judged)
-        problems = [f"{counts[name]} {text}" for name, text in SAYS.items() if counts[name]]
-        named = _first(judged) if problems else []
-    return Comparison(counts["keys"], problems, [_named(row) for row in named])
+        counts = _counts(classified)
+        if (counts["unknown"] or counts["other"]) and _may_be_back(merged, end):
+            join_keys = ["partition", "key"]
+            classified = classified.join(_replaced_since(log, classified, merged, end), join_keys, "left_anti")
+            counts = _counts(classified)
+        problems = [f"{format_count(counts[name], 'key')} {text}" for name, text in SAYS.items() if counts[name]]
+        examples = _first(classified) if problems else []
+    return Comparison(counts["keys"], problems, [_named(row) for row in examples])
 
 
-def twice(log: TopicLog, held: Progress) -> list[str]:
-    """What can be said of a latest table that nothing proves: that all its files are there, and how many keys stand more than once in it.
+def twice(log: TopicLog, merged: Progress) -> list[str]:
+    """Check a latest table that cannot be recomputed: its files must be readable and its keys unique.
 
-    Cost: one pass over silver's keys, a shuffle of them.
+    Cost: one scan and shuffle of the keys.
     """
     from pyspark.sql import functions as F
 
-    rows = silver.with_remembered(log, past.pinned(log.spark, log.silver, held.version))
+    rows = silver.with_remembered(log, past.pinned(log.spark, log.silver, merged.version))
     with tables.door(log.silver):
         count = rows.groupBy("partition", "key").count().agg(F.count_if(F.col("count") > 1)).collect()[0][0]
-    return [f"{count} {SAYS['twice']}"] if count else []
+    return [f"{format_count(count, 'key')} {SAYS['twice']}"] if count else []
 
 
-def _stored(log: TopicLog, held: Progress, version: DataType | None, share: float) -> DataFrame:
-    """Silver's keys: how many rows each has (``copies``), and what is compared of it; of remembered versions, which are no rows, the count alone.
+def _stored(log: TopicLog, merged: Progress, version: DataType | None, share: float) -> DataFrame:
+    """Summarize each stored key: its row count (``copies``) and the fields to compare.
 
-    ``version``: the type of the versions that they are compared with; NULL in the place of what cannot be compared.
+    Remembered versions only contribute to the count. ``version`` is the type in which to compare versions, or None to
+    skip them.
     """
     from pyspark.sql import functions as F
 
-    rows = _sampled(silver.with_remembered(log, past.pinned(log.spark, log.silver, held.version)), share)
+    rows = _sampled(silver.with_remembered(log, past.pinned(log.spark, log.silver, merged.version)), share)
     is_row = F.col("control").isNull()
     parts = {
         "offset": F.col("offset"),
@@ -154,12 +159,13 @@ def _stored(log: TopicLog, held: Progress, version: DataType | None, share: floa
     return keys.filter("rows > 0 OR copies > 1")
 
 
-def _unexpired(log: TopicLog, held: Progress, end: LogEnd, base: Base) -> Base:
-    """A base without the tombstones that may have expired since: those that silver does not hold any more. Their versions it remembers, or forgot.
+def _unexpired(log: TopicLog, merged: Progress, end: LogEnd, base: Base) -> Base:
+    """Drop the snapshot's tombstones that may have expired and are no longer in the latest table.
 
-    They lie below what the log says of deletes, or below its start: of what is in no segment it says nothing.
+    Only tombstones below ``deletes_from`` or the log start can have expired. The start counts separately because
+    ``deletes_from`` does not cover records outside the log's segments.
 
-    Cost: nothing where none can have expired; else silver's flags and offsets are read, and joined with the base's.
+    Cost: a join with the stored tombstones' offsets, or none if nothing can have expired.
     """
     from pyspark.sql import functions as F
 
@@ -168,84 +174,88 @@ def _unexpired(log: TopicLog, held: Progress, end: LogEnd, base: Base) -> Base:
     if not any(below):
         return base
     old = F.col("tombstone") & (F.col("offset") < looked_up(below, F.col("partition")))
-    place = [F.col("partition").alias("h_partition"), F.col("offset").alias("h_offset")]
-    there = silver.rows(log, held.version).filter("tombstone").select(*place).distinct()
+    position_columns = [F.col("partition").alias("h_partition"), F.col("offset").alias("h_offset")]
+    stored_tombstones = silver.rows(log, merged.version).filter("tombstone").select(*position_columns).distinct()
     same = (F.col("partition") == F.col("h_partition")) & (F.col("offset") == F.col("h_offset"))
-    rows = base.rows.join(there, same, "left").filter(~old | F.col("h_offset").isNotNull()).select(*base.rows.columns)
+    rows = (
+        base.rows.join(stored_tombstones, same, "left")
+        .filter(~old | F.col("h_offset").isNotNull())
+        .select(*base.rows.columns)
+    )
     return Base(rows, base.ends)
 
 
-def _version(rows: DataFrame, wanted: DataType | None) -> Column:
-    """The version of silver's rows as a number, in the type ``wanted``: silver's may not have been widened yet."""
+def _version(rows: DataFrame, target_type: DataType | None) -> Column:
+    """Hash the stored version as ``target_type``, because the table may not have been widened yet."""
     from pyspark.sql import functions as F
 
-    held = rows.schema["version"].dataType
-    if wanted is not None:
-        # One of another kind is another writer's: nothing can be compared with it.
+    stored_type = rows.schema["version"].dataType
+    if target_type is not None:
+        # An incompatible type comes from an external writer and cannot be compared.
         with contextlib.suppress(InvalidConfig):
-            plan(held, wanted, ("version",))
-            return F.xxhash64(shaped(F.col("version"), held, wanted))
+            plan(stored_type, target_type, ("version",))
+            return F.xxhash64(shaped(F.col("version"), stored_type, target_type))
     return F.lit(None).cast("bigint")
 
 
-def _counts(judged: DataFrame) -> Row:
-    """How many keys were compared, and how many differ in which way."""
+def _counts(classified: DataFrame) -> Row:
+    """Count the compared keys and each kind of difference."""
     from pyspark.sql import functions as F
 
     kinds = [F.count_if(F.col("difference") == name).alias(name) for name in SAYS]
-    return judged.agg(F.count(F.lit(1)).alias("keys"), *kinds).collect()[0]
+    return classified.agg(F.count(F.lit(1)).alias("keys"), *kinds).collect()[0]
 
 
-def _may_be_back(held: Progress, end: LogEnd) -> bool:
-    """Whether silver may have been brought back to before what the cleaner went by: the log was cleaned, and goes on behind silver."""
+def _may_be_back(merged: Progress, end: LogEnd) -> bool:
+    """Return whether the latest table may predate the last cleaning: the log is cleaned and has unmerged records."""
     return any(
-        tail.state.cleaned > tail.state.origin and tail.end > held.next.get(index, 0)
+        tail.state.cleaned > tail.state.origin and tail.end > merged.next.get(index, 0)
         for index, tail in end.tails.items()
     )
 
 
-def _replaced_since(log: TopicLog, judged: DataFrame, held: Progress, end: LogEnd) -> DataFrame:
-    """The keys whose row of silver the cleaner removed from the log, since a record that silver does not hold, or no longer holds, replaced it.
+def _replaced_since(log: TopicLog, classified: DataFrame, progress: Progress, end: LogEnd) -> DataFrame:
+    """Find keys whose stored record was cleaned from the log in favor of a record that is now unmerged.
 
-    Of those the log says no more what silver has to hold; the next merge replaces them.
+    The log can no longer confirm these rows. The next merge replaces them.
     """
     from pyspark.sql import functions as F
 
     cleaned = looked_up([end.tails[index].state.cleaned for index in range(log.partitions)], F.col("partition"))
-    merged = looked_up([held.next.get(index, 0) for index in range(log.partitions)], F.col("partition"))
-    doubtful = judged.filter(F.col("difference").isin("unknown", "other") & (F.col("found") < cleaned))
-    doubtful = doubtful.select(F.col("partition").alias("d_partition"), F.col("key").alias("d_key"), "found")
+    merged = looked_up([progress.next.get(index, 0) for index in range(log.partitions)], F.col("partition"))
+    suspects = classified.filter(F.col("difference").isin("unknown", "other") & (F.col("found") < cleaned))
+    suspects = suspects.select(F.col("partition").alias("d_partition"), F.col("key").alias("d_key"), "found")
     same = (F.col("partition") == F.col("d_partition")) & (F.col("key") == F.col("d_key"))
-    beside = bronze.records(log, at=end.version).select("partition", "key", "offset").join(doubtful, same)
-    seen = beside.groupBy("d_partition", "d_key").agg(
+    records = bronze.records(log, at=end.version).select("partition", "key", "offset").join(suspects, same)
+    by_key = records.groupBy("d_partition", "d_key").agg(
         F.max(F.col("offset") >= merged).alias("behind"), F.max(F.col("offset") == F.col("found")).alias("there")
     )
-    return seen.filter("behind AND NOT there").select(
+    return by_key.filter("behind AND NOT there").select(
         F.col("d_partition").alias("partition"), F.col("d_key").alias("key")
     )
 
 
-def _first(judged: DataFrame) -> list[Row]:
-    """The first differences, in the log's order."""
+def _first(classified: DataFrame) -> list[Row]:
+    """Collect the first differences in log order."""
     from pyspark.sql import functions as F
 
-    first = judged.filter("difference IS NOT NULL").orderBy("partition", "expected", "found").limit(NAMED)
+    first = classified.filter("difference IS NOT NULL").orderBy("partition", "expected", "found").limit(NAMED)
     try:
         return list(first.collect())
     except (OverflowError, ValueError):
-        # A key with a date or time that Python does not know, as Spark writes it.
+        # Report keys as strings if one has a date outside Python's range.
         return list(first.withColumn("key", F.col("key").cast("string")).collect())
 
 
 def _named(row: Row) -> dict[str, Any]:
     key = row["key"]
-    shown = key.asDict(recursive=True) if hasattr(key, "asDict") else key
-    shown = bytes(shown) if isinstance(shown, bytearray) else shown
-    if isinstance(shown, datetime.datetime):
-        shown = shown.isoformat()
+    plain_key = key.asDict(recursive=True) if hasattr(key, "asDict") else key
+    plain_key = bytes(plain_key) if isinstance(plain_key, bytearray) else plain_key
+    if isinstance(plain_key, datetime.datetime):
+        plain_key = plain_key.isoformat()
     return {
         "partition": row["partition"],
-        "key": shown,
+        "key": plain_key,
         "difference": row["difference"],
         "expected": row["expected"],
         "found": row["found"],
@@ -265,7 +275,7 @@ def _time() -> Column:
 
 
 def _sampled(rows: DataFrame, share: float) -> DataFrame:
-    """The rows of a share of the keys."""
+    """Keep a deterministic fraction of the keys."""
     from pyspark.sql import functions as F
 
     return (
@@ -284,20 +294,21 @@ def winners(
     at: int | None = None,
     silver_at: int | None = None,
 ) -> DataFrame:
-    """The first of each key by the rule, of the base's rows and the log's records from there to ``ends``.
+    """Select each key's winning record from the base and the log up to ``ends``.
 
     Args:
-        log: the topic.
-        ends: partition to the end of what is folded.
-        base: what stands for the log below its end offsets.
-        share: of the keys.
-        remembered: records that are older than a delete whose version silver remembers lose to it.
-        deletes_from: partition to the offset below which tombstones may have left the log: a clean takes them out of it first, and out of silver in
-            a second commit. Until then those that silver has stamped stand for them.
-        at: a version of bronze; None: as it is.
-        silver_at: a version of silver; None: as it is.
+        log: The topic's log.
+        ends: The exclusive end offset of each partition.
+        base: A snapshot to start from.
+        share: The fraction of keys to include.
+        remembered: Let the remembered versions of deleted keys defeat older records.
+        deletes_from: The offset in each partition below which tombstones may have been removed. The cleaner removes
+            them from the log one commit before the latest table, so stored tombstones with a delete horizon stand in
+            for them.
+        at: The version of the log table. Defaults to the latest.
+        silver_at: The version of the latest table. Defaults to the latest.
 
-    Cost: one pass over the log from the base on, a shuffle and sort by key.
+    Cost: one scan of the log after the base, and a shuffle and sort by key.
     """
     from pyspark.sql import Window
     from pyspark.sql import functions as F
@@ -318,7 +329,7 @@ def winners(
     rows = _sampled(rows, share).withColumn("version", log.rule.version()).select(*columns)
     if base is not None:
         rows = rows.unionAll(_sampled(base.rows, share).select(*columns))
-    # A delete that the cleaner removed is no row of either side, but what is older than it loses to it.
+    # An expired delete appears on neither side of the comparison, but still defeats older records.
     rows = rows.withColumn("remembered", F.lit(False)).withColumn("stamped", F.lit(False))
     if remembered and log.rule.versioned:
         rows = rows.unionAll(
@@ -334,7 +345,7 @@ def winners(
         F.col("version").desc_nulls_last(),
         F.col("offset").desc(),
     ]
-    # The log's own record is compared, where it has it.
+    # Prefer the log's own record to its stand-in.
     order.append(F.col("stamped").asc())
     if log.rule.barriers:
         last_delete = F.max(F.when(F.col("tombstone") & F.col("version").isNull(), F.col("offset"))).over(keys)

@@ -1,11 +1,12 @@
-"""Silver, the latest table: exactly one row per (partition, key), the record the ordering rule puts first.
+"""The latest table (silver): one row per (partition, key), holding the record that wins under the ordering rule.
 
-A merge folds the log from the last merged offset on into silver in **one** MERGE that carries its own progress: control rows in the
-reserved bucket -1 hold, per partition, the last merged offset, the append that ends there, the rule and the counts. The progress commits with the data,
-travels back with a RESTORE, and gates the merge: it runs only if all control rows are still what it read, so of two merges at once one
-wins and the other starts over, whichever partitions they move. Control rows have ``tombstone = true``: ``WHERE NOT tombstone`` is the live
-table for any engine. A deleted key whose tombstone was cleaned away may leave a row with its version behind (`REMEMBERED`), so that a late older
-record cannot bring the key back; it is a tombstone to other engines, and to lakelog's readers it is no row.
+Control rows in the reserved bucket -1 store each partition's merge progress. They commit with the data and roll back
+with it in a RESTORE. A merge commits only if all control rows are unchanged, so of two concurrent merges one succeeds
+and the other retries, even if they advance different partitions.
+
+When a tombstone expires, it may leave a *remembered version* (`REMEMBERED`), which keeps a late, older record from
+resurrecting the key. lakelog's readers hide these rows. They and the control rows have ``tombstone = true``, so ``WHERE
+NOT tombstone`` selects the live rows in any engine.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 
 
 def schema(key: DataType, value: DataType, version: DataType) -> StructType:
-    """Silver's columns."""
+    """Return the latest table's schema."""
     return columns(
         bucket="integer",
         partition="integer",
@@ -51,30 +52,30 @@ def schema(key: DataType, value: DataType, version: DataType) -> StructType:
 
 
 def skipping_columns(key: DataType) -> str:
-    """The columns whose statistics skip files: keys where Delta can, then the numbers merges look for."""
+    """List the data skipping columns: partition, the key columns Delta supports, offset and timestamp."""
     from pyspark.sql.types import StructType
 
-    def able(kind: DataType) -> bool:
-        return not kind.simpleString().startswith(("binary", "boolean", "struct"))
+    def has_statistics(data_type: DataType) -> bool:
+        return not data_type.simpleString().startswith(("binary", "boolean", "struct"))
 
     if isinstance(key, StructType):
-        keys = [f"key.{quoted(field.name)}" for field in key.fields if able(field.dataType)]
+        keys = [f"key.{quoted(field.name)}" for field in key.fields if has_statistics(field.dataType)]
     else:
-        keys = ["key"] if able(key) else []
+        keys = ["key"] if has_statistics(key) else []
     return ",".join(["partition", *keys, "offset", "timestamp"])
 
 
-# The settings that silver carries as properties of its own.
+# The topic settings that determine Delta properties of the latest table.
 SHAPING = {"snapshot.retention.ms", "deletion.vectors"}
 
 
-# What ``control`` says of a deleted key whose tombstone has expired: its version is remembered, the row is no tombstone any more.
+# The ``control`` value of a row that only keeps a deleted key's version after its tombstone has expired.
 REMEMBERED = json.dumps({"type": "remembered"})
 
 
-# Delta wants both of them, together.
+# Delta requires these two properties to be set together.
 RETENTIONS = ("delta.logRetentionDuration", "delta.deletedFileRetentionDuration")
-# Delta's operations that leave these as they are.
+# Delta operations that never change the retention properties.
 LEAVING_RETENTIONS = (
     "MERGE",
     "WRITE",
@@ -86,76 +87,77 @@ LEAVING_RETENTIONS = (
     "ADD COLUMN",
     "CHANGE COLUMN",
 )
-# What stands for ever: Delta's intervals end where microseconds do.
+# 100 years stands in for unlimited retention, because a Delta interval must fit in 64 bits of microseconds.
 AGES_MS = 36500 * 86_400_000
 
 
 def retention(settings: TopicConfig, kept_ms: int = 0) -> int:
-    """How long silver's versions must stay readable, in milliseconds: ``snapshot.retention.ms``, and for kept snapshots ``kept_ms``."""
-    asked = settings.number("snapshot.retention.ms")
-    return max(AGES_MS if asked < 0 else asked, min(kept_ms, AGES_MS))
+    """Return the required retention in milliseconds: the greater of ``snapshot.retention.ms`` and ``kept_ms``."""
+    configured = settings.number("snapshot.retention.ms")
+    return max(AGES_MS if configured < 0 else configured, min(kept_ms, AGES_MS))
 
 
 def delta_properties(settings: TopicConfig, kept_ms: int = 0) -> dict[str, str]:
-    """The Delta properties of silver that follow from a configuration, and from the snapshots that are kept for ``kept_ms`` (`retention`)."""
+    """Derive the Delta properties from the topic settings and the retention that snapshots need (``kept_ms``)."""
     seconds = max(1, -(-retention(settings, kept_ms) // 1000))
-    kept = dict.fromkeys(RETENTIONS, f"interval {seconds} seconds")
-    return {**kept, "delta.enableDeletionVectors": str(settings.flag("deletion.vectors")).lower()}
+    retentions = dict.fromkeys(RETENTIONS, f"interval {seconds} seconds")
+    return {**retentions, "delta.enableDeletionVectors": str(settings.flag("deletion.vectors")).lower()}
 
 
 def follow(
     spark: SparkSession, table: TableRef, settings: TopicConfig, kept_ms: int = 0, *, raising: bool = False
 ) -> bool:
-    """Give silver the Delta properties that follow from a configuration, where it has others: a lake's default may have changed.
-
-    Returns whether it had.
+    """Update the table's Delta properties to match the settings, for example after a lake default has changed.
 
     Args:
-        spark: the session.
-        table: silver.
-        settings: the topic's.
-        kept_ms: for how long removed files must be kept for the sake of snapshots.
-        raising: only where the retention it has is shorter than it must be.
+        spark: The session.
+        table: The latest table.
+        settings: The topic settings.
+        kept_ms: How long snapshots need removed files to be retained.
+        raising: Update only if the current retention is too short.
+
+    Returns:
+        Whether the properties were changed.
     """
     stored, wanted = table_properties.read(spark, table) or {}, delta_properties(settings, kept_ms)
     if raising and all(_seconds(stored.get(name)) >= _seconds(wanted[name]) for name in RETENTIONS):
         return False
     if any(stored.get(name) != text for name, text in wanted.items()):
-        # All of them: Delta wants the retentions together.
+        # Set all of them, because Delta requires both retentions together.
         table_properties.change(spark, table, wanted)
         return True
     return False
 
 
 def stored_retention(spark: SparkSession, table: TableRef) -> int:
-    """For how long silver keeps the files that were removed from it, in milliseconds, as its properties say now. No Spark job."""
+    """Read the table's current deleted-file retention in milliseconds. Runs no Spark job."""
     return 1000 * _seconds((table_properties.read(spark, table) or {}).get(RETENTIONS[1]))
 
 
 def retention_at(commits: Sequence[Row], version: int, stored: Mapping[str, str]) -> int:
-    """For how long silver kept its commits and removed files at a version, in milliseconds, as the history tells it; 0 where it does not.
+    """Return the retention in milliseconds that applied at a version, or 0 if the history does not show it.
 
     Args:
-        commits: silver's, newest first (`past.commits`).
-        version: of silver.
-        stored: the properties that it has now.
+        commits: The table's history, newest first, from `past.commits`.
+        version: The table version.
+        stored: The table's current properties.
     """
-    setting = [(int(row["version"]), row) for row in commits if _sets_retentions(row)]
-    last = next((row for at, row in setting if at <= version), None)
-    if not setting or setting[0][0] <= version:
-        said = stored
+    changes = [(int(row["version"]), row) for row in commits if _sets_retentions(row)]
+    last = next((row for at, row in changes if at <= version), None)
+    if not changes or changes[0][0] <= version:
+        properties = stored
     elif last is None:
         return 0
     elif is_restore(last):
-        to = restored_version(last)
-        return 0 if to is None or to >= last["version"] else retention_at(commits, to, stored)
+        target = restored_version(last)
+        return 0 if target is None or target >= last["version"] else retention_at(commits, target, stored)
     else:
-        said = _said(last)
-    return 1000 * min(_seconds(said.get(name)) for name in RETENTIONS)
+        properties = _said(last)
+    return 1000 * min(_seconds(properties.get(name)) for name in RETENTIONS)
 
 
 def _sets_retentions(commit: Row) -> bool:
-    """Whether a commit may have changed `RETENTIONS`."""
+    """Return whether a commit may have changed `RETENTIONS`."""
     operation, text = str(commit["operation"]).upper(), str((commit["operationParameters"] or {}).get("properties"))
     if operation in ("SET TBLPROPERTIES", "UNSET TBLPROPERTIES"):
         return any(name in text for name in RETENTIONS)
@@ -163,44 +165,47 @@ def _sets_retentions(commit: Row) -> bool:
 
 
 def _said(commit: Row) -> dict[str, str]:
-    """The properties that a commit set; none where it says nothing of them."""
+    """Return the properties that a commit set, or an empty dict."""
     try:
-        found = json.loads((commit["operationParameters"] or {})["properties"])
+        properties = json.loads((commit["operationParameters"] or {})["properties"])
     except (KeyError, TypeError, ValueError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return properties if isinstance(properties, dict) else {}
 
 
 def _seconds(interval: str | None) -> int:
-    """The length of an interval as `delta_properties` writes it; 0 where somebody else wrote it in another way."""
-    found = re.fullmatch(r"interval (\d+) seconds", interval or "")
-    return int(found[1]) if found else 0
+    """Parse an interval written by `delta_properties` into seconds. Return 0 for any other format."""
+    match = re.fullmatch(r"interval (\d+) seconds", interval or "")
+    return int(match[1]) if match else 0
 
 
 def table_settings(log: TopicLog) -> dict[str, str]:
-    """All properties of a latest table."""
+    """Build all table properties for a new latest table."""
     skipping = {"delta.dataSkippingStatsColumns": skipping_columns(log.types.key)}
     return {FORMAT: str(FORMAT_VERSION), IDENTITY: log.uuid, **skipping, **delta_properties(log.config)}
 
 
 def control_frame(log: TopicLog, state: Progress, now: int, replaces: Progress | None = None) -> DataFrame:
-    """The control rows of all partitions in silver's columns; then, where wanted, the offset and digest of the rows they replace."""
+    """Build the control rows of all partitions. With ``replaces``, add the old rows' offsets and digests."""
     from pyspark.sql import functions as F
 
     rows = []
     for index, mark in sorted(state.marks.items()):
         before = (replaces.marks[index].offset, replaces.marks[index].digest) if replaces else (None, None)
         rows.append((CONTROL_BUCKET, index, mark.offset, mark.epoch, True, mark.control, *before))
-    ddl = "bucket INT, partition INT, offset BIGINT, epoch INT, tombstone BOOLEAN, control STRING, match_offset BIGINT, match_digest STRING"
+    ddl = (
+        "bucket INT, partition INT, offset BIGINT, epoch INT, tombstone BOOLEAN, control STRING, match_offset BIGINT,"
+        " match_digest STRING"
+    )
     frame = frames.small_frame(log.spark, ddl, rows).coalesce(1)
-    given = {**{name: F.col(name) for name in frame.columns}, "merged_at": instant(now, "partition")}
+    values = {**{name: F.col(name) for name in frame.columns}, "merged_at": instant(now, "partition")}
     fields = schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).fields
-    columns = [given.get(field.name, F.lit(None).cast(field.dataType)).alias(field.name) for field in fields]
+    columns = [values.get(field.name, F.lit(None).cast(field.dataType)).alias(field.name) for field in fields]
     return frame.select(*columns, *(["match_offset", "match_digest"] if replaces else []))
 
 
-def stored_rows(log: TopicLog, rows: DataFrame, now: int, *more: Column) -> DataFrame:
-    """Winners in silver's columns, and then ``more``."""
+def stored_rows(log: TopicLog, rows: DataFrame, now: int, *extra_columns: Column) -> DataFrame:
+    """Project winning records to the latest table's columns, followed by ``extra_columns``."""
     from pyspark.sql import functions as F
 
     fixed = {
@@ -209,19 +214,21 @@ def stored_rows(log: TopicLog, rows: DataFrame, now: int, *more: Column) -> Data
         "control": F.lit(None).cast("string"),
     }
     fields = schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).fields
-    return rows.select(*[fixed.get(field.name, F.col(field.name)).alias(field.name) for field in fields], *more)
+    return rows.select(
+        *[fixed.get(field.name, F.col(field.name)).alias(field.name) for field in fields], *extra_columns
+    )
 
 
 # ---- reading ----
 
 
 def rows(log: TopicLog, at: int | None = None) -> DataFrame:
-    """Silver without control rows and remembered versions, now or at a version that the caller goes by; values in the types that the topic has now."""
+    """Read the live rows and tombstones at version ``at`` (default: latest), in the topic's current types."""
     return without_control(log, past.pinned(log.spark, log.silver, at))
 
 
 def remembered(log: TopicLog, at: int | None = None) -> DataFrame:
-    """Silver's remembered versions: deleted keys whose tombstone the cleaner removed, with offset and version, without value and headers."""
+    """Read the remembered versions of deleted keys. They have an offset and version, but no value or headers."""
     from pyspark.sql import functions as F
 
     return (
@@ -232,7 +239,7 @@ def remembered(log: TopicLog, at: int | None = None) -> DataFrame:
 
 
 def stamped(log: TopicLog, below: Mapping[int, int], at: int | None = None) -> DataFrame:
-    """Silver's tombstones that have a delete horizon, below an offset of each partition: a clean may have taken them out of the log already."""
+    """Read the tombstones below the given offsets that have a delete horizon, and so may be gone from the log."""
     from pyspark.sql import functions as F
 
     limits = looked_up([below.get(index, 0) for index in range(log.partitions)], F.col("partition"))
@@ -240,60 +247,62 @@ def stamped(log: TopicLog, below: Mapping[int, int], at: int | None = None) -> D
 
 
 def withheld(log: TopicLog, below: Mapping[int, int]) -> DataFrame:
-    """The deletes that the log may not give any more, for a silver that is computed anew: `remembered`, and `stamped` as these will be remembered."""
+    """Read the deletes that a rebuild may not find in the log (`remembered` and `stamped`), without payloads."""
     from pyspark.sql import functions as F
 
-    bare = stamped(log, below)
+    tombstones = stamped(log, below)
     for name in ("value", "headers"):
-        bare = bare.withColumn(name, F.lit(None).cast(bare.schema[name].dataType))
-    return remembered(log).unionAll(bare)
+        tombstones = tombstones.withColumn(name, F.lit(None).cast(tombstones.schema[name].dataType))
+    return remembered(log).unionAll(tombstones)
 
 
 def carried(
     log: TopicLog, rows: DataFrame, below: Mapping[int, int], changes: DataFrame
 ) -> tuple[DataFrame, DataFrame]:
-    """Changes for a silver that is computed anew, and the remembered versions that stay in it: the log does not give them any more.
+    """Reconcile a rebuild's winners with the deletes that only the latest table still knows about.
 
     Args:
-        log: the topic's log.
-        rows: the deletes that silver knows and the log may not (`withheld`).
-        below: partition to the offset below which they stay; what lies beyond is of a log that is no more.
-        changes: the winners of the log, with their ``rank``.
+        log: The topic's log.
+        rows: Those deletes, from `withheld`.
+        below: The log end of each partition. Deletes at or beyond it belong to a discarded history.
+        changes: The log's winners, with their ``rank``.
 
     Returns:
-        (the changes without those that lose to such a delete; the versions that lose to no change, in silver's columns, one for each key).
+        The winners that no delete outranks, and one remembered version for each key that stays deleted.
     """
     from pyspark.sql import Window
     from pyspark.sql import functions as F
 
     ends = looked_up([below.get(index, 0) for index in range(log.partitions)], F.col("partition"))
-    # Of a key that another writer brought back beside itself the strongest.
+    # If an external writer duplicated a key, keep its highest-ranked delete.
     strongest = F.row_number().over(Window.partitionBy("partition", "key").orderBy(log.rule.rank().desc()))
-    mine = (
+    deletes = (
         rows.filter(F.col("offset") < ends).withColumn("strongest", strongest).filter("strongest = 1").drop("strongest")
     )
-    place = [F.col("partition").alias("r_partition"), F.col("key").alias("r_key")]
+    key_columns = [F.col("partition").alias("r_partition"), F.col("key").alias("r_key")]
     same = (F.col("partition") == F.col("r_partition")) & (F.col("key") == F.col("r_key"))
-    stronger = same & (F.col("rank") < F.col("r_rank"))
-    left = changes.join(mine.select(*place, log.rule.rank().alias("r_rank")), stronger, "left_anti")
-    stays = mine.join(left.select(*place), same, "left_anti")
+    outranked = same & (F.col("rank") < F.col("r_rank"))
+    winners = changes.join(deletes.select(*key_columns, log.rule.rank().alias("r_rank")), outranked, "left_anti")
+    retained = deletes.join(winners.select(*key_columns), same, "left_anti")
     names = schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
-    return left, stays.select(*[F.lit(REMEMBERED).alias(name) if name == "control" else F.col(name) for name in names])
+    return winners, retained.select(
+        *[F.lit(REMEMBERED).alias(name) if name == "control" else F.col(name) for name in names]
+    )
 
 
 def with_remembered(log: TopicLog, stored: DataFrame) -> DataFrame:
-    """Silver as stored without control rows; of remembered versions ``control`` says so. Values in the types that the topic has now."""
+    """Drop the control rows and cast values to the current type. ``control`` marks the remembered versions."""
     from pyspark.sql import functions as F
 
-    have = stored.schema
-    if not has_control(have.names):
+    stored_schema = stored.schema
+    if not has_control(stored_schema.names):
         raise not_as_left(log.silver)
-    found = stored.filter(F.col("bucket") > CONTROL_BUCKET)
-    return found.withColumn("value", shaped(F.col("value"), have["value"].dataType, log.types.value))
+    data_rows = stored.filter(F.col("bucket") > CONTROL_BUCKET)
+    return data_rows.withColumn("value", shaped(F.col("value"), stored_schema["value"].dataType, log.types.value))
 
 
 def without_control(log: TopicLog, stored: DataFrame) -> DataFrame:
-    """Silver as stored without control rows and remembered versions; values in the types that the topic has now."""
+    """Drop the control rows and remembered versions, and cast values to the current type."""
     from pyspark.sql import functions as F
 
     return with_remembered(log, stored).filter(F.col("control").isNull()).drop("control")

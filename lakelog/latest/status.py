@@ -1,4 +1,4 @@
-"""Where a topic stands: what its log and its latest table hold, and what waits for a merge."""
+"""Topic status: the contents of the log and the latest table, and the merge backlog."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from lakelog.latest import silver
 from lakelog.latest.progress import Progress, progress
 from lakelog.log import bronze
 from lakelog.log.tail import LogEnd, log_end
+from lakelog.model.hints import rebuild_hint
 from lakelog.model.names import TableRef
 from lakelog.model.topic_log import TopicLog
 from lakelog.status_results import PartitionStatus, TopicStatus
@@ -20,17 +21,17 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 
-# Latest tables that this process found as lakelog leaves them, and at which commit.
+# The commit at which this process last validated each latest table.
 _sound: dict[TableRef, CommitFile] = {}
 
 
 def require_sound(log: TopicLog) -> None:
-    """Refuse to read a latest table that does not know how far it is: what it holds is not what the log says.
+    """Check the latest table's merge progress before reading it. Without valid progress its rows are unreliable.
 
     Raises:
-        Damaged: its control rows are missing, or two for a partition.
+        Damaged: The control rows are missing or duplicated.
 
-    Cost: as `progress`; for a table of this machine that is as it was, two files are looked at.
+    Cost: same as `progress`, or two stat calls for an unchanged local table.
     """
     if commit_file.is_current(log.spark, log.silver, _sound.get(log.silver)):
         return
@@ -41,9 +42,9 @@ def require_sound(log: TopicLog) -> None:
 
 
 def outdated(log: TopicLog, name: str) -> dict[str, str]:
-    """A warning that the latest table was made under another rule than the topic's, by the setting; empty where it was not.
+    """Return a warning, keyed by setting, if the latest table was built with a different ordering rule.
 
-    Cost: as `progress`.
+    Cost: same as `progress`.
     """
     try:
         state = progress(log)
@@ -51,25 +52,30 @@ def outdated(log: TopicLog, name: str) -> dict[str, str]:
         return {}
     if state.empty or state.rule == log.rule:
         return {}
-    says = f"{name}: silver was made under the rule {state.rule}, the topic now says {log.rule}. Merges are refused until then: run merge with"
-    return {"compaction.strategy": f"{says} rebuild once."}
+    warning = (
+        f"{name}: the latest table was built with the rule {state.rule}, but the topic now uses {log.rule}. Merges"
+        f" will fail until you run {rebuild_hint(name)} once."
+    )
+    return {"compaction.strategy": warning}
 
 
 def status(log: TopicLog, name: str, *, known: LogEnd | None, now: int) -> tuple[TopicStatus, int, LogEnd]:
-    """Counts, log ends and progress; how many tombstones are at their delete horizon; and the log's end that this is about, pinned.
+    """Read a topic's status.
 
     Args:
-        log: the topic's log.
-        name: the topic's.
-        known: the log's end as this process last saw it.
-        now: in milliseconds.
+        log: The topic's log.
+        name: The topic name.
+        known: A cached log end.
+        now: The current time in milliseconds.
 
-    Cost: as `progress` and `log_end`, and two small Spark queries, for silver's flags and the number of records; where something waits one
-    more, for the waiting records' times.
+    Returns:
+        The status, the number of tombstones that have reached their delete horizon, and the pinned log end.
+
+    Cost: `progress`, `log_end` and two small Spark queries, plus a third if there are unmerged records.
     """
     from pyspark.sql import functions as F
 
-    # In this order: an end read first could lie before what a merge has folded meanwhile.
+    # Read the log end after the progress. Otherwise a concurrent merge could move the progress past it.
     state = progress(log)
     end = log_end(log, known=known, pin=True)
     ends = end.ends()
@@ -80,14 +86,14 @@ def status(log: TopicLog, name: str, *, known: LogEnd | None, now: int) -> tuple
             .agg(F.count(F.lit(1)).alias("n"), F.count_if(F.unix_millis("delete_horizon") <= now).alias("due"))
             .collect()
         )
-        held, due = {row["tombstone"]: row["n"] for row in flags}, sum(row["due"] for row in flags)
+        key_counts, due = {row["tombstone"]: row["n"] for row in flags}, sum(row["due"] for row in flags)
         records = bronze.records(log).count()
         age = _oldest_age(log, state.next, ends, now)
-    return status_of(log, name, state, end, held, records, age), due, end
+    return status_of(log, name, state, end, key_counts, records, age), due, end
 
 
 def tombstones_due(log: TopicLog, *, now: int) -> int:
-    """How many of silver's tombstones are at their delete horizon. Cost: one small Spark job, over that column."""
+    """Count the tombstones that have reached their delete horizon. Cost: one small Spark job."""
     from pyspark.sql import functions as F
 
     with tables.door(log.silver):
@@ -95,9 +101,15 @@ def tombstones_due(log: TopicLog, *, now: int) -> int:
 
 
 def status_of(
-    log: TopicLog, name: str, state: Progress, end: LogEnd, held: Mapping[bool, int], records: int, age: int | None
+    log: TopicLog,
+    name: str,
+    state: Progress,
+    end: LogEnd,
+    key_counts: Mapping[bool, int],
+    records: int,
+    age: int | None,
 ) -> TopicStatus:
-    """Where a topic stands, by silver's progress, the log's end, silver's rows by their tombstone flag, and the log's records and oldest age."""
+    """Assemble the status. ``key_counts`` is keyed by tombstone flag, and ``age`` is the backlog's age in ms."""
     ends = end.ends()
     partitions = [
         PartitionStatus(
@@ -114,9 +126,9 @@ def status_of(
         topic=name,
         rule=str(log.rule),
         records=records,
-        keys=sum(held.values()),
-        live=held.get(False, 0),
-        tombstones=held.get(True, 0),
+        keys=sum(key_counts.values()),
+        live=key_counts.get(False, 0),
+        tombstones=key_counts.get(True, 0),
         unmerged_records=sum(ends[index] - state.next[index] for index in ends),
         unmerged_age_ms=age,
         bronze_version=end.version,
@@ -129,7 +141,7 @@ def status_of(
 
 
 def _oldest_age(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], now: int) -> int | None:
-    """How long the oldest record that is not merged has waited, in milliseconds; None when none waits."""
+    """Return the age in milliseconds of the oldest unmerged record, or None if there is none."""
     from pyspark.sql import functions as F
 
     waiting = [(index, start[index]) for index, end in sorted(ends.items()) if end > start[index]]
@@ -140,6 +152,8 @@ def _oldest_age(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int]
         F.col("partition").isin([index for index, _ in waiting]) & (F.col("offset") >= min(low for _, low in waiting))
     )
     limits = frames.small_frame(log.spark, "w_partition INT, w_low BIGINT", waiting)
-    behind = (F.col("partition") == F.col("w_partition")) & (F.col("offset") >= F.col("w_low"))
-    first = rows.join(F.broadcast(limits), behind, "left_semi").agg(F.min(F.unix_millis("appended_at"))).collect()[0][0]
-    return None if first is None else now - int(first)
+    unmerged = (F.col("partition") == F.col("w_partition")) & (F.col("offset") >= F.col("w_low"))
+    oldest_ms = (
+        rows.join(F.broadcast(limits), unmerged, "left_semi").agg(F.min(F.unix_millis("appended_at"))).collect()[0][0]
+    )
+    return None if oldest_ms is None else now - int(oldest_ms)

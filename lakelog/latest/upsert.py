@@ -1,8 +1,8 @@
-"""One commit on silver: the changes of a fold and all control rows, by a MERGE, by overwriting buckets, or by computing silver anew.
+"""Commit changed rows and merge progress to the latest table, by MERGE or by overwriting buckets.
 
-The costly part of an upsert is to find the rows to replace by key in a large table, three times over in a MERGE. Here one narrow scan
-finds them (key and rank only) and drops what loses; the MERGE then joins on the offset of the row to be replaced, a number. Records that
-all lose touch no data file.
+The expensive part of an upsert is matching keys against a large table, which a plain MERGE does three times. Here a
+single narrow scan of keys and ranks finds the matches and drops the losers. The MERGE then joins on the numeric offset
+of each replaced row. If every record loses, no data file is touched.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ from lakelog.model.topic_log import TopicLog
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-# The gate: a control row that does not find the one it replaces stops the MERGE before anything is committed. It costs no look at the table.
+# Error marker that aborts the MERGE if a control row has changed since it was read. The check needs no extra read.
 PROGRESS_MOVED = "LAKELOG_PROGRESS_MOVED"
-# From this share of the touched buckets' octets on, they are overwritten rather than merged.
+# Overwrite the affected buckets if a MERGE would rewrite at least this fraction of their bytes.
 MOSTLY = 0.5
 STOP = f"WHEN NOT MATCHED THEN INSERT (bucket) VALUES (CAST(raise_error('{PROGRESS_MOVED}') AS INT))"  # noqa: S608
 
 
 @dataclass(frozen=True)
 class Step:
-    """What a merge step is about to do: where it goes to, counts per partition, and the first records that were late after a delete."""
+    """A merge step's offset range, per-partition counts and late-after-delete examples."""
 
     start: dict[int, int]
     ends: dict[int, int]
@@ -45,16 +45,21 @@ class Step:
     late_after_delete: list[dict[str, Any]] = field(default_factory=list)
 
     def total(self, name: str) -> int:
-        """A count over all partitions."""
+        """Sum one count over all partitions."""
         return sum(counts.get(name, 0) for counts in self.counts.values())
 
 
 @dataclass(frozen=True)
 class Winners:
-    """What a merge is about to write: the changed ``rows``, the ``step``, and the version of silver it begins at (None: there is no silver).
+    """The changes that a merge is about to commit, as shown to a quality gate.
 
-    ``places``: up to where in the log it goes. ``rows`` have the record's columns, the version, and unless ``anew`` (silver is computed anew) or
-    silver holds none, ``old_offset`` and ``old_tombstone`` of the row that each replaces.
+    Attributes:
+        rows: The winning records with their versions. Unless the table is empty or being rebuilt, they include the
+            ``old_offset`` and ``old_tombstone`` of the replaced rows.
+        step: The offset range and counts.
+        version: The version of the latest table that the merge started from, if any.
+        places: The log position that each partition is merged up to.
+        anew: Whether this is a rebuild.
     """
 
     rows: DataFrame
@@ -70,44 +75,43 @@ Admit = Callable[[Winners], None]
 def merge(
     log: TopicLog,
     state: Progress,
-    places: Mapping[int, LogPlace],
+    positions: Mapping[int, LogPlace],
     *,
     bronze_version: int,
     now: int,
     admit: Admit | None = None,
 ) -> tuple[int | None, Step]:
-    """Fold the log up to ``places`` into silver, in one commit.
+    """Merge the log up to ``positions`` into the latest table in one commit.
 
-    Bronze is read at ``bronze_version``, silver at the version of ``state``. The commit holds only if every control row of silver is still
-    as in ``state``: whatever changes silver or rewrites the log (a merge, a rebuild, a restore) changes those. ``admit`` is shown what is about
-    to be written, and raises where that must not be.
+    The log is read at ``bronze_version``, and the latest table at the version in ``state``. The commit succeeds only if
+    all control rows still match ``state``; every merge, rebuild and restore changes them. ``admit`` is called with the
+    pending changes and raises an error to reject them.
 
     Returns:
-        (silver's version, or None when another merge was first: read the progress again; what the step did).
+        The new version (None if the progress changed and must be read again) and the step's offsets and counts.
 
     Raises:
-        Conflict: another commit touched the same buckets meanwhile.
-        Damaged: silver holds a key of the slice more than once.
+        Conflict: A concurrent commit changed the same buckets.
+        Damaged: The latest table has duplicates of a merged key.
 
-    Cost: the slice of the log is read once, silver's keys and ranks once (only the buckets that winners fall into), then a MERGE over
-    offsets that rewrites the files with replaced rows, or marks those rows where deletion vectors are on. Where most of the touched buckets
-    would be rewritten, they are overwritten in one pass instead of the three of a MERGE. The first merge of a topic reads no silver, and
-    where it is large the log twice (fill.py).
+    Cost: reads the log range once, and the keys and ranks of the affected buckets once. A MERGE then rewrites the files
+    with replaced rows, or writes deletion vectors. If that would rewrite most of those buckets, they are overwritten in
+    one pass instead. A first merge reads no stored rows, but reads a large log twice.
     """
-    table, ends = log.silver, {index: place.end for index, place in places.items()}
-    whole = state.empty and large(state.next, ends)
-    folded = None if whole else fold(log, state.next, ends, bronze_version)
+    table, ends = log.silver, {index: position.end for index, position in positions.items()}
+    initial_load = state.empty and large(state.next, ends)
+    folded = None if initial_load else fold(log, state.next, ends, bronze_version)
     silver_version = None if state.empty else state.version
     compared = fill(log, state.next, ends, bronze_version) if folded is None else compare(log, folded, silver_version)
     if admit is not None:
-        admit(Winners(compared.changes, Step(state.next, ends, compared.counts), state.version, places))
-    after = state.after(places, compared.counts)
+        admit(Winners(compared.changes, Step(state.next, ends, compared.counts), state.version, positions))
+    after = state.after(positions, compared.counts)
     upsert = Upsert(log, table, folded, compared, state, after, now)
     try:
-        version = upsert.overwritten() if whole or _mostly_touched(log, table, compared) else upsert.merged()
+        version = upsert.overwritten() if initial_load or _mostly_touched(log, table, compared) else upsert.merged()
     except Exception as error:
         if condition_of(error).startswith("DELTA_MULTIPLE_SOURCE_ROW"):
-            raise more_than_once(log, "two rows alike") from error
+            raise more_than_once(log, "two identical rows") from error
         if not raised(error, PROGRESS_MOVED):
             raise
         version = None
@@ -115,13 +119,14 @@ def merge(
 
 
 def write_progress(log: TopicLog, before: Progress, after: Progress, *, now: int) -> bool:
-    """Replace silver's control rows in one commit and nothing else. Returns False when they are no longer as in ``before``."""
+    """Replace only the control rows, in one commit. Return False if they no longer match ``before``."""
     control = silver.control_frame(log, after, now, replaces=before)
     try:
         tables.merge(
             control,
             log.silver,
-            on=f"t.bucket = {CONTROL_BUCKET} AND t.bucket = s.bucket AND t.partition = s.partition AND s.match_digest = {digest_sql('t')}",
+            on=f"t.bucket = {CONTROL_BUCKET} AND t.bucket = s.bucket AND t.partition = s.partition"
+            f" AND s.match_digest = {digest_sql('t')}",
             clauses=f"WHEN MATCHED THEN UPDATE SET * {STOP}",
             scatter=False,
             user_metadata=after.note(),
@@ -138,16 +143,16 @@ def write_progress(log: TopicLog, before: Progress, after: Progress, *, now: int
 
 
 def _mostly_touched(log: TopicLog, table: TableRef, compared: Compared) -> bool:
-    """Whether rows are to be replaced in files that make up most of the touched buckets: then these are written anew in one pass."""
+    """Return whether the files with replaced rows make up most of the affected buckets."""
     if compared.least is None or log.config.flag("deletion.vectors"):
         return False
-    share = len(compared.buckets) / log.config.number("silver.buckets")
-    return compared.touched >= MOSTLY * share * tables.size(log.spark, table)
+    fraction = len(compared.buckets) / log.config.number("silver.buckets")
+    return compared.touched >= MOSTLY * fraction * tables.size(log.spark, table)
 
 
 @dataclass(frozen=True)
 class Upsert:
-    """One commit on silver, ready to be written in either of two ways: the changes, and all control rows before and after it."""
+    """A pending commit: the changed rows, and the progress before and after. It can be written in two ways."""
 
     log: TopicLog
     table: TableRef
@@ -158,7 +163,7 @@ class Upsert:
     now: int
 
     def merged(self) -> int | None:
-        """One MERGE over the offsets of the rows to be replaced."""
+        """Commit with one MERGE that joins on the offsets of the replaced rows."""
         from pyspark.sql import functions as F
 
         match = F.col("old_offset").alias("match_offset"), F.lit(None).cast("string").alias("match_digest")
@@ -173,49 +178,51 @@ class Upsert:
                 " AND t.partition = s.partition AND t.offset = s.match_offset"
                 f" AND (s.match_digest IS NULL OR s.match_digest = {digest_sql('t')})"
             ),
-            clauses=f"WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED AND s.bucket > {CONTROL_BUCKET} THEN INSERT * {STOP}",
+            clauses="WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED"
+            f" AND s.bucket > {CONTROL_BUCKET} THEN INSERT * {STOP}",
             scatter=self.log.config.number("silver.buckets") > 1,
             user_metadata=self.after.note(),
         )
 
     def overwritten(self) -> int | None:
-        """The touched buckets written anew: the rows that stay, read in the same transaction, and the changes. No shuffle, no outer join.
+        """Commit by overwriting the affected buckets with their surviving rows plus the changes.
 
-        The gate is the same: the control rows, read in that transaction, must be those that were known.
+        This needs no shuffle or outer join. The surviving rows and control rows are read in the same transaction, and
+        the control rows must be unchanged.
         """
         from pyspark.sql import functions as F
 
         log, compared = self.log, self.compared
-        held = tables.read(log.spark, self.table)
+        current = tables.read(log.spark, self.table)
         names = silver.schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
-        places = ("bucket", "partition", "offset")
-        stays = held.filter(F.col("bucket").isin(compared.buckets))
+        join_keys = ("bucket", "partition", "offset")
+        surviving = current.filter(F.col("bucket").isin(compared.buckets))
         if self.folded is not None:
             replaced = compared.changes.filter("old_offset IS NOT NULL").select(
                 "bucket", "partition", F.col("old_offset").alias("offset")
             )
-            stays = stays.join(self.folded.hinted(replaced), list(places), "left_anti")
-        rows = stays.select(*names).unionAll(silver.stored_rows(log, compared.changes, self.now))
-        rows = rows.unionAll(gated(silver.control_frame(log, self.after, self.now), held, self.before.fingerprint))
+            surviving = surviving.join(self.folded.hinted(replaced), list(join_keys), "left_anti")
+        rows = surviving.select(*names).unionAll(silver.stored_rows(log, compared.changes, self.now))
+        rows = rows.unionAll(gated(silver.control_frame(log, self.after, self.now), current, self.before.fingerprint))
         where = F.col("bucket").isin([CONTROL_BUCKET, *compared.buckets])
         return tables.replace(rows, self.table, where, user_metadata=self.after.note())
 
 
-def gated(control: DataFrame, held: DataFrame, known: str) -> DataFrame:
-    """Control rows that stop the statement unless silver's, read in the same transaction, are those known by their fingerprint."""
+def gated(control: DataFrame, current: DataFrame, expected: str) -> DataFrame:
+    """Make writing ``control`` fail unless the control rows of ``current`` have the expected fingerprint."""
     from pyspark.sql import functions as F
 
     stop = F.raise_error(F.lit(PROGRESS_MOVED)).cast("int")
-    gate = F.when(F.col("fingerprint") == F.lit(known), F.col("bucket")).otherwise(stop)
-    rows = control.join(F.broadcast(fingerprint_of(held)), F.lit(True), "left").withColumn("bucket", gate)
+    gate = F.when(F.col("fingerprint") == F.lit(expected), F.col("bucket")).otherwise(stop)
+    rows = control.join(F.broadcast(fingerprint_of(current)), F.lit(True), "left").withColumn("bucket", gate)
     return rows.select(*control.columns)
 
 
 def _narrowed(log: TopicLog, compared: Compared, progress: list[int]) -> str:
-    """A condition on silver alone that holds for every row to be replaced, so that the others are dropped where they are read.
+    """Build a target-only predicate that matches every replaced row, so that the scan can drop most others.
 
-    With deletion vectors a MERGE shuffles the whole target to find the new keys (an outer join that cannot broadcast the source); a bitmap
-    of the offsets to be replaced leaves it little to shuffle. Without them every row of a touched file is read and written anyway.
+    With deletion vectors, MERGE shuffles the entire target in an outer join to find new keys. A bitmap of the replaced
+    offsets leaves little to shuffle. Without deletion vectors, every row of an affected file is rewritten anyway.
     """
     if log.config.flag("deletion.vectors") and compared.replaced is not None:
         return f" AND {bitmap('t.offset', {*progress, *compared.replaced})}"
@@ -224,9 +231,9 @@ def _narrowed(log: TopicLog, compared: Compared, progress: list[int]) -> str:
 
 
 def bitmap(column: str, offsets: Collection[int]) -> str:
-    """A condition that holds for all of some offsets and for few others: one bit for each offset, by its lowest binary digits.
+    """Build a SQL predicate that matches the given offsets, with few false positives, using their low bits.
 
-    One literal, however many offsets there are: thousands of literals in an ``IN`` cost more to plan than the statement to run.
+    The bitmap is a single literal. An ``IN`` list with thousands of literals takes longer to plan than to run.
     """
     bits = min(max(64, 1 << (64 * len(offsets) - 1).bit_length()), 1 << 21)
     words = [0] * (bits // 64)

@@ -1,6 +1,7 @@
-"""What people query: a topic's views over silver and bronze, struct keys and values flattened to columns.
+"""A topic's SQL views.
 
-``orders`` (live rows), ``orders_deleted`` (tombstones with their payload) and ``orders_log`` (records without control rows).
+``orders`` has the live rows and ``orders_deleted`` the tombstones with their payloads, both with struct keys and values
+flattened into columns. ``orders_log`` has the log's records, without control rows.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
     from pyspark.sql.types import DataType
 
-Answer = TypeVar("Answer")
+Result = TypeVar("Result")
 
 DESCRIBED = re.compile(r"\s*DESC(?:RIBE)?(?:\s+TABLE)?(?:\s+EXTENDED)?\s+(`?\w+`?)\s*;?\s*", re.IGNORECASE)
 SPACE = r"(?:\s|--[^\n]*\n|/\*.*?\*/)*"
@@ -34,23 +35,29 @@ QUERY = re.compile(
 
 
 def _columns(types: Types) -> list[str]:
-    """The SELECT list of a row shown to people."""
-    shown = [
+    """Build the SELECT list of the flattened views."""
+    flattened = [
         f"{side}.{quoted(field)} AS {quoted(name)}" if field else quoted(side)
         for name, side, field in flat_columns(types.key, types.value)
     ]
-    return [*shown, "partition AS _partition", "offset AS _offset", "timestamp AS _timestamp", "version AS _version"]
+    return [
+        *flattened,
+        "partition AS _partition",
+        "offset AS _offset",
+        "timestamp AS _timestamp",
+        "version AS _version",
+    ]
 
 
 def live(rows: DataFrame, types: Types) -> DataFrame:
-    """Silver's live rows as people see them: one row per (partition, key)."""
+    """Select the live rows with flattened columns, one per (partition, key)."""
     from pyspark.sql import functions as F
 
     return rows.filter(~F.col("tombstone")).selectExpr(*_columns(types))
 
 
 def deleted(rows: DataFrame, types: Types) -> DataFrame:
-    """Silver's tombstones, payload included, in the same columns."""
+    """Select the tombstones with flattened columns, including their payloads."""
     from pyspark.sql import functions as F
 
     return rows.filter(F.col("tombstone")).selectExpr(*_columns(types))
@@ -64,62 +71,66 @@ def selects(
     version: int | None = None,
     have: DataType | None = None,
 ) -> dict[str, str]:
-    """The SELECT that each of a topic's views is, by the view's name; of the latest table as it is, or at a version.
+    """Build each view's SELECT statement, keyed by view name, optionally at a version of the latest table.
 
-    ``have``: the type of the values there, where it may be an older one; they are shown in the type that the topic has now.
+    Pass the stored value type as ``have`` if it may be outdated. Values are then cast to the topic's current type.
     """
     columns, log = ", ".join(_columns(types)), ", ".join(quoted(name) for name in RECORD_COLUMNS)
     table = f"{silver.sql()}{'' if version is None else f' VERSION AS OF {version}'}"
     if have is not None:
         table = f"(SELECT * EXCEPT (value), {shaped_in_sql('value', have, types.value)} AS value FROM {table})"  # noqa: S608
-    held = f"FROM {table} WHERE bucket > -1"
+    from_latest = f"FROM {table} WHERE bucket > -1"
     records = f"FROM {bronze.sql()} WHERE segment > -1 AND partition > -1 AND control IS NULL"
-    live, gone, of_log = names(topic)
-    return {  # every name in them is quoted
-        live: f"SELECT {columns} {held} AND NOT tombstone",
-        gone: f"SELECT {columns} {held} AND tombstone AND control IS NULL",
-        of_log: f"SELECT {log} {records}",
+    live_view, deleted_view, log_view = names(topic)
+    return {  # all identifiers are quoted
+        live_view: f"SELECT {columns} {from_latest} AND NOT tombstone",
+        deleted_view: f"SELECT {columns} {from_latest} AND tombstone AND control IS NULL",
+        log_view: f"SELECT {log} {records}",
     }
 
 
 def statements(topic: str, schema: str, silver: TableRef, bronze: TableRef, types: Types) -> list[str]:
-    """The statements that keep the views in a catalog, for readers that do not know lakelog."""
-    found = selects(topic, silver, bronze, types)
-    return [f"CREATE OR REPLACE VIEW {schema_sql(schema)}.{quoted(name)} AS {select}" for name, select in found.items()]
+    """Build the CREATE VIEW statements that expose a topic to any reader of the catalog."""
+    definitions = selects(topic, silver, bronze, types)
+    return [
+        f"CREATE OR REPLACE VIEW {schema_sql(schema)}.{quoted(name)} AS {select}"
+        for name, select in definitions.items()
+    ]
 
 
 def named(topic: str, query: str, also: Set[str] = frozenset()) -> list[str]:
-    """Those of a topic's views that a query may read: their names stand in it as words.
+    """List the topic's views whose names appear as words in a query.
 
-    ``also``: views whose names it computes (``IDENTIFIER``, ``query_table``), as `with_computed` finds them.
+    ``also`` adds views whose names the query computes with ``IDENTIFIER`` or ``query_table`` (see `with_computed`).
     """
     return [view for view in names(topic) if view in also or re.search(rf"(?i)(?<!\w){view}(?!\w)", query)]
 
 
-def over(known: Mapping[str, str], query: str) -> str:
-    """A query in which views are known by name, as common table expressions: the session's own views stay as they are.
+def over(definitions: Mapping[str, str], query: str) -> str:
+    """Prepend view definitions to a query as common table expressions, leaving the session's views untouched.
 
     Args:
-        known: views by name, each a SELECT.
-        query: the query; may be explained or described (``EXPLAIN``, ``DESCRIBE QUERY``). What cannot know views (SHOW) stays as it is.
+        definitions: The SELECT statement of each view.
+        query: A query, optionally under ``EXPLAIN`` or ``DESCRIBE QUERY``. Other statements, such as SHOW, are returned
+            unchanged.
     """
     described = DESCRIBED.fullmatch(query)
-    if described and described[1].strip("`").lower() in known:
-        query = f"DESCRIBE QUERY SELECT * FROM {described[1]}"  # noqa: S608 - a view of ours by its name
-    found = QUERY.match(query)
-    if found is None:
+    if described and described[1].strip("`").lower() in definitions:
+        query = f"DESCRIBE QUERY SELECT * FROM {described[1]}"  # noqa: S608 - the name is one of our views
+    match = QUERY.match(query)
+    if match is None:
         return query
-    if not known:
+    if not definitions:
         return query
-    head, rest = query[: found.end("head")], query[found.end("head") :]
-    views = ", ".join(f"{quoted(name)} AS ({select})" for name, select in known.items())
-    # Definitions of its own go first where names are the same, as for any query within another.
-    inner = f"(\n{re.sub(END, '', rest)}\n)" if found["first"].upper() == "WITH" else rest
+    head, rest = query[: match.end("head")], query[match.end("head") :]
+    views = ", ".join(f"{quoted(name)} AS ({select})" for name, select in definitions.items())
+    # Nest a query that has its own WITH clause, so that its definitions shadow ours.
+    inner = f"(\n{re.sub(END, '', rest)}\n)" if match["first"].upper() == "WITH" else rest
     return f"{head} WITH {views} {inner}"
 
 
 def create(spark: SparkSession, topic: str, schema: str, silver: TableRef, bronze: TableRef, types: Types) -> None:
-    """Make a topic's views in its catalog schema, or make them anew; nothing under a path."""
+    """Create or replace a topic's views in its catalog schema. Does nothing for a path-based lake."""
     if "/" in schema:
         return
     for statement in statements(topic, schema, silver, bronze, types):
@@ -128,33 +139,33 @@ def create(spark: SparkSession, topic: str, schema: str, silver: TableRef, bronz
 
 
 def names(topic: str) -> tuple[str, str, str]:
-    """The names of a topic's three views."""
+    """Return the names of a topic's three views."""
     return topic, f"{topic}_deleted", f"{topic}_log"
 
 
-def unknown(said: str, existing: Sequence[str]) -> NotFound:
-    """The refusal of a query for a table or view that is not there, by what Spark or DuckDB says of it; the views there are are listed."""
-    named = re.search(r"name (\S+) does not exist|`(?:\w+`\.`)*(\w+)`", said)
-    found = (named[1] or named[2]).strip('"') if named else ""
-    hint = did_you_mean(found, existing) if found else ""
+def unknown(message: str, existing: Sequence[str]) -> NotFound:
+    """Build the error for an unknown table from Spark's or DuckDB's message, listing the available views."""
+    match = re.search(r"name (\S+) does not exist|`(?:\w+`\.`)*(\w+)`", message)
+    name = (match[1] or match[2]).strip('"') if match else ""
+    hint = did_you_mean(name, existing) if name else ""
     return NotFound(
-        f"{said}{hint} Views: {', '.join(existing) or 'none'}.",
+        f"{message}{hint} Views: {', '.join(existing) or 'none'}.",
         name="UNKNOWN_TABLE",
-        table=found,
+        table=name,
         existing=list(existing),
     )
 
 
-def with_computed(answer: Callable[[Set[str]], Answer]) -> Answer:
-    """What a query is answered, given the views whose names it computes: it is asked again with each that `unknown` said to be missing and is there.
+def with_computed(run_query: Callable[[Set[str]], Result]) -> Result:
+    """Run a query that may compute view names, retrying with each existing view that it reports as missing.
 
     Args:
-        answer: asks the query with such views (`named`).
+        run_query: Runs the query with the given additional views (see `named`).
     """
     also: frozenset[str] = frozenset()
     while True:
         try:
-            return answer(also)
+            return run_query(also)
         except NotFound as error:
             name = error.details.get("table", "").lower()
             if name in also or name not in error.details.get("existing", ()):

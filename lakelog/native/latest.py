@@ -6,9 +6,16 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import table_properties
-from lakelog.errors import Damaged, NotFound
+from lakelog.errors import NotFound
 from lakelog.latest.control_rows import CONTROL_BUCKET, has_control
-from lakelog.latest.progress import REBUILD, Progress, from_control_rows, not_as_left, noted_progress, own
+from lakelog.latest.progress import (
+    Progress,
+    build_missing_table_error,
+    from_control_rows,
+    not_as_left,
+    noted_progress,
+    own,
+)
 from lakelog.model.kinds import Kind, struct
 from lakelog.model.names import TableRef
 from lakelog.model.records import flat_columns
@@ -35,7 +42,7 @@ def opened(ref: TableRef) -> Table:
     try:
         return Table(ref)
     except NotFound as error:
-        raise Damaged(f"{ref}: the latest table is missing. {REBUILD}") from error
+        raise build_missing_table_error(ref) from error
 
 
 def progress(table: Table, topic: TopicLog) -> Progress:
