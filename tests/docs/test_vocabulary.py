@@ -1,0 +1,76 @@
+"""Docs, help texts and messages use the standard terms of Kafka, Delta and Spark."""
+
+import ast
+import re
+
+from tests.docs.pages import PAGES, ROOT, read_page
+
+REPLACEMENTS = {
+    r"octets?": "bytes",
+    r"anew": "again, rebuild, recreate",
+    r"doors?": "validation stage",
+    r"verbs?": "command, method, operation",
+    r"(put|puts|putting)( \w+){0,2} aside": "quarantine",
+    r"pass(es|ed)? (it |them )?over(?! the| all| its)": "skip",
+    r"(go|goes|went) on": "continue",
+    r"cut off": "interrupted, truncated",
+    r"(was|were) first(?=[.,;:]| again)": "commit conflict",
+    r"refus(es|ed|als?)": "reject, error",
+    r"judge[sd]?": "validate",
+    r"mend(s|ed)?": "fix",
+    r"wings?": "package",
+    r"lanes?": "engine",
+    r"for good|for ever": "permanently, forever",
+    r"whole numbers?": "integer",
+    r"SEMANTICS": "the rule itself",
+}
+DISCOURAGED = re.compile(rf"\b({'|'.join(REPLACEMENTS)})\b", re.I)
+# Stored and public names keep their spelling: code spans, quoted names, SQL identifiers and the class Refused.
+NAMES = re.compile(
+    r"""`+[^`\n]+`+|["'][\w.$]+["']|\w+ (STRING|BIGINT|BOOLEAN|INT|IN|IS|=)(?!\w)|AS \w+|\.\w+|\bRefused\b|semantics"""
+)
+
+
+def find_discouraged(text):
+    words = [match[0] for match in DISCOURAGED.finditer(NAMES.sub("_", text))]
+    return [
+        f"{word!r} (use: {replacement})"
+        for word in words
+        for pattern, replacement in REPLACEMENTS.items()
+        if re.match(pattern, word + ".", re.I)
+    ]
+
+
+def list_messages(path):
+    """Yield string literals other than single names. Public docstrings are checked through the generated pages."""
+    nodes = list(ast.walk(ast.parse(path.read_text(encoding="utf-8"))))
+    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    for node in nodes:
+        if isinstance(node, ast.Constant) and isinstance(node.value, str):
+            if " " in node.value and node not in docstrings:
+                yield node.lineno, node.value
+
+
+def test_prose_is_checked_but_names_are_not():
+    assert find_discouraged("The log holds 112 octets.") == ["'octets' (use: bytes)"]
+    assert find_discouraged("`octets`, clean_octets, door STRING, verb = 'run', raises Refused") == []
+
+
+def test_pages_use_standard_terms():
+    problems = [
+        f"{page}:{number}: {problem}"
+        for page in PAGES
+        for number, line in enumerate(read_page(page).splitlines(), start=1)
+        for problem in find_discouraged(line)
+    ]
+    assert not problems, "\n".join(problems)
+
+
+def test_messages_use_standard_terms():
+    problems = [
+        f"{path.relative_to(ROOT)}:{number}: {problem}"
+        for path in sorted((ROOT / "lakelog").rglob("*.py"))
+        for number, message in list_messages(path)
+        for problem in find_discouraged(message)
+    ]
+    assert not problems, "\n".join(problems)
