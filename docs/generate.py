@@ -75,7 +75,7 @@ def describe_parameter(parameter: Any) -> tuple[str, str]:
     description = format_text(parameter.help or "")
     if parameter.default not in (None, False, "") and "default" not in description.lower():
         description += f" Default: `{getattr(parameter.default, 'value', parameter.default)}`."
-    value = parameter.metavar or "|".join(getattr(parameter.type, "choices", ())) or parameter.name.upper()
+    value = parameter.metavar or parameter.name.upper()
     if parameter.param_type_name == "argument":
         value = value.strip("[].…") + ("..." if parameter.nargs == -1 else "")
         return f"`{value}`" if parameter.required else f"`[{value}]`", description

@@ -1,15 +1,15 @@
-# A Declarative Automation Bundle (Databricks Asset Bundle) with one job per verb. From this folder:
+# A Declarative Automation Bundle (Databricks Asset Bundle) with one job per operation. From this directory:
 #   databricks bundle validate -t serverless
 #   databricks bundle deploy -t serverless
 #   databricks bundle run restore -t serverless --params to=before-migration
-# Jobs are in resources/*.job.yml, what they run on in resources/serverless.yml and resources/job_cluster.yml.
+# Jobs are in resources/*.job.yml; compute is in resources/serverless.yml and resources/job_cluster.yml.
 bundle:
   name: lakelog
 
 include:
   - resources/*.yml
 
-# The wheel is built from the repository, the folder above; nothing else of it is uploaded.
+# Build the wheel from the repository root, and upload nothing else.
 artifacts:
   lakelog:
     type: whl
@@ -27,19 +27,19 @@ variables:
     description: The topic the jobs work on
     default: orders
   landing:
-    description: The folder that gets the files of the topic and of no other, each complete when it appears
+    description: The directory that receives this topic's files, which must be complete when they appear
     default: /Volumes/main/lakelog/landing/orders
   alert_email:
-    description: Who is told of failed and slow runs
+    description: The address to notify about failed and slow runs
     default: oncall@example.com
   environment_version:
-    description: Of serverless compute; 5 brings Spark Connect 4.1
+    description: The serverless environment version; 5 includes Spark Connect 4.1
     default: "5"
   spark_version:
-    description: Of the job cluster; 18 and newer bring Spark 4.1
+    description: The job cluster's runtime; 18 includes Spark 4.1
     default: 18.2.x-scala2.13
   node_type_id:
-    description: Of the job cluster; i3.xlarge is one of AWS
+    description: The job cluster's node type; the default is for AWS
     default: i3.xlarge
 
 targets:
@@ -52,13 +52,13 @@ targets:
     variables:
       root: main.lakelog_dev
 
-  # Production, on serverless compute. Deploy one of the two, not both, as the one principal that the jobs run as.
+  # Production on serverless compute. Deploy only one production target, as the principal that runs the jobs.
   serverless:
     mode: production
     workspace: &place
       root_path: /Workspace/Users/${workspace.current_user.userName}/.bundle/${bundle.name}/${bundle.target}
 
-  # Production, on a cluster that each run starts and ends.
+  # Production on a new cluster for each run.
   job_cluster:
     mode: production
     workspace: *place

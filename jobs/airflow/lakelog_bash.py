@@ -1,7 +1,7 @@
-"""Airflow 3: the jobs on the worker's machine, each with a Spark of its own.
+"""Airflow 3 DAGs that run each job on the worker with a local Spark session.
 
-Copy this file into the DAGs folder. Every task is safe to run twice. Needs apache-airflow-providers-standard, and on the worker
-/opt/lakelog/venv (lakelog[local]), /opt/lakelog/jobs and /etc/lakelog/lakelog.toml, which says where the lake is.
+Copy this file to the DAGs folder. Every task is safe to retry. The worker needs apache-airflow-providers-standard,
+/opt/lakelog/venv (lakelog with the local extra), /opt/lakelog/jobs and /etc/lakelog/lakelog.toml.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ COMMON: dict[str, Any] = {
     "cwd": "/opt/lakelog",
     "on_failure_callback": [SmtpNotifier(to="oncall@example.com", from_email="airflow@example.com")],
 }
-# A run that would overlap waits (max_active_runs); one that was missed is not made up for (catchup): the next one does its work.
+# An overlapping run waits (max_active_runs). Missed runs are skipped (catchup), because the next run does their work.
 with DAG(
     "lakelog_orders_merge",
     schedule="7/15 * * * *",
@@ -43,7 +43,7 @@ with DAG(
     max_active_runs=1,
     default_args=COMMON,
 ):
-    # Every file that was not taken yet, of nights that were missed too.
+    # Loads every new file, including those from missed runs.
     append = BashOperator(
         task_id="append", bash_command="venv/bin/python jobs/append.py --topic orders --from /data/in/orders"
     )
@@ -51,7 +51,8 @@ with DAG(
     check = BashOperator(task_id="check", bash_command="venv/bin/python jobs/check.py --topic orders")
     snapshot = BashOperator(
         task_id="snapshot",
-        bash_command="venv/bin/python jobs/snapshot.py --topic orders --name daily-{{ dag_run.run_after | ds }} --keep '90 days'",
+        bash_command="venv/bin/python jobs/snapshot.py --topic orders "
+        "--name daily-{{ dag_run.run_after | ds }} --keep '90 days'",
     )
     clean = BashOperator(task_id="clean", bash_command="venv/bin/python jobs/clean.py --topic orders")
     append >> merge >> check >> snapshot >> clean
@@ -66,7 +67,7 @@ with DAG(
 ):
     BashOperator(task_id="maintain", bash_command="venv/bin/python jobs/maintain.py --topic orders")
 
-# By hand, never on a schedule: `plan` tells what would be done, `restore` does it where the parameter confirm was set.
+# Trigger manually. `plan` is a dry run; `restore` runs only if the parameter confirm is set.
 with DAG(
     "lakelog_orders_restore",
     schedule=None,

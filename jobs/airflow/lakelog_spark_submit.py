@@ -1,8 +1,10 @@
-"""Airflow 3: the jobs on a Spark cluster, by spark-submit in client mode.
+"""Airflow 3 DAG that runs the jobs on a Spark cluster with spark-submit in client mode.
 
-Copy this file into the DAGs folder. Needs apache-airflow-providers-apache-spark, and on the worker spark-submit and /opt/lakelog with jobs/,
-spark-defaults.conf and lakelog.zip, which is the wheel under another name: of --py-files executors take .zip alone. The connection
-spark_default says which cluster. Files on hdfs:// are listed by pyarrow, which needs Hadoop's libhdfs on the worker: HADOOP_HOME, and CLASSPATH from
+Copy this file to the DAGs folder. The connection spark_default selects the cluster. The worker needs
+apache-airflow-providers-apache-spark, spark-submit, and /opt/lakelog with jobs/, spark-defaults.conf and lakelog.zip
+(the renamed wheel, because executors do not accept .whl in --py-files).
+
+PyArrow lists files on hdfs:// and needs libhdfs on the worker. Set HADOOP_HOME, and set CLASSPATH from
 `hadoop classpath --glob`.
 """
 
@@ -36,7 +38,7 @@ with DAG(
     max_active_runs=1,
     default_args=COMMON,
 ):
-    # Every file that was not taken yet, of nights that were missed too.
+    # Loads every new file, including those from missed runs.
     append = SparkSubmitOperator(
         task_id="append",
         application="/opt/lakelog/jobs/append.py",

@@ -1,4 +1,4 @@
-# Alerts on the CronJobs, from kube-state-metrics by the Prometheus operator. The route to oncall@example.com is Alertmanager's.
+# Prometheus operator rules based on kube-state-metrics. Route them to oncall@example.com in Alertmanager.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -8,7 +8,8 @@ spec:
     - name: lakelog
       rules:
         - alert: LakelogJobFailed
-          # The Job has failed, not one of its pods. It is there for a day (ttlSecondsAfterFinished), and so is this alert, or delete the Job.
+          # Fires for a failed Job, not a retried pod. It clears when the Job is deleted or expires after a day
+          # (ttlSecondsAfterFinished).
           expr: kube_job_failed{job_name=~"lakelog-.+", condition="true"} > 0
           labels: {severity: page}
           annotations:
@@ -18,7 +19,7 @@ spec:
           labels: {severity: page}
           annotations:
             summary: "{{ $labels.cronjob }} has not succeeded for an hour"
-        # From the metrics of the Spark operator, which counts all applications that it runs. It has no time limit for them.
+        # The Spark operator's metrics cover all its applications. The operator has no timeout.
         - alert: SparkApplicationFailed
           expr: increase(spark_application_failure_count[15m]) > 0
           labels: {severity: page}

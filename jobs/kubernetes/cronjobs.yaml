@@ -1,9 +1,9 @@
-# One CronJob per verb, each with a Spark of its own in one pod: kubectl apply -f cronjobs.yaml
+# One CronJob per operation, each running Spark in a single pod: kubectl apply -f cronjobs.yaml
 #
-# The lake is on a volume that one node mounts (ReadWriteOnce), so that lakelog's locks hold between pods. For a lake on abfss:// or gs://
-# leave the volume out and name the root in the ConfigMap.
-# A failed pod is started again twice, but not where exit codes say that it would fail again (podFailurePolicy, Kubernetes 1.31);
-# alerts.yaml tells of what failed. Image: Dockerfile.
+# The lake's volume is mounted on one node (ReadWriteOnce), so that file locks work across pods. For a lake on abfss://
+# or gs://, remove the volume and set the root in the ConfigMap.
+# A failed pod is retried twice, unless its exit code is a permanent error (podFailurePolicy, Kubernetes 1.31).
+# alerts.yaml reports failures. Build the image from Dockerfile.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -34,7 +34,7 @@ metadata:
 spec:
   schedule: "7/15 * * * *"
   timeZone: Etc/UTC
-  # A run that would overlap is left out; one that is late by more than ten minutes too.
+  # Skip runs that would overlap or start more than ten minutes late.
   concurrencyPolicy: Forbid
   startingDeadlineSeconds: 600
   successfulJobsHistoryLimit: 1
@@ -46,7 +46,7 @@ spec:
       backoffLimit: 2
       podFailurePolicy:
         rules:
-          # Wrong parameters, refused by an expectation or a condition, not found, damaged: the same again.
+          # Do not retry invalid input, failed validations or preconditions, missing objects or damaged tables.
           - action: FailJob
             onExitCodes:
               containerName: lakelog
@@ -94,7 +94,7 @@ metadata:
 spec:
   schedule: "30 3 * * *"
   timeZone: Etc/UTC
-  # A run that would overlap is left out; one that is late by more than ten minutes too.
+  # Skip runs that would overlap or start more than ten minutes late.
   concurrencyPolicy: Forbid
   startingDeadlineSeconds: 600
   successfulJobsHistoryLimit: 1
@@ -106,7 +106,7 @@ spec:
       backoffLimit: 2
       podFailurePolicy:
         rules:
-          # Wrong parameters, refused by an expectation or a condition, not found, damaged: the same again.
+          # Do not retry invalid input, failed validations or preconditions, missing objects or damaged tables.
           - action: FailJob
             onExitCodes:
               containerName: lakelog
@@ -154,7 +154,7 @@ metadata:
 spec:
   schedule: "30 4 * * *"
   timeZone: Etc/UTC
-  # A run that would overlap is left out; one that is late by more than ten minutes too.
+  # Skip runs that would overlap or start more than ten minutes late.
   concurrencyPolicy: Forbid
   startingDeadlineSeconds: 600
   successfulJobsHistoryLimit: 1
@@ -166,7 +166,7 @@ spec:
       backoffLimit: 2
       podFailurePolicy:
         rules:
-          # Wrong parameters, refused by an expectation or a condition, not found, damaged: the same again.
+          # Do not retry invalid input, failed validations or preconditions, missing objects or damaged tables.
           - action: FailJob
             onExitCodes:
               containerName: lakelog
@@ -214,7 +214,7 @@ metadata:
 spec:
   schedule: "0 5 * * 0"
   timeZone: Etc/UTC
-  # A run that would overlap is left out; one that is late by more than ten minutes too.
+  # Skip runs that would overlap or start more than ten minutes late.
   concurrencyPolicy: Forbid
   startingDeadlineSeconds: 600
   successfulJobsHistoryLimit: 1
@@ -226,7 +226,7 @@ spec:
       backoffLimit: 2
       podFailurePolicy:
         rules:
-          # Wrong parameters, refused by an expectation or a condition, not found, damaged: the same again.
+          # Do not retry invalid input, failed validations or preconditions, missing objects or damaged tables.
           - action: FailJob
             onExitCodes:
               containerName: lakelog
@@ -274,7 +274,7 @@ metadata:
 spec:
   schedule: "30 2 * * *"
   timeZone: Etc/UTC
-  # A run that would overlap is left out; one that is late by more than ten minutes too.
+  # Skip runs that would overlap or start more than ten minutes late.
   concurrencyPolicy: Forbid
   startingDeadlineSeconds: 600
   successfulJobsHistoryLimit: 1
@@ -286,7 +286,7 @@ spec:
       backoffLimit: 2
       podFailurePolicy:
         rules:
-          # Wrong parameters, refused by an expectation or a condition, not found, damaged: the same again.
+          # Do not retry invalid input, failed validations or preconditions, missing objects or damaged tables.
           - action: FailJob
             onExitCodes:
               containerName: lakelog
@@ -306,7 +306,7 @@ spec:
             - name: lakelog
               image: registry.example.com/lakelog:0.1.0
               workingDir: /opt/lakelog
-              # Every file that was not taken yet, of nights that were missed too.
+              # Loads every new file, including those from missed runs.
               command: [python, jobs/append.py]
               args: [--topic, orders, --from, /data/in/orders]
               env:
@@ -335,7 +335,7 @@ metadata:
 spec:
   schedule: "0 4 * * *"
   timeZone: Etc/UTC
-  # A run that would overlap is left out; one that is late by more than ten minutes too.
+  # Skip runs that would overlap or start more than ten minutes late.
   concurrencyPolicy: Forbid
   startingDeadlineSeconds: 600
   successfulJobsHistoryLimit: 1
@@ -347,7 +347,7 @@ spec:
       backoffLimit: 2
       podFailurePolicy:
         rules:
-          # Wrong parameters, refused by an expectation or a condition, not found, damaged: the same again.
+          # Do not retry invalid input, failed validations or preconditions, missing objects or damaged tables.
           - action: FailJob
             onExitCodes:
               containerName: lakelog

@@ -1,4 +1,4 @@
-# By hand, never on a schedule. Set --to; the first run tells what would be done; without --dry-run it is done:
+# Run manually. Set --to and review the dry run, then remove --dry-run to restore:
 #   kubectl create -f restore.yaml
 apiVersion: batch/v1
 kind: Job
@@ -11,7 +11,7 @@ spec:
   backoffLimit: 0
   podFailurePolicy:
     rules:
-      # Wrong parameters, refused by an expectation or a condition, not found, damaged: the same again.
+      # Do not retry invalid input, failed validations or preconditions, missing objects or damaged tables.
       - action: FailJob
         onExitCodes:
           containerName: lakelog

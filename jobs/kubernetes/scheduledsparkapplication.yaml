@@ -1,7 +1,8 @@
-# Merge and clean on a Spark cluster of their own, by the Kubeflow Spark operator: kubectl apply -f scheduledsparkapplication.yaml
+# Merge and clean with the Kubeflow Spark operator: kubectl apply -f scheduledsparkapplication.yaml
 #
-# For topics that are too large for one pod. The lake is where driver and executors can read and write, on abfss://, gs:// or hdfs://; on
-# plain s3a:// two drivers can overwrite each other's commit. Connectors belong into the image, as Delta does. Image: Dockerfile.spark.
+# Use this for topics that are too large for one pod. Put the lake on storage that the driver and executors share
+# (abfss://, gs:// or hdfs://); on plain s3a://, two drivers can overwrite each other's commits. Add the storage
+# connector to Dockerfile.spark.
 apiVersion: sparkoperator.k8s.io/v1beta2
 kind: ScheduledSparkApplication
 metadata:
@@ -10,7 +11,7 @@ metadata:
 spec:
   schedule: "7/15 * * * *"
   timeZone: Etc/UTC
-  # A run that would overlap is left out.
+  # Skip overlapping runs.
   concurrencyPolicy: Forbid
   successfulRunHistoryLimit: 1
   failedRunHistoryLimit: 3
@@ -29,7 +30,7 @@ spec:
       onSubmissionFailureRetries: 2
       onSubmissionFailureRetryInterval: 60
     timeToLiveSeconds: 86400
-    # As in ../spark-defaults.conf, without the package, which is in the image.
+    # Same as ../spark-defaults.conf, except that the Delta jars are already in the image.
     sparkConf:
       spark.sql.extensions: io.delta.sql.DeltaSparkSessionExtension
       spark.sql.catalog.spark_catalog: org.apache.spark.sql.delta.catalog.DeltaCatalog
@@ -55,7 +56,7 @@ metadata:
 spec:
   schedule: "30 4 * * *"
   timeZone: Etc/UTC
-  # A run that would overlap is left out.
+  # Skip overlapping runs.
   concurrencyPolicy: Forbid
   successfulRunHistoryLimit: 1
   failedRunHistoryLimit: 3
@@ -74,7 +75,7 @@ spec:
       onSubmissionFailureRetries: 2
       onSubmissionFailureRetryInterval: 60
     timeToLiveSeconds: 86400
-    # As in ../spark-defaults.conf, without the package, which is in the image.
+    # Same as ../spark-defaults.conf, except that the Delta jars are already in the image.
     sparkConf:
       spark.sql.extensions: io.delta.sql.DeltaSparkSessionExtension
       spark.sql.catalog.spark_catalog: org.apache.spark.sql.delta.catalog.DeltaCatalog

@@ -7,9 +7,9 @@ resources:
         # Quartz: seconds, minutes, hours, day of the month, month, day of the week.
         quartz_cron_expression: "0 30 3 * * ?"
         timezone_id: UTC
-      # Written out: in development mode the default is 4.
+      # Set explicitly, because development mode defaults to 4.
       max_concurrent_runs: 1
-      # A run that would overlap is dropped; the next one does its work.
+      # Skip overlapping runs; the next run catches up.
       queue:
         enabled: false
       timeout_seconds: 7200
@@ -33,7 +33,7 @@ resources:
           default: ${var.topic}
       tasks:
         - task_key: check
-          # Safe to run twice, whatever ended the first run.
+          # Retrying is safe after any failure.
           max_retries: 2
           min_retry_interval_millis: 60000
           retry_on_timeout: false

@@ -1,4 +1,4 @@
-# What the jobs run on in the target job_cluster: a cluster of their own, with the wheel and Great Expectations, which gates and audits need.
+# Compute for the job_cluster target: a cluster with the wheel, and Great Expectations for quality suites.
 targets:
   job_cluster:
     resources:
@@ -10,7 +10,7 @@ targets:
                 spark_version: ${var.spark_version}
                 node_type_id: ${var.node_type_id}
                 data_security_mode: SINGLE_USER
-                # 0 workers: a single node. Large topics take more.
+                # 0 means a single node. Add workers for large topics.
                 num_workers: 0
                 spark_conf:
                   spark.databricks.cluster.profile: singleNode

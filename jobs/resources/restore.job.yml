@@ -1,11 +1,11 @@
-# By hand, never on a schedule. The first run tells what would be done; with confirm=yes it is done:
+# Run manually. The job is a dry run unless confirm=yes:
 #   databricks bundle run restore --params to=before-migration
 #   databricks bundle run restore --params to=before-migration,confirm=yes
 resources:
   jobs:
     restore:
       name: lakelog-restore
-      description: Bring the topic back to a snapshot, a version or a time. Started by hand.
+      description: Restore the topic to a snapshot, version or time. Run manually.
       max_concurrent_runs: 1
       queue:
         enabled: false
@@ -26,10 +26,10 @@ resources:
         - name: topic
           default: ${var.topic}
         - name: to
-          # A snapshot's name or id, a version, or a time. Empty is refused.
+          # Required: a snapshot name or id, a table version or a time.
           default: ""
         - name: log
-          # truncate: what lies beyond leaves the log; keep: the next merge replays it.
+          # truncate moves later records to the quarantine; keep lets the next merge replay them.
           default: truncate
         - name: confirm
           default: "no"

@@ -1,4 +1,4 @@
-# What the jobs run on in the targets dev and serverless: an environment with the wheel and Great Expectations, which gates and audits need.
+# Compute for the dev and serverless targets: the wheel, and Great Expectations for quality suites.
 targets:
   dev:
     resources: &resources

@@ -25,7 +25,7 @@ from lakelog.errors import InvalidConfig
 from lakelog.terminal import output
 from lakelog.terminal.settings import Settings, load
 from tests.conftest import Answer
-from tests.house.test_readme import BLOCKS, commands, same
+from tests.docs.pages import find_block, matches, split_commands
 
 ROOT = Path(__file__).parent.parent.parent
 Cli = Callable[..., Answer]
@@ -304,8 +304,8 @@ def test_demo_shows_what_it_says_and_its_next_commands_work(
         assert (following.code, following.err) == (0, ""), command
         assert following.out
     monkeypatch.chdir(tmp_path)
-    first = next(block for block in BLOCKS if block.mark == "after: demo")
-    for command, shown in commands(first.text):
-        following = cli(command.removeprefix(".venv/bin/lakelog "))
-        assert same(shown, following.out + following.err), following
+    first = find_block("docs/install.md", "after: demo")
+    for command, shown in split_commands(first.text):
+        following = cli(command.removeprefix("lakelog "))
+        assert matches(shown, following.out + following.err), following
     assert cli(["demo", "--into", str(tmp_path / "demo")]).code == 2

@@ -17,7 +17,7 @@ import psutil
 import pytest
 
 from tests.cli.terminals import CTRL_C, CTRL_D, UP, environment, own_cache, terminal
-from tests.house.test_readme import BLOCKS, same
+from tests.docs.pages import find_block, matches
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -127,7 +127,7 @@ def prices(lake: Lake) -> Lake:
     """The topic of the README, where it shows the shell."""
     config = {"compaction.strategy": "header", "compaction.strategy.header": "seq"}
     topic = lake.create_topic("prices", key="STRING", value="INT", config=config)
-    file = next(block for block in BLOCKS if block.mark == "file: prices.ndjson")
+    file = find_block("docs/guides/querying.md", "file: prices.ndjson")
     topic.append([json.loads(line) for line in file.text.splitlines()])
     topic.merge()
     topic.append([{"key": "fig", "value": 40, "timestamp": 1700000005000, "headers": [["seq", 7]]}])
@@ -145,7 +145,7 @@ def typed(shown: list[str]) -> Iterator[tuple[str, bool]]:
 @pytest.mark.skipif(shutil.which("tmux") is None, reason="tmux is not installed")
 def test_the_readme_shows_what_a_terminal_shows(prices: Lake, tmp_path: Path) -> None:
     """Names are completed by Tab, and a statement that was typed before comes back by the key up."""
-    shown = next(block for block in BLOCKS if block.mark == "shell").text
+    shown = find_block("docs/guides/querying.md", "shell").text
     variables = {
         name: text
         for name, text in environment(own_cache(tmp_path / "cache")).items()
@@ -173,6 +173,6 @@ def test_the_readme_shows_what_a_terminal_shows(prices: Lake, tmp_path: Path) ->
                 screen("send-keys", "-t", "t", "C-c")
             found = screen.wait_for(r"(lakelog>|      ->)\n$")
         told = found.partition("Tab completes.\n")[2].removesuffix("lakelog>\n")
-        assert same(shown, told), told
+        assert matches(shown, told), told
     finally:
         screen("kill-server")

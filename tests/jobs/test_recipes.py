@@ -18,6 +18,7 @@ from lakelog.delta.prerequisites import DELTA_JAR
 from lakelog.delta.session import DELTA_CONF
 from lakelog.job.parameters import VERBS, parse
 from lakelog.terminal.settings import load
+from tests.docs.pages import read_page
 from tests.jobs.recipes import ALERT, CRON, DAY, JOBS, PROJECT, RECIPES, SCHEDULED, documents, parsed, pin, takes_all
 
 # ---- cron ----
@@ -46,7 +47,7 @@ def test_crontab_runs_every_job_once_at_a_time_and_mails_what_fails() -> None:
         assert all(map(takes_all, calls))
         verbs += [one.verb for one in calls]
     assert sorted(verbs) == sorted(SCHEDULED)
-    layout = (JOBS / "README.md").read_text(encoding="utf-8")
+    layout = read_page("docs/guides/scheduling.md")
     assert all(f"`{settings[name]}`" in layout for name in ("JOBS", "LOGS", "LAKELOG_CONFIG"))
 
 
@@ -276,7 +277,7 @@ def test_images_have_the_versions_that_lakelog_is_made_for() -> None:
 
 
 def test_readme_of_the_jobs_names_every_recipe_and_its_commands_are_right(tmp_path: Path) -> None:
-    text = (JOBS / "README.md").read_text(encoding="utf-8")
+    text = "".join(read_page(f"docs/guides/{name}.md") for name in ("scheduling", "databricks", "clusters"))
     for path in [*JOBS.iterdir(), *(JOBS / "airflow").glob("*.py"), *(JOBS / "kubernetes").glob("*")]:
         if path.name not in ("README.md", "__pycache__"):
             assert re.search(rf"`[\w/]*{re.escape(path.name)}[/`]", text), path.name
@@ -286,4 +287,4 @@ def test_readme_of_the_jobs_names_every_recipe_and_its_commands_are_right(tmp_pa
     for example in re.findall(r"```toml\n(.*?)```", text, re.DOTALL):
         (tmp_path / "lakelog.toml").write_text(example, encoding="utf-8")
         settings.append(load(folder=tmp_path, environment={}))
-    assert [one.root for one in settings] == ["/data/lake", "s3a://bucket/lake"]
+    assert [one.root for one in settings] == [str(tmp_path / "lake"), "/data/lake", "s3a://bucket/lake"]
