@@ -117,7 +117,8 @@ def run(main: Callable[[Sequence[str]], int], *, folder: Path | None = None) -> 
                     )
     output.line("")
     tell(
-        f"The lake is stored as plain Delta tables in {directory / 'lake'}. Remove {directory} when you are done. Try next:"
+        f"The lake is stored as plain Delta tables in {directory / 'lake'}."
+        f" Remove {directory} when you are done. Try next:"
     )
     output.line(f"\n  cd {shlex.quote(str(directory))}")
     for command in NEXT:
@@ -154,7 +155,7 @@ def program() -> str:
 
 @contextlib.contextmanager
 def inside(folder: Path) -> Iterator[None]:
-    """Run the block in a directory, with only its lakelog.toml setting the root, and with JVM options for short runs."""
+    """Run the block in a directory, using only its lakelog.toml, with JVM options for short runs."""
     previous_directory = Path.cwd()
     saved = {
         name: os.environ.pop(name)

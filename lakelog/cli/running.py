@@ -156,10 +156,7 @@ def _told(call: Call, result: Run) -> None:
     """Print a run's report and warnings, and exit with its code if it failed."""
     if call.json:
         output.line(result.to_json())
-    for step in result.steps:
-        if step.step == "append" and step.report:
-            for source in step.report["sources"]:
-                output.print_warnings(source.get("warnings", {}))
+    told.print_run_warnings(result)
     if isinstance(result.recorded, str) and result.steps:
         output.say(f"Warning: the run was not recorded in {result.root}: {result.recorded}")
     if result.error is not None:

@@ -153,47 +153,47 @@ def require_once(names: Sequence[str]) -> None:
 
 def _readable(data_type: Any, path: str) -> Any:
     import pyarrow
-    from pyarrow import types as are
+    from pyarrow import types
 
     wider = {"uint8": "int16", "uint16": "int32", "uint32": "int64", "halffloat": "float32", "date64[ms]": "date32"}
     if str(data_type) in wider:
         return getattr(pyarrow, wider[str(data_type)])()
-    if are.is_uint64(data_type):
+    if types.is_uint64(data_type):
         return pyarrow.decimal128(20, 0)
-    if are.is_dictionary(data_type):
+    if types.is_dictionary(data_type):
         return _readable(data_type.value_type, path)
-    if are.is_string(data_type) or are.is_large_string(data_type) or str(data_type) == "string_view":
+    if types.is_string(data_type) or types.is_large_string(data_type) or str(data_type) == "string_view":
         return pyarrow.string()
     if (
-        are.is_binary(data_type)
-        or are.is_large_binary(data_type)
-        or are.is_fixed_size_binary(data_type)
+        types.is_binary(data_type)
+        or types.is_large_binary(data_type)
+        or types.is_fixed_size_binary(data_type)
         or str(data_type) == "binary_view"
     ):
         return pyarrow.binary()
-    if are.is_decimal(data_type) and data_type.precision <= 38 and 0 <= data_type.scale <= data_type.precision:
+    if types.is_decimal(data_type) and data_type.precision <= 38 and 0 <= data_type.scale <= data_type.precision:
         return pyarrow.decimal128(data_type.precision, data_type.scale)
-    if are.is_timestamp(data_type):
+    if types.is_timestamp(data_type):
         return pyarrow.timestamp("us", "UTC" if data_type.tz else None)
-    if are.is_struct(data_type):
+    if types.is_struct(data_type):
         return pyarrow.struct(
             [pyarrow.field(field.name, _readable(field.type, f"{path}.{field.name}")) for field in data_type]
         )
-    if are.is_map(data_type):
+    if types.is_map(data_type):
         return pyarrow.map_(_readable(data_type.key_type, path), _readable(data_type.item_type, path))
     if (
-        are.is_list(data_type)
-        or are.is_large_list(data_type)
-        or are.is_fixed_size_list(data_type)
+        types.is_list(data_type)
+        or types.is_large_list(data_type)
+        or types.is_fixed_size_list(data_type)
         or "list_view" in str(data_type)
     ):
         return pyarrow.list_(_readable(data_type.value_type, f"{path}[]"))
     if (
-        are.is_boolean(data_type)
-        or are.is_integer(data_type)
-        or are.is_floating(data_type)
-        or are.is_date(data_type)
-        or are.is_null(data_type)
+        types.is_boolean(data_type)
+        or types.is_integer(data_type)
+        or types.is_floating(data_type)
+        or types.is_date(data_type)
+        or types.is_null(data_type)
     ):
         return data_type
     raise InvalidRequest(f"Column {path} has the unsupported type {data_type}. Cast it before the append.", column=path)
@@ -209,7 +209,7 @@ def _quoted(name: str) -> str:
 
 
 def _sql(data_type: Any) -> str:
-    from pyarrow import types as are
+    from pyarrow import types
 
     names = {
         "bool": "BOOLEAN",
@@ -224,15 +224,15 @@ def _sql(data_type: Any) -> str:
         "date32[day]": "DATE",
         "null": "VOID",
     }
-    if are.is_decimal(data_type):
+    if types.is_decimal(data_type):
         return f"DECIMAL({data_type.precision},{data_type.scale})"
-    if are.is_timestamp(data_type):
+    if types.is_timestamp(data_type):
         return "TIMESTAMP_LTZ" if data_type.tz else "TIMESTAMP_NTZ"
-    if are.is_struct(data_type):
+    if types.is_struct(data_type):
         return f"STRUCT<{', '.join(f'{_quoted(field.name)}: {_sql(field.type)}' for field in data_type)}>"
-    if are.is_map(data_type):
+    if types.is_map(data_type):
         return f"MAP<{_sql(data_type.key_type)}, {_sql(data_type.item_type)}>"
-    return f"ARRAY<{_sql(data_type.value_type)}>" if are.is_list(data_type) else names[str(data_type)]
+    return f"ARRAY<{_sql(data_type.value_type)}>" if types.is_list(data_type) else names[str(data_type)]
 
 
 # ---- runs on the driver and on executors ----

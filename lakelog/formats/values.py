@@ -24,8 +24,8 @@ def require_names_of_text(data_type: DataType, path: str) -> None:
     if isinstance(data_type, MapType):
         if data_type.keyType.simpleString() != "string":
             raise InvalidRequest(
-                f"{path} is a {data_type.simpleString()}, but JSON and dict records support only string map keys. Nothing"
-                " was written. Append Parquet, or a Spark, pandas, polars or Arrow DataFrame."
+                f"{path} is a {data_type.simpleString()}, but JSON and dict records support only string map keys."
+                " Nothing was written. Append Parquet, or a Spark, pandas, polars or Arrow DataFrame."
             )
         require_names_of_text(data_type.valueType, f"{path}[]")
     elif isinstance(data_type, ArrayType):

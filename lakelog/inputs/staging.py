@@ -229,8 +229,8 @@ def staged(
     invalid_offsets = sum(row["below"] for row in groups)
     if invalid_offsets and checked:
         raise InvalidRequest(
-            f"Found {format_count(invalid_offsets, 'record')} with an expected offset below -1. Nothing was written. Use 0 or"
-            " more, or -1 for an unconditional append."
+            f"Found {format_count(invalid_offsets, 'record')} with an expected offset below -1. Nothing was written."
+            " Use 0 or more, or -1 for an unconditional append."
         )
     if rules is None:
         return _batch(rows, _without_problems(rows, groups, positions, request, listed))

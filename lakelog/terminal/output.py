@@ -206,9 +206,13 @@ def spans(offsets: Mapping[int, tuple[int, int]]) -> str:
 
 def verified(result: Verified) -> None:
     """Print the result of a verification, with one line per problem."""
-    checked = f"{format_count(result.records, 'record')}, {format_count(result.keys, 'key')}, {format_count(result.commits, 'commit')}"
+    counts = {"record": result.records, "key": result.keys, "commit": result.commits}
+    checked = ", ".join(format_count(number, noun) for noun, number in counts.items())
     success = "no problems found" if result.unproved is None else "the log is valid, the latest table was NOT checked"
-    line(f"{result.topic}: {success if result.ok else format_count(len(result.problems), 'problem')} ({checked})")
+    summary = success if result.ok else format_count(len(result.problems), "problem")
+    if result.warnings:
+        summary += f", {format_count(len(result.warnings), 'warning')}"
+    line(f"{result.topic}: {summary} ({checked})")
     for problem in result.problems:
         line(f"  {problem}")
     for row in result.differences:
@@ -327,6 +331,3 @@ def age(ms: int | None) -> str:
         if ms >= 2 * size:
             return f"{ms // size} {unit}"
     return f"{max(ms, 0) // 1000} s"
-
-
-count = format_count

@@ -96,8 +96,8 @@ def _require_names(data_type: Any) -> None:
     )
     if duplicate is not None:
         raise InvalidRequest(
-            f"The result has two columns named {duplicate}, which JSON cannot represent. Rename one (… AS {duplicate}_2),"
-            " or use --format csv.",
+            f"The result has two columns named {duplicate}, which JSON cannot represent."
+            f" Rename one (… AS {duplicate}_2), or use --format csv.",
             name="INVALID_QUERY",
         )
     for item in children:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
     from lakelog.quality_results import Dropped, Initialized, Requeued, Verdict
     from lakelog.reader_results import Imported, Truncated
     from lakelog.results import Maintained, Restored, Snapshot, SnapshotDeleted
-    from lakelog.running_results import Step, Taken
+    from lakelog.running_results import Run, Step, Taken
 
 # The noun and the description for each tombstone counter of `Cleaned`.
 TOMBSTONES = {
@@ -135,7 +136,8 @@ def imported(result: Imported) -> None:
     ranges = [f"[{start}, {result.ends[index]}) of partition {index}" for index, start in sorted(result.starts.items())]
     log = ", ".join(ranges[:4]) + (f" and of {len(ranges) - 4} more" if len(ranges) > 4 else "")
     line(
-        f"  {format_count(result.live, 'live row')}, {format_count(result.tombstones, 'tombstone')}; the log has offsets {log}"
+        f"  {format_count(result.live, 'live row')}, {format_count(result.tombstones, 'tombstone')};"
+        f" the log has offsets {log}"
     )
     waiting = f"{format_count(result.unmerged_records, 'record')} waiting for the next merge"
     line(f"  {waiting if result.unmerged_records else 'every record is merged'}")
@@ -170,6 +172,17 @@ def taken(result: Taken) -> None:
     if result.passed_over:
         more = f" and {len(result.passed_over) - 3} more" if len(result.passed_over) > 3 else ""
         say(f"Skipped files that are empty or still being written: {', '.join(result.passed_over[:3])}{more}")
+
+
+def print_run_warnings(run: Run) -> None:
+    """Print each warning of a run's appends once, with its total over all batches."""
+    totals: Counter[str] = Counter()
+    for result in run.steps:
+        if result.step == "append" and result.report:
+            for source in result.report["sources"]:
+                for batch in source["batches"]:
+                    totals.update(batch["warnings"])
+    print_warnings(totals)
 
 
 def step(topic: str, result: Step) -> str:
@@ -213,7 +226,8 @@ def cleaned(result: Cleaned) -> None:
             else ""
         )
         decision = f"cleaned ({partition.reason})" if partition.selected else f"not cleaned ({partition.reason})"
-        dirty = f"dirty ratio {partition.dirty_ratio:.0%} of {format_size(partition.clean_octets + partition.cleanable_octets)}"
+        total = partition.clean_octets + partition.cleanable_octets
+        dirty = f"dirty ratio {partition.dirty_ratio:.0%} of {format_size(total)}"
         line(f"  partition {partition.partition}: {decision}, {dirty}{start}")
         for segment in partition.segments:
             summary = _segment(segment)
@@ -422,5 +436,6 @@ def verdict(result: Verdict) -> None:
         if finding.outcome != PASSED:
             keys = f"; keys: {', '.join(cell(key) for key in finding.keys)}" if finding.keys else ""
             line(
-                f"  {finding.outcome} ({finding.severity}) {finding.rule}: {finding.description}: {cell(finding.observed)}{keys}"
+                f"  {finding.outcome} ({finding.severity}) {finding.rule}: {finding.description}:"
+                f" {cell(finding.observed)}{keys}"
             )
