@@ -98,7 +98,7 @@ def require_whole(ref: TableRef, version: int, at: int | None) -> None:
         return
     if at is not None:
         raise NotFound(
-            f"{ref}: the requested version does not exist or is no longer readable: commit {missing} is missing.",
+            f"{ref}: that version cannot be read any more or does not exist: commit {missing} is missing.",
             name="SNAPSHOT_NOT_FOUND",
         )
     raise Damaged(f"{ref}: commit {missing} of its Delta log is missing. Restore the file or the table from a backup.")

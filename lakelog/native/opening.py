@@ -167,7 +167,7 @@ def _no_version(ref: TableRef, version: int, error: Exception) -> NotFound:
     if isinstance(error, OverflowError):
         return no_version(ref, version)
     return NotFound(
-        f"{ref}: the requested version does not exist or is no longer readable: {_first(error)}",
+        f"{ref}: that version cannot be read any more or does not exist: {_first(error)}",
         name="SNAPSHOT_NOT_FOUND",
     )
 

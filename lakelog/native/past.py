@@ -51,8 +51,8 @@ def table_at(ref: TableRef, point: int | datetime.datetime, *, now: int) -> Tabl
     ):
         return table
     raise NotFound(
-        f"{ref}: version {table.version} is older than {RETENTION} ({retention}) and is no longer readable."
-        " Use a snapshot, or a later version or timestamp.",
+        f"{ref}: that version cannot be read any more or does not exist: version {table.version} is older than"
+        f" {RETENTION} ({retention}). Use a snapshot, or a later version or timestamp.",
         name="SNAPSHOT_NOT_FOUND",
     )
 

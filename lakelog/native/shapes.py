@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from lakelog.model.kinds import Kind
+from lakelog.model.kinds import Kind, struct
 
 if TYPE_CHECKING:
     import pyarrow
@@ -50,6 +50,16 @@ def shaped(column: pyarrow.Array, source_type: Kind, target_type: Kind) -> pyarr
     import pyarrow
     from pyarrow import compute
 
+    if source_type.word == target_type.word and source_type.word in ("array", "map"):
+        # Older pyarrow versions cannot add struct fields in a cast. Convert the elements, and reuse the validity and
+        # offset buffers, which also works for a sliced array.
+        column = column.cast(arrow_of(source_type))
+        arrow_type = arrow_of(target_type)
+        elements = shaped(column.values, _get_element_type(source_type), _get_element_type(target_type))
+        children = [elements.cast(arrow_type.field(0).type)]
+        return pyarrow.Array.from_buffers(
+            arrow_type, len(column), column.buffers()[:2], offset=column.offset, children=children
+        )
     if source_type.word != "struct" or target_type.word != "struct":
         return column.cast(arrow_of(target_type))
     names = source_type.names
@@ -60,3 +70,11 @@ def shaped(column: pyarrow.Array, source_type: Kind, target_type: Kind) -> pyarr
         for field in target_type.fields
     ]
     return pyarrow.StructArray.from_arrays(fields, names=target_type.names, mask=column.is_null())
+
+
+def _get_element_type(collection: Kind) -> Kind:
+    """Return the element type of an ARRAY, or the key-value STRUCT in which Arrow stores the entries of a MAP."""
+    if collection.keyType is not None and collection.valueType is not None:
+        return struct([("key", collection.keyType), ("value", collection.valueType)])
+    assert collection.elementType is not None
+    return collection.elementType

@@ -119,7 +119,7 @@ class Table:
         if not versions:
             oldest = datetime.datetime.fromtimestamp(times[0][1] / 1000, tz=datetime.timezone.utc).isoformat()
             raise NotFound(
-                f"{self.ref}: no version exists at {at.isoformat()}. The earliest available timestamp is {oldest}.",
+                f"{self.ref}: there is nothing to read at {at.isoformat()}: its versions go back to {oldest}.",
                 name="SNAPSHOT_NOT_FOUND",
             )
         return versions[-1]
