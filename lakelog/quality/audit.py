@@ -1,4 +1,4 @@
-"""The audit: Great Expectations runs the table suite on silver at one version, and what it says is recorded."""
+"""Audit the latest table: run the table suite with Great Expectations and record the verdict."""
 
 from __future__ import annotations
 
@@ -16,39 +16,41 @@ from lakelog.quality_results import Verdict
 
 
 def audit(log: TopicLog, *, now: int) -> Verdict:
-    """Run the table suite of a topic on its latest table as it is, pinned to the version that it has at the beginning.
-
-    Args:
-        log: the topic's log.
-        now: the time in milliseconds.
+    """Run a topic's table suite on one pinned version of its latest table. ``now`` is in epoch milliseconds.
 
     Raises:
-        InvalidConfig: the suite is not understood.
+        InvalidConfig: The suite is invalid.
         NotReady: Great Expectations is not installed.
-        Damaged: the latest table is not as lakelog left it.
+        Damaged: The latest table is damaged.
 
-    Cost: one Spark job for all rules about single rows, one to three for each other; the whole table is read each time, nothing is cached.
+    Cost: one Spark job for all row rules, and one to three for each other rule. Each scans the table, uncached.
     """
     suite = folder.auditing(log)
     state = progress(log)
     rows = silver.rows(log, state.version)
     flat = conditions.flat_rows(log, rows, now)
-    known = [check for check in suite.checks if check.type != FIGURE]
-    engine.require_understood(known)
+    gx_checks = [check for check in suite.checks if check.type != FIGURE]
+    engine.require_understood(gx_checks)
     rules = [RowRule(check.name, check.condition or "") for check in suite.row_checks]
-    wrong = conditions.unsound(rules, flat) | conditions.missing_columns(known, flat)
-    figures: dict[str, float | int] = {}
+    errors = conditions.unsound(rules, flat) | conditions.missing_columns(gx_checks, flat)
+    metrics: dict[str, float | int] = {}
     if any(check.type == FIGURE or "$PARAMETER" in str(check.kwargs) for check in suite.checks):
         with tables.door(log.silver):
-            held = {row["tombstone"]: int(row["count"]) for row in rows.groupBy("tombstone").count().collect()}
-        figures = {"keys": sum(held.values()), "live": held.get(False, 0), "tombstones": held.get(True, 0)}
-    found = {check.name: judgement.broken(check, wrong[check.name]) for check in suite.checks if check.name in wrong}
-    found |= {check.name: judgement.of_figure(check, figures) for check in suite.checks if check.type == FIGURE}
-    left = [check for check in known if check.name not in found]
+            row_counts = {row["tombstone"]: int(row["count"]) for row in rows.groupBy("tombstone").count().collect()}
+        metrics = {
+            "keys": sum(row_counts.values()),
+            "live": row_counts.get(False, 0),
+            "tombstones": row_counts.get(True, 0),
+        }
+    by_rule = {
+        check.name: judgement.broken(check, errors[check.name]) for check in suite.checks if check.name in errors
+    }
+    by_rule |= {check.name: judgement.of_figure(check, metrics) for check in suite.checks if check.type == FIGURE}
+    remaining = [check for check in gx_checks if check.name not in by_rule]
     with tables.door(log.silver):
-        answers = engine.run(left, flat, parameters={**figures, "now": as_datetime(now)})
-    found |= {one.rule: one for one in answers}
-    findings = [found[check.name] for check in suite.checks]
+        results = engine.run(remaining, flat, parameters={**metrics, "now": as_datetime(now)})
+    by_rule |= {finding.rule: finding for finding in results}
+    findings = [by_rule[check.name] for check in suite.checks]
     verdict = Verdict(
         uuid.uuid4().hex,
         log.name,
@@ -58,7 +60,7 @@ def audit(log: TopicLog, *, now: int) -> Verdict:
         suite.digest,
         as_datetime(now),
         state.version,
-        max((one.checked for one in findings if one.checked is not None), default=None),
+        max((finding.checked for finding in findings if finding.checked is not None), default=None),
     )
     verdicts.record(log, verdict, now=now)
     return verdict

@@ -1,4 +1,4 @@
-"""Whether row rules can be evaluated: against the topic's columns, without a Spark job; and which of them raise, after a pass over records failed."""
+"""Validate row rules against a topic's schema, and identify the rules that raise errors at run time."""
 
 from __future__ import annotations
 
@@ -18,119 +18,127 @@ if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
 HEADERS = "array<struct<key:string,value:binary>>"
-# What an error of Spark says behind the name of its condition.
+# A Spark error condition and its message.
 CONDITION = re.compile(r"\[[A-Z][A-Z0-9_.]+\] .+")
-# What stands between quotes, and comments, of an SQL condition.
+# String literals, quoted identifiers and comments in SQL.
 QUOTED = re.compile(r"'(?:[^'\\]|\\.)*'|\"(?:[^\"\\]|\\.)*\"|`[^`]*`|--[^\n]*|/\*.*?\*/", re.DOTALL)
-# A window function would bring rows into another order than that in which they are numbered.
+# A window function would reorder the rows after they have been numbered.
 OVER = re.compile(r"\bover\s*\(", re.IGNORECASE)
-# Records are judged when they are counted, when they are put aside and when they are written: what gives another result each time would let
-# one be lost or be there twice.
+# Rules are evaluated separately to count, quarantine and write records, so a nondeterministic rule could lose or
+# duplicate a record.
 CHANGING = re.compile(
-    r"\b(?:(?:now|curdate|current_date|current_time|current_timestamp|localtimestamp|rand|randn|random|randstr|uniform|uuid|shuffle"
+    r"\b(?:(?:now|curdate|current_date|current_time|current_timestamp|localtimestamp"
+    r"|rand|randn|random|randstr|uniform|uuid|shuffle"
     r"|monotonically_increasing_id|spark_partition_id|input_file_name|input_file_block_start|input_file_block_length"
     r"|reflect|try_reflect|java_method)\s*\(|(?:to_)?unix_timestamp\s*\(\s*\))",
     re.IGNORECASE,
 )
-# Without parentheses they are columns where there are such.
+# Functions that need no parentheses. A column of the same name takes precedence.
 BARE = re.compile(
     r"(?<!\.)\b(?:current_date|current_time|current_timestamp|localtimestamp)\b(?!\s*[.(])", re.IGNORECASE
 )
-# The columns that rows have at every door, and those of winners and of the latest table.
+# Metadata columns that are available at every validation stage.
 HELD = {"partition": "integer", "timestamp": "timestamp", "headers": HEADERS, "tombstone": "boolean"}
 
 
 def flat_rows(log: TopicLog, rows: DataFrame, now: int) -> DataFrame:
-    """Rows in the columns that rules read."""
+    """Project rows to the columns that rules can reference."""
     return rows.select(*flat(log.types, rows.columns, now, "partition"))
 
 
 def empty(log: TopicLog, *, placed: bool) -> DataFrame:
-    """No rows, in the columns that rules read; ``placed``: offset and version too, as at the doors merge and table. No Spark job."""
-    held: dict[str, str | DataType] = {**HELD, "key": log.types.key, "value": log.types.value}
+    """Create an empty DataFrame with the columns that rules can reference. Starts no Spark job.
+
+    ``placed`` adds the offset and version, which exist only at the merge and table stages.
+    """
+    column_types: dict[str, str | DataType] = {**HELD, "key": log.types.key, "value": log.types.value}
     if placed:
-        held |= {"offset": "long", "version": log.rule.version_type(log.types.value)}
-    schema = columns(**held)
+        column_types |= {"offset": "long", "version": log.rule.version_type(log.types.value)}
+    schema = columns(**column_types)
     return flat_rows(log, log.spark.createDataFrame([], schema), 0)
 
 
 def unsound(rules: Sequence[RowRule], rows: DataFrame) -> dict[str, str]:
-    """Rules that are no condition on these columns: name to what is wrong. No Spark job.
+    """Return an error message for each invalid rule, by rule name. Starts no Spark job.
 
-    A column is missing, it is no condition, it is no SQL, it looks at other rows, it gives another result at each evaluation. Of the last kind
-    Spark's own functions are known, a user-defined one is taken to be deterministic.
+    A rule must be a deterministic boolean SQL expression over the columns of a single row. User-defined functions
+    are assumed to be deterministic.
     """
     from pyspark.sql import functions as F
 
-    known = {name.lower() for name in rows.columns}
+    column_names = {name.lower() for name in rows.columns}
 
-    def wrong(some: Sequence[RowRule]) -> str | None:
-        for text in (QUOTED.sub("''", rule.condition) for rule in some):
+    def find_error(subset: Sequence[RowRule]) -> str | None:
+        for text in (QUOTED.sub("''", rule.condition) for rule in subset):
             if OVER.search(text):
-                return "it looks at other rows: write expect_groups_to_be_unique or expect_query_to_return_no_rows"
-            bare = next((found for found in BARE.finditer(text) if found[0].lower() not in known), None)
-            if found := CHANGING.search(text) or bare:
-                name = found[0].split("(")[0].strip()
-                return f"{name} gives another result at each evaluation: for the time of the append, merge or check write _now"
+                return "it depends on other rows: use expect_groups_to_be_unique or expect_query_to_return_no_rows"
+            bare = next((match for match in BARE.finditer(text) if match[0].lower() not in column_names), None)
+            if match := CHANGING.search(text) or bare:
+                name = match[0].split("(")[0].strip()
+                return f"{name} is nondeterministic: for the time of the append, merge or check, use _now"
         try:
-            # Beside a column, or an aggregate would be one over all rows.
+            # Select a plain column too, so that an aggregate fails analysis.
             schema = rows.select(
                 F.col("_tombstone").alias("c"),
-                *[F.expr(rule.condition).alias(f"c{index}") for index, rule in enumerate(some)],
+                *[F.expr(rule.condition).alias(f"c{index}") for index, rule in enumerate(subset)],
             ).schema
         except Exception as error:
             return first_line(error)
-        kinds = [field.dataType.simpleString() for field in schema.fields]
-        return next((f"it is {kind}, not a condition" for kind in kinds if kind != "boolean"), None)
+        result_types = [field.dataType.simpleString() for field in schema.fields]
+        return next(
+            (f"it returns {result_type}, not boolean" for result_type in result_types if result_type != "boolean"), None
+        )
 
-    if not rules or wrong(rules) is None:
+    if not rules or find_error(rules) is None:
         return {}
-    return {rule.name: says for rule in rules if (says := wrong([rule])) is not None}
+    return {rule.name: message for rule in rules if (message := find_error([rule])) is not None}
 
 
 def missing_columns(checks: Sequence[Check], rows: DataFrame) -> dict[str, str]:
-    """Checks about columns that there are not: name to what is wrong. Not those that ask just that."""
-    known = {name.lower() for name in rows.columns}
-    found = {}
+    """Return an error message for each check that uses a missing column, except ``expect_column_to_exist``."""
+    column_names = {name.lower() for name in rows.columns}
+    errors = {}
     for check in checks:
         if check.type == "expect_column_to_exist":
             continue
-        named = [
+        referenced = [
             check.kwargs[name] for name in ("column", "column_A", "column_B") if isinstance(check.kwargs.get(name), str)
         ]
-        named += [
-            one
+        referenced += [
+            column
             for name in ("columns",)
-            for one in check.kwargs.get(name, [])
+            for column in check.kwargs.get(name, [])
             if isinstance(check.kwargs.get(name), list)
         ]
-        absent = [name for name in named if name.lower() not in known]
-        if absent:
-            found[check.name] = f"there is no column {quoted(absent[0])}; there are {', '.join(rows.columns)}"
-    return found
+        missing = [name for name in referenced if name.lower() not in column_names]
+        if missing:
+            errors[check.name] = (
+                f"there is no column {quoted(missing[0])}; available columns: {', '.join(rows.columns)}"
+            )
+    return errors
 
 
 def raising(rules: Sequence[RowRule], evaluate: Callable[[Sequence[RowRule]], object]) -> dict[str, str]:
-    """The rules that raise when they are evaluated alone: name to what they raised. Cost: an evaluation each."""
-    found: dict[str, str] = {}
+    """Evaluate each rule separately, and return the error message of each one that raises."""
+    errors: dict[str, str] = {}
     for rule in rules:
         try:
             evaluate([rule])
         except LakelogError:
             raise
         except Exception as error:
-            found[rule.name] = first_line(error)
-    return found
+            errors[rule.name] = first_line(error)
+    return errors
 
 
 def first_line(error: Exception) -> str:
-    """What an error of Spark says, without the plan and the stack; of one that Java passed on, what it was at first."""
-    if found := CONDITION.search(str(error)):
-        return found[0][:300]
+    """Summarize a Spark error without its plan and stack trace. For a wrapped Java error, use the original."""
+    if match := CONDITION.search(str(error)):
+        return match[0][:300]
     lines = [line.strip() for line in str(error).splitlines() if line.strip()]
     return lines[0][:300] if lines else type(error).__name__
 
 
-def told(wrong: Mapping[str, str]) -> str:
-    """Rules and what is wrong with them, as text."""
-    return "; ".join(f"{name}: {says}" for name, says in wrong.items())
+def told(errors: Mapping[str, str]) -> str:
+    """Format the errors of several rules as one line."""
+    return "; ".join(f"{name}: {message}" for name, message in errors.items())

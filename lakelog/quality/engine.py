@@ -1,7 +1,7 @@
-"""The one door to Great Expectations: checks in, findings out. It is imported when a suite has something for it, and not before.
+"""The adapter for Great Expectations, which is imported only when a suite needs it.
 
-An ephemeral context per run: no project folder, no ids, no telemetry, no progress bars, nothing cached (``persist=False``). A check that raised, or
-that is missing in the answer, is broken.
+Each run uses an ephemeral context, with no project directory, IDs, telemetry, progress bars or caching. A check that
+raises or has no result is reported as broken.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from lakelog.quality_results import FAILED, PASSED, Finding
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-# Known to Great Expectations, and wrong or unsafe with Spark: what to write instead.
+# Expectations that are incorrect or unsafe on Spark, and their replacements.
 AVOIDED = {
     "unexpected_rows_expectation": "expect_query_to_return_no_rows",
     "expect_column_values_to_be_increasing": "expect_query_to_return_no_rows with lag() over an order",
     "expect_column_values_to_be_decreasing": "expect_query_to_return_no_rows with lag() over an order",
 }
-# Logs several kilobytes for each check that raises; the finding says what it was.
+# These loggers print several kilobytes for each check that raises. The finding already contains the error.
 NOISY = (
     "great_expectations.validator.metrics_calculator",
     "great_expectations.validator.validator",
@@ -40,13 +40,13 @@ SHOWN = 20
 
 
 def require_understood(checks: Sequence[Check]) -> None:
-    """Refuse checks that Great Expectations does not know, or not with these arguments; it would drop the former without a word.
+    """Validate the checks' types and arguments. Great Expectations would silently drop an unknown type.
 
     Raises:
-        InvalidConfig: naming the check.
+        InvalidConfig: A check is invalid.
         NotReady: Great Expectations is not installed.
 
-    Cost: its import, about two seconds once in a process, where there are any checks.
+    Cost: unless ``checks`` is empty, imports Great Expectations (about two seconds, once per process).
     """
     if checks:
         with _quiet():
@@ -54,18 +54,18 @@ def require_understood(checks: Sequence[Check]) -> None:
 
 
 def run(checks: Sequence[Check], rows: DataFrame, *, parameters: Mapping[str, Any]) -> list[Finding]:
-    """Let Great Expectations evaluate checks on a frame.
+    """Evaluate checks on a DataFrame with Great Expectations.
 
     Args:
-        checks: understood ones; none, and nothing is imported.
-        rows: what they are about.
-        parameters: the values of ``{"$PARAMETER": …}``.
+        checks: Validated checks. If there are none, Great Expectations is not imported.
+        rows: The data to check.
+        parameters: The values for ``{"$PARAMETER": ...}`` references.
 
     Returns:
-        A finding for each check, in their order; with the first keys of groups that repeat, and of rows that a query gives with ``_key``. What
-        Great Expectations has of its own about columns (a maximum, a share, a count) knows no keys.
+        One finding per check, in order. Sample keys are included for duplicate groups and for queries that select
+        ``_key``, but not for Great Expectations' built-in column expectations.
 
-    Cost: one Spark job for the row count and all conditions of `expect_rows_to_satisfy` together; one to three for each other check.
+    Cost: one Spark job for the row count and all ``expect_rows_to_satisfy`` checks, one to three for each other.
     """
     if not checks:
         return []
@@ -81,7 +81,7 @@ def run(checks: Sequence[Check], rows: DataFrame, *, parameters: Mapping[str, An
         suite = context.suites.add(gx.ExpectationSuite(name="suite", expectations=_expectations(checks)))
         definition = context.validation_definitions.add(gx.ValidationDefinition(name="run", data=batch, suite=suite))
         try:
-            answer = definition.run(
+            validation = definition.run(
                 batch_parameters={"dataframe": rows},
                 expectation_parameters=dict(parameters),
                 result_format={"result_format": "BASIC"},
@@ -89,37 +89,39 @@ def run(checks: Sequence[Check], rows: DataFrame, *, parameters: Mapping[str, An
         except Exception as error:
             return [judgement.broken(check, f"{type(error).__name__}: {_first(str(error))}") for check in checks]
     results: dict[int, Any] = {}
-    for one in answer.results:
-        results[int((one.expectation_config.meta or {}).get("lakelog", -1))] = one
+    for result in validation.results:
+        results[int((result.expectation_config.meta or {}).get("lakelog", -1))] = result
     return [_finding(check, results.get(index)) for index, check in enumerate(checks)]
 
 
-def _finding(check: Check, found: Any) -> Finding:
-    """The finding of a check by what Great Expectations answered."""
-    if found is None:
-        return judgement.broken(check, "Great Expectations gave no answer")
-    told = dict(found.result or {})
-    raised = [
-        one for one in _raised(found.exception_info) if one.get("raised_exception") or one.get("exception_message")
+def _finding(check: Check, validation: Any) -> Finding:
+    """Convert a Great Expectations validation result to a finding."""
+    if validation is None:
+        return judgement.broken(check, "Great Expectations returned no result")
+    result = dict(validation.result or {})
+    errors = [
+        item
+        for item in _raised(validation.exception_info)
+        if item.get("raised_exception") or item.get("exception_message")
     ]
-    if not told and (raised or found.success is None):
-        said = [str(one.get("exception_message")) for one in raised if one.get("exception_message")]
-        return judgement.broken(check, _first(said[0]) if said else "it raised an error")
-    failing, checked = told.get("unexpected_count"), told.get("element_count")
-    observed = told.get("observed_value")
-    examples = [str(one) for one in told.get("partial_unexpected_list") or []][:SHOWN]
+    if not result and (errors or validation.success is None):
+        messages = [str(item.get("exception_message")) for item in errors if item.get("exception_message")]
+        return judgement.broken(check, _first(messages[0]) if messages else "it raised an error")
+    failing, checked = result.get("unexpected_count"), result.get("element_count")
+    observed = result.get("observed_value")
+    examples = [str(item) for item in result.get("partial_unexpected_list") or []][:SHOWN]
     text = "" if observed is None else str(observed)
-    if told and observed is None and failing is None and not found.success:
-        text = "there is no value to look at"
-    if not found.success and failing and check.condition is not None:
+    if result and observed is None and failing is None and not validation.success:
+        text = "there are no values to check"
+    if not validation.success and failing and check.condition is not None:
         text = f"{failing} of {checked} break it"
-    text += f": {', '.join(examples[:3])}" if examples and not found.success else ""
-    keys = [] if found.success else [key_text(one) for one in (told.get("details") or {}).get("keys", [])]
+    text += f": {', '.join(examples[:3])}" if examples and not validation.success else ""
+    keys = [] if validation.success else [key_text(item) for item in (result.get("details") or {}).get("keys", [])]
     return Finding(
         check.name,
         check.type,
         check.severity,
-        PASSED if found.success else FAILED,
+        PASSED if validation.success else FAILED,
         check.description,
         text[:500],
         None if checked is None else int(checked),
@@ -129,10 +131,10 @@ def _finding(check: Check, found: Any) -> Finding:
 
 
 def _raised(info: Any) -> list[Mapping[str, Any]]:
-    """What a check raised: one entry, or one for each of its metrics."""
+    """Normalize ``exception_info``, which is either a single entry or one entry per metric."""
     if not isinstance(info, Mapping):
         return []
-    return [info] if "exception_message" in info else [one for one in info.values() if isinstance(one, Mapping)]
+    return [info] if "exception_message" in info else [entry for entry in info.values() if isinstance(entry, Mapping)]
 
 
 def _first(text: str) -> str:
@@ -145,25 +147,27 @@ def _first(text: str) -> str:
 
 
 def _expectations(checks: Sequence[Check]) -> list[Any]:
-    """Checks as Great Expectations' objects, made anew: one that was in a suite cannot be used again."""
+    """Build fresh expectation objects. An expectation cannot be reused once it has been added to a suite."""
     try:
         import great_expectations as gx
     except ImportError as error:
-        raise NotReady("great-expectations is not installed: pip install 'lakelog[quality]'.") from error
+        raise NotReady(
+            "great-expectations is not installed. Run `pip install '.[quality]'` in a lakelog checkout."
+        ) from error
     from great_expectations.expectations.registry import list_registered_expectation_implementations
 
-    from lakelog.quality import expectations  # noqa: F401 - makes lakelog's own known
+    from lakelog.quality import expectations  # noqa: F401 - registers lakelog's custom expectations
 
-    known = list_registered_expectation_implementations()
-    made = []
+    registered = list_registered_expectation_implementations()
+    built = []
     for index, check in enumerate(checks):
         if check.type in AVOIDED:
             raise InvalidConfig(
-                f"{check.where}: {check.type} gives wrong answers with Spark: write {AVOIDED[check.type]}."
+                f"{check.where}: {check.type} gives incorrect results with Spark. Use {AVOIDED[check.type]}."
             )
-        if check.type not in known:
-            near = did_you_mean(check.type, [*OWN, *ROW_WISE, *known])
-            raise InvalidConfig(f"{check.where}: there is no expectation {check.type!r}.{near}")
+        if check.type not in registered:
+            hint = did_you_mean(check.type, [*OWN, *ROW_WISE, *registered])
+            raise InvalidConfig(f"{check.where}: there is no expectation {check.type!r}.{hint}")
         document = {
             "type": check.type,
             "kwargs": dict(check.kwargs),
@@ -173,16 +177,16 @@ def _expectations(checks: Sequence[Check]) -> list[Any]:
         try:
             suite = gx.ExpectationSuite(name="one", expectations=[document])
         except Exception as error:
-            told = " ".join(str(error).split())[:300]
-            raise InvalidConfig(f"{check.where}: {check.name} ({check.type}) is not understood: {told}") from error
+            message = " ".join(str(error).split())[:300]
+            raise InvalidConfig(f"{check.where}: {check.name} ({check.type}) is invalid: {message}") from error
         if len(suite.expectations) != 1:
-            raise InvalidConfig(f"{check.where}: {check.name} ({check.type}) is not understood by Great Expectations.")
-        made.append(suite.expectations[0])
-    return made
+            raise InvalidConfig(f"{check.where}: {check.name} ({check.type}) was rejected by Great Expectations.")
+        built.append(suite.expectations[0])
+    return built
 
 
 def _context() -> Any:
-    """A context that keeps nothing: neither files, nor ids, nor pages."""
+    """Create an in-memory data context that persists nothing."""
     import great_expectations as gx
     from great_expectations.data_context.types.base import DataContextConfig
 
@@ -207,15 +211,15 @@ def _context() -> Any:
 
 @contextlib.contextmanager
 def _quiet() -> Iterator[None]:
-    """Without its warnings and logs; those of others stay as they are."""
+    """Temporarily silence Python warnings and the noisy Great Expectations loggers."""
     os.environ.setdefault("GX_ANALYTICS_ENABLED", "false")
-    before = [(logging.getLogger(name), logging.getLogger(name).level) for name in NOISY]
-    for logger, _ in before:
+    saved_levels = [(logging.getLogger(name), logging.getLogger(name).level) for name in NOISY]
+    for logger, _ in saved_levels:
         logger.setLevel(logging.CRITICAL)
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
             yield
     finally:
-        for logger, level in before:
+        for logger, level in saved_levels:
             logger.setLevel(level)

@@ -1,7 +1,7 @@
-"""lakelog's own expectations as classes of Great Expectations: importing this file makes their JSON known to it.
+"""lakelog's custom expectations. Importing this module registers them with Great Expectations.
 
-Great Expectations evaluates them when the latest table is audited, or when somebody runs a suite with it alone. Rules about single rows become
-one aggregation together, whatever their number. None of them leaves a view behind or caches anything.
+They run in audits, and when a suite is used with Great Expectations directly. All row rules share one aggregation.
+None of them caches data or leaves a view behind.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ ROW_COUNT = "table.row_count"
 
 
 class RowsViolating(TableMetricProvider):
-    """How many rows a condition does not hold for; NULL counts as such."""
+    """The number of rows for which a condition is false or NULL."""
 
     metric_name = "lakelog.rows_violating"
     value_keys = ("expression",)
@@ -41,13 +41,13 @@ class RowsViolating(TableMetricProvider):
 
 
 def _key(frame: Any) -> Any:
-    """The key of a row as text, where the rows have one."""
-    known = "_key" in frame.columns
-    return F.to_json(F.struct(F.col("_key").alias("key"))) if known else F.lit(None).cast("string")
+    """Select a row's key as JSON, or NULL if there is no ``_key`` column."""
+    has_key = "_key" in frame.columns
+    return F.to_json(F.struct(F.col("_key").alias("key"))) if has_key else F.lit(None).cast("string")
 
 
 class GroupsRepeated(TableMetricProvider):
-    """How many groups of equal columns have several rows, and of the first of them the columns and keys."""
+    """The number of duplicate groups, with sample column values and keys."""
 
     metric_name = "lakelog.groups_repeated"
     value_keys = ("columns",)
@@ -60,21 +60,21 @@ class GroupsRepeated(TableMetricProvider):
         groups = (
             frame.groupBy(*columns).agg(F.count(F.lit(1)).alias("lakelog_rows"), low, high).filter("lakelog_rows > 1")
         )
-        shown = F.struct(F.to_json(F.struct(*columns, "lakelog_rows")).alias("columns"), "lakelog_low", "lakelog_high")
-        found = groups.agg(
-            F.count(F.lit(1)).alias("groups"), F.min(shown).alias("one"), F.max(shown).alias("other")
+        sample = F.struct(F.to_json(F.struct(*columns, "lakelog_rows")).alias("columns"), "lakelog_low", "lakelog_high")
+        summary = groups.agg(
+            F.count(F.lit(1)).alias("groups"), F.min(sample).alias("one"), F.max(sample).alias("other")
         ).collect()[0]
-        first = [one for one in (found["one"], found["other"]) if one is not None]
-        keys = {key for one in first for key in (one["lakelog_low"], one["lakelog_high"]) if key is not None}
+        samples = [group for group in (summary["one"], summary["other"]) if group is not None]
+        keys = {key for group in samples for key in (group["lakelog_low"], group["lakelog_high"]) if key is not None}
         return {
-            "groups": int(found["groups"]),
-            "first": sorted({one["columns"] for one in first}),
+            "groups": int(summary["groups"]),
+            "first": sorted({group["columns"] for group in samples}),
             "keys": sorted(keys),
         }
 
 
 class QueryRows(TableMetricProvider):
-    """How many rows a query over the batch gives, and the first of them; their keys where the query selects ``_key``."""
+    """A query's row count and sample rows, with their keys if the query selects ``_key``."""
 
     metric_name = "lakelog.query_rows"
     value_keys = ("query",)
@@ -88,15 +88,15 @@ class QueryRows(TableMetricProvider):
         try:
             rows = session.sql(metric_value_kwargs["query"].replace("{batch}", quoted(name)))
             count = rows.agg(F.count(F.lit(1))).collect()[0][0]
-            first = rows.select(F.to_json(F.struct("*")), _key(rows)).limit(SHOWN).collect() if count else []
+            samples = rows.select(F.to_json(F.struct("*")), _key(rows)).limit(SHOWN).collect() if count else []
         finally:
             session.catalog.dropTempView(name)
-        keys = sorted({row[1] for row in first if row[1] is not None})
-        return {"rows": int(count), "first": [row[0] for row in first], "keys": keys}
+        keys = sorted({row[1] for row in samples if row[1] is not None})
+        return {"rows": int(count), "first": [row[0] for row in samples], "keys": keys}
 
 
 class ExpectRowsToSatisfy(BatchExpectation):
-    """Expect an SQL condition to hold for each row, or for the share ``mostly`` of them; NULL counts as broken."""
+    """Expect a SQL condition to be true for every row, or for the fraction ``mostly``. NULL is a violation."""
 
     name: str
     expression: str
@@ -109,13 +109,16 @@ class ExpectRowsToSatisfy(BatchExpectation):
     def _validate(
         self, metrics: dict[str, Any], runtime_configuration: Any = None, execution_engine: Any = None
     ) -> dict[str, Any]:
-        rows, wrong = int(metrics[ROW_COUNT]), int(metrics["lakelog.rows_violating"] or 0)
-        holds = wrong == 0 or (self.mostly < 1 and (rows - wrong) / rows >= self.mostly)
-        return {"success": holds, "result": {"element_count": rows, "unexpected_count": wrong, "observed_value": wrong}}
+        rows, failing = int(metrics[ROW_COUNT]), int(metrics["lakelog.rows_violating"] or 0)
+        success = failing == 0 or (self.mostly < 1 and (rows - failing) / rows >= self.mostly)
+        return {
+            "success": success,
+            "result": {"element_count": rows, "unexpected_count": failing, "observed_value": failing},
+        }
 
 
 class ExpectGroupsToBeUnique(BatchExpectation):
-    """Expect no two rows to agree in all of some columns."""
+    """Expect the combination of ``columns`` to be unique."""
 
     columns: list[str]
     name: str = ""
@@ -127,18 +130,21 @@ class ExpectGroupsToBeUnique(BatchExpectation):
     def _validate(
         self, metrics: dict[str, Any], runtime_configuration: Any = None, execution_engine: Any = None
     ) -> dict[str, Any]:
-        found = metrics["lakelog.groups_repeated"]
+        metric = metrics["lakelog.groups_repeated"]
         result = {
             "element_count": int(metrics[ROW_COUNT]),
-            "unexpected_count": found["groups"],
-            "partial_unexpected_list": found["first"],
+            "unexpected_count": metric["groups"],
+            "partial_unexpected_list": metric["first"],
         }
-        result |= {"details": {"keys": found["keys"]}, "observed_value": f"{found['groups']} groups have several rows"}
-        return {"success": not found["groups"], "result": result}
+        result |= {
+            "details": {"keys": metric["keys"]},
+            "observed_value": f"{metric['groups']} groups have several rows",
+        }
+        return {"success": not metric["groups"], "result": result}
 
 
 class ExpectQueryToReturnNoRows(BatchExpectation):
-    """Expect a query over the batch, which it calls ``{batch}``, to return nothing."""
+    """Expect a query to return no rows. The query refers to the data as ``{batch}``."""
 
     name: str
     query: str
@@ -150,20 +156,20 @@ class ExpectQueryToReturnNoRows(BatchExpectation):
     def _validate(
         self, metrics: dict[str, Any], runtime_configuration: Any = None, execution_engine: Any = None
     ) -> dict[str, Any]:
-        found = metrics["lakelog.query_rows"]
+        metric = metrics["lakelog.query_rows"]
         result = {
-            "unexpected_count": found["rows"],
-            "partial_unexpected_list": found["first"],
-            "details": {"keys": found["keys"]},
+            "unexpected_count": metric["rows"],
+            "partial_unexpected_list": metric["first"],
+            "details": {"keys": metric["keys"]},
         }
         return {
-            "success": not found["rows"],
-            "result": {**result, "observed_value": f"the query gives {found['rows']} rows"},
+            "success": not metric["rows"],
+            "result": {**result, "observed_value": f"the query gives {metric['rows']} rows"},
         }
 
 
 class ExpectFigureToBeBetween(BatchExpectation):
-    """Expect a figure that lakelog counts to lie between two bounds. Great Expectations alone does not know the figure."""
+    """Expect a metric to be within bounds. Only lakelog computes the metric, so this cannot run standalone."""
 
     name: str
     figure: str
@@ -177,4 +183,4 @@ class ExpectFigureToBeBetween(BatchExpectation):
     def _validate(
         self, metrics: dict[str, Any], runtime_configuration: Any = None, execution_engine: Any = None
     ) -> dict[str, Any]:
-        raise NotImplementedError(f"the figure {self.figure} is lakelog's: run this suite with lakelog check")
+        raise NotImplementedError(f"the metric {self.figure} is computed by lakelog: run this suite with lakelog check")

@@ -1,4 +1,4 @@
-"""Where suites lie: the folder that ``quality.suites`` names, and lakelog's own default suites, which come with it."""
+"""Load suites from the ``quality.suites`` directory and from lakelog's built-in defaults."""
 
 from __future__ import annotations
 
@@ -13,67 +13,70 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.quality.suites import DEFAULT, DOORS, Suite, suite
 
 
-def shipped(door: str) -> tuple[str, str]:
-    """lakelog's own suite of a door: (where it lies, its text).
+def shipped(stage: str) -> tuple[str, str]:
+    """Return the path and text of the built-in suite for a validation stage.
 
-    In the wheel, and in the zip that spark-submit takes, they lie beside this file; in a checkout where people edit them.
+    The suites are next to this module in a wheel or spark-submit zip, and under ``expectations/`` in a checkout.
     """
     package = resources.files(__package__ or "")
     for folder in (package.joinpath(DEFAULT), Path(str(package)).parent.parent / "expectations" / DEFAULT):
-        path = folder.joinpath(f"{door}.json")
+        path = folder.joinpath(f"{stage}.json")
         if path.is_file():
             return str(path), path.read_text(encoding="utf-8")
-    raise InvalidConfig(f"lakelog's own suite {door}.json is missing: install lakelog anew.")
+    raise InvalidConfig(f"The built-in suite {stage}.json is missing. Reinstall lakelog.")
 
 
-def gating(log: TopicLog, door: str) -> Suite | None:
-    """What a door asks of a topic; None where the topic has no suite for it.
+def gating(log: TopicLog, stage: str) -> Suite | None:
+    """Load a topic's suite for the append or merge stage. Return None if the topic has none.
 
     Raises:
-        InvalidConfig: the folder cannot be read, or a file in it is not understood. A gate never disappears because of that.
+        InvalidConfig: The directory is unreadable or a file is invalid. This never silently disables a gate.
 
-    Cost: the folder's files are read each time; no Spark job.
+    Cost: reads the files on every call. Starts no Spark job.
     """
-    return _suite(log, door, always=False)
+    return _suite(log, stage, always=False)
 
 
 def auditing(log: TopicLog) -> Suite:
-    """What the audit of the latest table asks: the topic's own suite and the default one; lakelog's own where there is no other."""
-    found = _suite(log, "table", always=True)
-    assert found is not None
-    return found
+    """Load the table suite: the default (or built-in) suite, plus the topic's own if it has one."""
+    loaded = _suite(log, "table", always=True)
+    assert loaded is not None
+    return loaded
 
 
-def _suite(log: TopicLog, door: str, *, always: bool) -> Suite | None:
+def _suite(log: TopicLog, stage: str, *, always: bool) -> Suite | None:
     folder = log.config.text("quality.suites").strip().rstrip("/")
-    own, common = f"{log.name}/{door}.json", f"{DEFAULT}/{door}.json"
-    texts = file_texts(folder, [common, own]) if folder else {}
+    topic_file, default_file = f"{log.name}/{stage}.json", f"{DEFAULT}/{stage}.json"
+    texts = file_texts(folder, [default_file, topic_file]) if folder else {}
     if texts is None:
-        says = f"quality.suites={folder}: there is no such folder. Name the one that holds the suites of {log.name}."
-        raise InvalidConfig(says, setting="quality.suites")
-    if own not in texts:
+        message = (
+            f"quality.suites={folder}: there is no such folder. Set it to the folder with the suites of {log.name}."
+        )
+        raise InvalidConfig(message, setting="quality.suites")
+    if topic_file not in texts:
         _require_meant(log, folder)
-    if own not in texts and not always:
+    if topic_file not in texts and not always:
         return None
-    files = [(f"{folder}/{common}", texts[common]) if common in texts else shipped(door)]
-    # A topic may be called default; then the suites are its own.
-    if own in texts and own != common:
-        files.append((f"{folder}/{own}", texts[own]))
-    return suite(log.name, door, files)
+    files = [(f"{folder}/{default_file}", texts[default_file]) if default_file in texts else shipped(stage)]
+    # For a topic named "default", both paths are the same file.
+    if topic_file in texts and topic_file != default_file:
+        files.append((f"{folder}/{topic_file}", texts[topic_file]))
+    return suite(log.name, stage, files)
 
 
 def _require_meant(log: TopicLog, folder: str) -> None:
-    """Refuse a relative folder, as topics were once set to, where none of the topic's suites are below the current folder: they lie elsewhere.
+    """Reject a relative ``quality.suites`` path that has no suites for the topic under the working directory.
 
-    A lake's default does not say which topics have suites.
+    Older versions stored relative paths, so the suites are probably elsewhere. A lake-wide default is exempt,
+    because it does not imply that every topic has suites.
     """
-    setting = next(one for one in log.config.effective() if one.name == "quality.suites")
-    place = absolute_folder(folder)
-    if not folder or setting.origin != "topic" or os.path.isabs(folder) or place == folder:
+    setting = next(entry for entry in log.config.effective() if entry.name == "quality.suites")
+    resolved = absolute_folder(folder)
+    if not folder or setting.origin != "topic" or os.path.isabs(folder) or resolved == folder:
         return
-    if not file_texts(folder, [f"{log.name}/{door}.json" for door in DOORS]):
+    if not file_texts(folder, [f"{log.name}/{stage}.json" for stage in DOORS]):
         raise InvalidConfig(
-            f"quality.suites={folder} is relative, and {place} holds no suites of {log.name}. In the folder that it is relative to, configure it"
-            " again: it is then kept as an absolute path.",
+            f"quality.suites={folder} is relative, and {resolved} contains no suites for {log.name}."
+            " Set it again from the correct working directory, which stores it as an absolute path.",
             setting="quality.suites",
         )

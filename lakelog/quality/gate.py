@@ -1,10 +1,14 @@
-"""The gate before the log: a batch's records are judged in the pass that sums them up anyway, then the batch as a whole.
+"""The append gate: evaluates row rules while a batch is staged, and then the batch-level rules.
 
-Records that break a critical rule, or are none, refuse the batch, or are put aside before the others are appended (``quality.on.failure``). The
-commit on the quarantine comes first: killed in between, the same append again finds what was put aside by the batch's token, or by what the
-records are, and goes on with it, so that nothing is lost and nothing is there twice. That an append was cut off is told by the log: with each
-batch it commits a mark (`tokens.BatchMark`), even where nothing of the batch was let in. An append that goes on with other records under the same
-token first takes that mark's place: the other one may be slow, and may not be written without what it had put aside.
+Malformed records and records that violate a critical rule either fail the batch or are quarantined, depending on
+``quality.on.failure``.
+
+The quarantine is committed before the log. If the process dies in between, a retry finds the quarantined records by
+the batch's token or content digest and adopts them, so none is lost or duplicated. To make such an interruption
+detectable, the log commits a `tokens.BatchMark` with every batch, even if all its records were quarantined.
+
+A retry under the same token may contain different records, so it first fences the earlier attempt by committing that
+attempt's mark. The earlier attempt may only be slow, and must not commit after losing its quarantined records.
 """
 
 from __future__ import annotations
@@ -31,18 +35,22 @@ from lakelog.quality_results import BROKEN, FAILED, QUARANTINED, Finding, Verdic
 from lakelog.results import Appended
 
 REFUSED = "nothing of the batch was written"
-# What to do: of records that would be put aside under another setting, of those that may not be; of a batch as a whole; of a requeue.
-ASIDE = (
-    "Correct the records, or the suite; with quality.on.failure=quarantine records that break row rules are put aside."
-)
-TOGETHER = "Correct the records, or the suite; a batch on expected offsets is let in or refused as a whole."
-WHOLE = "It is about the batch as a whole, of which no record can be put aside: deliver it anew, or correct the suite."
-REQUEUED = "The records are in the quarantine as before: mend them (a fix, or corrected records), or correct the suite."
+# Advice for a failed batch: row rules in a plain append, in a conditional append, batch-level rules, and a requeue.
+ASIDE = "Correct the records or the suite, or set quality.on.failure=quarantine to quarantine failing records."
+TOGETHER = "Correct the records or the suite. A batch with expected offsets is accepted or rejected as a whole."
+WHOLE = "The rule applies to the batch as a whole, so no record can be quarantined. Correct the batch or the suite."
+REQUEUED = "The records remain in quarantine. Requeue them with a fix or corrected records, or correct the suite."
 
 
 @dataclass
 class AppendGate:
-    """The gate of one append. ``whole``: it is let in or refused as a whole, for it expects offsets or is a ``requeue``; ``named``: by a token."""
+    """The quality gate for one append.
+
+    Attributes:
+        whole: The batch is all-or-nothing, because it has expected offsets or is a requeue.
+        requeue: The records come from the quarantine.
+        named: The append has an idempotency token.
+    """
 
     log: TopicLog
     suite: Suite
@@ -51,30 +59,31 @@ class AppendGate:
     requeue: bool = False
     named: bool = False
     verdict: Verdict | None = field(default=None, init=False)
-    # This try; and whether the records that were put aside are an earlier one's, which was cut off or is slow.
+    # This attempt's ID, and whether it adopted the quarantined records of an interrupted or slow attempt.
     _attempt: str = field(default_factory=lambda: uuid.uuid4().hex, init=False)
     _again: bool = field(default=False, init=False)
 
     @property
     def rules(self) -> RowRules:
-        """The rules of single records, and whether those that break them are put aside."""
+        """The row rules, and whether failing records are quarantined."""
         return self.suite.rules(
             quarantine=self.log.config.text("quality.on.failure") == "quarantine" and not self.whole
         )
 
     def staged(self, stage: Stage, *, assume: bool = True) -> Batch:
-        """Stage the request with the rules.
+        """Stage the request and evaluate the row rules.
 
         Args:
-            stage: stages it with rules, and leaves those that keep records out to the write where that is to be assumed.
-            assume: that no record breaks one of these; taken only where a record that does refuses the batch anyway, and nothing else is asked
-                of the batch as a whole.
+            stage: Stages the request, given the rules and whether to defer the critical ones to the write.
+            assume: Allow that deferral. It applies only if any violation fails the batch anyway and there are no
+                batch-level rules.
 
         Raises:
-            InvalidConfig: the suite is not understood.
-            GateFailed: a rule could not be evaluated (GATE_BROKEN).
+            InvalidConfig: The suite is invalid.
+            GateFailed: A rule could not be evaluated (GATE_BROKEN).
 
-        Cost: none beside the staging; where it raises, a staging without rules, one for each rule, and where none raises alone one more with all.
+        Cost: nothing beyond staging. If staging raises, it is repeated without rules, then once per rule, and then
+        with all rules if no single one raised.
         """
         rules = self.rules
         assume = (
@@ -83,31 +92,31 @@ class AppendGate:
             and all(check.splits or check.severity != "critical" for check in self.suite.checks)
         )
         assume = assume and len(self.suite.row_checks) == len(self.suite.checks)
-        # What an earlier try put aside goes before the write.
+        # Records quarantined by an earlier attempt are removed before the write, so the rules must pass first.
         assume = assume and not (self.named and quarantine.exists(self.log))
         engine.require_understood(self.suite.set_checks)
         rows = conditions.empty(self.log, placed=False)
-        wrong = conditions.unsound(rules.rules, rows) | conditions.missing_columns(self.suite.set_checks, rows)
-        if wrong:
-            raise self._broken(wrong)
+        errors = conditions.unsound(rules.rules, rows) | conditions.missing_columns(self.suite.set_checks, rows)
+        if errors:
+            raise self._broken(errors)
         try:
             return stage(rules, assume)
         except LakelogError:
             raise
         except Exception as error:
-            # Is it the records, or a rule? What raises without rules passes as it is; records that are none are counted as with rules.
+            # Stage without rules first. If that raises too, the input is at fault and the error propagates.
             stage(replace(rules, rules=()), False)
 
-            def alone(some: Sequence[RowRule]) -> object:
-                return stage(replace(rules, rules=tuple(some)), False)
+            def stage_subset(subset: Sequence[RowRule]) -> object:
+                return stage(replace(rules, rules=tuple(subset)), False)
 
-            wrong = conditions.raising(rules.rules, alone)
-            if wrong:
-                raise self._broken(wrong) from error
+            errors = conditions.raising(rules.rules, stage_subset)
+            if errors:
+                raise self._broken(errors) from error
             return self._staged_again(stage, rules, assume)
 
     def _staged_again(self, stage: Stage, rules: RowRules, assume: bool) -> Batch:
-        """The batch, where no rule raises alone: what was raised may have passed, as when a source did not answer; else it is the rules together."""
+        """Retry with all rules after none raised alone. The error was transient, or their combination causes it."""
         try:
             return stage(rules, assume)
         except LakelogError:
@@ -115,144 +124,170 @@ class AppendGate:
         except Exception as error:
             raise self._broken({rule.name: conditions.first_line(error) for rule in rules.rules}) from error
 
-    def _broken(self, wrong: dict[str, str]) -> LakelogError:
-        """The refusal for rules that could not be evaluated, recorded."""
-        findings = [judgement.broken(check, wrong[check.name]) for check in self.suite.checks if check.name in wrong]
+    def _broken(self, errors: dict[str, str]) -> LakelogError:
+        """Record a verdict for rules that could not be evaluated, and return the error to raise."""
+        findings = [judgement.broken(check, errors[check.name]) for check in self.suite.checks if check.name in errors]
         return self._refused(self._verdict(findings, None))
 
-    def admit(self, batch: Batch, *, token: str | None, end: LogEnd, since: int | None = None) -> str | None:
-        """Let the batch in, or refuse it; put aside what is kept out.
-
-        Args:
-            batch: judged.
-            token: its name.
-            end: the log's end.
-            since: before this time (milliseconds) the same token was another batch's.
-
-        Returns:
-            The identity that the batch is to have in the log, where records were put aside of it.
+    def validate(self, batch: Batch) -> None:
+        """Evaluate the suite on a staged batch and set `verdict`. Quarantines nothing.
 
         Raises:
-            GateFailed: a critical rule failed, or one could not be evaluated; nothing was written but the verdict.
+            GateFailed: A critical rule failed, or a rule could not be evaluated. Only the verdict was written.
 
-        Cost: none for rules about single records and figures; the others as `engine.run`, over the records that are let in; where records are
-        put aside, `quarantine.put_aside` and a look for those of an earlier try, without a token `screening.digest`. Under a token an earlier try is
-        looked for where none are, too, whatever the gate does now: what it put aside, and this one lets in, goes (one small Spark job, and one MERGE
-        where there is any).
+        Cost: none for row rules and metrics. Other checks run on the accepted records. See `engine.run`.
         """
-        found = batch.screening
-        assert found is not None
-        splits = self.rules.quarantine and not (batch.conditional and self.log.config.flag("check.expected.offsets"))
-        findings = self._of_records(found, splits=splits)
-        verdict = self._verdict(findings, found, splits=splits)
+        screened = batch.screening
+        assert screened is not None
+        splits = self._can_quarantine(batch)
+        findings = self._of_records(screened, splits=splits)
+        verdict = self._verdict(findings, screened, splits=splits)
         if verdict.ok and self.suite.set_checks:
             rows = conditions.flat_rows(self.log, batch.rows, self.now)
-            findings += engine.run(self.suite.set_checks, rows, parameters=self._parameters(found, splits=splits))
-            verdict = self._verdict(findings, found, splits=splits)
+            findings += engine.run(self.suite.set_checks, rows, parameters=self._parameters(screened, splits=splits))
+            verdict = self._verdict(findings, screened, splits=splits)
         if not verdict.ok:
-            raise self._refused(verdict, found)
+            raise self._refused(verdict, screened)
         self.verdict = verdict
-        if not splits or not found.aside:
+
+    def _can_quarantine(self, batch: Batch) -> bool:
+        """Return whether failing records may be removed from the batch. That would shift expected offsets."""
+        return self.rules.quarantine and not (batch.conditional and self.log.config.flag("check.expected.offsets"))
+
+    def admit(self, batch: Batch, *, token: str | None, end: LogEnd, since: int | None = None) -> str | None:
+        """Validate a staged batch and quarantine its failing records.
+
+        Args:
+            batch: The staged batch.
+            token: The idempotency token.
+            end: The log end.
+            since: Uses of the token before this time (milliseconds) belong to another batch.
+
+        Returns:
+            The batch ID that the append must use if the quarantine refers to it, otherwise None.
+
+        Raises:
+            GateFailed: See `validate`.
+
+        Cost: `validate`. With failing records, also `quarantine.put_aside`, a lookup of earlier attempts and, without
+        a token, `screening.digest`. With a token the lookup always runs (one small Spark job), and one MERGE removes
+        previously quarantined records that now pass.
+        """
+        self.validate(batch)
+        screened = batch.screening
+        assert screened is not None
+        if not self._can_quarantine(batch) or not screened.aside:
             return _let_in_whole(self.log, token, since, now=self.now)
-        digest = screening.digest(found) if token is None else None
-        before = _earlier(self.log, token, digest, since, now=self.now)
-        batch_id, self._again = before if before is not None and token is None else uuid.uuid4().hex, before is not None
+        digest = screening.digest(screened) if token is None else None
+        earlier_id = _earlier(self.log, token, digest, since, now=self.now)
+        batch_id, self._again = (
+            earlier_id if earlier_id is not None and token is None else uuid.uuid4().hex,
+            earlier_id is not None,
+        )
         try:
             quarantine.put_aside(
                 self.log,
-                found,
+                screened,
                 batch=batch_id,
                 attempt=self._attempt,
                 token=token,
                 digest=digest,
                 ends=end.ends(),
                 epoch=end.epoch,
-                earlier=before,
+                earlier=earlier_id,
                 now=self.now,
             )
         except LakelogError:
-            # It may have been raised after the commit.
+            # The quarantine commit may have succeeded despite the error.
             self.withdraw(batch_id)
             raise
         return batch_id
 
     def withdraw(self, batch_id: str, *, answered: bool = False) -> None:
-        """Take back what was put aside of a batch that is not written.
+        """Remove the quarantined records of a batch that was not written.
 
-        What an earlier try put aside stays, for it may be slow and not cut off, unless the log has ``answered`` the token by another batch. What
-        another one goes on with since stays.
+        Records adopted from an earlier attempt stay, because it may still be running, unless another batch has
+        committed the token (``answered``). Records that a later attempt has adopted always stay.
         """
         if (
             self.verdict is not None
             and self.verdict.quarantined
             and (answered or not self._again)
-            # What was raised may have been raised after the commit.
+            # The log commit may have succeeded despite the error.
             and not tokens.marked(self.log, [batch_id])
         ):
             quarantine.withdraw(self.log, batch_id, self._attempt)
 
     def written(self, answer: Appended) -> Appended:
-        """Record what was said of a batch that was written; gives the answer with what became of the rest of it.
+        """Record the verdict of a committed batch, and add its quarantine count and warnings to the result.
 
-        Cost: one small commit; of a repeated token a small Spark job for what was put aside of its batch.
+        Cost: one small commit. For a repeated token, one small Spark job to count the quarantined records.
         """
         if answer.repeated:
-            aside = quarantine.count(self.log, answer.batch) if answer.batch is not None else 0
-            return replace(answer, quarantined=aside)
+            quarantined = quarantine.count(self.log, answer.batch) if answer.batch is not None else 0
+            return replace(answer, quarantined=quarantined)
         if self.verdict is None:
             return answer
         run = self.recorded(answer.version)
         return replace(answer, quarantined=self.verdict.quarantined, warnings=self.verdict.warnings(), run=run)
 
     def recorded(self, version: int | None) -> str | None:
-        """Record what was said of a batch that is in the log, at a version of it. Returns the run; None where that failed, for the batch stands."""
+        """Record the verdict of a batch committed at ``version``. Return the run ID, or None if recording failed."""
         assert self.verdict is not None
         self.verdict = replace(self.verdict, version=version)
         return verdicts.record_written(self.log, self.verdict, "batch", now=self.now)
 
-    # ---- what was found ----
+    # ---- findings ----
 
-    def _of_records(self, found: Screening, *, splits: bool) -> list[Finding]:
-        """The findings of rules about single records and of figures."""
-        checked = found.records - found.invalid
+    def _of_records(self, screened: Screening, *, splits: bool) -> list[Finding]:
+        """Build the findings for row rules, malformed records and metrics."""
+        checked = screened.records - screened.invalid
         findings = [
             judgement.of_rows(
                 check,
-                checked=checked - found.broken.get(check.beside, 0),
-                failing=found.broken.get(check.name, 0),
+                checked=checked - screened.broken.get(check.beside, 0),
+                failing=screened.broken.get(check.name, 0),
                 aside=splits,
             )
             for check in self.suite.row_checks
         ]
-        if found.invalid:
-            says = "every record can be read, has a key and fits the topic"
-            observed = f"{found.invalid} of {found.records} are none"
+        if screened.invalid:
+            description = "every record is readable, has a key and matches the topic's schema"
+            # This text is stored, and erasure recognizes it by its wording (see `operations.quotes`).
+            observed = f"{screened.invalid} of {screened.records} are invalid"
             findings.append(
                 Finding(
-                    "lakelog_record", "invariant", "critical", QUARANTINED, says, observed, found.records, found.invalid
+                    "lakelog_record",
+                    "invariant",
+                    "critical",
+                    QUARANTINED,
+                    description,
+                    observed,
+                    screened.records,
+                    screened.invalid,
                 )
             )
         return findings + [
-            judgement.of_figure(check, self._parameters(found, splits=splits))
+            judgement.of_figure(check, self._parameters(screened, splits=splits))
             for check in self.suite.checks
             if check.type == FIGURE
         ]
 
-    def _parameters(self, found: Screening, *, splits: bool) -> dict[str, Any]:
-        """The figures of a batch; where it is let in or refused as a whole nothing is put aside."""
-        aside = found.aside if splits else 0
-        share = aside / found.records if found.records else 0.0
+    def _parameters(self, screened: Screening, *, splits: bool) -> dict[str, Any]:
+        """Compute a batch's metrics. An all-or-nothing batch has no quarantined records."""
+        quarantined = screened.aside if splits else 0
+        share = quarantined / screened.records if screened.records else 0.0
         return {
-            "records": found.records - aside,
-            "quarantined": aside,
+            "records": screened.records - quarantined,
+            "quarantined": quarantined,
             "quarantined_share": share,
             "now": as_datetime(self.now),
         }
 
-    def _verdict(self, findings: list[Finding], found: Screening | None, *, splits: bool = False) -> Verdict:
-        aside = found.aside if found is not None and splits else 0
-        outcome = judgement.outcome(findings, quarantined=aside)
-        records = None if found is None else found.records
+    def _verdict(self, findings: list[Finding], screened: Screening | None, *, splits: bool = False) -> Verdict:
+        quarantined = screened.aside if screened is not None and splits else 0
+        outcome = judgement.outcome(findings, quarantined=quarantined)
+        records = None if screened is None else screened.records
         return Verdict(
             uuid.uuid4().hex,
             self.log.name,
@@ -263,36 +298,36 @@ class AppendGate:
             as_datetime(self.now),
             None,
             records,
-            aside if outcome == QUARANTINED else 0,
+            quarantined if outcome == QUARANTINED else 0,
         )
 
-    def _refused(self, verdict: Verdict, found: Screening | None = None) -> LakelogError:
-        """The refusal, after the verdict was recorded."""
+    def _refused(self, verdict: Verdict, screened: Screening | None = None) -> LakelogError:
+        """Record a failed verdict and return the error to raise."""
         verdicts.record(self.log, verdict, now=self.now)
-        problems = [] if found is None else found.problems
-        count = 0 if found is None else found.aside
-        where = ""
+        problems = [] if screened is None else screened.problems
+        count = 0 if screened is None else screened.aside
+        example = ""
         if problems:
-            where = f" First: {place(problems[0])}: {problems[0]['reason']}."
+            example = f" First: {place(problems[0])}: {problems[0]['reason']}."
         return judgement.refusal(
             verdict,
             what=REFUSED,
-            remedy=where.strip() + (" " if where else "") + self._remedy(verdict),
+            remedy=example.strip() + (" " if example else "") + self._remedy(verdict),
             problems=problems,
             count=count,
-            records=[one["record"] for one in problems],
+            records=[problem["record"] for problem in problems],
         )
 
     def _remedy(self, verdict: Verdict) -> str:
-        """What is to be done about a batch that was refused."""
+        """Choose the advice for a rejected batch."""
         if verdict.of(BROKEN):
             return judgement.SUITE.format("append")
         if self.requeue:
             return REQUEUED
-        stopped = {one.rule for one in verdict.of(FAILED)}
+        failed_rules = {finding.rule for finding in verdict.of(FAILED)}
         if (
-            not any(check.splits and check.name in stopped for check in self.suite.checks)
-            and "lakelog_record" not in stopped
+            not any(check.splits and check.name in failed_rules for check in self.suite.checks)
+            and "lakelog_record" not in failed_rules
         ):
             return WHOLE
         return TOGETHER if self.whole else ASIDE
@@ -300,7 +335,7 @@ class AppendGate:
 
 @dataclass
 class OpenGate:
-    """The door of a topic without a suite: lets a batch in, and lets go of what an earlier try of it, past the gate there was, put aside."""
+    """The gate of a topic with no append suite. It only cleans up after attempts made while a suite existed."""
 
     log: TopicLog
     now: int
@@ -310,42 +345,45 @@ class OpenGate:
         """Stage the request, without rules."""
         return stage(None, False)
 
-    def admit(self, batch: Batch, *, token: str | None, end: LogEnd, since: int | None = None) -> str | None:
-        """Let the batch in, as `AppendGate.admit`.
+    def validate(self, batch: Batch) -> None:
+        """Accept every batch."""
 
-        Cost: under a token a look for the quarantine; where there is one a small Spark job, and a MERGE where an earlier try put records aside.
+    def admit(self, batch: Batch, *, token: str | None, end: LogEnd, since: int | None = None) -> str | None:
+        """Accept the batch, and remove records that an earlier attempt quarantined. See `AppendGate.admit`.
+
+        Cost: with a token, one metadata read. If a quarantine exists, one small Spark job and possibly one MERGE.
         """
         return _let_in_whole(self.log, token, since, now=self.now)
 
     def withdraw(self, batch_id: str, *, answered: bool = False) -> None:
-        """Nothing is put aside here."""
+        """Do nothing, because this gate never quarantines records."""
 
     def written(self, answer: Appended) -> Appended:
-        """The answer as it is."""
+        """Return the result unchanged."""
         return answer
 
 
 def _let_in_whole(log: TopicLog, token: str | None, since: int | None, *, now: int) -> str | None:
-    """The identity of a batch of which nothing is put aside: its own where an earlier try under its token put records aside, which are let go of."""
-    before = None if token is None else _earlier(log, token, None, since, now=now)
-    if before is None:
+    """Remove what an earlier attempt quarantined of a batch that now passes. Return a new batch ID if there was one."""
+    earlier_id = None if token is None else _earlier(log, token, None, since, now=now)
+    if earlier_id is None:
         return None
     batch = uuid.uuid4().hex
-    quarantine.let_in(log, batch=batch, earlier=before)
+    quarantine.let_in(log, batch=batch, earlier=earlier_id)
     return batch
 
 
 def _earlier(log: TopicLog, token: str | None, digest: str | None, since: int | None, *, now: int) -> str | None:
-    """The identity under which an earlier try put records of this batch aside, and was cut off before the log knew of it.
+    """Return the batch ID of an earlier attempt that quarantined records but is not in the log, or None.
 
-    Under a token it can no longer be written: it was cut off, or a restore took it out, which left its mark. Not where it was written since the
-    token was looked up: the token stands with it, and answers when this one is to be written.
+    With a token, the returned attempt can no longer commit: it was fenced here, or a restore removed it and left its
+    mark. If it has committed since the token lookup, return None. The append then finds the token when it commits.
     """
-    tried = quarantine.tried(log, token=token, digest=digest, since=since)
-    marked = tokens.marked(log, tried)
-    written = marked if token is None else {batch for batch, _ in extent.batch_starts(log, tried)}
-    found = next((batch for batch in tried if batch not in written), None)
-    if found is None or token is None:
-        return found
-    gone = not tokens.named(log, found) if found in marked else fence(log, found, now=now)
-    return found if gone else None
+    attempts = quarantine.tried(log, token=token, digest=digest, since=since)
+    marked = tokens.marked(log, attempts)
+    written = marked if token is None else {batch for batch, _ in extent.batch_starts(log, attempts)}
+    candidate = next((batch for batch in attempts if batch not in written), None)
+    if candidate is None or token is None:
+        return candidate
+    abandoned = not tokens.named(log, candidate) if candidate in marked else fence(log, candidate, now=now)
+    return candidate if abandoned else None

@@ -1,7 +1,7 @@
-"""The decision: what was found of each rule, and whether the run goes on. Values only; no Spark, no Great Expectations.
+"""Derive findings and the overall outcome of a validation run. Uses neither Spark nor Great Expectations.
 
-A rule that could not be evaluated is broken, whatever its severity, and stops the run: nobody knows whether it holds. A critical rule that fails
-stops it, unless the records that break it were put aside. Warnings and infos are counted.
+A rule that cannot be evaluated is "broken" and stops the operation at any severity, because its result is unknown.
+A failed critical rule stops it unless the failing records were quarantined. Other failures are only counted.
 """
 
 from __future__ import annotations
@@ -14,87 +14,90 @@ from lakelog.quality.suites import Check
 from lakelog.quality_results import BROKEN, FAILED, PASSED, QUARANTINED, Finding, Verdict
 
 SHOWN = 5
-# What to do where a rule could not be evaluated, before the verb is tried again; and after an audit that failed.
-SUITE = "Correct the suite, then {} again: whether the rule holds is not known."
+# Advice for a rule that could not be evaluated, and for a failed audit.
+SUITE = "Correct the suite, then {} again."
 RECORDS = "Correct the records and append them, or restore a snapshot."
 
 
 def of_rows(check: Check, *, checked: int, failing: int, aside: bool) -> Finding:
-    """The finding of a rule about single rows, by counts.
+    """Build the finding for a row rule.
 
     Args:
-        check: the rule.
-        checked: rows that were looked at and that it is about; a rule holds for none of them.
-        failing: how many break it.
-        aside: those that break it were put aside.
+        check: The rule.
+        checked: The number of rows to which the rule applies. The rule passes if there are none.
+        failing: The number of rows that violate it.
+        aside: Whether the failing rows were quarantined.
     """
     share = (checked - failing) / checked if checked else 1.0
-    holds = failing == 0 or (check.mostly < 1 and share >= check.mostly)
-    outcome = PASSED if holds else QUARANTINED if aside and check.splits else FAILED
+    passed = failing == 0 or (check.mostly < 1 and share >= check.mostly)
+    outcome = PASSED if passed else QUARANTINED if aside and check.splits else FAILED
+    # This text is stored, and erasure recognizes it by its wording (see `operations.quotes`).
     observed = f"{failing} of {checked} break it" if failing else ""
     if failing and check.mostly < 1:
         observed += f": {share:.4%} satisfy it, {check.mostly:.4%} must"
     return Finding(check.name, check.type, check.severity, outcome, check.description, observed, checked, failing)
 
 
-def of_figure(check: Check, figures: Mapping[str, float | int | None]) -> Finding:
-    """The finding of a rule about a figure; one that nobody knows breaks the rule's evaluation."""
-    name, value = str(check.kwargs["figure"]), figures.get(str(check.kwargs["figure"]))
+def of_figure(check: Check, metrics: Mapping[str, float | int | None]) -> Finding:
+    """Build the finding for a metric rule. The rule is broken if the metric is unavailable."""
+    name, value = str(check.kwargs["figure"]), metrics.get(str(check.kwargs["figure"]))
     if value is None:
-        return broken(check, f"{name} is not known here")
-    least, most = check.kwargs.get("min_value"), check.kwargs.get("max_value")
-    holds = (least is None or value >= least) and (most is None or value <= most)
-    shown = f"{value:.6g}" if isinstance(value, float) else str(value)
-    bounds = " and ".join([f"at least {least}"] * (least is not None) + [f"at most {most}"] * (most is not None))
-    observed = f"{name} is {shown}" + ("" if holds else f", it must be {bounds}")
-    return Finding(check.name, check.type, check.severity, PASSED if holds else FAILED, check.description, observed)
+        return broken(check, f"the metric {name} is not available")
+    minimum, maximum = check.kwargs.get("min_value"), check.kwargs.get("max_value")
+    passed = (minimum is None or value >= minimum) and (maximum is None or value <= maximum)
+    formatted = f"{value:.6g}" if isinstance(value, float) else str(value)
+    bounds = " and ".join(
+        [f"at least {minimum}"] * (minimum is not None) + [f"at most {maximum}"] * (maximum is not None)
+    )
+    observed = f"{name} is {formatted}" + ("" if passed else f", it must be {bounds}")
+    return Finding(check.name, check.type, check.severity, PASSED if passed else FAILED, check.description, observed)
 
 
-def broken(check: Check, why: str) -> Finding:
-    """The finding of a rule that could not be evaluated, and why."""
-    return Finding(check.name, check.type, check.severity, BROKEN, check.description, " ".join(why.split())[:500])
+def broken(check: Check, reason: str) -> Finding:
+    """Build the finding for a rule that could not be evaluated."""
+    return Finding(check.name, check.type, check.severity, BROKEN, check.description, " ".join(reason.split())[:500])
 
 
 def outcome(findings: Sequence[Finding], *, quarantined: int = 0) -> str:
-    """What the run comes to."""
-    if any(one.outcome == BROKEN for one in findings):
+    """Return the overall outcome of a run."""
+    if any(finding.outcome == BROKEN for finding in findings):
         return BROKEN
-    if any(one.outcome == FAILED and one.severity == "critical" for one in findings):
+    if any(finding.outcome == FAILED and finding.severity == "critical" for finding in findings):
         return FAILED
     return QUARANTINED if quarantined else PASSED
 
 
 def refusal(verdict: Verdict, *, what: str, remedy: str, **details: Any) -> GateFailed:
-    """The error of a run that was stopped: ``GATE_FAILED``, or ``GATE_BROKEN`` where a rule could not be evaluated.
+    """Build the error for a failed run: GATE_FAILED, or GATE_BROKEN if a rule could not be evaluated.
 
     Args:
-        verdict: what was said.
-        what: what was refused, in words.
-        remedy: what to do.
-        details: more of what the error carries.
+        verdict: The run's verdict.
+        what: A clause that states the effect on the data.
+        remedy: Advice for the user.
+        details: Additional fields for the error.
     """
-    stopped = verdict.of(BROKEN) or [one for one in verdict.of(FAILED) if one.severity == "critical"]
-    told = [f"{one.rule} ({one.observed or one.description})" for one in stopped[:SHOWN]]
-    more = f" and {len(stopped) - SHOWN} more" if len(stopped) > SHOWN else ""
-    verb = "could not be evaluated" if verdict.outcome == BROKEN else "failed"
-    keys = sorted({key for one in stopped for key in one.keys})
-    named = f" Keys: {', '.join(keys[:20])}{', …' if len(keys) > 20 else ''}." if keys else ""
+    blocking = verdict.of(BROKEN) or [finding for finding in verdict.of(FAILED) if finding.severity == "critical"]
+    summaries = [f"{finding.rule} ({finding.observed or finding.description})" for finding in blocking[:SHOWN]]
+    more = f" and {len(blocking) - SHOWN} more" if len(blocking) > SHOWN else ""
+    status = "could not be evaluated" if verdict.outcome == BROKEN else "failed"
+    keys = sorted({key for finding in blocking for key in finding.keys})
+    key_list = f" Keys: {', '.join(keys[:20])}{', …' if len(keys) > 20 else ''}." if keys else ""
     return GateFailed(
-        f"{verdict.topic}: {what}: {'; '.join(told)}{more} {verb}.{named} {remedy}",
+        f"{verdict.topic}: {what}: {'; '.join(summaries)}{more} {status}.{key_list} {remedy}",
         name="GATE_BROKEN" if verdict.outcome == BROKEN else None,
         run=verdict.run,
         door=verdict.door,
         outcome=verdict.outcome,
-        rules=[one.rule for one in stopped],
+        rules=[finding.rule for finding in blocking],
         keys=keys,
         **details,
     )
 
 
 def of_audit(verdict: Verdict) -> GateFailed | None:
-    """The error of an audit that did not pass: ``GATE_FAILED``, or ``GATE_BROKEN`` with the rules that could not be evaluated, warnings among them."""
+    """Build the error for a failed audit, or return None. GATE_BROKEN lists broken rules of every severity."""
     if verdict.ok:
         return None
     remedy = SUITE.format("check") if verdict.outcome == BROKEN else RECORDS
-    what = f"the latest table is as it was, its audit at version {verdict.version} says {verdict.outcome}"
+    what = f"version {verdict.version} of the latest table did not pass its audit"
     return refusal(verdict, what=what, remedy=remedy)

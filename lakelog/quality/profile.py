@@ -1,7 +1,7 @@
-"""A starting set of suites, from a topic's types and a profile of its latest table, for people to edit.
+"""Generate starter suites from a topic's schema and a profile of its latest table.
 
-What it proposes is what the table shows today: fields that are never NULL, few distinct texts, lengths and signs that all values share. Nothing is
-guessed of an empty table beyond its types.
+The proposed rules describe the current data: non-null columns, small value sets, fixed lengths and non-negative
+numbers. No column rules are proposed for an empty table.
 """
 
 from __future__ import annotations
@@ -28,43 +28,43 @@ from lakelog.quality_results import Initialized
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-# Texts are listed up to so many of them, where the table has at least so many rows for each.
+# Propose a value set for at most DISTINCT values, and only if the table has at least EACH rows per value.
 DISTINCT, EACH = 12, 5
-# What is said of a column, the most useful first; of each, keys before values.
+# Rule categories in priority order. Within a category, key columns come first.
 USEFUL = ("present", "known", "form", "not_negative", "not_empty")
 NUMBERS = ("tinyint", "smallint", "int", "bigint", "float", "double", "decimal")
 
 
 def write(log: TopicLog, folder: str, *, now: int) -> Initialized:
-    """Write the suites of a topic into a folder of this machine, and lakelog's default suites beside them; files that are there stay as they are.
+    """Write a topic's starter suites and the default suites to a local directory. Existing files are kept.
 
-    What is written is understood together with the default suites that hold beside it: no rule has the name of one of theirs, and of more rules than
-    a door takes the most useful are written.
+    The result is valid in combination with the default suites: rule names do not clash, and the lowest-priority
+    rules are omitted if a stage would have too many.
 
     Raises:
-        InvalidRequest: the folder cannot be written, or is none of this machine.
-        InvalidConfig: a default suite that is there is not understood.
+        InvalidRequest: The directory is not local or not writable.
+        InvalidConfig: An existing default suite is invalid.
 
-    Cost: as `profile`.
+    Cost: see `profile`.
     """
-    named, folder = folder, local_path(folder) or ""
+    requested, folder = folder, local_path(folder) or ""
     if not folder:
         raise InvalidRequest(
-            f"{named} is no folder of this machine: write the suites to one, look through them, and copy them there."
+            f"{requested} is not a local folder. Write the suites locally, review them, and then copy them there."
         )
-    common = {door: _common(log.name, folder, door) for door in DOORS}
-    found = profile(log, now=now)
-    made = proposed(
-        log.name, columns_of(log), found, {door: suite(log.name, door, [one]) for door, one in common.items()}
+    defaults = {stage: _common(log.name, folder, stage) for stage in DOORS}
+    stats = profile(log, now=now)
+    proposal = proposed(
+        log.name, columns_of(log), stats, {stage: suite(log.name, stage, [file]) for stage, file in defaults.items()}
     )
-    documents = dict(made.documents)
-    texts = {f"{DEFAULT}/{door}.json": common[door][1] for door in DOORS}
+    documents = dict(proposal.documents)
+    texts = {f"{DEFAULT}/{stage}.json": defaults[stage][1] for stage in DOORS}
     if log.name == DEFAULT:
-        # Such a topic's suites are the default ones.
-        for door, document in documents.items():
-            document["expectations"] = [*json.loads(common[door][1])["expectations"], *document["expectations"]]
+        # A topic named "default" shares its files with the default suites.
+        for stage, document in documents.items():
+            document["expectations"] = [*json.loads(defaults[stage][1])["expectations"], *document["expectations"]]
     texts |= {
-        f"{log.name}/{door}.json": json.dumps(documents[door], indent=2, ensure_ascii=False) + "\n" for door in DOORS
+        f"{log.name}/{stage}.json": json.dumps(documents[stage], indent=2, ensure_ascii=False) + "\n" for stage in DOORS
     }
     written, kept = [], []
     for name, text in texts.items():
@@ -78,92 +78,94 @@ def write(log: TopicLog, folder: str, *, now: int) -> Initialized:
                 written.append(str(path))
         except OSError as error:
             raise InvalidRequest(f"{path} cannot be written: {error.strerror}.") from error
-    rules = sum(len(documents[door]["expectations"]) for door in DOORS)
-    return Initialized(log.name, folder, written, kept, rules, found, made.left_out)
+    rule_count = sum(len(documents[stage]["expectations"]) for stage in DOORS)
+    return Initialized(log.name, folder, written, kept, rule_count, stats, proposal.left_out)
 
 
-def _common(topic: str, folder: str, door: str) -> tuple[str, str]:
-    """The default suite of a door that is to hold beside the topic's own: that of the folder, or else lakelog's."""
-    path = Path(folder, DEFAULT, f"{door}.json")
+def _common(topic: str, folder: str, stage: str) -> tuple[str, str]:
+    """Return the path and text of a stage's default suite: the directory's if it has one, else the built-in one."""
+    path = Path(folder, DEFAULT, f"{stage}.json")
     try:
-        return (str(path), path.read_text(encoding="utf-8")) if path.is_file() and topic != DEFAULT else shipped(door)
+        return (str(path), path.read_text(encoding="utf-8")) if path.is_file() and topic != DEFAULT else shipped(stage)
     except (OSError, UnicodeDecodeError) as error:
         raise InvalidRequest(f"{path} cannot be read: {error}.") from error
 
 
 def columns_of(log: TopicLog) -> dict[str, tuple[str, str]]:
-    """The columns that rules read of key and value: name to (side, type)."""
+    """Map each flattened column name to (``key`` or ``value``, SQL type)."""
     sides: dict[str, Any] = {"key": log.types.key, "value": log.types.value}
     return {
-        name: (side, (sides[side][inner].dataType if inner else sides[side]).simpleString())
-        for name, side, inner in flat_columns(log.types.key, log.types.value)
+        name: (side, (sides[side][field].dataType if field else sides[side]).simpleString())
+        for name, side, field in flat_columns(log.types.key, log.types.value)
     }
 
 
 def profile(log: TopicLog, *, now: int) -> dict[str, Any]:
-    """What the live rows of the latest table show: ``rows``, and ``columns``: of each nulls, distinct values, lengths, the least number.
+    """Profile the live rows: their count, and each column's nulls, distinct values, lengths and minimum.
 
-    Cost: one Spark job over the table, and one for each column of few texts.
+    Cost: one Spark job over the table, plus one per low-cardinality string column.
     """
     from pyspark.sql import functions as F
 
     rows: DataFrame = flat_rows(log, silver.rows(log), now).filter(~F.col("_tombstone"))
-    asked = {"rows": F.count(F.lit(1))}
+    aggregates = {"rows": F.count(F.lit(1))}
     columns = columns_of(log)
-    for index, (name, (_, kind)) in enumerate(columns.items()):
+    for index, (name, (_, sql_type)) in enumerate(columns.items()):
         column = F.col(quoted(name))
-        asked[f"nulls_{index}"] = F.count_if(column.isNull())
-        if kind == "string":
-            asked |= {f"short_{index}": F.min(F.length(column)), f"long_{index}": F.max(F.length(column))}
-            asked[f"distinct_{index}"] = F.approx_count_distinct(column)
-            asked[f"hex_{index}"] = F.count_if(~column.rlike("^[0-9a-f]+$"))
-        if kind.startswith(NUMBERS):
-            asked[f"least_{index}"] = F.min(column).cast("double")
+        aggregates[f"nulls_{index}"] = F.count_if(column.isNull())
+        if sql_type == "string":
+            aggregates |= {f"short_{index}": F.min(F.length(column)), f"long_{index}": F.max(F.length(column))}
+            aggregates[f"distinct_{index}"] = F.approx_count_distinct(column)
+            aggregates[f"hex_{index}"] = F.count_if(~column.rlike("^[0-9a-f]+$"))
+        if sql_type.startswith(NUMBERS):
+            aggregates[f"least_{index}"] = F.min(column).cast("double")
     with tables.door(log.silver):
-        seen = rows.agg(*[column.alias(name) for name, column in asked.items()]).collect()[0].asDict()
-        count, found = int(seen["rows"]), dict[str, Any]()
+        totals = rows.agg(*[column.alias(name) for name, column in aggregates.items()]).collect()[0].asDict()
+        count, by_column = int(totals["rows"]), dict[str, Any]()
         for index, name in enumerate(columns):
-            facts = {
-                what: seen[f"{what}_{index}"]
-                for what in ("nulls", "short", "long", "distinct", "hex", "least")
-                if f"{what}_{index}" in seen
+            stats = {
+                statistic: totals[f"{statistic}_{index}"]
+                for statistic in ("nulls", "short", "long", "distinct", "hex", "least")
+                if f"{statistic}_{index}" in totals
             }
-            if count and 0 < (facts.get("distinct") or 0) <= DISTINCT and count >= EACH * facts["distinct"]:
-                some = rows.select(quoted(name)).filter(F.col(quoted(name)).isNotNull()).distinct().limit(DISTINCT + 1)
-                texts = in_python(some).collect()
-                # The count of distinct ones was estimated.
-                facts |= {"texts": sorted(row[0] for row in texts)} if len(texts) <= DISTINCT else {}
-            found[name] = facts
-    return {"rows": count, "columns": found}
+            if count and 0 < (stats.get("distinct") or 0) <= DISTINCT and count >= EACH * stats["distinct"]:
+                distinct = (
+                    rows.select(quoted(name)).filter(F.col(quoted(name)).isNotNull()).distinct().limit(DISTINCT + 1)
+                )
+                values = in_python(distinct).collect()
+                # Check again, because the distinct count was approximate.
+                stats |= {"texts": sorted(row[0] for row in values)} if len(values) <= DISTINCT else {}
+            by_column[name] = stats
+    return {"rows": count, "columns": by_column}
 
 
 @dataclass(frozen=True)
 class Proposal:
-    """The suites of all doors, as documents; ``left_out``: rules about rows for which a door has no room, by name."""
+    """The suite document for each stage. ``left_out`` names the row rules that exceeded the limit."""
 
     documents: dict[str, dict[str, Any]]
     left_out: list[str]
 
 
 def proposed(
-    topic: str, columns: dict[str, tuple[str, str]], found: dict[str, Any], common: Mapping[str, Suite]
+    topic: str, columns: dict[str, tuple[str, str]], stats: dict[str, Any], defaults: Mapping[str, Suite]
 ) -> Proposal:
-    """The suites of all doors, as documents, from what a table shows.
+    """Propose a suite for each stage.
 
     Args:
-        topic: the topic's name.
-        columns: name to (side, type).
-        found: what `profile` gave.
-        common: the default suite of each door, which holds beside the topic's own.
+        topic: The topic name.
+        columns: The result of `columns_of`.
+        stats: The result of `profile`.
+        defaults: Each stage's default suite, which applies in addition to the topic's.
     """
-    taken = {check.name for one in common.values() for check in one.checks}
-    rules = [rule for name, (side, kind) in columns.items() for rule in _of_column(name, side, kind, found)]
-    of_keys = {name for name, (side, _) in columns.items() if side == "key"}
-    ranked = sorted(rules, key=lambda rule: (USEFUL.index(rule.what), rule.column not in of_keys))
+    taken = {check.name for default in defaults.values() for check in default.checks}
+    rules = [rule for name, (side, sql_type) in columns.items() for rule in _of_column(name, side, sql_type, stats)]
+    key_columns = {name for name, (side, _) in columns.items() if side == "key"}
+    ranked = sorted(rules, key=lambda rule: (USEFUL.index(rule.what), rule.column not in key_columns))
     documents, left_out = {}, dict[str, None]()
-    figures = {
+    metric_rules = {
         "append": [
-            _figure("few_quarantined", "quarantined_share", 0.05, "at most one record in twenty is put aside", taken)
+            _figure("few_quarantined", "quarantined_share", 0.05, "at most 5% of the records are quarantined", taken)
         ],
         "merge": [
             _figure("few_deletes", "deleted_share", 0.5, "a merge deletes at most half of the live rows", taken),
@@ -171,24 +173,24 @@ def proposed(
         ],
         "table": [],
     }
-    for door, of_door in figures.items():
-        made: list[dict[str, Any]] = []
-        if door != "merge":
-            room = MOST - len(common[door].rules(quarantine=False).rules)
-            fit = set(ranked[: max(room, 0)])
-            made = [_rows(rule, taken) for rule in rules if rule in fit]
-            left_out |= {_free(rule.name, taken): None for rule in rules if rule not in fit}
+    for stage, stage_metric_rules in metric_rules.items():
+        row_rules: list[dict[str, Any]] = []
+        if stage != "merge":
+            capacity = MOST - len(defaults[stage].rules(quarantine=False).rules)
+            selected = set(ranked[: max(capacity, 0)])
+            row_rules = [_rows(rule, taken) for rule in rules if rule in selected]
+            left_out |= {_free(rule.name, taken): None for rule in rules if rule not in selected}
             if not rules:
-                made.append(
-                    _rows(Proposed("_key", "present", "_key IS NOT NULL", "there is a key", "key_present"), taken)
+                row_rules.append(
+                    _rows(Proposed("_key", "present", "_key IS NOT NULL", "the key is not null", "key_present"), taken)
                 )
-        documents[door] = {"name": f"{topic}.{door}", "expectations": [*made, *of_door]}
+        documents[stage] = {"name": f"{topic}.{stage}", "expectations": [*row_rules, *stage_metric_rules]}
     return Proposal(documents, list(left_out))
 
 
 @dataclass(frozen=True)
 class Proposed:
-    """A rule about single rows: the column that it is about, which of `USEFUL` it is, and what it says."""
+    """A proposed row rule for one column. ``what`` is its category in `USEFUL`."""
 
     column: str
     what: str
@@ -197,43 +199,43 @@ class Proposed:
     name: str
 
 
-def _of_column(name: str, side: str, kind: str, found: dict[str, Any]) -> list[Proposed]:
-    """The rules about a column, from what the table shows of it."""
-    facts, column = found.get("columns", {}).get(name, {}), quoted(name)
-    free = "" if side == "key" else "_tombstone OR "
+def _of_column(name: str, side: str, sql_type: str, table_stats: dict[str, Any]) -> list[Proposed]:
+    """Propose rules for one column from its profile."""
+    stats, column = table_stats.get("columns", {}).get(name, {}), quoted(name)
+    prefix = "" if side == "key" else "_tombstone OR "
     rules: list[Proposed] = []
-    if not found["rows"]:
+    if not table_stats["rows"]:
         return rules
 
-    def add(what: str, expression: str, description: str) -> None:
-        rules.append(Proposed(name, what, f"{free}{expression}", f"{name} {description}", f"{name}_{what}"))
+    def add(category: str, expression: str, description: str) -> None:
+        rules.append(Proposed(name, category, f"{prefix}{expression}", f"{name} {description}", f"{name}_{category}"))
 
-    if facts.get("nulls") == 0:
-        add("present", f"{column} IS NOT NULL", "is there")
-    if facts.get("texts"):
-        listed = ", ".join(literal(text) for text in facts["texts"])
-        add("known", f"{column} IS NULL OR {column} IN ({listed})", "is one of the values known today")
-    elif kind == "string" and facts.get("short") is not None and facts["short"] == facts["long"]:
-        length = facts["long"]
-        if length and facts.get("hex") == 0:
-            shape = literal(f"^[0-9a-f]{{{length}}}$")
-            add("form", f"{column} IS NULL OR {column} RLIKE {shape}", f"has {length} hexadecimal digits")
+    if stats.get("nulls") == 0:
+        add("present", f"{column} IS NOT NULL", "is not null")
+    if stats.get("texts"):
+        values = ", ".join(literal(text) for text in stats["texts"])
+        add("known", f"{column} IS NULL OR {column} IN ({values})", "is one of the known values")
+    elif sql_type == "string" and stats.get("short") is not None and stats["short"] == stats["long"]:
+        length = stats["long"]
+        if length and stats.get("hex") == 0:
+            pattern = literal(f"^[0-9a-f]{{{length}}}$")
+            add("form", f"{column} IS NULL OR {column} RLIKE {pattern}", f"has {length} hexadecimal digits")
         else:
             add("form", f"{column} IS NULL OR length({column}) = {length}", f"has {length} characters")
-    elif kind == "string" and (facts.get("short") or 0) > 0:
-        add("not_empty", f"{column} IS NULL OR length({column}) > 0", "is not an empty text")
-    if kind.startswith(NUMBERS) and facts.get("least") is not None and facts["least"] >= 0:
+    elif sql_type == "string" and (stats.get("short") or 0) > 0:
+        add("not_empty", f"{column} IS NULL OR length({column}) > 0", "is not an empty string")
+    if sql_type.startswith(NUMBERS) and stats.get("least") is not None and stats["least"] >= 0:
         add("not_negative", f"{column} IS NULL OR {column} >= 0", "is not negative")
     return rules
 
 
 def _free(name: str, taken: Collection[str]) -> str:
-    """The name of a rule, another one where a default suite has a rule of that name."""
+    """Make a rule name unique by appending a number if needed."""
     number = 2
-    free = name
-    while free in taken:
-        free, number = f"{name}_{number}", number + 1
-    return free
+    candidate = name
+    while candidate in taken:
+        candidate, number = f"{name}_{number}", number + 1
+    return candidate
 
 
 def _rows(rule: Proposed, taken: Collection[str]) -> dict[str, Any]:
@@ -241,6 +243,6 @@ def _rows(rule: Proposed, taken: Collection[str]) -> dict[str, Any]:
     return {"type": ROWS, "kwargs": kwargs, "severity": "critical", "description": rule.description}
 
 
-def _figure(name: str, figure: str, most: float, description: str, taken: Collection[str]) -> dict[str, Any]:
-    kwargs = {"name": _free(name, taken), "figure": figure, "max_value": most}
+def _figure(name: str, metric: str, maximum: float, description: str, taken: Collection[str]) -> dict[str, Any]:
+    kwargs = {"name": _free(name, taken), "figure": metric, "max_value": maximum}
     return {"type": FIGURE, "kwargs": kwargs, "severity": "critical", "description": description}

@@ -1,10 +1,10 @@
-"""A topic's quarantine: records that are not in its log, each with the reason, to be looked at, mended and appended again, or dropped.
+"""The quarantine table: records excluded from a topic's log, which users can inspect, requeue or drop.
 
-A restore puts the records there that leave the log (reason RESTORED), a gate those that break its rules (GATE_FAILED) or that are no records
-(INVALID_RECORD, …). The table is made when it is first needed.
+Records come from a restore that truncates the log (reason RESTORED), or from the append gate because they violate a
+rule (GATE_FAILED) or are malformed (INVALID_RECORD and others). The table is created on first use.
 
-A record that leaves the quarantine leaves a stub behind: where it was, why, what became of it and when, without its content. So a batch that is
-appended again after a crash finds what was put aside of it before, and what was dropped is on record.
+A requeued or dropped record is *closed*: its content is cleared and its metadata remains. This lets a batch that is
+retried after a crash recognize its records, and leaves an audit trail of drops.
 """
 
 from __future__ import annotations
@@ -30,60 +30,54 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
 RESTORED, GATE_FAILED, REQUEUED, DROPPED = "RESTORED", "GATE_FAILED", "requeued", "dropped"
-# What is told of a record: why it is here, the rules it broke, where it came from, its token, since when, the raw input, its batch, its position there.
+# User-visible metadata columns. `record` is the record's index in its request.
 ABOUT = ("reason", "rules", "source", "token", "time", "raw", "batch", "record")
-# What is kept beside that: an identity within the batch, how many records of its partition that were let in stand before it, where the log
-# ended, what makes the batch known again, the try of the append that goes on with it; the requeue that has it in hand, or what closed it; what became
-# of it (NULL: it is here), when, and why.
+# Bookkeeping columns.
 KEPT = {
     "batch": "string",
     "record": "bigint",
-    "identity": "string",
-    "position": "bigint",
-    "log_end": "bigint",
-    "digest": "string",
-    "attempt": "string",
-    "claim": "string",
-    "outcome": "string",
+    "identity": "string",  # Identifies the record within its batch.
+    "position": "bigint",  # The number of accepted records before it in its batch and partition.
+    "log_end": "bigint",  # The partition's log end offset when it was quarantined.
+    "digest": "string",  # Identifies a batch that has no token.
+    "attempt": "string",  # The append attempt that owns the row.
+    "claim": "string",  # The token of the requeue that claimed it, or of the operation that closed it.
+    "outcome": "string",  # NULL until the record is closed.
     "closed_at": "timestamp",
     "note": "string",
 }
 ATTEMPTS = 10
-# What makes a row known: where it stood in the log, or in its batch.
+# The columns that identify a row: its former position in the log or in its batch.
 PLACE = ("source", "partition", "offset", "epoch", "batch", "identity")
 SAME = " AND ".join(f"t.{name} <=> s.{name}" for name in PLACE)
 CONTENT = ("key", "value", "headers", "raw")
-STAYING = (
-    "time",
-    "claim",
-    "outcome",
-    "closed_at",
-    "note",
-)  # What a later try does not say anew of a record that is here.
-# The commit files of the table show no content of a record.
+# Columns that a retry does not overwrite.
+STAYING = ("time", "claim", "outcome", "closed_at", "note")
+# Keep record content out of the file statistics in the Delta log.
 SKIPPING = {"delta.dataSkippingStatsColumns": "partition,offset,timestamp,time"}
 
 
 def broken_rules(log: TopicLog) -> list[str]:
-    """The rules that records of a quarantine broke, of those that have left it too. Cost: one small Spark job."""
+    """List the rules violated by quarantined records, including closed ones. Cost: one small Spark job."""
     from pyspark.sql import functions as F
 
-    kept = tables.read(log.spark, log.quarantine).select(F.explode("rules").alias("rule")).distinct()
+    rules = tables.read(log.spark, log.quarantine).select(F.explode("rules").alias("rule")).distinct()
     with tables.door(log.quarantine):
-        return sorted(row["rule"] for row in kept.collect())
+        return sorted(row["rule"] for row in rules.collect())
 
 
 def put(log: TopicLog, leave: Mapping[int, int], *, before: int, source: str, now: int) -> None:
-    """Copy the log's records at and beyond an offset of each partition into the quarantine; again with the same source, and nothing changes.
+    """Copy the log records that a restore will truncate into the quarantine. Idempotent for the same ``source``.
 
     Args:
-        log: the topic's log.
-        leave: partition to the first offset.
-        before: the epoch that begins without them; who comes late finds the log cut, and what was appended since is of this one.
-        source: what takes them out of the log, by an identity of its own.
-        now: the time in milliseconds.
+        log: The topic.
+        leave: The first offset to copy in each partition.
+        before: The epoch that the restore starts. Only earlier epochs are copied, so that a slow caller does not
+            copy records appended after the truncation.
+        source: A unique label for the restore.
+        now: The current time in milliseconds.
 
-    Cost: the records are read and written once; one MERGE that inserts.
+    Cost: reads and writes the records once, in an insert-only MERGE.
     """
     from pyspark.sql import functions as F
 
@@ -91,20 +85,20 @@ def put(log: TopicLog, leave: Mapping[int, int], *, before: int, source: str, no
         return
     _ensure(log)
     first = looked_up([leave.get(index, 0) for index in range(log.partitions)], F.col("partition"))
-    found = tables.read(log.spark, log.table).filter(
+    truncated = tables.read(log.spark, log.table).filter(
         F.col("partition").isin(sorted(leave)) & (F.col("segment") >= 0) & (F.col("offset") >= min(leave.values()))
     )
-    found = found.filter(F.col("control").isNull() & (F.col("offset") >= first) & (F.col("epoch") < before))
-    value = shaped(F.col("value"), found.schema["value"].dataType, log.types.value).alias("value")
+    truncated = truncated.filter(F.col("control").isNull() & (F.col("offset") >= first) & (F.col("epoch") < before))
+    value = shaped(F.col("value"), truncated.schema["value"].dataType, log.types.value).alias("value")
     record = [value if name == "value" else F.col(name) for name in RECORD_COLUMNS]
-    about = _about({"reason": F.lit(RESTORED), "source": F.lit(source), "time": instant(now, "partition")})
-    same = " AND ".join(f"t.{name} = s.{name}" for name in ("source", "partition", "offset", "epoch"))
-    _merge(log, found.select(*record, *about), on=same, clauses="WHEN NOT MATCHED THEN INSERT *")
+    metadata = _about({"reason": F.lit(RESTORED), "source": F.lit(source), "time": instant(now, "partition")})
+    condition = " AND ".join(f"t.{name} = s.{name}" for name in ("source", "partition", "offset", "epoch"))
+    _merge(log, truncated.select(*record, *metadata), on=condition, clauses="WHEN NOT MATCHED THEN INSERT *")
 
 
 def put_aside(
     log: TopicLog,
-    found: Screening,
+    screened: Screening,
     *,
     batch: str,
     attempt: str,
@@ -115,36 +109,37 @@ def put_aside(
     earlier: str | None,
     now: int,
 ) -> None:
-    """Put the records of a request aside that a gate keeps out; those that an ``earlier`` try put aside stay, as this one's.
+    """Quarantine the records that the append gate excluded, adopting those of an ``earlier`` attempt.
 
-    They get the place and the rules that this one finds: the request may have another order now, the suite other names. What the earlier one put
-    aside under the same token, and this one does not, goes: its records were mended in between. But for what a requeue has in hand or has taken.
+    Adopted records get this attempt's positions and rule names, because the input order or the suite may have
+    changed. Under a token, records that no longer fail are removed, unless they are claimed or closed.
 
     Args:
-        log: the topic's log.
-        found: what the gate found.
-        batch: the identity under which the others go into the log.
-        attempt: the identity of this try.
-        token: the caller's name for the batch.
-        digest: what makes a batch without a token known again.
-        ends: partition to the log end, as the append found it.
-        epoch: the log's generation.
-        earlier: the identity under which an earlier try put records of the batch aside; under a token it is to be another (`append.fence`).
-        now: the time in milliseconds.
+        log: The topic.
+        screened: The result of evaluating the row rules.
+        batch: The batch ID under which the accepted records will be appended.
+        attempt: The ID of this attempt.
+        token: The idempotency token.
+        digest: The content digest that identifies a batch without a token.
+        ends: Each partition's log end offset before the append.
+        epoch: The log epoch.
+        earlier: The batch ID of an earlier attempt. Under a token it is fenced, so it must differ from ``batch``.
+        now: The current time in milliseconds.
 
-    Cost: `screening.aside`, written by one MERGE.
+    Cost: `screening.aside` and one MERGE.
     """
     from pyspark.sql import functions as F
 
     _ensure(log)
     ordered = not log.rule.versioned
-    rows = screening.aside(found, ordered=ordered, partitions=log.partitions)
+    rows = screening.aside(screened, ordered=ordered, partitions=log.partitions)
     reason = F.when(F.col("problem").isNull(), F.lit(GATE_FAILED)).otherwise(F.regexp_replace("problem", "\t", ": "))
-    inside = F.col("partition").between(0, log.partitions - 1)
+    valid_partition = F.col("partition").between(0, log.partitions - 1)
     end = looked_up(
-        [ends.get(index, 0) for index in range(log.partitions)], F.when(inside, F.col("partition")).otherwise(0)
+        [ends.get(index, 0) for index in range(log.partitions)],
+        F.when(valid_partition, F.col("partition")).otherwise(0),
     )
-    about = {
+    metadata = {
         "reason": reason,
         "rules": F.col("rules"),
         "source": F.coalesce("src", F.lit("append")),
@@ -159,50 +154,52 @@ def put_aside(
         "log_end": end,
         "digest": F.lit(digest),
     }
-    given = {"offset": F.lit(None).cast("bigint"), "epoch": F.lit(epoch)}
-    record = [given.get(name, F.col(name)).alias(name) for name in RECORD_COLUMNS]
-    here = f"t.batch IN ({literal(batch)}, {literal(earlier or batch)})"
+    overrides = {"offset": F.lit(None).cast("bigint"), "epoch": F.lit(epoch)}
+    record = [overrides.get(name, F.col(name)).alias(name) for name in RECORD_COLUMNS]
+    in_batch = f"t.batch IN ({literal(batch)}, {literal(earlier or batch)})"
     clauses = "WHEN NOT MATCHED THEN INSERT *"
     if earlier is not None:
-        anew = ", ".join(
+        assignments = ", ".join(
             f"t.{name} = s.{name}" for name in (*RECORD_COLUMNS, *dict.fromkeys((*ABOUT, *KEPT))) if name not in STAYING
         )
-        here_still = f"WHEN MATCHED AND t.outcome IS NULL AND t.claim IS NULL THEN UPDATE SET {anew}"
-        clauses = f"{here_still} WHEN MATCHED THEN UPDATE SET t.batch = s.batch, t.attempt = s.attempt {clauses}"
+        update_open = f"WHEN MATCHED AND t.outcome IS NULL AND t.claim IS NULL THEN UPDATE SET {assignments}"
+        clauses = f"{update_open} WHEN MATCHED THEN UPDATE SET t.batch = s.batch, t.attempt = s.attempt {clauses}"
     if earlier is not None and token is not None:
-        clauses += _let_go(here, batch)
-    _merge(log, rows.select(*record, *_about(about)), on=f"{here} AND t.identity = s.identity", clauses=clauses)
+        clauses += _let_go(in_batch, batch)
+    _merge(log, rows.select(*record, *_about(metadata)), on=f"{in_batch} AND t.identity = s.identity", clauses=clauses)
 
 
 def let_in(log: TopicLog, *, batch: str, earlier: str) -> None:
-    """Let go of what an ``earlier`` try of a batch put aside that is let in as a whole now (`put_aside`). Cost: one MERGE."""
+    """Remove the records that an ``earlier`` attempt quarantined from a batch that now passes. Cost: one MERGE."""
     _merge(log, _none(log).select(*PLACE), on=SAME, clauses=_let_go(f"t.batch = {literal(earlier)}", batch))
 
 
-def _let_go(here: str, batch: str) -> str:
-    """The clauses for what an earlier try put aside and this one does not: it goes, but for what a requeue has in hand or has taken."""
-    gone = f" WHEN NOT MATCHED BY SOURCE AND {here}"
+def _let_go(in_batch: str, batch: str) -> str:
+    """Build MERGE clauses that delete an earlier attempt's obsolete rows, and adopt its claimed or closed ones."""
+    unmatched = f" WHEN NOT MATCHED BY SOURCE AND {in_batch}"
     return (
-        f"{gone} AND t.outcome IS NULL AND t.claim IS NULL THEN DELETE{gone} THEN UPDATE SET t.batch = {literal(batch)}"
+        f"{unmatched} AND t.outcome IS NULL AND t.claim IS NULL THEN DELETE"
+        f"{unmatched} THEN UPDATE SET t.batch = {literal(batch)}"
     )
 
 
 def withdraw(log: TopicLog, batch: str, attempt: str) -> None:
-    """Take back what a try put aside of a batch that was not written, and no other try goes on with. Cost: one small commit where there is any."""
+    """Delete the open rows that a failed attempt still owns. Cost: at most one small commit."""
     from pyspark.sql import functions as F
 
-    mine = rows(log).filter((F.col("batch") == batch) & (F.col("attempt") == attempt))
-    change(log, mine, f"WHEN MATCHED AND t.outcome IS NULL AND t.attempt = {literal(attempt)} THEN DELETE")
+    owned = rows(log).filter((F.col("batch") == batch) & (F.col("attempt") == attempt))
+    change(log, owned, f"WHEN MATCHED AND t.outcome IS NULL AND t.attempt = {literal(attempt)} THEN DELETE")
 
 
 def tried(log: TopicLog, *, token: str | None, digest: str | None, since: int | None = None) -> list[str]:
-    """The batches that another try of an append may have put records aside of, newest first: under the same token or, without one, alike.
+    """Return the batch IDs of possible earlier attempts of an append, newest first.
 
     Args:
-        log: the topic's log.
-        token: the caller's name for the batch. What became of a record that was put aside under it is decided, and stays so.
-        digest: of a batch without a token, by which a copy looks the same: one of which a record is taken in hand, or has left, is no longer meant.
-        since: before this time (milliseconds) the same token was another batch's.
+        log: The topic.
+        token: The idempotency token. Batches with closed records match too, so that those records stay closed.
+        digest: The content digest, used without a token. It cannot distinguish a retry from a new, identical batch,
+            so batches with claimed or closed records do not match.
+        since: Uses of the token before this time (milliseconds) belong to another batch.
 
     Cost: at most one small Spark job.
     """
@@ -210,44 +207,44 @@ def tried(log: TopicLog, *, token: str | None, digest: str | None, since: int | 
 
     if not exists(log):
         return []
-    same = F.col("token") == token if token is not None else F.col("token").isNull() & (F.col("digest") == digest)
-    held = tables.read(log.spark, log.quarantine)
-    if "batch" not in held.columns:
+    matches = F.col("token") == token if token is not None else F.col("token").isNull() & (F.col("digest") == digest)
+    stored = tables.read(log.spark, log.quarantine)
+    if "batch" not in stored.columns:
         return []
     if since is not None:
-        same = same & (F.unix_millis("time") > since)
+        matches = matches & (F.unix_millis("time") > since)
     with tables.door(log.quarantine), interpreted(log.spark):
-        taken = F.max(F.col("outcome").isNotNull() | F.col("claim").isNotNull()) & F.lit(token is None)
+        handled = F.max(F.col("outcome").isNotNull() | F.col("claim").isNotNull()) & F.lit(token is None)
         batches = (
-            held.filter(same & F.col("batch").isNotNull())
+            stored.filter(matches & F.col("batch").isNotNull())
             .groupBy("batch")
-            .agg(F.max("time").alias("time"), taken.alias("taken"))
+            .agg(F.max("time").alias("time"), handled.alias("taken"))
         )
-        found = batches.filter(~F.col("taken")).collect()
-    return [row["batch"] for row in sorted(found, key=lambda row: row["time"], reverse=True)]
+        candidates = batches.filter(~F.col("taken")).collect()
+    return [row["batch"] for row in sorted(candidates, key=lambda row: row["time"], reverse=True)]
 
 
 def rows(log: TopicLog, *, closed: bool = False, at: int | None = None) -> DataFrame:
-    """What the quarantine holds, in the columns of the log's records, `ABOUT` and `KEPT`, and the types that the topic has now. Cost: none.
+    """Return the open records, with the `ABOUT` and `KEPT` columns and the topic's current types. Lazy.
 
     Args:
-        log: the topic's log.
-        closed: the stubs of what has left it, in place of what is here.
-        at: a version of the table.
+        log: The topic.
+        closed: Return the closed records instead.
+        at: The table version to read.
     """
     from pyspark.sql import functions as F
 
     if not exists(log):
         return _none(log)
-    held = past.pinned(log.spark, log.quarantine, at)
-    absent = [name for name in KEPT if name not in held.columns]
-    held = held.withColumns({name: F.lit(None).cast(KEPT[name]) for name in absent}) if absent else held
-    held = held.withColumn("value", shaped(F.col("value"), held.schema["value"].dataType, log.types.value))
-    return held.filter(F.col("outcome").isNotNull() if closed else F.col("outcome").isNull())
+    stored = past.pinned(log.spark, log.quarantine, at)
+    missing = [name for name in KEPT if name not in stored.columns]
+    stored = stored.withColumns({name: F.lit(None).cast(KEPT[name]) for name in missing}) if missing else stored
+    stored = stored.withColumn("value", shaped(F.col("value"), stored.schema["value"].dataType, log.types.value))
+    return stored.filter(F.col("outcome").isNotNull() if closed else F.col("outcome").isNull())
 
 
 def as_read(rows: DataFrame) -> DataFrame:
-    """Rows of a quarantine as they are shown: of one that could not be read the key, if any, and the raw input alone."""
+    """Hide the partially parsed value, headers and tombstone flag of malformed records."""
     from pyspark.sql import functions as F
 
     return rows.withColumns(
@@ -256,7 +253,7 @@ def as_read(rows: DataFrame) -> DataFrame:
 
 
 def count(log: TopicLog, batch: str) -> int:
-    """How many records were put aside of a batch, those that have left the quarantine since too. Cost: one small Spark job where there is any."""
+    """Count a batch's quarantined records, including closed ones. Cost: at most one small Spark job."""
     from pyspark.sql import functions as F
 
     if not exists(log):
@@ -266,7 +263,7 @@ def count(log: TopicLog, batch: str) -> int:
 
 
 def exists(log: TopicLog) -> bool:
-    """Whether the topic has a quarantine. No Spark job."""
+    """Return whether the topic has a quarantine table. Starts no Spark job."""
     return (table_properties.read(log.spark, log.quarantine) or {}).get(IDENTITY) == log.uuid
 
 
@@ -275,57 +272,58 @@ def _none(log: TopicLog) -> DataFrame:
     return empty.limit(0)
 
 
-def claim(log: TopicLog, chosen: DataFrame, token: str) -> int:
-    """Take records in hand for a requeue that has this token; those that another one has in hand are left to it. Returns how many it has.
+def claim(log: TopicLog, selected: DataFrame, token: str) -> int:
+    """Claim the unclaimed records among ``selected`` for a requeue, and return how many it now holds.
 
     Raises:
-        Conflict: others changed the quarantine again and again.
+        Conflict: Concurrent writers caused repeated commit conflicts.
     """
     from pyspark.sql import functions as F
 
     change(
         log,
-        chosen,
+        selected,
         "WHEN MATCHED AND t.outcome IS NULL AND t.claim IS NULL THEN UPDATE SET t.claim = s.token",
         token=F.lit(token),
     )
     return rows(log).filter(F.col("claim") == token).count()
 
 
-def claims(log: TopicLog, chosen: DataFrame) -> list[str]:
-    """The requeues that have some of the chosen records in hand. Cost: one small Spark job."""
+def claims(log: TopicLog, selected: DataFrame) -> list[str]:
+    """Return the tokens of the requeues that have claimed any selected record. Cost: one small Spark job."""
     from pyspark.sql import functions as F
 
     with tables.door(log.quarantine), interpreted(log.spark):
         return sorted(
-            row["claim"] for row in chosen.filter(F.col("claim").isNotNull()).select("claim").distinct().collect()
+            row["claim"] for row in selected.filter(F.col("claim").isNotNull()).select("claim").distinct().collect()
         )
 
 
 def release(log: TopicLog, token: str) -> None:
-    """Put what a requeue had in hand back: nothing of it is in the log, and nothing will come."""
+    """Release a requeue's claim. Call this only if its records are not in the log and can no longer be appended."""
     from pyspark.sql import functions as F
 
-    mine = rows(log).filter(F.col("claim") == token)
+    claimed = rows(log).filter(F.col("claim") == token)
     change(
         log,
-        mine,
+        claimed,
         "WHEN MATCHED AND t.claim = s.token AND t.outcome IS NULL THEN UPDATE SET t.claim = NULL",
         token=F.lit(token),
     )
 
 
-def close(log: TopicLog, chosen: DataFrame, outcome: str, *, note: str | None, token: str, now: int) -> None:
-    """Leave stubs, with this token, of open records that leave the quarantine: requeued, which that requeue has in hand; or dropped, which none has."""
+def close(log: TopicLog, selected: DataFrame, outcome: str, *, note: str | None, token: str, now: int) -> None:
+    """Close records and clear their content. A requeue closes its claimed records, and a drop only unclaimed ones."""
     from pyspark.sql import functions as F
 
-    mine = "t.claim IS NULL" if outcome == DROPPED else "t.claim = s.token"
-    empty = ", ".join(f"t.{name} = NULL" for name in CONTENT)
+    claim_condition = "t.claim IS NULL" if outcome == DROPPED else "t.claim = s.token"
+    clear_content = ", ".join(f"t.{name} = NULL" for name in CONTENT)
     change(
         log,
-        chosen,
-        f"WHEN MATCHED AND t.outcome IS NULL AND {mine} THEN UPDATE SET t.outcome = s.outcome, t.claim = s.token, t.closed_at = s.closed_at,"
-        f" t.note = s.note, {empty}",
+        selected,
+        f"WHEN MATCHED AND t.outcome IS NULL AND {claim_condition}"
+        f" THEN UPDATE SET t.outcome = s.outcome, t.claim = s.token,"
+        f" t.closed_at = s.closed_at, t.note = s.note, {clear_content}",
         outcome=F.lit(outcome),
         token=F.lit(token),
         closed_at=F.timestamp_millis(F.lit(now)),
@@ -333,14 +331,16 @@ def close(log: TopicLog, chosen: DataFrame, outcome: str, *, note: str | None, t
     )
 
 
-def change(log: TopicLog, chosen: DataFrame, clause: str, **more: Column) -> None:
-    """Change the chosen rows by one MERGE."""
+def change(log: TopicLog, selected: DataFrame, clause: str, **columns: Column) -> None:
+    """Apply a MERGE clause to the selected rows. ``columns`` are added to the MERGE source."""
     _ensure(log)
-    _merge(log, chosen.select(*PLACE, *[column.alias(name) for name, column in more.items()]), on=SAME, clauses=clause)
+    _merge(
+        log, selected.select(*PLACE, *[column.alias(name) for name, column in columns.items()]), on=SAME, clauses=clause
+    )
 
 
 def _merge(log: TopicLog, source: DataFrame, *, on: str, clauses: str) -> None:
-    """A MERGE that may be repeated, tried again where others changed the table meanwhile, or the answer to its own commit was lost."""
+    """Run an idempotent MERGE, retrying after a commit conflict or a lost commit acknowledgment."""
     for attempt in range(ATTEMPTS):
         try:
             tables.merge(source, log.quarantine, on=on, clauses=clauses, scatter=False)
@@ -350,20 +350,20 @@ def _merge(log: TopicLog, source: DataFrame, *, on: str, clauses: str) -> None:
                 raise
 
 
-def _about(given: Mapping[str, Column]) -> list[Column]:
+def _about(values: Mapping[str, Column]) -> list[Column]:
     from pyspark.sql import functions as F
 
-    kinds: dict[str, str] = {**dict.fromkeys(ABOUT, "string"), "rules": "array<string>", "time": "timestamp", **KEPT}
-    return [given.get(name, F.lit(None)).cast(kind).alias(name) for name, kind in kinds.items()]
+    types: dict[str, str] = {**dict.fromkeys(ABOUT, "string"), "rules": "array<string>", "time": "timestamp", **KEPT}
+    return [values.get(name, F.lit(None)).cast(sql_type).alias(name) for name, sql_type in types.items()]
 
 
 def _ensure(log: TopicLog) -> None:
-    """Make the table, or give it the columns and types that it has now."""
+    """Create the table, or evolve its schema to the current columns and types."""
     stored = table_properties.read(log.spark, log.quarantine)
     if stored is not None and stored.get(IDENTITY) == log.uuid:
-        held = tables.read(log.spark, log.quarantine).schema
-        added = [Change((name,), kind, True) for name, kind in KEPT.items() if name not in held.names]
-        evolution.apply(log.spark, log.quarantine, [*added, *plan(held["value"].dataType, log.types.value)])
+        schema = tables.read(log.spark, log.quarantine).schema
+        added = [Change((name,), sql_type, True) for name, sql_type in KEPT.items() if name not in schema.names]
+        evolution.apply(log.spark, log.quarantine, [*added, *plan(schema["value"].dataType, log.types.value)])
         return
     try:
         properties = {FORMAT: str(FORMAT_VERSION), IDENTITY: log.uuid, **SKIPPING}

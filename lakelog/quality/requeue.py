@@ -1,8 +1,10 @@
-"""Records of the quarantine appended again, exactly once whatever crashes, and what such an append would overwrite.
+"""Append quarantined records to the log exactly once, even across crashes.
 
-A requeue takes records in hand (a claim, with a token of its own), appends them under that token, then closes them. Whoever finds a claim that is
-not closed asks the log: it appends nothing under the same token. Either the log knows the token, then the records are in it and are closed; or
-from now on it does, with no records, so that the requeue that was cut off or is slow can never append them, and they are free again.
+A requeue claims its records with a unique token, appends them under that token, and closes them.
+
+A process that finds an open claim resolves it by appending an empty batch under the same token. If the token was
+already committed, the records are in the log and are closed. Otherwise the empty batch uses up the token, so the
+interrupted or slow requeue can never commit, and the records are released.
 """
 
 from __future__ import annotations
@@ -28,59 +30,63 @@ from lakelog.quality import quarantine, rivals
 from lakelog.quality.conditions import first_line
 from lakelog.quality.selection import RECORD, Fix, order
 from lakelog.results import Appended
+from lakelog.text import choose_hint, format_count
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 Append = Callable[[Any, AppendOptions], Appended]
-# The rules of records that are none, and of those whose time is none.
+# The rule names recorded for malformed records and for invalid timestamps.
 INVALID, INVALID_TIME = "INVALID_RECORD", "INVALID_TIMESTAMP"
-# So often the log may be written to while a requeue looks at it.
+# The number of attempts when the log changes between the overwrite check and the append.
 ATTEMPTS = 10
 
 
 @dataclass(frozen=True)
 class Mending:
-    """How the records are mended: by a ``fix``, or by ``corrected`` ones in their place, one for each, in the order in which they are listed."""
+    """How to correct records: with a SQL ``fix``, or with one ``corrected`` replacement each, in listing order."""
 
     fix: Fix = Fix()
     corrected: Any = None
 
     def text(self) -> str | None:
-        """What is recorded of it."""
+        """Describe the correction for the ``note`` column."""
         if self.corrected is None:
             return self.fix.text()
         return f"corrected by {self.corrected}" if isinstance(self.corrected, str) else "corrected"
 
     def _require_readable(self, log: TopicLog, rows: DataFrame) -> None:
-        """Refuse records that could not be read, unless all of them is said anew: of what they were only ``raw`` is certain."""
+        """Reject unparseable records unless the fix sets every affected column. Only their ``raw`` is reliable."""
         from pyspark.sql import functions as F
 
-        said = set(self.fix.expressions)
-        whole = {name for name, _, _ in flat_columns(log.types.key, log.types.value)} | {"_tombstone"}
-        unread = [INVALID] * (not whole <= said) + [INVALID_TIME] * ("_timestamp" not in said)
-        if not unread:
+        assigned = set(self.fix.expressions)
+        required = {name for name, _, _ in flat_columns(log.types.key, log.types.value)} | {"_tombstone"}
+        unfixed_rules = [INVALID] * (not required <= assigned) + [INVALID_TIME] * ("_timestamp" not in assigned)
+        if not unfixed_rules:
             return
-        # What could be read, and was no record for another reason (no key, say), has no raw input.
-        left = rows.filter("raw IS NOT NULL").filter(
-            F.arrays_overlap(F.coalesce("rules", F.array().cast("array<string>")), F.array(*map(F.lit, unread)))
+        # `raw` is NULL for a record that was parsed but is invalid for another reason, such as a missing key.
+        unfixed = rows.filter("raw IS NOT NULL").filter(
+            F.arrays_overlap(F.coalesce("rules", F.array().cast("array<string>")), F.array(*map(F.lit, unfixed_rules)))
         )
-        found = left.agg(F.count(F.lit(1)).alias("n"), F.min("reason").alias("reason")).collect()[0]
-        if found["n"]:
+        summary = unfixed.agg(F.count(F.lit(1)).alias("n"), F.min("reason").alias("reason")).collect()[0]
+        if summary["n"]:
+            option = choose_hint("corrected=", "--corrected FILE")
             raise InvalidRequest(
-                f"{log.name}: {found['n']} of the chosen records could not be read, for example: {found['reason']}. What is shown of them beside raw"
-                " is what was left of the input, and is no record. Nothing was written. Give the records anew (corrected), or choose others (rule,"
-                f" key); a fix of them sets every column ({', '.join(sorted(whole))}), of those with an INVALID_TIMESTAMP _timestamp.",
+                f"{log.name}: {summary['n']} of the selected records could not be parsed,"
+                f" for example: {summary['reason']}."
+                f" Only their raw column is reliable. Nothing was written. Supply replacements ({option}), select other"
+                f" records by rule or key, or use a fix that sets every column ({', '.join(sorted(required))})."
+                " For INVALID_TIMESTAMP, the fix must set _timestamp.",
                 name="INVALID_RECORD",
             )
 
     def applied(self, log: TopicLog, rows: DataFrame, now: int) -> DataFrame:
-        """The mended records, with the other columns of their rows, and ``old_partition``: the one that they were in.
+        """Return the corrected quarantine rows, with the original partition in ``old_partition``.
 
         Raises:
-            InvalidRequest: the corrected records are not as many as were chosen, or expect offsets; the fix leaves something of a record that could
-                not be read.
-            InvalidRecords: some of them are none.
+            InvalidRequest: The replacements differ in number from the rows or have expected offsets, or the fix does
+                not completely replace an unparseable record.
+            InvalidRecords: Some replacements are invalid.
         """
         from pyspark.sql import functions as F
 
@@ -94,24 +100,25 @@ class Mending:
             batch = staging.staged(log, request, now)
         if batch.conditional and log.config.flag("check.expected.offsets"):
             raise InvalidRequest(
-                f"{log.name}: {batch.conditional} of the corrected records expect an offset: they get new ones, in the order in which the chosen ones"
-                " are listed. Nothing was written. Leave expected_offset out."
+                f"{log.name}: {batch.conditional} of the corrected records expect an offset, but requeued records get"
+                " new offsets in listing order. Nothing was written. Remove expected_offset."
             )
         if batch.records != count:
             raise InvalidRequest(
-                f"{log.name}: {batch.records} corrected records for {count} chosen ones: give one for each, in the order in which they are listed."
-                " Nothing was written."
+                f"{log.name}: got {format_count(batch.records, 'corrected record')} for"
+                f" {format_count(count, 'selected record')}. Nothing was written."
+                " Supply one for each, in listing order."
             )
-        place = (F.row_number().over(frames.whole(*order())) - 1).cast("bigint")
-        numbered = rows.withColumn("n", place).drop(*RECORD)
-        given = batch.located().select(*RECORD, "record").withColumnRenamed("record", "corrected_record")
-        return numbered.join(given, F.col("n") == F.col("corrected_record")).drop("n", "corrected_record")
+        index = (F.row_number().over(frames.whole(*order())) - 1).cast("bigint")
+        numbered = rows.withColumn("n", index).drop(*RECORD)
+        replacements = batch.located().select(*RECORD, "record").withColumnRenamed("record", "corrected_record")
+        return numbered.join(replacements, F.col("n") == F.col("corrected_record")).drop("n", "corrected_record")
 
 
 def resolve(log: TopicLog, token: str, append: Append, *, now: int) -> int:
-    """Settle a requeue that was cut off, or that is slow: its records are in the log and are closed, or are free again. Returns how many are in it."""
-    known = tokens.found(log, Token(token))
-    records = known.records if known is not None else append([], AppendOptions(token=token)).records
+    """Close or release the claim of an interrupted or slow requeue. Return the number of records it appended."""
+    committed = tokens.found(log, Token(token))
+    records = committed.records if committed is not None else append([], AppendOptions(token=token)).records
     if records:
         _close(log, token, now=now)
     else:
@@ -120,22 +127,22 @@ def resolve(log: TopicLog, token: str, append: Append, *, now: int) -> int:
 
 
 def close_appended(log: TopicLog, *, now: int) -> None:
-    """Close what requeues have in hand whose records are in the log, before a restore that is begun takes their tokens out of it.
+    """Close claimed records that are already in the log, before a pending restore removes their tokens.
 
-    What else is in hand stays so: it is not in the log, and the restore keeps it from being appended until its tokens are out.
+    Other claims stay open. Their records are not in the log, and the restore blocks appends until it is done.
 
-    Cost: where there is a quarantine one small Spark job, and two with a MERGE for each requeue that was cut off.
+    Cost: one small Spark job if there is a quarantine, plus two jobs and a MERGE per interrupted requeue.
     """
     if not quarantine.exists(log):
         return
     for token in quarantine.claims(log, quarantine.rows(log)):
-        known = tokens.found(log, Token(token))
-        if known is not None and known.records:
+        committed = tokens.found(log, Token(token))
+        if committed is not None and committed.records:
             _close(log, token, now=now)
 
 
 def _close(log: TopicLog, token: str, *, now: int) -> None:
-    """Close what a requeue that was cut off has in hand."""
+    """Close the records claimed by an interrupted requeue."""
     from pyspark.sql import functions as F
 
     quarantine.close(
@@ -145,52 +152,53 @@ def _close(log: TopicLog, token: str, *, now: int) -> None:
 
 def requeue(
     log: TopicLog,
-    chosen: Callable[[], DataFrame],
-    mending: Mending,
+    select: Callable[[], DataFrame],
+    correction: Mending,
     append: Append,
     *,
     overwrite: bool,
     now: Callable[[], int],
 ) -> tuple[int, Mapping[int, tuple[int, int]], list[str]]:
-    """Append the chosen records again, mended, and take them out of the quarantine.
+    """Correct the selected records, append them to the log, and close them in the quarantine.
+
+    If the append fails, its error propagates and the records remain in quarantine.
 
     Args:
-        log: the topic's log.
-        chosen: the records, as they are at the moment.
-        mending: how they are mended.
-        append: the topic's append, without a gate where the source is empty.
-        overwrite: let them overwrite newer records of their keys (`rivals.newer`).
-        now: the clock.
+        log: The topic.
+        select: Reads the current state of the selected records.
+        correction: How to correct them.
+        append: The topic's append function. It must skip the gate for an empty batch.
+        overwrite: Allow overwriting newer records of the same keys. See `rivals.newer`.
+        now: The clock.
 
     Returns:
-        (how many, the offsets that they got, the keys of which they overwrote a newer record).
+        The record count, the assigned offsets, and the keys whose newer records were overwritten.
 
     Raises:
-        Refused: they would overwrite newer records (WOULD_OVERWRITE); nothing was written.
-        Conflict: another requeue has some of them in hand, or others wrote to the log again and again.
-        What the append raises; then the records are in quarantine as they were.
+        Refused: Newer records would be overwritten (WOULD_OVERWRITE). Nothing was appended.
+        Conflict: Another command resolved this requeue's claim, or the log kept changing.
     """
     from pyspark.sql import functions as F
 
-    gone = erased.entries(log.spark, log.root, log.uuid)
-    listed, chosen = chosen, lambda: erased.without(listed(), log.uuid, gone)
-    finished = settled(log, chosen, append, now=now)
+    erasures = erased.entries(log.spark, log.root, log.uuid)
+    select_all, select = select, lambda: erased.without(select_all(), log.uuid, erasures)
+    recovered = settled(log, select, append, now=now)
     token = f"requeue-{uuid.uuid4().hex}"
-    if not quarantine.claim(log, chosen(), token):
-        return finished, {}, []
-    mine = quarantine.rows(log).filter(F.col("claim") == token)
+    if not quarantine.claim(log, select(), token):
+        return recovered, {}, []
+    claimed = quarantine.rows(log).filter(F.col("claim") == token)
     overwritten: list[str] = []
     try:
-        written = _appended(log, mine, mending, append, token, overwritten, overwrite=overwrite, now=now)
+        written = _appended(log, claimed, correction, append, token, overwritten, overwrite=overwrite, now=now)
     except Exception as error:
         if (
             isinstance(error, (Refused, InvalidRequest, InvalidRecords, GateFailed))
             or getattr(error, "name", None) == LOG_MOVED
         ):
-            # Said before anything was written.
+            # These errors are raised before the commit.
             quarantine.release(log, token)
             raise
-        # The log tells whether the records are in it; if not, it holds the token without any from now on.
+        # The outcome is unknown. An empty append returns the original result, or else uses up the token.
         written = append([], AppendOptions(token=token))
         if not written.records:
             quarantine.release(log, token)
@@ -199,20 +207,21 @@ def requeue(
             raise _unmendable(log, error) from error
     if written.repeated and not written.records:
         raise Conflict(
-            f"{log.name}: another command settled this requeue as if it had been cut off. Nothing was written; try again."
+            f"{log.name}: a concurrent command treated this requeue as interrupted and canceled it."
+            " Nothing was written. Try again."
         )
-    quarantine.close(log, mine, quarantine.REQUEUED, note=mending.text(), token=token, now=now())
-    return written.records + finished, written.offsets, overwritten
+    quarantine.close(log, claimed, quarantine.REQUEUED, note=correction.text(), token=token, now=now())
+    return written.records + recovered, written.offsets, overwritten
 
 
-def would_overwrite(log: TopicLog, rows: DataFrame, mending: Mending, end: LogEnd, *, now: int) -> list[str]:
-    """The keys of which a requeue of these rows would overwrite newer records.
+def would_overwrite(log: TopicLog, rows: DataFrame, correction: Mending, end: LogEnd, *, now: int) -> list[str]:
+    """Return the keys whose newer records a requeue of these rows would overwrite.
 
     Raises:
-        InvalidRequest: they cannot be mended so.
+        InvalidRequest: The correction cannot be applied.
     """
     try:
-        return rivals.newer(log, mending.applied(log, rows, now), end)
+        return rivals.newer(log, correction.applied(log, rows, now), end)
     except LakelogError:
         raise
     except Exception as error:
@@ -220,33 +229,33 @@ def would_overwrite(log: TopicLog, rows: DataFrame, mending: Mending, end: LogEn
 
 
 def _unmendable(log: TopicLog, error: Exception) -> InvalidRequest:
-    """The refusal of a fix that raised when records were read."""
-    return InvalidRequest(f"{log.name}: the records cannot be mended so: {first_line(error)} Nothing was written.")
+    """Build the error for a fix that failed at run time."""
+    return InvalidRequest(f"{log.name}: the records could not be corrected: {first_line(error)} Nothing was written.")
 
 
-def settled(log: TopicLog, chosen: Callable[[], DataFrame], append: Append, *, now: Callable[[], int]) -> int:
-    """Settle what others have in hand of the chosen records (`resolve`). Returns how many of theirs were in the log already."""
+def settled(log: TopicLog, select: Callable[[], DataFrame], append: Append, *, now: Callable[[], int]) -> int:
+    """`resolve` all open claims on the selected records. Return how many records those requeues had appended."""
     if not quarantine.exists(log):
         return 0
-    return sum(resolve(log, token, append, now=now()) for token in quarantine.claims(log, chosen()))
+    return sum(resolve(log, token, append, now=now()) for token in quarantine.claims(log, select()))
 
 
-def drop(log: TopicLog, chosen: Callable[[], DataFrame], reason: str, append: Append, *, now: Callable[[], int]) -> int:
-    """Take the chosen records out of the quarantine for good; those that a requeue has in hand are left to it. Returns how many were dropped."""
+def drop(log: TopicLog, select: Callable[[], DataFrame], reason: str, append: Append, *, now: Callable[[], int]) -> int:
+    """Drop the selected records, except those that a concurrent requeue claims. Return the number dropped."""
     from pyspark.sql import functions as F
 
-    settled(log, chosen, append, now=now)
-    if not chosen().count():
+    settled(log, select, append, now=now)
+    if not select().count():
         return 0
     token = f"drop-{uuid.uuid4().hex}"
-    quarantine.close(log, chosen(), quarantine.DROPPED, note=reason, token=token, now=now())
+    quarantine.close(log, select(), quarantine.DROPPED, note=reason, token=token, now=now())
     return quarantine.rows(log, closed=True).filter(F.col("claim") == token).count()
 
 
 def _appended(
     log: TopicLog,
-    mine: DataFrame,
-    mending: Mending,
+    claimed: DataFrame,
+    correction: Mending,
     append: Append,
     token: str,
     overwritten: list[str],
@@ -254,27 +263,28 @@ def _appended(
     overwrite: bool,
     now: Callable[[], int],
 ) -> Appended:
-    """The append of what a requeue has in hand, on the log as it was when that was looked at: erasures, and newer records of the keys.
+    """Append the claimed records, provided that the log is unchanged since the erasure and overwrite checks.
 
-    ``overwritten`` becomes those keys before the append, which may raise after its commit.
+    ``overwritten`` is filled with the affected keys before the append, which may raise after it has committed.
     """
     for attempt in range(ATTEMPTS):
-        # In this order: an erasure that ends later moves the log's state, and is seen by the append.
+        # Read the log end first. An erasure that finishes later changes the log state, which the append detects.
         end = log_end(log, pin=True)
-        held = erased.without(mine, log.uuid, erased.entries(log.spark, log.root, log.uuid))
-        mended = mending.applied(log, held, now())
-        keys = rivals.newer(log, mended, end)
+        remaining = erased.without(claimed, log.uuid, erased.entries(log.spark, log.root, log.uuid))
+        corrected = correction.applied(log, remaining, now())
+        keys = rivals.newer(log, corrected, end)
         if keys and not overwrite:
-            shown = f"{', '.join(keys[:20])}{', …' if len(keys) > 20 else ''}"
+            sample = f"{', '.join(keys[:20])}{', …' if len(keys) > 20 else ''}"
+            option = choose_hint("overwrite=True", "--overwrite")
             raise Refused(
-                f"{log.name}: {len(keys)} of the records' keys have newer records, which they would overwrite: {shown}. Nothing was written."
-                " Choose others (rule, key), drop these, or ask for it: the same with overwrite=True.",
+                f"{log.name}: the requeue would overwrite newer records of {format_count(len(keys), 'key')}: {sample}."
+                f" Nothing was written. Select other records by rule or key, drop these, or pass {option}.",
                 name="WOULD_OVERWRITE",
                 expected=None,
                 actual=None,
                 keys=keys,
             )
-        records = mended.orderBy(*order("old_partition")).select(*RECORD)
+        records = corrected.orderBy(*order("old_partition")).select(*RECORD)
         overwritten[:] = keys
         try:
             return append(records, AppendOptions(token=token, as_of=end))

@@ -1,4 +1,4 @@
-"""Which records of a quarantine are meant, and how they are mended: by SQL expressions, or by corrected records in their place."""
+"""Select quarantined records and correct them with SQL expressions."""
 
 from __future__ import annotations
 
@@ -23,30 +23,31 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
     from pyspark.sql.types import DataType
 
-# What a fix may set beside the fields of key and value.
+# Metadata columns that a fix can set, in addition to key and value fields.
 MORE = {"_timestamp": "timestamp", "_headers": "headers", "_tombstone": "tombstone", "_partition": "partition"}
 KINDS = {"_timestamp": "timestamp", "_headers": HEADERS, "_tombstone": "boolean", "_partition": "int"}
 RECORD = ("key", "value", "headers", "timestamp", "tombstone", "partition")
 
 
 def order(partition: str = "partition") -> list[Column]:
-    """The order in which records leave the quarantine, and in which it is listed: that of the log, of what was put aside that of its request.
+    """Return the sort order for listing and requeuing: log order, or request order for records excluded by a gate.
 
     Args:
-        partition: the column of the partition that a record was in.
+        partition: The column that holds a record's original partition.
     """
     from pyspark.sql import functions as F
 
-    # Records that a gate put aside have no offset: their position is one over all partitions.
-    place = F.when(F.col("offset").isNotNull(), F.col(partition))
-    return [F.col("time"), F.col("batch"), F.col("epoch"), place, F.col("offset"), F.col("record")]
+    # Records excluded by a gate have no offset. Their index in the request orders them across partitions.
+    log_partition = F.when(F.col("offset").isNotNull(), F.col(partition))
+    return [F.col("time"), F.col("batch"), F.col("epoch"), log_partition, F.col("offset"), F.col("record")]
 
 
 @dataclass(frozen=True)
 class Selection:
-    """Records of a quarantine: those that broke a ``rule``, have a ``key``, were in a ``partition``, at old offsets from ``first`` to below ``end``,
-    were put there by a ``source``, under a ``token``, or at a time from ``since`` to before ``until``, in UTC where it names no zone. What is None
-    excludes nothing.
+    """A filter on quarantined records. Fields that are None match everything.
+
+    [``first``, ``end``) is a range of original offsets. [``since``, ``until``) is a range of quarantine times, in
+    which naive datetimes mean UTC.
     """
 
     rule: str | None = None
@@ -60,67 +61,68 @@ class Selection:
     until: datetime.datetime | None = None
 
     def of(self, rows: DataFrame, key: DataType) -> DataFrame:
-        """The chosen ones among the rows of a quarantine.
+        """Filter quarantine rows. ``key`` is the topic's key type.
 
         Raises:
-            InvalidRequest: the key is none of the topic's type.
+            InvalidRequest: The selected key does not match that type.
         """
         from pyspark.sql import functions as F
 
-        tests: list[Column] = []
+        filters: list[Column] = []
         if self.rule is not None:
-            tests.append(
+            filters.append(
                 F.array_contains(F.coalesce("rules", F.array().cast("array<string>")), self.rule)
                 | (F.col("reason") == self.rule)
             )
         if self.key is not None:
-            tests.append(named(rows.sparkSession, self.key, key).test())
-        for name, wanted in (("partition", self.partition), ("source", self.source), ("token", self.token)):
-            if wanted is not None:
-                tests.append(F.col(name) == F.lit(wanted))
-        for name, least, most in (("offset", self.first, self.end), ("time", moment(self.since), moment(self.until))):
-            tests += [F.col(name) >= F.lit(least)] * (least is not None) + [F.col(name) < F.lit(most)] * (
-                most is not None
+            filters.append(named(rows.sparkSession, self.key, key).test())
+        for name, value in (("partition", self.partition), ("source", self.source), ("token", self.token)):
+            if value is not None:
+                filters.append(F.col(name) == F.lit(value))
+        for name, lower, upper in (("offset", self.first, self.end), ("time", moment(self.since), moment(self.until))):
+            filters += [F.col(name) >= F.lit(lower)] * (lower is not None) + [F.col(name) < F.lit(upper)] * (
+                upper is not None
             )
-        for test in tests:
-            rows = rows.filter(test)
+        for condition in filters:
+            rows = rows.filter(condition)
         return rows
 
 
 @dataclass(frozen=True)
 class Fix:
-    """What mends records: a column to an SQL expression over the columns that rules read, and ``_raw``, ``_rules``, ``_reason``, ``_source``."""
+    """SQL expressions by target column. They can use the rule columns, plus _raw, _rules, _reason and _source."""
 
     expressions: Mapping[str, str] = field(default_factory=dict)
 
     def applied(self, log: TopicLog, rows: DataFrame, now: int) -> DataFrame:
-        """Rows of a quarantine with key, value and the rest as the fix has them, and the partition of the key; all their other columns stay.
+        """Apply the expressions to quarantine rows, and update the partition of records whose key changes.
 
         Raises:
-            InvalidRequest: an expression sets no column of the topic, is no SQL over its columns, or gives a value that the column's type would
-                round or cut.
+            InvalidRequest: A target column does not exist, an expression is invalid, or a result would be rounded or
+                truncated by the column's type.
 
-        Cost: one small Spark job where an expression is of a type that may hold more than its column's.
+        Cost: one small Spark job if an expression's type is wider than its column's.
         """
         from pyspark.sql import functions as F
 
         if not self.expressions:
             return rows
-        places = {name: (side, inner) for name, side, inner in flat_columns(log.types.key, log.types.value)}
-        unknown = [name for name in self.expressions if name not in places and name not in MORE]
+        targets = {name: (side, field_name) for name, side, field_name in flat_columns(log.types.key, log.types.value)}
+        unknown = [name for name in self.expressions if name not in targets and name not in MORE]
         if unknown:
-            known = [*places, *MORE]
+            valid_names = [*targets, *MORE]
             raise InvalidRequest(
-                f"fix: there is no column {unknown[0]!r}.{did_you_mean(unknown[0], known)} Columns: {', '.join(known)}."
+                f"fix: there is no column {unknown[0]!r}.{did_you_mean(unknown[0], valid_names)}"
+                f" Columns: {', '.join(valid_names)}."
             )
-        taken = {name.lower() for name in places}
-        about = [
+        taken = {name.lower() for name in targets}
+        metadata = [
             F.col(name).alias(f"_{name}") for name in ("raw", "rules", "reason", "source") if f"_{name}" not in taken
         ]
-        held = [F.col(quoted(name)).alias(f"__lakelog_kept_{name}") for name in rows.columns]
-        read = flat(log.types, ["timestamp", "headers", "tombstone", "partition"], now, "__fix_row")
-        wide = rows.withColumn("__fix_row", F.lit(0)).select(*held, *about, *read)
-        kinds = {name: _kind(log, name, places) for name in self.expressions}
+        originals = [F.col(quoted(name)).alias(f"__lakelog_kept_{name}") for name in rows.columns]
+        rule_columns = flat(log.types, ["timestamp", "headers", "tombstone", "partition"], now, "__fix_row")
+        wide = rows.withColumn("__fix_row", F.lit(0)).select(*originals, *metadata, *rule_columns)
+        types = {name: _kind(log, name, targets) for name in self.expressions}
         try:
             wide = wide.select(
                 "*", *[F.expr(text).alias(f"__lakelog_said_{name}") for name, text in self.expressions.items()]
@@ -128,11 +130,11 @@ class Fix:
             wide = wide.select(
                 "*",
                 *[
-                    F.col(quoted(f"__lakelog_said_{name}")).cast(kind).alias(f"__lakelog_set_{name}")
-                    for name, kind in kinds.items()
+                    F.col(quoted(f"__lakelog_said_{name}")).cast(data_type).alias(f"__lakelog_set_{name}")
+                    for name, data_type in types.items()
                 ],
             )
-            _require_whole(wide, kinds)
+            _require_whole(wide, types)
         except InvalidRequest:
             raise
         except Exception as error:
@@ -141,14 +143,16 @@ class Fix:
         for name, source in MORE.items():
             if name in self.expressions:
                 columns[source] = F.col(f"__lakelog_set_{name}")
-        for side, kind in (("key", log.types.key), ("value", log.types.value)):
-            touched = {
-                inner: name for name, (where, inner) in places.items() if where == side and name in self.expressions
+        for side, data_type in (("key", log.types.key), ("value", log.types.value)):
+            assigned = {
+                field_name: name
+                for name, (target_side, field_name) in targets.items()
+                if target_side == side and name in self.expressions
             }
-            if touched:
-                columns[side] = _packed(columns[side], kind, touched, stays=side == "value")
+            if assigned:
+                columns[side] = _packed(columns[side], data_type, assigned, stays=side == "value")
                 if side == "key" and "_partition" not in self.expressions:
-                    # A record that its key had brought to its partition goes to that of its new key.
+                    # A record that was partitioned by its key moves to the new key's partition.
                     old, partition = F.col(quoted("__lakelog_kept_key")), columns["partition"]
                     columns["partition"] = F.when(
                         partition == partition_of(log, old), partition_of(log, columns["key"])
@@ -156,43 +160,43 @@ class Fix:
         return wide.select(*[column.alias(name) for name, column in columns.items()])
 
     def text(self) -> str | None:
-        """The fix as it is recorded."""
+        """Describe the fix for the ``note`` column."""
         return "; ".join(f"{name} = {expression}" for name, expression in self.expressions.items()) or None
 
 
-def _kind(log: TopicLog, name: str, places: Mapping[str, tuple[str, str]]) -> DataType | str:
-    """The type of a column that a fix sets."""
+def _kind(log: TopicLog, name: str, targets: Mapping[str, tuple[str, str]]) -> DataType | str:
+    """Return the type of a target column."""
     if name in KINDS:
         return KINDS[name]
-    side, inner = places[name]
-    whole: Any = log.types.key if side == "key" else log.types.value
-    kind: DataType = whole[inner].dataType if inner else whole
-    return kind
+    side, field_name = targets[name]
+    parent: Any = log.types.key if side == "key" else log.types.value
+    data_type: DataType = parent[field_name].dataType if field_name else parent
+    return data_type
 
 
-def _require_whole(wide: DataFrame, kinds: Mapping[str, DataType | str]) -> None:
-    """Refuse what the types of the columns would round or cut."""
+def _require_whole(wide: DataFrame, types: Mapping[str, DataType | str]) -> None:
+    """Reject results that the cast to the target column's type would round or truncate."""
     from pyspark.sql import functions as F
 
-    lost = {}
-    for name, kind in kinds.items():
-        said = F.col(quoted(f"__lakelog_said_{name}"))
-        test = _lost(said, wide.schema[f"__lakelog_said_{name}"].dataType, kind)
-        if test is not None:
-            lost[name] = F.min(F.when(test, said.cast("string"))).alias(name)
-    found = wide.agg(*lost.values()).collect()[0] if lost else None
-    for name in lost:
-        if found is not None and found[name] is not None:
-            kind = kinds[name]
-            told = (kind if isinstance(kind, str) else kind.simpleString()).upper()
+    examples = {}
+    for name, data_type in types.items():
+        result = F.col(quoted(f"__lakelog_said_{name}"))
+        is_lossy = _lost(result, wide.schema[f"__lakelog_said_{name}"].dataType, data_type)
+        if is_lossy is not None:
+            examples[name] = F.min(F.when(is_lossy, result.cast("string"))).alias(name)
+    row = wide.agg(*examples.values()).collect()[0] if examples else None
+    for name in examples:
+        if row is not None and row[name] is not None:
+            data_type = types[name]
+            type_name = (data_type if isinstance(data_type, str) else data_type.simpleString()).upper()
             raise InvalidRequest(
-                f"fix: {name} would be {found[name]}, which is no {told}: it would be rounded or cut. Nothing was written."
-                " Say how, for example with round(…, 2) or CAST."
+                f"fix: {name} would be {row[name]}, which does not fit {type_name} without rounding or truncation."
+                " Nothing was written. Convert it explicitly, for example with round(…, 2) or CAST."
             )
 
 
-def _lost(said: Column, have: DataType, want: DataType | str) -> Column | None:
-    """Whether a value is changed by the type that it gets; None where it never is. What becomes FLOAT or DOUBLE is the nearest such number."""
+def _lost(value: Column, source_type: DataType, target_type: DataType | str) -> Column | None:
+    """Test whether a cast changes a value. Return None if it cannot. Rounding to FLOAT or DOUBLE is allowed."""
     from pyspark.sql import functions as F
     from pyspark.sql.types import (
         ByteType,
@@ -206,31 +210,37 @@ def _lost(said: Column, have: DataType, want: DataType | str) -> Column | None:
         TimestampType,
     )
 
-    if isinstance(want, str):
-        want = IntegerType() if want == KINDS["_partition"] else StringType()
-    whole = (ByteType, ShortType, IntegerType, LongType, DecimalType)
-    if have == want or not isinstance(want, (*whole, DateType)):
+    if isinstance(target_type, str):
+        target_type = IntegerType() if target_type == KINDS["_partition"] else StringType()
+    exact_types = (ByteType, ShortType, IntegerType, LongType, DecimalType)
+    if source_type == target_type or not isinstance(target_type, (*exact_types, DateType)):
         return None
-    if isinstance(have, StringType):
-        problem = fitted(said, have, want, "", text=True)[1]
+    if isinstance(source_type, StringType):
+        problem = fitted(value, source_type, target_type, "", text=True)[1]
         return None if problem is None else problem.isNotNull()
-    if isinstance(want, whole) != isinstance(have, NumericType) or not isinstance(have, (NumericType, TimestampType)):
+    if isinstance(target_type, exact_types) != isinstance(source_type, NumericType) or not isinstance(
+        source_type, (NumericType, TimestampType)
+    ):
         return None
-    return said.isNotNull() & ~F.coalesce(said.cast(want).try_cast(have) == said, F.lit(False))
+    return value.isNotNull() & ~F.coalesce(value.cast(target_type).try_cast(source_type) == value, F.lit(False))
 
 
-def _packed(old: Column, kind: DataType, touched: Mapping[str, str], *, stays: bool) -> Column:
-    """A key or value with some fields set anew. One of which nothing is left is NULL; where it ``stays`` not if it was none before: only
-    ``_tombstone`` makes a delete.
+def _packed(old: Column, data_type: DataType, assigned: Mapping[str, str], *, stays: bool) -> Column:
+    """Rebuild a key or value with some fields replaced.
+
+    A struct whose fields are all NULL becomes NULL. With ``stays``, a struct that was not NULL remains so, because
+    only ``_tombstone`` may turn a record into a delete.
     """
     from pyspark.sql import functions as F
     from pyspark.sql.types import StructType
 
-    if not isinstance(kind, StructType):
-        return F.col(f"__lakelog_set_{touched['']}")
+    if not isinstance(data_type, StructType):
+        return F.col(f"__lakelog_set_{assigned['']}")
     fields = {
-        one.name: F.col(quoted(f"__lakelog_set_{touched[one.name]}")) if one.name in touched else old[one.name]
-        for one in kind.fields
+        member.name: F.col(quoted(f"__lakelog_set_{assigned[member.name]}"))
+        if member.name in assigned
+        else old[member.name]
+        for member in data_type.fields
     }
     any_set = old.isNotNull() if stays else F.lit(False)
     for column in fields.values():

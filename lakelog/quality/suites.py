@@ -1,11 +1,11 @@
-"""Suites: Great Expectations' own JSON, a file per topic and door, read whole or refused.
+"""Parse and validate suites, which use Great Expectations' JSON format. Any error rejects the entire suite.
 
-Under the folder that ``quality.suites`` names lie ``<topic>/append.json``, ``merge.json`` and ``table.json``; those of ``default/`` hold for every
-topic beside its own. A door without a file of the topic's own is open: the default suites alone gate nothing, but `check` runs them. Each
-expectation has a ``type``, ``kwargs`` and a ``description``, and may have a ``severity`` (critical, warning, info), ``meta`` and ``notes``.
+The ``quality.suites`` directory has one file per topic and validation stage (``door`` in the API):
+``<topic>/append.json``, ``merge.json`` and ``table.json``. The files in ``default/`` apply in addition. A gate is
+active only if the topic has its own file for that stage, but `Topic.check` always runs the default table suite.
 
-What is understood here is done without Great Expectations: row rules (`expect_rows_to_satisfy` and rowwise.py) and figures. The rest is handed to
-it (engine.py), which refuses what it does not know.
+An expectation has a ``type``, ``kwargs`` and a ``description``, and optionally a ``severity``, ``meta`` and ``notes``.
+lakelog validates row rules and metric rules itself, and passes all others to Great Expectations (see `engine`).
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ ROWS, UNIQUE, QUERY, FIGURE = (
     "expect_query_to_return_no_rows",
     "expect_figure_to_be_between",
 )
-# lakelog's own types: arguments that must be there, and those that may.
+# lakelog's custom expectation types: (required arguments, optional arguments).
 OWN: dict[str, tuple[set[str], set[str]]] = {
     ROWS: ({"name", "expression"}, {"mostly"}),
     UNIQUE: ({"columns"}, {"name"}),
     QUERY: ({"name", "query"}, set()),
     FIGURE: ({"name", "figure"}, {"min_value", "max_value"}),
 }
-# What is counted at each door anyway.
+# The metrics available at each stage.
 FIGURES = {
     "append": ("records", "quarantined", "quarantined_share"),
     "merge": (
@@ -58,10 +58,14 @@ FIGURES = {
 
 @dataclass(frozen=True)
 class Check:
-    """One expectation: its ``name`` in verdicts, and what it says.
+    """A parsed expectation.
 
-    ``condition``: of a rule that looks at one row at a time, in SQL; ``mostly``: the share of rows that must satisfy it, of those that it is
-    about (``applies``, in SQL; None: of all). ``where``: the file and its place in it.
+    Attributes:
+        name: The rule name in verdicts.
+        condition: The SQL condition of a row rule, or None for other rules.
+        mostly: The fraction of applicable rows that must satisfy the condition.
+        applies: The SQL condition for the applicable rows, or None for all rows.
+        where: The file and position, for error messages.
     """
 
     name: str
@@ -76,23 +80,23 @@ class Check:
 
     @property
     def beside(self) -> str:
-        """The name under which the rows that it is not about are counted."""
+        """The name of the counter for rows to which the rule does not apply."""
         return f"{self.name} (not about)"
 
     @property
     def splits(self) -> bool:
-        """Whether a record that breaks it is not let in at the append door."""
+        """Whether the append gate excludes records that violate the rule."""
         return self.condition is not None and self.mostly >= 1 and self.severity == "critical"
 
     @property
     def counted(self) -> bool:
-        """Whether lakelog itself evaluates it, in the pass over the records or from counts."""
+        """Whether a gate evaluates the rule without Great Expectations."""
         return self.condition is not None or self.type == FIGURE
 
 
 @dataclass(frozen=True)
 class Suite:
-    """What a door asks: its checks, and a digest of the files they come from."""
+    """The checks for one validation stage, and a digest of their source files."""
 
     topic: str
     door: str
@@ -101,170 +105,180 @@ class Suite:
 
     @property
     def row_checks(self) -> list[Check]:
-        """Those that look at one row at a time."""
+        """The checks that evaluate one row at a time."""
         return [check for check in self.checks if check.condition is not None]
 
     @property
     def set_checks(self) -> list[Check]:
-        """Those that Great Expectations evaluates."""
+        """The checks that require Great Expectations."""
         return [check for check in self.checks if not check.counted]
 
     def rules(self, *, quarantine: bool) -> RowRules:
-        """The checks of single rows as the pass over the records takes them, in their order; behind them what counts rows that they are not about."""
-        rules = [RowRule(one.name, one.condition or "", one.splits) for one in self.row_checks]
-        beside = [
-            RowRule(one.beside, one.applies, splits=False, counts_alone=True)
-            for one in self.row_checks
-            if one.applies is not None
+        """Convert the row checks to rules, in order, followed by the counters for non-applicable rows."""
+        rules = [RowRule(check.name, check.condition or "", check.splits) for check in self.row_checks]
+        counters = [
+            RowRule(check.beside, check.applies, splits=False, counts_alone=True)
+            for check in self.row_checks
+            if check.applies is not None
         ]
-        return RowRules((*rules, *beside), quarantine)
+        return RowRules((*rules, *counters), quarantine)
 
 
-def suite(topic: str, door: str, files: Sequence[tuple[str, str]]) -> Suite:
-    """The suite of a door from the texts of its files.
+def suite(topic: str, stage: str, files: Sequence[tuple[str, str]]) -> Suite:
+    """Parse suite files into one suite.
 
     Args:
-        topic: the topic's name.
-        door: one of `DOORS`.
-        files: (where it lies, its text), the default suite's before the topic's own.
+        topic: The topic name.
+        stage: One of `DOORS`.
+        files: (path, text) pairs, with the default suite first.
 
     Raises:
-        InvalidConfig: something in a file is not understood; the file and the expectation are named.
+        InvalidConfig: A file is invalid. The message names the file and the expectation.
     """
     checks: list[Check] = []
-    for where, text in files:
-        for number, one in enumerate(_expectations(where, _document(where, text)), start=1):
+    for path, text in files:
+        for number, entry in enumerate(_expectations(path, _document(path, text)), start=1):
             try:
-                checks.append(replace(_check(one, door), where=f"{where}, expectation {number}"))
+                checks.append(replace(_check(entry, stage), where=f"{path}, expectation {number}"))
             except InvalidConfig as error:
-                raise InvalidConfig(
-                    f"{where}, expectation {number}: {error}", file=where, expectation=number
-                ) from error
-    # Counts are told apart by these names, those of the rows that a rule is not about too.
-    names = [name for one in checks for name in ([one.name] if one.applies is None else [one.name, one.beside])]
-    twice = sorted({name for name in names if names.count(name) > 1})
-    if twice:
-        raise InvalidConfig(
-            f"The suites of {topic} at the door {door} have two rules called {twice[0]}: give one another name."
-        )
-    made = Suite(topic, door, tuple(checks), hashlib.sha256("\n".join(text for _, text in files).encode()).hexdigest())
-    count = len(made.rules(quarantine=False).rules)
+                raise InvalidConfig(f"{path}, expectation {number}: {error}", file=path, expectation=number) from error
+    # Counts are keyed by name, so the counters for non-applicable rows must be unique too.
+    names = [
+        name for entry in checks for name in ([entry.name] if entry.applies is None else [entry.name, entry.beside])
+    ]
+    duplicates = sorted({name for name in names if names.count(name) > 1})
+    if duplicates:
+        raise InvalidConfig(f"The {stage} suites of {topic} have two rules called {duplicates[0]}. Rename one of them.")
+    parsed = Suite(
+        topic, stage, tuple(checks), hashlib.sha256("\n".join(text for _, text in files).encode()).hexdigest()
+    )
+    count = len(parsed.rules(quarantine=False).rules)
     if count > MOST:
-        twice_counted = " One with mostly may count twice." if count > len(made.row_checks) else ""
+        note = " A rule that sets mostly may count twice." if count > len(parsed.row_checks) else ""
         raise InvalidConfig(
-            f"{topic}: {count} row rules at the door {door}, at most {MOST}: join some with AND.{twice_counted}"
+            f"{topic}: the {stage} suites have {count} row rules, but at most {MOST} are allowed."
+            f" Combine some with AND.{note}"
         )
-    return made
+    return parsed
 
 
-def _document(where: str, text: str) -> Any:
-    """A file's text as JSON, strictly: a name stands once in an object, and a number is one."""
+def _document(path: str, text: str) -> Any:
+    """Parse JSON, rejecting duplicate keys and non-finite numbers."""
     try:
         return json.loads(text, object_pairs_hook=_object, parse_float=_number, parse_constant=_number)
     except ValueError as error:
-        raise InvalidConfig(f"{where} is not JSON: {error}.", file=where) from error
+        raise InvalidConfig(f"{path} is not JSON: {error}.", file=path) from error
     except RecursionError as error:
-        raise InvalidConfig(f"{where} is nested too deeply.", file=where) from error
+        raise InvalidConfig(f"{path} is nested too deeply.", file=path) from error
 
 
 def _object(members: list[tuple[str, Any]]) -> dict[str, Any]:
-    made = dict(members)
-    if len(made) < len(members):
+    parsed = dict(members)
+    if len(parsed) < len(members):
         names = [name for name, _ in members]
-        twice = next(name for name in names if names.count(name) > 1)
-        raise ValueError(f"{twice!r} stands twice in one object: leave one out")
-    return made
+        duplicate = next(name for name in names if names.count(name) > 1)
+        raise ValueError(f"duplicate key {duplicate!r}")
+    return parsed
 
 
 def _number(text: str) -> float:
     number = float(text)
     if not math.isfinite(number):
-        raise ValueError(f"{text} is no number")
+        raise ValueError(f"{text} is not a finite number")
     return number
 
 
-def _expectations(where: str, document: Any) -> list[Any]:
-    """The expectations of a suite's document."""
+def _expectations(path: str, document: Any) -> list[Any]:
+    """Validate a suite's top-level structure and return its expectations."""
     if (
         not isinstance(document, dict)
         or not isinstance(document.get("expectations"), list)
         or not isinstance(document.get("name"), str)
     ):
-        raise InvalidConfig(f'{where}: a suite is {{"name": …, "expectations": […]}}.', file=where)
-    _known(where, document, ("name", "expectations", "meta", "notes"))
+        raise InvalidConfig(f'{path}: a suite must have the form {{"name": …, "expectations": […]}}.', file=path)
+    _known(path, document, ("name", "expectations", "meta", "notes"))
     return list(document["expectations"])
 
 
-def _known(what: str, given: Mapping[str, Any], known: Sequence[str]) -> None:
-    for name in given:
+def _known(context: str, fields: Mapping[str, Any], allowed: Sequence[str]) -> None:
+    for name in fields:
         if name == "id":
-            raise InvalidConfig(f"{what}: a suite in a file has no id: take it out.")
-        if name not in known:
-            raise InvalidConfig(f"{what}: there is no {name!r}.{did_you_mean(name, known)} Known: {', '.join(known)}.")
+            raise InvalidConfig(f"{context}: a suite file must not contain an id. Remove it.")
+        if name not in allowed:
+            raise InvalidConfig(
+                f"{context}: unknown field {name!r}.{did_you_mean(name, allowed)} Known: {', '.join(allowed)}."
+            )
 
 
-def _check(one: Any, door: str) -> Check:
-    """An expectation of a document as a check."""
-    if not isinstance(one, dict) or not isinstance(one.get("type"), str) or not isinstance(one.get("kwargs", {}), dict):
-        raise InvalidConfig('it is {"type": …, "kwargs": {…}, "description": …}.')
-    kind, kwargs, meta = one["type"], one.get("kwargs", {}), {} if one.get("meta") is None else one["meta"]
-    _known(kind, one, ("type", "kwargs", "severity", "description", "meta", "notes"))
+def _check(entry: Any, stage: str) -> Check:
+    """Parse and validate one expectation."""
+    if (
+        not isinstance(entry, dict)
+        or not isinstance(entry.get("type"), str)
+        or not isinstance(entry.get("kwargs", {}), dict)
+    ):
+        raise InvalidConfig('an expectation must have the form {"type": …, "kwargs": {…}, "description": …}.')
+    type_name, kwargs, meta = entry["type"], entry.get("kwargs", {}), {} if entry.get("meta") is None else entry["meta"]
+    _known(type_name, entry, ("type", "kwargs", "severity", "description", "meta", "notes"))
     if not isinstance(meta, dict):
-        raise InvalidConfig(f"{kind}: meta is an object.")
-    severity = one.get("severity", "critical")
+        raise InvalidConfig(f"{type_name}: meta must be an object.")
+    severity = entry.get("severity", "critical")
     if severity not in SEVERITIES:
-        raise InvalidConfig(f"{kind}: severity {severity!r} must be one of {', '.join(SEVERITIES)}.")
-    described = one.get("description")
-    if not isinstance(described, str) or not described.strip():
-        raise InvalidConfig(f"{kind}: the description is missing: say in a sentence what holds.")
+        raise InvalidConfig(f"{type_name}: severity {severity!r} must be one of {', '.join(SEVERITIES)}.")
+    description = entry.get("description")
+    if not isinstance(description, str) or not description.strip():
+        raise InvalidConfig(f"{type_name}: the description is missing. Add a sentence that states the rule.")
     mostly = kwargs.get("mostly", 1.0)
     if isinstance(mostly, bool) or not isinstance(mostly, (int, float)) or not 0 <= mostly <= 1:
-        raise InvalidConfig(f"{kind}: mostly={mostly!r}: it is a share, from 0 to 1.")
+        raise InvalidConfig(f"{type_name}: mostly={mostly!r} must be a number from 0 to 1.")
     condition = None
-    if kind in OWN:
-        _require_own(kind, kwargs, door)
-        condition = kwargs["expression"] if kind == ROWS else None
-    elif kind in rowwise.ROW_WISE:
-        condition = rowwise.condition(kind, kwargs)
-    name = kwargs.get("name") or meta.get("name") or _made_name(kind, kwargs)
+    if type_name in OWN:
+        _require_own(type_name, kwargs, stage)
+        condition = kwargs["expression"] if type_name == ROWS else None
+    elif type_name in rowwise.ROW_WISE:
+        condition = rowwise.condition(type_name, kwargs)
+    name = kwargs.get("name") or meta.get("name") or _made_name(type_name, kwargs)
     if not isinstance(name, str):
-        raise InvalidConfig(f"{kind}: the name is a text, not {name!r}.")
-    applies = rowwise.applies(kind, kwargs) if kind in rowwise.ROW_WISE and mostly < 1 else None
-    return Check(name, kind, kwargs, severity, described.strip(), condition, float(mostly), applies)
+        raise InvalidConfig(f"{type_name}: the name must be a string, not {name!r}.")
+    applies = rowwise.applies(type_name, kwargs) if type_name in rowwise.ROW_WISE and mostly < 1 else None
+    return Check(name, type_name, kwargs, severity, description.strip(), condition, float(mostly), applies)
 
 
-def _require_own(kind: str, kwargs: Mapping[str, Any], door: str) -> None:
-    """Refuse arguments that one of lakelog's own expectations does not have."""
-    needed, more = OWN[kind]
-    _known(kind, kwargs, sorted(needed | more))
-    missing = sorted(needed - set(kwargs))
+def _require_own(type_name: str, kwargs: Mapping[str, Any], stage: str) -> None:
+    """Validate the arguments of one of lakelog's custom expectations."""
+    required, optional = OWN[type_name]
+    _known(type_name, kwargs, sorted(required | optional))
+    missing = sorted(required - set(kwargs))
     if missing:
-        raise InvalidConfig(f"{kind}: the argument {missing[0]!r} is missing.")
-    for name in needed - {"columns"}:
+        raise InvalidConfig(f"{type_name}: the argument {missing[0]!r} is missing.")
+    for name in required - {"columns"}:
         if not isinstance(kwargs[name], str) or not kwargs[name].strip():
-            raise InvalidConfig(f"{kind}: {name} is a text.")
-    if kind == UNIQUE and not (
+            raise InvalidConfig(f"{type_name}: {name} must be a non-empty string.")
+    if type_name == UNIQUE and not (
         isinstance(kwargs["columns"], list) and kwargs["columns"] and all(isinstance(c, str) for c in kwargs["columns"])
     ):
-        raise InvalidConfig(f"{kind}: columns is a list of names.")
-    if kind == FIGURE:
-        if kwargs["figure"] not in FIGURES[door]:
-            hint = did_you_mean(kwargs["figure"], FIGURES[door])
+        raise InvalidConfig(f"{type_name}: columns must be a non-empty list of names.")
+    if type_name == FIGURE:
+        if kwargs["figure"] not in FIGURES[stage]:
+            hint = did_you_mean(kwargs["figure"], FIGURES[stage])
             raise InvalidConfig(
-                f"{kind}: there is no figure {kwargs['figure']!r} at the door {door}.{hint} Known: {', '.join(FIGURES[door])}."
+                f"{type_name}: there is no figure {kwargs['figure']!r} at the {stage} stage.{hint}"
+                f" Known: {', '.join(FIGURES[stage])}."
             )
         bounds = [kwargs.get(name) for name in ("min_value", "max_value")]
         if bounds == [None, None] or any(
-            isinstance(one, bool) or not isinstance(one, (int, float, type(None))) for one in bounds
+            isinstance(bound, bool) or not isinstance(bound, (int, float, type(None))) for bound in bounds
         ):
-            raise InvalidConfig(f"{kind}: min_value and max_value are numbers, at least one of them.")
+            raise InvalidConfig(f"{type_name}: min_value and max_value must be numbers, and at least one is required.")
         rowwise.require_order(bounds[0], bounds[1])
 
 
-def _made_name(kind: str, kwargs: Mapping[str, Any]) -> str:
-    """The name of an expectation that has none: its type without ``expect_``, and what it is about."""
-    about = [str(kwargs[name]) for name in ("column", "column_A", "column_B") if name in kwargs]
-    about += [
+def _made_name(type_name: str, kwargs: Mapping[str, Any]) -> str:
+    """Generate a name for an unnamed expectation from its type and columns."""
+    columns = [str(kwargs[name]) for name in ("column", "column_A", "column_B") if name in kwargs]
+    columns += [
         ",".join(map(str, kwargs[name])) for name in ("columns", "column_list") if isinstance(kwargs.get(name), list)
     ]
-    return f"{kind.removeprefix('expect_')}({', '.join(about)})" if about else kind.removeprefix("expect_")
+    return (
+        f"{type_name.removeprefix('expect_')}({', '.join(columns)})" if columns else type_name.removeprefix("expect_")
+    )

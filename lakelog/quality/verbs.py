@@ -1,4 +1,4 @@
-"""The verbs of a topic on the quality of its records; `lakelog.topic.Topic` has them all."""
+"""The data quality methods of `Topic`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ Time = datetime.datetime | None
 
 
 class QualityVerbs:
-    """What `Topic` does with expectations, verdicts and the quarantine."""
+    """The methods of `Topic` for expectations, verdicts and the quarantine."""
 
     name: str
     clock: Callable[[], int]
@@ -40,7 +40,7 @@ class QualityVerbs:
     if TYPE_CHECKING:
 
         @property
-        def log(self) -> TopicLog: ...  # noqa: D102 - Topic has them
+        def log(self) -> TopicLog: ...  # noqa: D102 - implemented by Topic
         def refresh(self) -> None: ...  # noqa: D102
         def _ready(self, *, pin: bool = False) -> LogEnd: ...
         def _append(self, source: Any, how: FileOptions, options: AppendOptions) -> Appended: ...
@@ -48,32 +48,41 @@ class QualityVerbs:
     # ---- the gates ----
 
     def _append_gate(self, *, whole: bool, now: int, named: bool = False) -> AppendGate | None:
-        """The gate before the log, of an append that is ``named`` by a token; None where the topic has no suite for it."""
+        """Create the append gate, or return None if the topic has no append suite."""
         suite = folder.gating(self.log, "append")
         return None if suite is None else AppendGate(self.log, suite, now, whole=whole, named=named)
 
     def _merge_gate(self, acceptance: Acceptance | None, *, now: int) -> MergeGate | None:
-        """The gate before the latest table; None where the topic has no suite for it."""
+        """Create the merge gate, or return None if the topic has no merge suite."""
         suite = folder.gating(self.log, "merge")
         return None if suite is None else MergeGate(self.log, suite, now, acceptance)
 
     # ---- the audit ----
 
     def check(self, *, page: str | None = None) -> Verdict:
-        """Audit the latest table: run the topic's table suite on it, at the version that it has now, and record the verdict.
+        """Audit the current version of the latest table with the topic's table suite, and record the verdict.
 
-        A topic without a table suite is held against lakelog's own invariants. The verdict is an answer, not an error: look at ``ok``.
+        A topic without a table suite is checked against the default suite.
 
         Args:
-            page: a file that gets the newest verdicts of the topic as an HTML page, which needs no network.
+            page: A local file to which the recent verdicts are written as HTML. See `write_page`.
+
+        Returns:
+            The verdict. A failed audit does not raise, so check ``ok``.
 
         Raises:
-            InvalidConfig: a suite is not understood.
-            NotReady: great-expectations is not installed (``pip install 'lakelog[quality]'``).
-            Damaged: the latest table is not as lakelog left it.
+            InvalidConfig: A suite is invalid.
+            NotReady: Great Expectations (the ``quality`` extra) is not installed.
+            Damaged: The latest table is damaged.
 
-        Cost: one Spark job over the table for all rules about single rows, one to three for each other rule; nothing is cached. A small commit on
-        the lake's table of verdicts.
+        Cost: one Spark job over the table for all row rules, one to three for each other rule, and one small commit.
+        Nothing is cached.
+
+        Example::
+
+            verdict = orders.check()
+            if not verdict.ok:
+                print(verdict.findings)
         """
         self.refresh()
         verdict = audit.audit(self.log, now=self.clock())
@@ -83,47 +92,61 @@ class QualityVerbs:
         return verdict
 
     def verdicts(self, *, door: str | None = None, limit: int = 100) -> list[Verdict]:
-        """What the topic's gates and audits said, newest first, rule by rule. Cost: at most one small Spark job.
+        """List the verdicts of the topic's gates and audits, newest first, with a finding for each rule.
 
         Args:
-            door: ``append``, ``merge`` or ``table``; None is all.
-            limit: at most so many.
+            door: The validation stage: ``append``, ``merge`` or ``table``. None selects all three.
+            limit: The maximum number of verdicts.
+
+        Cost: at most one small Spark job.
         """
         self.refresh()
         return verdicts.runs(self.log, door=door, limit=limit)
 
     def write_page(self, path: str) -> None:
-        """Write the newest verdicts of the topic to one HTML file that opens from disk, without the network. Cost: as `verdicts`."""
+        """Write the 100 most recent verdicts to a self-contained HTML page that works offline.
+
+        Args:
+            path: A local file.
+
+        Raises:
+            InvalidRequest: The file cannot be written.
+
+        Cost: at most one small Spark job.
+        """
         pages.write(path, self.name, self.verdicts())
 
     def init_suites(self, path: str | None = None) -> Initialized:
-        """Write a starting set of suites from the topic's types and a profile of its latest table, to be edited; files that are there stay.
+        """Generate starter suites from the topic's schema and a profile of its latest table.
 
-        Of more rules than a door takes the most useful are written; the answer names those that are left out.
+        Existing files are kept. If a stage would have too many rules, the lowest-priority ones are omitted.
 
         Args:
-            path: the folder, on this machine; None is that of ``quality.suites``.
+            path: A local directory. Defaults to the ``quality.suites`` setting.
+
+        Returns:
+            The files written and kept, the profile, and the names of omitted rules.
 
         Raises:
-            InvalidRequest: there is no folder to write to, or it is none of this machine.
-            InvalidConfig: a default suite that lies in the folder is not understood.
+            InvalidRequest: No directory is given or configured, or it is not local and writable.
+            InvalidConfig: An existing default suite is invalid.
 
-        Cost: one Spark job over the latest table.
+        Cost: one Spark job over the latest table, plus one per low-cardinality string column.
         """
         self.refresh()
         target = path or self.log.config.text("quality.suites").strip()
         if not target:
-            raise InvalidRequest(
-                f"{self.name}: where are the suites to be written? Name the folder, or set quality.suites."
-            )
+            raise InvalidRequest(f"{self.name}: no folder was given for the suites. Pass one, or set quality.suites.")
         return profile.write(self.log, target, now=self.clock())
 
-    def _with_verdicts(self, found: TopicStatus) -> TopicStatus:
-        """A status with the last verdict and the last good version. Cost: at most one small Spark job."""
-        newest, good = verdicts.last(self.log)
+    def _with_verdicts(self, status: TopicStatus) -> TopicStatus:
+        """Add the latest verdict and the last version that passed an audit. Cost: at most one small Spark job."""
+        newest, good_version = verdicts.last(self.log)
         if newest is None:
-            return found
-        return replace(found, last_verdict={name: getattr(newest, name) for name in verdicts.SAID}, good_version=good)
+            return status
+        return replace(
+            status, last_verdict={name: getattr(newest, name) for name in verdicts.SAID}, good_version=good_version
+        )
 
     # ---- the quarantine ----
 
@@ -138,24 +161,31 @@ class QualityVerbs:
         until: Time = None,
         closed: bool = False,
     ) -> DataFrame:
-        """The records that are not in the log: after a restore those that left it, of a gated topic those that were put aside.
-
-        Columns: those of `read`, and ``reason``, ``rules`` (those that the record breaks), ``source``, ``token``, ``time``, ``raw`` (the input of
-        one that cannot be read, which has no value, headers and flag: they would be what was left of it), ``batch`` and ``record`` (its position
-        in the request). In no order; `lakelog quarantine list` orders them by time, batch, epoch, partition, offset and record.
+        """Return the quarantined records: those excluded by the append gate or removed from the log by a restore.
 
         Args:
-            rule: only those that break this one.
-            key: only those of this key; of a STRUCT a dict. What has left the quarantine has none.
-            source: only what this put there.
-            token: only what was to be appended under this token.
-            since: only those put there at or after this time.
-            until: only those put there before it.
-            closed: in place of what is there, what has left it: without content, with ``outcome`` (requeued, dropped), ``closed_at`` and ``note``.
+            rule: Only records that violate this rule.
+            key: Only records with this key (a dict for a STRUCT key). Closed records have no key.
+            source: Only records with this ``source``.
+            token: Only records from the append with this idempotency token.
+            since: Only records quarantined at or after this time.
+            until: Only records quarantined before this time.
+            closed: Return requeued and dropped records instead. They have no content, and have the extra columns
+                ``outcome``, ``closed_at`` and ``note``.
+
+        Returns:
+            An unordered DataFrame with the columns of `read`, plus ``reason``, ``rules`` (the violated rules),
+            ``source``, ``token``, ``time``, ``raw``, ``batch`` and ``record`` (the index in the request). An
+            unparseable record has its input in ``raw``, and NULL for value, headers and tombstone.
+            ``lakelog quarantine list`` sorts by time, batch, epoch, partition, offset and record.
+
+        Example::
+
+            orders.quarantined(rule="amount_not_negative").show()
         """
         self.refresh()
-        chosen = Selection(rule=rule, key=key, source=source, token=token, since=since, until=until)
-        rows = quarantine.as_read(chosen.of(quarantine.rows(self.log, closed=closed), self.log.types.key))
+        selection = Selection(rule=rule, key=key, source=source, token=token, since=since, until=until)
+        rows = quarantine.as_read(selection.of(quarantine.rows(self.log, closed=closed), self.log.types.key))
         return rows.select(*RECORD_COLUMNS, *quarantine.ABOUT, *(("outcome", "closed_at", "note") if closed else ()))
 
     def requeue(
@@ -173,78 +203,92 @@ class QualityVerbs:
         overwrite: bool = False,
         dry_run: bool = False,
     ) -> Requeued:
-        """Append records of the quarantine again, to the partitions they were in, and take them out of it; all that are not excluded.
+        """Append quarantined records to the log, optionally corrected, and remove them from the quarantine.
 
-        They get new offsets, in the order in which they came, in one append, and pass the gate as any batch does: one that still breaks a rule
-        refuses them all. They compete by their own versions. Where the last appended wins (under ``offset``; of equal versions or none; against a
-        delete without a version that is a barrier), a record that would overwrite a newer one of its key is refused. A fix of the key takes a
-        record to the partition of the new one, unless it was appended to a partition of its own. Cut off anywhere, the same call or another one
-        goes on; no record is appended twice, or lost.
+        Without filters, all records are requeued. They are appended as one batch, in their original order and
+        partitions, with new offsets. A fix that changes a key moves the record to the new key's partition, unless
+        its partition was set explicitly. If any record still violates a critical row rule, none is appended.
+
+        Records keep their versions. Where offsets decide (the ``offset`` strategy, equal or missing versions, or
+        ``tombstone.unversioned=win_by_offset``), a requeued record could replace a newer one. That requires
+        ``overwrite``.
+
+        If the append fails, the records remain in quarantine. The next requeue recovers from an interruption, and no
+        record is lost or appended twice.
 
         Args:
-            rule: only records that break this one.
-            key: only records of this key; of a STRUCT a dict.
-            partition: only records of this one.
-            first: only from this old offset on (of records that left the log).
-            end: only below this old offset.
-            source: only what this put there, as ``quarantined`` shows it: ``restore …``, a file.
-            token: only what was to be appended under this token.
-            fix: a column (a field of key or value, ``_timestamp``, ``_headers``, ``_tombstone``, ``_partition``) to the SQL expression that it is set
-                to; it may read all of these, and ``_raw``.
-            corrected: records, in any form that `append` takes, in the place of the chosen ones: one for each, in the order of `quarantine list`.
-            overwrite: overwrite newer records of their keys.
-            dry_run: tell how many they are and which keys they would overwrite, and change nothing.
+            rule: Only records that violate this rule.
+            key: Only records with this key (a dict for a STRUCT key).
+            partition: Only records of this partition.
+            first: Only records that a restore removed from this offset or later.
+            end: Only records that a restore removed from below this offset.
+            source: Only records with this ``source`` in `quarantined`, such as a file or a restore.
+            token: Only records from the append with this idempotency token.
+            fix: SQL expressions by target column: a key or value field, ``_timestamp``, ``_headers``, ``_tombstone``
+                or ``_partition``. Expressions can reference all of these and ``_raw``.
+            corrected: Replacement records in any form that `append` accepts. Supply one per selected record, in the
+                order of ``lakelog quarantine list``.
+            overwrite: Allow overwriting newer records of the same keys.
+            dry_run: Only report the record count and the keys that would be overwritten.
+
+        Returns:
+            The record count, the new offsets and the overwritten keys.
 
         Raises:
-            Refused: they would overwrite newer records, whose keys are listed (WOULD_OVERWRITE).
-            InvalidRequest: a fix is no SQL over the columns, or gives what a column's type would round or cut; it leaves something of a record
-                that could not be read; corrected records are more or fewer than those chosen.
-            GateFailed: they still break rules.
-            Conflict: another requeue has some of them in hand, or others wrote to the log again and again.
-            What `append` raises; then the records are still in quarantine.
+            Refused: Newer records would be overwritten (WOULD_OVERWRITE). The error lists their keys.
+            InvalidRequest: A fix is invalid, would be rounded or truncated, or does not completely replace an
+                unparseable record. Also raised if the number of corrected records is wrong.
+            GateFailed: Some records still violate a rule.
+            Conflict: A concurrent command took over the records, or the log kept changing.
 
-        Cost: an append of the records, and two MERGEs on the quarantine; a scan of the keys of silver and of the log's new part, or of all of
-        it where deletes without a version are barriers.
+        Cost: one append, two MERGEs on the quarantine, and a scan of the keys in the latest table and the unmerged
+        log (the entire log with ``win_by_offset``).
+
+        Example::
+
+            orders.requeue(rule="amount_not_negative", fix={"amount": "abs(amount)"})
         """
         if fix and corrected is not None:
             raise InvalidRequest("Give a fix or corrected records, not both.")
-        chosen = Selection(rule, key, partition, first, end, source, token)
-        mending = Mending(Fix(fix or {}), corrected)
+        selection = Selection(rule, key, partition, first, end, source, token)
+        correction = Mending(Fix(fix or {}), corrected)
         self._ready()
         log = self.log
 
-        def rows() -> DataFrame:
-            return chosen.of(quarantine.rows(log), log.types.key)
+        def select_rows() -> DataFrame:
+            return selection.of(quarantine.rows(log), log.types.key)
 
         if dry_run:
-            return self._would_requeue(rows(), mending, rule)
-        count, offsets, keys = requeue.requeue(log, rows, mending, self._requeued, overwrite=overwrite, now=self.clock)
+            return self._would_requeue(select_rows(), correction, rule)
+        count, offsets, keys = requeue.requeue(
+            log, select_rows, correction, self._requeued, overwrite=overwrite, now=self.clock
+        )
         if not count:
             self._require_known(rule)
         LOGGER.info("%s: requeued %d records at %s", self.name, count, offsets)
         return Requeued(self.name, count, dict(offsets), False, keys)
 
     def _require_known(self, rule: str | None) -> None:
-        """Refuse the name of a rule of which the quarantine knows nothing, but of one that is nearly called so."""
+        """Reject a rule name that matches no record but looks like a misspelling of one that does."""
         if rule is None or not quarantine.exists(self.log):
             return
-        known = quarantine.broken_rules(self.log)
-        near = "" if rule in known else did_you_mean(rule, known)
-        if near:
+        violated = quarantine.broken_rules(self.log)
+        hint = "" if rule in violated else did_you_mean(rule, violated)
+        if hint:
             raise InvalidRequest(
-                f"{self.name}: no record of the quarantine broke {rule!r}.{near} Rules that were broken: {', '.join(known)}."
+                f"{self.name}: no quarantined record violated {rule!r}.{hint} Violated rules: {', '.join(violated)}."
             )
 
-    def _would_requeue(self, rows: DataFrame, mending: Mending, rule: str | None) -> Requeued:
-        """What a requeue would do."""
+    def _would_requeue(self, rows: DataFrame, correction: Mending, rule: str | None) -> Requeued:
+        """Compute the result of a dry run."""
         log, count = self.log, rows.count()
         if not count:
             self._require_known(rule)
-        keys = requeue.would_overwrite(log, rows, mending, self._ready(pin=True), now=self.clock()) if count else []
+        keys = requeue.would_overwrite(log, rows, correction, self._ready(pin=True), now=self.clock()) if count else []
         return Requeued(self.name, count, {}, True, keys)
 
     def _requeued(self, source: Any, options: AppendOptions) -> Appended:
-        """The append of a requeue: the rules about single records hold for it; those about deliveries as a whole, and shares of them, do not."""
+        """Append requeued records. Only row rules without ``mostly`` apply, because this is not a regular batch."""
         gate = None if source == [] else self._append_gate(whole=True, now=self.clock())
         if gate is not None:
             gate.requeue = True
@@ -266,41 +310,49 @@ class QualityVerbs:
         token: str | None = None,
         dry_run: bool = False,
     ) -> Dropped:
-        """Take records out of the quarantine for good; their content goes, what they broke and the reason stay (``quarantined(closed=True)``).
+        """Permanently discard quarantined records. Without filters, all records are dropped.
 
-        What a requeue beside it has in hand is left to that, and does not count as dropped.
+        Their content is cleared. The violated rules and the reason stay visible in ``quarantined(closed=True)``.
+        Records claimed by a concurrent requeue are skipped and not counted.
 
         Args:
-            reason: why; recorded.
-            rule: as for `requeue`, like all that follow.
-            key: only records of this key.
-            partition: only records of this one.
-            first: only from this old offset on.
-            end: only below this old offset.
-            source: only what this put there.
-            token: only what was to be appended under this token.
-            dry_run: tell how many they are, and change nothing.
+            reason: Why the records are dropped. It is stored with them.
+            rule: Only records that violate this rule.
+            key: Only records with this key (a dict for a STRUCT key).
+            partition: Only records of this partition.
+            first: Only records that a restore removed from this offset or later.
+            end: Only records that a restore removed from below this offset.
+            source: Only records with this ``source`` in `quarantined`.
+            token: Only records from the append with this idempotency token.
+            dry_run: Only count the records.
+
+        Returns:
+            The number of dropped records and the reason.
 
         Raises:
-            InvalidRequest: there is no reason.
+            InvalidRequest: The reason is empty.
 
-        Cost: one MERGE. The content leaves the files with the next `maintain`, after Delta's retention.
+        Cost: one MERGE. `maintain` removes the content from storage after Delta's retention period.
         """
         if not reason.strip():
-            raise InvalidRequest(f"{self.name}: to drop records takes a reason, which is recorded.")
-        chosen = Selection(rule, key, partition, first, end, source, token)
+            raise InvalidRequest(f"{self.name}: dropping records requires a reason, which is stored with them.")
+        selection = Selection(rule, key, partition, first, end, source, token)
         if dry_run:
             self.refresh()
         else:
             self._ready()
         log = self.log
 
-        def rows() -> DataFrame:
-            return chosen.of(quarantine.rows(log), log.types.key)
+        def select_rows() -> DataFrame:
+            return selection.of(quarantine.rows(log), log.types.key)
 
-        count = rows().count() if dry_run else requeue.drop(log, rows, reason.strip(), self._requeued, now=self.clock)
+        count = (
+            select_rows().count()
+            if dry_run
+            else requeue.drop(log, select_rows, reason.strip(), self._requeued, now=self.clock)
+        )
         if not count:
             self._require_known(rule)
         elif not dry_run:
-            LOGGER.info("%s: dropped %d records of the quarantine: %s", self.name, count, reason)
+            LOGGER.info("%s: dropped %d quarantined records: %s", self.name, count, reason)
         return Dropped(self.name, count, reason.strip(), dry_run)

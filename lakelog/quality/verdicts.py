@@ -1,6 +1,7 @@
-"""The verdicts of a lake's gates and audits: ``_lakelog/verdicts`` (in a catalog ``lakelog_verdicts``), a row per run and a row per rule of it.
+"""The table of gate and audit verdicts: ``_lakelog/verdicts``, or ``lakelog_verdicts`` in a catalog.
 
-The row of a run has no rule. Verdicts are written after what they speak of: a run that was cut off may have none.
+Each run has a summary row, in which ``rule`` is NULL, and one row per rule. A verdict is written after the operation
+that it describes, so an interrupted operation may have none.
 """
 
 from __future__ import annotations
@@ -23,24 +24,25 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row
 
 COLUMNS = (
-    "run STRING, uuid STRING, topic STRING, door STRING, version BIGINT, rule STRING, type STRING, severity STRING, outcome STRING,"
-    " observed STRING, description STRING, checked BIGINT, failing BIGINT, keys STRING, suite STRING, at TIMESTAMP, details STRING"
+    "run STRING, uuid STRING, topic STRING, door STRING, version BIGINT, rule STRING, type STRING, severity STRING,"
+    " outcome STRING, observed STRING, description STRING, checked BIGINT, failing BIGINT, keys STRING, suite STRING,"
+    " at TIMESTAMP, details STRING"
 )
 
 LOGGER = logging.getLogger("lakelog")
-# The commit files of the table show no text of a record.
+# Keep record content out of the file statistics in the Delta log.
 SKIPPING = {"delta.dataSkippingStatsColumns": "uuid,version,at"}
-# What a topic's status tells of its newest verdict.
+# The fields of the latest verdict that a topic's status includes.
 SAID = ("run", "door", "outcome", "version", "at")
 
 
 def table_of(root: str) -> TableRef:
-    """Where a lake's verdicts are."""
+    """Return the location of a lake's verdicts table."""
     return TableRef.of(root, "_lakelog", "verdicts")
 
 
 def record(log: TopicLog, verdict: Verdict, *, now: int) -> None:
-    """Add a verdict. Cost: one small commit; the first one of a lake makes the table."""
+    """Store a verdict in one small commit, creating the table if needed."""
     time, table = as_datetime(now), table_of(log.root)
     details = {
         "records": verdict.records,
@@ -73,20 +75,20 @@ def record(log: TopicLog, verdict: Verdict, *, now: int) -> None:
     rows += [
         (
             *common,
-            one.rule,
-            one.type,
-            one.severity,
-            one.outcome,
-            one.observed,
-            one.description,
-            one.checked,
-            one.failing,
-            json.dumps(one.keys),
+            finding.rule,
+            finding.type,
+            finding.severity,
+            finding.outcome,
+            finding.observed,
+            finding.description,
+            finding.checked,
+            finding.failing,
+            json.dumps(finding.keys),
             verdict.suite,
             time,
             None,
         )
-        for one in verdict.findings
+        for finding in verdict.findings
     ]
     frame = frames.small_frame(log.spark, COLUMNS, rows).coalesce(1)
     with interpreted(log.spark):
@@ -99,25 +101,25 @@ def record(log: TopicLog, verdict: Verdict, *, now: int) -> None:
         tables.append(frame, table)
 
 
-def record_written(log: TopicLog, verdict: Verdict, what: str, *, now: int) -> str | None:
-    """Add the verdict on a batch or merge (``what``) that is written. Returns its run; None where that failed, for what is written stands.
+def record_written(log: TopicLog, verdict: Verdict, operation: str, *, now: int) -> str | None:
+    """Store the verdict of a committed batch or merge, and return its run ID.
 
-    Cost: as `record`.
+    On failure, log a warning and return None, because the operation itself has succeeded.
     """
     try:
         record(log, verdict, now=now)
     except Exception as error:
-        LOGGER.warning("%s: the %s is written, but its verdict could not be recorded: %s", log.name, what, error)
+        LOGGER.warning("%s: the %s was written, but its verdict could not be recorded: %s", log.name, operation, error)
         return None
     return verdict.run
 
 
 def _keyed(by_partition: Mapping[int, Any]) -> dict[str, Any]:
-    return {str(index): one for index, one in sorted(by_partition.items())}
+    return {str(partition): value for partition, value in sorted(by_partition.items())}
 
 
 def rows(log: TopicLog) -> DataFrame | None:
-    """The verdicts of a topic as a frame with the columns of the table; None where the lake has none yet. Cost: none until it is read."""
+    """Return a topic's verdict rows as a lazy DataFrame, or None if the table does not exist."""
     from pyspark.sql import functions as F
 
     properties = table_properties.read(log.spark, table_of(log.root))
@@ -128,64 +130,65 @@ def rows(log: TopicLog) -> DataFrame | None:
 
 
 def runs(log: TopicLog, *, door: str | None = None, limit: int = 100) -> list[Verdict]:
-    """The newest verdicts of a topic, newest first, with their findings. Cost: at most one small Spark job."""
+    """Read a topic's latest verdicts with their findings, newest first. Cost: at most one small Spark job."""
     from pyspark.sql import functions as F
 
-    found = rows(log)
-    if found is None:
+    stored = rows(log)
+    if stored is None:
         return []
     if door is not None:
-        found = found.filter(F.col("door") == door)
-    numbered = F.dense_rank().over(frames.whole(F.col("at").desc(), "run"))
-    newest = found.withColumn("n", numbered).filter(F.col("n") <= limit).withColumn("ms", F.unix_millis("at"))
+        stored = stored.filter(F.col("door") == door)
+    rank = F.dense_rank().over(frames.whole(F.col("at").desc(), "run"))
+    newest = stored.withColumn("n", rank).filter(F.col("n") <= limit).withColumn("ms", F.unix_millis("at"))
     with tables.door(table_of(log.root)), interpreted(log.spark):
-        listed = newest.orderBy("n", F.col("rule").asc_nulls_first()).collect()
-    return _verdicts(listed)
+        collected = newest.orderBy("n", F.col("rule").asc_nulls_first()).collect()
+    return _verdicts(collected)
 
 
-def run(log: TopicLog, identity: str) -> Verdict:
-    """One verdict by its run, or by the beginning of its name.
+def run(log: TopicLog, run_id: str) -> Verdict:
+    """Find a verdict among the latest 1,000 by its run ID or a unique prefix of it.
 
     Raises:
-        NotFound: there is none, or several begin so; lists the newest (RUN_NOT_FOUND).
+        NotFound: No run or several runs match (RUN_NOT_FOUND). The message lists the newest runs.
     """
-    known = runs(log, limit=1000)
-    found = [one for one in known if one.run.startswith(identity)] if identity else []
-    if len(found) != 1:
-        newest = [one.run for one in known[:5]]
+    recent = runs(log, limit=1000)
+    matches = [verdict for verdict in recent if verdict.run.startswith(run_id)] if run_id else []
+    if len(matches) != 1:
+        newest = [verdict.run for verdict in recent[:5]]
         raise NotFound(
-            f"{log.name}: there is no run {identity!r}, or there are several. Newest runs: {', '.join(newest) or 'none'}.",
+            f"{log.name}: there is no run {run_id!r}, or the prefix is ambiguous."
+            f" Newest runs: {', '.join(newest) or 'none'}.",
             name="RUN_NOT_FOUND",
             existing=newest,
         )
-    return found[0]
+    return matches[0]
 
 
 def last(log: TopicLog) -> tuple[Verdict | None, int | None]:
-    """The newest verdict of a topic, without findings, and the newest version of the latest table that an audit passed.
+    """Return the latest verdict without its findings, and the last table version that passed an audit.
 
     Cost: at most one small Spark job.
     """
     from pyspark.sql import functions as F
 
-    found = rows(log)
-    if found is None:
+    stored = rows(log)
+    if stored is None:
         return None, None
-    of_runs = found.filter("rule IS NULL").withColumn("ms", F.unix_millis("at"))
-    good = (F.col("door") == "table") & (F.col("outcome") == PASSED)
-    figures = of_runs.agg(
-        F.max_by(F.struct("*"), "ms").alias("newest"), F.max(F.when(good, F.col("version"))).alias("good")
+    summaries = stored.filter("rule IS NULL").withColumn("ms", F.unix_millis("at"))
+    passed_audit = (F.col("door") == "table") & (F.col("outcome") == PASSED)
+    aggregated = summaries.agg(
+        F.max_by(F.struct("*"), "ms").alias("newest"), F.max(F.when(passed_audit, F.col("version"))).alias("good")
     )
     with tables.door(table_of(log.root)), interpreted(log.spark):
-        row = figures.collect()[0]
+        row = aggregated.collect()[0]
     newest = _verdicts([row["newest"]])[0] if row["newest"] is not None else None
     return newest, None if row["good"] is None else int(row["good"])
 
 
-def _verdicts(listed: Sequence[Row]) -> list[Verdict]:
-    """Rows of the table as verdicts, in their order."""
+def _verdicts(table_rows: Sequence[Row]) -> list[Verdict]:
+    """Assemble verdicts from table rows, preserving their order."""
     findings: dict[str, list[Finding]] = {}
-    for row in listed:
+    for row in table_rows:
         if row["rule"] is not None:
             findings.setdefault(row["run"], []).append(
                 Finding(
@@ -200,15 +203,15 @@ def _verdicts(listed: Sequence[Row]) -> list[Verdict]:
                     json.loads(row["keys"] or "[]"),
                 )
             )
-    made = []
-    for row in listed:
+    verdicts = []
+    for row in table_rows:
         if row["rule"] is None:
-            said = json.loads(row["details"] or "{}")
+            details = json.loads(row["details"] or "{}")
             starts, ends, epochs, batches = (
-                {int(index): one for index, one in (said.get(edge) or {}).items()}
-                for edge in ("from", "to", "epochs", "batches")
+                {int(partition): value for partition, value in (details.get(field) or {}).items()}
+                for field in ("from", "to", "epochs", "batches")
             )
-            made.append(
+            verdicts.append(
                 Verdict(
                     row["run"],
                     row["topic"],
@@ -218,14 +221,14 @@ def _verdicts(listed: Sequence[Row]) -> list[Verdict]:
                     row["suite"],
                     as_datetime(row["ms"]),
                     row["version"],
-                    said.get("records"),
-                    said.get("quarantined") or 0,
+                    details.get("records"),
+                    details.get("quarantined") or 0,
                     starts,
                     ends,
-                    said.get("reason"),
-                    said.get("accepts"),
+                    details.get("reason"),
+                    details.get("accepts"),
                     epochs,
                     batches,
                 )
             )
-    return made
+    return verdicts
