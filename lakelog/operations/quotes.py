@@ -30,7 +30,7 @@ ATTEMPTS = 20
 REMOVED = "removed: it may have quoted a record of a key that was erased"
 # Observed texts that contain only counts, and the check type that observes a lakelog metric.
 COUNTS = re.compile(
-    r"\d+ of \d+ (break it|are none)(: [\d.]+% satisfy it, [\d.]+% must)?"
+    r"\d+ of \d+ (break it|are invalid|are none)(: [\d.]+% satisfy it, [\d.]+% must)?"
     r"|\d+ groups have several rows|the query gives \d+ rows"
 )
 OF_FIGURE = "expect_figure_to_be_between"
