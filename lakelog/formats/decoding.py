@@ -1,171 +1,208 @@
-"""How octets of a message become keys and values of the declared types: as they are, JSON, Avro, or Debezium's changes of rows.
+"""The ``decode`` setting, and the decoding of raw, JSON and Avro messages in Spark expressions.
 
-JSON is as strict as NDJSON: nothing is rounded, cut or guessed, and a field that the topic does not have is refused. What cannot be decoded is an
-invalid record, which refuses the batch or is put aside.
+JSON is as strict as NDJSON: nothing is rounded, truncated or guessed. A message that cannot be decoded is an invalid
+record, which fails the batch or is quarantined. Debezium values are decoded by `lakelog.formats.debezium`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest
-from lakelog.formats import avro
+from lakelog.formats import debezium_options, wire
 from lakelog.formats.fitting import fitted
 from lakelog.formats.ndjson import END, is_whole, lone_surrogate
 from lakelog.formats.texts import reads_in_utc
 from lakelog.formats.variant import from_variant
 from lakelog.model.config import did_you_mean
+from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
     from pyspark.sql.types import DataType
 
 SIDES = ("key", "value")
-FORMS = ("json", "avro", "debezium")
-# What Debezium's op says: rows that are there, and rows that are gone.
-ROWS, GONE = ("c", "r", "u"), "d"
+FORMATS = ("json", "avro", "debezium")
 
 
 @dataclass(frozen=True)
 class Decoded:
-    """Columns of a decoded side: the value, what is wrong with it (NULL where nothing is); of a change whether it is a delete, and its time (ms)."""
+    """A decoded key or value, and an error message that is NULL if it is valid."""
 
     value: Column
     problem: Column
-    deleted: Column | None = None
-    ms: Column | None = None
 
 
 @dataclass(frozen=True)
 class Decoding:
-    """How the two sides of messages are decoded: ``forms`` by side, and the Avro schemas by side and identity (`avro.schemas`)."""
+    """How to decode messages.
 
-    forms: Mapping[str, str] = field(default_factory=dict)
-    schemas: Mapping[str, Mapping[int, str]] = field(default_factory=dict)
+    Attributes:
+        settings: The result of `normalize_decode`.
+        readers: For each side that is Avro or framed by a Schema Registry, the reader that converts it to JSON.
+    """
+
+    settings: Mapping[str, str] = field(default_factory=dict)
+    readers: Mapping[str, wire.WireReader] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, said: Mapping[str, str], where: str) -> Decoding:
-        """What a setting says, ``{value = "json"}``, with its schema files read.
+    def of(cls, decode: str | Mapping[str, Any], where: str) -> Decoding:
+        """Parse a ``decode`` setting and read its schema files. ``where`` names the setting in error messages.
 
         Raises:
-            InvalidConfig: a side or a form is unknown, or a schema file is wrong.
+            InvalidConfig: A format, an option or a schema file is invalid.
         """
-        forms = {side: form(side, text, where) for side, text in said.items()}
-        read = {
-            side: avro.schemas(said[side].partition(":")[2], f"{where}.{side}")
-            for side, one in forms.items()
-            if one == "avro"
-        }
-        return cls(forms, read)
+        settings = normalize_decode(decode, where)
+        readers = wire.build_readers(settings, where)
+        # Registry options may hold credentials, and the settings are sent to executors.
+        return cls({name: value for name, value in settings.items() if not wire.is_option(name)}, readers)
 
-    def side(self, rows: DataFrame, side: str, kind: DataType) -> tuple[DataFrame, Decoded]:
-        """A side of messages decoded: the rows, with columns of their own where it needs them, and what they give.
+    @property
+    def forms(self) -> dict[str, str]:
+        """The format of each side that has one."""
+        return {side: self.settings[side].partition(":")[0] for side in SIDES if side in self.settings}
+
+    @property
+    def is_debezium(self) -> bool:
+        """Whether values are Debezium change events."""
+        return self.forms.get("value") == "debezium"
+
+    def read_text(self, rows: DataFrame, side: str) -> DataFrame:
+        """Add a side's JSON as the column ``SIDE_text``, and any error in its wire format as ``SIDE_problem``."""
+        from pyspark.sql import functions as F
+
+        text, problem = F.col(side).cast("string"), F.lit(None).cast("string")
+        if side in self.readers:
+            rows = rows.withColumn(f"{side}_wire", self.readers[side].to_json(rows, side))
+            text, problem = F.col(f"{side}_wire.json"), F.concat(F.lit(f"{side} "), f"{side}_wire.problem")
+        return rows.withColumns({f"{side}_text": text, f"{side}_problem": problem})
+
+    def decode_side(
+        self, rows: DataFrame, side: str, data_type: DataType, *, ignore_unknown: bool = False
+    ) -> tuple[DataFrame, Decoded]:
+        """Decode the keys or the values. Returns the rows with intermediate columns, and the result over those.
 
         Raises:
-            InvalidRequest: octets cannot be of the topic's type as they are.
+            InvalidRequest: The side has no format, and its type is neither STRING nor BINARY.
         """
         from pyspark.sql import functions as F
 
-        found = self.forms.get(side)
-        if found is None:
-            return rows, _as_they_are(side, kind)
-        zoned = not reads_in_utc(rows.sparkSession)
-        text, wrong = F.col(side).cast("string"), F.lit(None).cast("string")
-        if found == "avro":
-            rows = rows.withColumn(f"{side}_avro", avro.as_json(F.col(side), self.schemas[side]))
-            text, wrong = F.col(f"{side}_avro.json"), F.col(f"{side}_avro.problem")
-        rows = rows.withColumn(f"{side}_text", text).withColumn(f"{side}_wrong", F.concat(F.lit(f"{side} "), wrong))
+        if side not in self.forms:
+            return rows, _keep_raw(side, data_type)
+        rows = self.read_text(rows, side)
         framed = F.try_parse_json(F.concat(F.lit('{"":'), f"{side}_text", F.lit(f',"{END}":0}}')))
         rows = rows.withColumn(f"{side}_halves", F.try_variant_get(framed, "$", "map<string,variant>"))
-        whole = F.when(is_whole(F.col(f"{side}_halves")), F.try_element_at(f"{side}_halves", F.lit("")))
-        rows = rows.withColumn(f"{side}_json", whole)
-        if found == "debezium":
-            rows = rows.withColumn(f"{side}_json", _payload(F.col(f"{side}_json")))
-        problem = F.coalesce(F.col(f"{side}_wrong"), _unreadable(side))
-        if found == "debezium" and side == "value":
-            return rows, _change(problem, kind, zoned)
-        value, unfit = from_variant(F.col(f"{side}_json"), kind, side, zoned=zoned)
-        return rows, Decoded(value, F.coalesce(problem, unfit))
+        document = F.when(is_whole(F.col(f"{side}_halves")), F.try_element_at(f"{side}_halves", F.lit("")))
+        rows = rows.withColumn(f"{side}_json", document)
+        if self.forms[side] == "debezium":
+            rows = rows.withColumn(f"{side}_json", _strip_schema(F.col(f"{side}_json")))
+        zoned = not reads_in_utc(rows.sparkSession)
+        value, mismatch = from_variant(
+            F.col(f"{side}_json"), data_type, side, zoned=zoned, ignore_unknown=ignore_unknown
+        )
+        return rows, Decoded(value, F.coalesce(F.col(f"{side}_problem"), _find_syntax_problem(side), mismatch))
 
 
-def form(side: str, text: str, where: str) -> str:
-    """The form that a setting names for a side.
+def normalize_decode(decode: str | Mapping[str, Any], where: str, folder: str | Path | None = None) -> dict[str, str]:
+    """Validate a ``decode`` setting, without any I/O, and return it as a flat mapping.
+
+    A string is the format of both sides. Nested tables become dotted names. Schema files are resolved against
+    ``folder`` if it is given.
 
     Raises:
-        InvalidConfig: it is unknown.
+        InvalidConfig: A format or an option is invalid.
     """
-    if side not in SIDES:
-        raise InvalidConfig(
-            f"{where}: there is no side {side}.{did_you_mean(side, SIDES)} Messages have a key and a value.",
-            setting=where,
-        )
-    found, _, more = text.partition(":")
-    if found not in FORMS or (more and found != "avro"):
-        hint = did_you_mean(found, FORMS) if found not in FORMS else ""
-        raise InvalidConfig(
-            f"{where}.{side}: {text} is unknown.{hint} Forms: json, debezium, avro:FILE, avro:ID=FILE;ID=FILE.",
-            setting=where,
-        )
-    if found == "avro":
-        for one in more.split(";"):
-            avro.named(one, f"{where}.{side}")
-    return found
+    settings = _flatten(dict.fromkeys(SIDES, decode) if isinstance(decode, str) else decode, where)
+    for name, value in settings.items():
+        if name in SIDES:
+            _validate_format(name, value, where)
+        elif debezium_options.is_option(name):
+            debezium_options.validate_option(name, value, where)
+            if not settings.get("value", "").startswith("debezium"):
+                raise InvalidConfig(
+                    f"{where}: {name} applies only to Debezium messages. Set value to debezium, or remove the option.",
+                    setting=where,
+                )
+        elif not wire.is_option(name):
+            known = (*SIDES, *debezium_options.OPTIONS)
+            raise InvalidConfig(
+                f"{where}: unknown option {name}.{did_you_mean(name, (*known, *wire.OPTIONS))} Options:"
+                f" {', '.join(known)}, schema.registry.*.",
+                setting=where,
+            )
+    wire.validate(settings, where)
+    for side in SIDES:
+        name, _, files = settings.get(side, "").partition(":")
+        if files and folder is not None:
+            entries = [entry.strip().rpartition("=") for entry in files.split(";")]
+            paths = [f"{schema_id}{equals}{Path(folder, file.strip())}" for schema_id, equals, file in entries]
+            settings[side] = f"{name}:{';'.join(paths)}"
+    return settings
 
 
-def _as_they_are(side: str, kind: DataType) -> Decoded:
+def _flatten(table: object, where: str) -> dict[str, str]:
+    if not isinstance(table, Mapping):
+        raise InvalidConfig(
+            f"{where} must be a string or a table of options, not {type(table).__name__}.", setting=where
+        )
+    flat = {}
+    for name, value in table.items():
+        if isinstance(value, (str, int, float)):
+            flat[str(name)] = str(value).lower() if isinstance(value, bool) else str(value)
+        else:
+            flat |= {f"{name}.{child}": text for child, text in _flatten(value, f"{where}.{name}").items()}
+    return flat
+
+
+def _validate_format(side: str, text: str, where: str) -> None:
+    name, _, files = text.partition(":")
+    if name not in FORMATS or (files and name == "json"):
+        hint = did_you_mean(name, FORMATS) if name not in FORMATS else ""
+        raise InvalidConfig(
+            f"{where}.{side}: unknown format {text}.{hint} Formats: json, debezium, avro, avro:FILE,"
+            " avro:ID=FILE;ID=FILE.",
+            setting=where,
+        )
+
+
+def _keep_raw(side: str, data_type: DataType) -> Decoded:
     from pyspark.sql import functions as F
     from pyspark.sql.types import BinaryType
 
-    if kind.simpleString() not in ("binary", "string"):
+    if data_type.simpleString() not in ("binary", "string"):
+        example = choose_hint(f"decode={{'{side}': 'json'}}", f"--decode {side}=json")
         raise InvalidRequest(
-            f"The topic's {side} is {kind.simpleString()}, a message has octets: say how they are decoded, for example decode={{'{side}': 'json'}}"
-            f' (lakelog.toml: decode = {{{side} = "json"}}). Forms: json, debezium, avro:FILE.'
+            f"The topic's {side} is {data_type.simpleString()}, but messages contain bytes. Specify their format, for"
+            f' example {example} (lakelog.toml: decode = {{{side} = "json"}}). Formats: json, debezium, avro:FILE.'
         )
-    value, problem = fitted(F.col(side), BinaryType(), kind, side, text=False)
+    value, problem = fitted(F.col(side), BinaryType(), data_type, side, text=False)
     return Decoded(value, F.lit(None).cast("string") if problem is None else problem)
 
 
-def _unreadable(side: str) -> Column:
-    """What makes a side no JSON; NULL where it is, or where there is nothing."""
+def _find_syntax_problem(side: str) -> Column:
+    """Build the error message for a side that is not JSON. It is NULL for valid JSON and for a NULL side."""
     from pyspark.sql import functions as F
 
     text = F.col(f"{side}_text")
-    problem = F.when(~F.is_valid_utf8(text), f"{side} is not UTF-8 text")
+    framed = (
+        f"{side} is not JSON; it starts like a Schema Registry message, so set the decode option schema.registry.url"
+    )
+    problem = F.when(text.startswith("\0") & (F.octet_length(text) > 5), framed)
+    problem = problem.when(~F.is_valid_utf8(text), f"{side} is not UTF-8 text")
     problem = problem.when(text.isNotNull() & F.col(f"{side}_halves").isNull(), f"{side} is not JSON")
     problem = problem.when(text.isNotNull() & ~is_whole(F.col(f"{side}_halves")), f"{side} is not one JSON value")
     return problem.when(
-        lone_surrogate(text), f"{side} has half of a surrogate pair (\\ud800 to \\udfff), which is no text"
+        lone_surrogate(text), f"{side} has half of a surrogate pair (\\ud800 to \\udfff), which is not valid text"
     )
 
 
-def _payload(json: Column) -> Column:
-    """A message of Kafka Connect without the schema that its converter may put around it."""
+def _strip_schema(json: Column) -> Column:
+    """Remove the schema that Kafka Connect's JSON converter may wrap around a message."""
     from pyspark.sql import functions as F
 
     fields = F.try_variant_get(json, "$", "map<string,variant>")
     wrapped = (F.size(fields) == 2) & F.map_contains_key(fields, "schema") & F.map_contains_key(fields, "payload")
     return F.when(F.coalesce(wrapped, F.lit(False)), F.try_element_at(fields, F.lit("payload"))).otherwise(json)
-
-
-def _change(problem: Column, kind: DataType, zoned: bool) -> Decoded:
-    """Debezium's change of a row: what it is afterwards, or, with the flag of a tombstone, what it was before it was deleted."""
-    from pyspark.sql import functions as F
-
-    json = F.col("value_json")
-    fields = F.try_variant_get(json, "$", "map<string,variant>")
-    op = F.try_variant_get(json, "$.op", "string")
-    deleted = F.coalesce(op == GONE, F.lit(False))
-    row = F.when(deleted, F.try_element_at(fields, F.lit("before"))).otherwise(F.try_element_at(fields, F.lit("after")))
-    ms = F.try_variant_get(json, "$.ts_ms", "bigint")
-    there = F.col("value").isNotNull()
-    wrong = F.when(there & op.isNull(), "value is no change of Debezium's: it has no op")
-    wrong = wrong.when(
-        there & ~op.isin(*ROWS, GONE),
-        F.concat(F.lit("value: op "), op, F.lit(" is no change of a row, as c, r, u and d are")),
-    )
-    empty = row.isNull() | (F.schema_of_variant(row) == "VOID")
-    wrong = wrong.when(there & ~deleted & empty, F.concat(F.lit("value: op "), op, F.lit(" has no row after it")))
-    value, unfit = from_variant(row, kind, "value", zoned=zoned)
-    return Decoded(value, F.coalesce(problem, wrong, unfit), deleted, ms)

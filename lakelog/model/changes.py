@@ -1,0 +1,22 @@
+"""The vocabulary of database change streams, shared by the decoder and the append."""
+
+from __future__ import annotations
+
+# Kinds of events. A TOMBSTONE is a null value whose delete event the decoder has not seen.
+CHANGE, SNAPSHOT, DELETE, TOMBSTONE, TRUNCATE, SKIPPED = "change", "snapshot", "delete", "tombstone", "truncate", "skip"
+# Further facts in `Request.events`: some changes have a log position; some have none; a TRUNCATE deletes the earlier
+# rows; timestamps are the connector's processing time, which a redelivery changes.
+POSITIONED, UNPOSITIONED, TRUNCATING, CONNECTOR_TIME = "positioned", "unpositioned", "truncating", "connector time"
+
+# The record's rank in the database log.
+POSITION_HEADER = "source.position"
+# Marks a snapshot row, and holds the position at which it was read.
+SNAPSHOT_HEADER = "source.snapshot"
+# Marks a TRUNCATE and the deletes made from it, and holds its position.
+TRUNCATE_HEADER = "source.truncate"
+POSITION_ORDERING = {"compaction.strategy": "header", "compaction.strategy.header": POSITION_HEADER}
+
+
+def build_header_sql(name: str, number: str) -> str:
+    """Return SQL for a header that holds a BIGINT expression as 8 big-endian bytes."""
+    return f"named_struct('key', '{name}', 'value', unhex(lpad(hex({number}), 16, '0')))"
