@@ -224,9 +224,9 @@ class ConverterFactory:
     def _build_string(self, field: Field) -> Converter:
         logical_type, placeholders = field.schema.get("name"), self._placeholders
         is_decimal = logical_type in (DECIMAL, VARIABLE_DECIMAL)
-        is_iso_time = logical_type == "io.debezium.time.IsoTime" or (
-            not field.schema and self._options.settings.get("time.precision.mode") == "isostring"
-        )
+        mode = self._options.settings.get("time.precision.mode")
+        may_be_time = not field.schema and not self._plain and mode in (None, "isostring")
+        is_time = logical_type == "io.debezium.time.IsoTime"
 
         def convert(value: Any) -> str:
             if is_decimal and not self._is_placeholder(value):
@@ -237,8 +237,15 @@ class ConverterFactory:
                 raise Mismatch
             if not value.isascii():
                 value.encode()  # Rejects unpaired surrogates.
-            # Debezium appends Z to times that have no zone.
-            return value[:-1] if is_iso_time and ISO_TIME.fullmatch(value) else value
+            elif (is_time or may_be_time) and value[-1:] == "Z" and ISO_TIME.fullmatch(value):
+                # In isostring mode, Debezium appends Z to times that have no zone.
+                if is_time or mode:
+                    return value[:-1]
+                self._warn(
+                    f"{field.path} has times that end in Z, which was kept. Set the decode option time.precision.mode"
+                    " to the connector's value: isostring removes it, and adaptive (Debezium's default) keeps it."
+                )
+            return value
 
         return convert
 
