@@ -1,4 +1,4 @@
-"""The archive of Spark's classes: made once, by one process; what does not fit or is broken changes nothing but the time a start takes."""
+"""The class archive is created once, by one process. A mismatched or corrupt archive only slows startup."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ REPOSITORY = Path(__file__).parent.parent.parent
 
 
 def java(archive: ClassArchive, *given: str) -> subprocess.CompletedProcess[str]:
-    """A Java with the archive's options, and Spark's jars, that puts together a command line: the least of Spark that runs."""
+    """Run Spark's launcher, its smallest runnable part, with the archive's JVM options."""
     import pyspark
 
     jars = Path(pyspark.__file__).parent / "jars"
@@ -40,7 +40,7 @@ def java(archive: ClassArchive, *given: str) -> subprocess.CompletedProcess[str]
     return subprocess.run(command, capture_output=True, text=True, env=environment, timeout=120, check=False)
 
 
-def test_an_archive_is_made_and_a_broken_one_changes_nothing(tmp_path: Path) -> None:
+def test_archive_is_created_and_corruption_is_harmless(tmp_path: Path) -> None:
     archive = ClassArchive(tmp_path / "with space" / "classes.jsa")
     plain = java(archive)
     assert plain.returncode == 0, plain.stderr
@@ -50,7 +50,7 @@ def test_an_archive_is_made_and_a_broken_one_changes_nothing(tmp_path: Path) -> 
         assert not archive.exists
     assert (made.returncode, archive.exists) == (0, True), made.stderr
     assert [file.suffix for file in sorted(archive.file.parent.iterdir())] == [".jsa", ".lock"]
-    # That it is used: without one that fits, this Java would not start.
+    # Prove that it is used: this JVM would not start without a matching archive.
     assert java(archive, "-Xshare:on").returncode == 0
 
     whole = archive.file.read_bytes()
@@ -62,10 +62,10 @@ def test_an_archive_is_made_and_a_broken_one_changes_nothing(tmp_path: Path) -> 
         assert (started.returncode, started.stdout, started.stderr) == (0, plain.stdout, plain.stderr)
     archive.file.write_bytes(whole)
     with archive.recording() as making:
-        assert not making, "it is whole again"
+        assert not making, "the archive is complete again"
 
 
-def test_one_process_makes_it_and_gives_up_after_some_attempts(tmp_path: Path) -> None:
+def test_one_process_records_with_limited_attempts(tmp_path: Path) -> None:
     archive = ClassArchive(tmp_path / "classes.jsa")
     for _ in range(ATTEMPTS):
         with archive.recording() as making, ClassArchive(archive.file).recording() as second:
@@ -81,7 +81,7 @@ def test_one_process_makes_it_and_gives_up_after_some_attempts(tmp_path: Path) -
     assert len(began) == 1
 
 
-def test_it_belongs_to_one_java_and_one_set_of_jars_and_can_be_switched_off(tmp_path: Path) -> None:
+def test_archive_depends_on_java_and_jars_and_can_be_disabled(tmp_path: Path) -> None:
     jar = tmp_path / "one.jar"
     jar.write_bytes(b"1")
     here = {"LAKELOG_CACHE": str(tmp_path / "cache"), "PATH": os.environ["PATH"]}
@@ -97,7 +97,7 @@ def test_it_belongs_to_one_java_and_one_set_of_jars_and_can_be_switched_off(tmp_
     assert class_archive.class_archive([jar], {**here, "PATH": ""}) is None
 
 
-def test_of_delta_only_what_spark_does_not_bring_goes_before_spark() -> None:
+def test_jars_bundled_with_spark_are_excluded() -> None:
     beside = [jar.name for jar in class_archive.beside_spark(delta_jars(print))]
 
     assert any(name.startswith("io.delta_delta-spark") for name in beside)
@@ -105,7 +105,7 @@ def test_of_delta_only_what_spark_does_not_bring_goes_before_spark() -> None:
 
 
 @pytest.mark.long
-def test_the_first_start_of_spark_has_it_made_and_the_second_one_uses_it(tmp_path: Path) -> None:
+def test_first_start_creates_archive_and_second_uses_it(tmp_path: Path) -> None:
     script = (
         "from lakelog import local_session\n"
         "spark = local_session(master='local[1]', memory='1g')\n"

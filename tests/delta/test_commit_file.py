@@ -1,4 +1,4 @@
-"""What a process knows of a table holds exactly as long as nobody else commits to it."""
+"""Cached table state is valid only until another writer commits."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def topic_of(lake: Lake, name: str, partitions: int = 1) -> Topic:
     return lake.create_topic(name, key="STRING", value="STRING", partitions=partitions)
 
 
-def test_the_newest_commit_is_the_last_numbered_file_of_a_local_table(spark: SparkSession, tmp_path: Path) -> None:
+def test_latest_commit_is_the_highest_numbered_file(spark: SparkSession, tmp_path: Path) -> None:
     table = TableRef.of(str(tmp_path), "t", "bronze")
     assert commit_file.newest(spark, table) is None
     folder = tmp_path / "t" / "bronze" / "_delta_log"
@@ -65,8 +65,8 @@ def test_the_newest_commit_is_the_last_numbered_file_of_a_local_table(spark: Spa
 
 
 @pytest.mark.long
-def test_the_newest_commit_tells_of_itself_what_the_history_tells(lake: Lake) -> None:
-    """Of each kind of commit, lakelog's own and others', without a Spark job (over Spark Connect, whose clients cannot count them, not looked at)."""
+def test_commit_file_matches_describe_history(lake: Lake) -> None:
+    """Covers lakelog and external commits. Also checks that no Spark job runs, except over Spark Connect."""
     topic, spark = topic_of(lake, "t"), lake.spark
     bronze_, silver = topic.bronze, topic.silver
     jobs = (lambda: 0) if CONNECT else spark.sparkContext._jsc.sc().dagScheduler().numTotalJobs
@@ -95,7 +95,7 @@ def test_the_newest_commit_tells_of_itself_what_the_history_tells(lake: Lake) ->
     assert kinds >= {"WRITE", "MERGE", "SET TBLPROPERTIES", "DELETE", "RESTORE"}
 
 
-def test_an_append_sees_settings_and_records_that_came_past_it(lake: Lake) -> None:
+def test_append_sees_other_writers_settings_and_records(lake: Lake) -> None:
     mine = topic_of(lake, "t")
     mine.append([record("a")])
     assert log_end(mine.log, known=mine._end) is mine._end
@@ -113,7 +113,7 @@ def test_an_append_sees_settings_and_records_that_came_past_it(lake: Lake) -> No
         mine.append([record("d")])
 
 
-def test_a_lakes_default_that_another_sets_holds_at_once(lake: Lake) -> None:
+def test_changed_lake_default_applies_immediately(lake: Lake) -> None:
     mine = topic_of(lake, "t")
     mine.append([record("a")])
     type(lake)(lake.spark, lake.root, clock=lake.clock).configure({"message.max.bytes": 5})
@@ -121,7 +121,7 @@ def test_a_lakes_default_that_another_sets_holds_at_once(lake: Lake) -> None:
         mine.append([record("a long key")])
 
 
-def test_a_topic_made_anew_under_the_same_name_is_another(lake: Lake) -> None:
+def test_recreated_topic_invalidates_the_cache(lake: Lake) -> None:
     mine = topic_of(lake, "t")
     mine.append([record("a")])
     known = mine._end
@@ -136,8 +136,8 @@ def test_a_topic_made_anew_under_the_same_name_is_another(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_an_append_whose_topic_is_widened_deleted_or_made_anew_meanwhile(lake: Lake) -> None:
-    """Before its statement and after all it looked at: nothing goes where it should not, and no table is made in the place of one that is gone."""
+def test_topic_widened_deleted_or_recreated_during_append(lake: Lake) -> None:
+    """The change happens just before the INSERT, which must not write to the wrong table or create a new one."""
 
     def overtaken(name: str, meanwhile: Callable[[Topic], object]) -> tuple[TopicLog, Callable[[], object]]:
         topic = lake.create_topic(name, key="STRING", value="n INT")
@@ -149,7 +149,7 @@ def test_an_append_whose_topic_is_widened_deleted_or_made_anew_meanwhile(lake: L
 
     stale, append = overtaken("wider", lambda topic: topic.configure(value="n BIGINT"))
     append()
-    # The append found the log's state changed, and with that the types: a process that knew those from before reads the log.
+    # The append detects the new state and types. A process that cached the old types can still read the log.
     assert log_end(stale).ends() == {0: 2}
     _, append = overtaken("more", lambda topic: topic.configure(value="m STRING, n INT"))
     append()
@@ -163,7 +163,7 @@ def test_an_append_whose_topic_is_widened_deleted_or_made_anew_meanwhile(lake: L
         assert topic.verify().ok
 
     _, append = overtaken("gone", lambda topic: lake.delete_topic(topic.name))
-    with pytest.raises(TopicNotFound, match="deleted while"):
+    with pytest.raises(TopicNotFound, match="deleted during the append"):
         append()
     assert not Path(lake.root, "gone").exists()
 
@@ -173,10 +173,10 @@ def test_an_append_whose_topic_is_widened_deleted_or_made_anew_meanwhile(lake: L
 
     _, append = overtaken("anew", anew)
     before = versions(lake.root, "anew")
-    with pytest.raises(TopicNotFound, match="deleted while"):
+    with pytest.raises(TopicNotFound, match="deleted during the append"):
         append()
     assert versions(lake.root, "anew") == before
-    # Where the folder stays, the guard itself finds no log, and makes none.
+    # If the directory remains, the guard itself detects the missing log.
     _, append = overtaken("folder", lambda topic: shutil.rmtree(topic.bronze.path or ""))
     (Path(lake.root) / "folder" / "bronze" / "_delta_log").mkdir(parents=True)
     with pytest.raises(NotFound):
@@ -184,8 +184,8 @@ def test_an_append_whose_topic_is_widened_deleted_or_made_anew_meanwhile(lake: L
     assert not list(Path(lake.root, "folder", "bronze").rglob("*.*"))
 
 
-def test_what_others_appended_to_other_partitions_during_an_append_is_merged(lake: Lake) -> None:
-    """The guard looks at the partitions it touches alone: a commit to another one passes by, and its end must not be taken for known."""
+def test_concurrent_append_to_another_partition_is_merged(lake: Lake) -> None:
+    """The guard ignores other partitions, so their cached ends must not be trusted afterwards."""
     mine, other = topic_of(lake, "t", partitions=2), lake.topic("t")
     captured, now = log_end(mine.log), lake.clock()
     batch = staging.staged(mine.log, requested(lake.spark, [record("a", 0)], None, mine.types), now)
@@ -200,7 +200,7 @@ def test_what_others_appended_to_other_partitions_during_an_append_is_merged(lak
 
 
 @pytest.mark.long
-def test_the_appends_of_others_are_followed_by_their_notes_and_all_else_is_read(lake: Lake) -> None:
+def test_only_appends_are_tracked_through_commit_metadata(lake: Lake) -> None:
     mine, other = topic_of(lake, "t", partitions=3), lake.topic("t")
     mine.append([record("a", 0)])
     known = mine._end
@@ -232,8 +232,8 @@ def test_the_appends_of_others_are_followed_by_their_notes_and_all_else_is_read(
     assert mine.append([record("h", 0)]).offsets == {0: (7, 8)}
 
 
-def test_a_log_that_the_session_cached_is_read_as_it_is(lake: Lake) -> None:
-    """A session's cache does not see other processes' commits: the guard of an append would let offsets be given twice."""
+def test_guard_bypasses_the_spark_cache(lake: Lake) -> None:
+    """Spark's cache misses other processes' commits, which would let the guard assign duplicate offsets."""
     topic = topic_of(lake, "t")
     captured, now = log_end(topic.log), lake.clock()
     tables.read(lake.spark, topic.bronze).cache().count()

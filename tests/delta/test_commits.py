@@ -1,4 +1,4 @@
-"""Versions are told right, or not at all; writers find their table, or make none."""
+"""Writers report the correct commit version and never recreate a missing table."""
 
 from __future__ import annotations
 
@@ -31,10 +31,8 @@ def record(key: str) -> dict[str, object]:
     return {"key": key, "value": "v"}
 
 
-def test_versions_are_those_of_the_topic_whatever_the_caller_commits_in_the_session(
-    lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The session tells its last commit's version: here the caller's own table commits between each commit and the look at that."""
+def test_versions_ignore_the_callers_own_commits(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The caller writes its own table between each lakelog commit and the lookup of the session's last version."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     other = str(tmp_path / "other")
     told = commits.version_committed
@@ -50,11 +48,11 @@ def test_versions_are_those_of_the_topic_whatever_the_caller_commits_in_the_sess
     assert versions(lake.root, "t") == {"bronze": 2, "silver": 2}
 
 
-def test_a_repeated_token_tells_the_first_version_however_many_commits_ago(lake: Lake, tmp_path: Path) -> None:
+def test_repeated_token_returns_original_version_after_many_commits(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     first = topic.append([record("a")], token="one")
     table = Path(lake.root, "t", "bronze")
-    # A hundred commits of no consequence, as files.
+    # Write 100 no-op commit files directly.
     for version in range(2, 104):
         commit = {"timestamp": 1, "operation": "SET TBLPROPERTIES", "operationParameters": {}, "isBlindAppend": True}
         (table / "_delta_log" / f"{version:020}.json").write_text(json.dumps({"commitInfo": commit}) + "\n")
@@ -64,7 +62,7 @@ def test_a_repeated_token_tells_the_first_version_however_many_commits_ago(lake:
     assert version_of(table) == 103
 
 
-def test_the_token_of_an_empty_batch_is_remembered(lake: Lake) -> None:
+def test_empty_batch_token_is_remembered(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     first = topic.append([], token="none")
     assert (first.records, first.offsets, first.version, first.repeated) == (0, {}, 1, False)
@@ -78,10 +76,8 @@ def test_the_token_of_an_empty_batch_is_remembered(lake: Lake) -> None:
     assert (topic.merge().inserted, topic.verify().ok) == (1, True)
 
 
-def test_a_refusal_is_given_only_after_a_look_that_no_cache_answers(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A mounted file system may show a folder as it was a while ago."""
+def test_rejection_is_confirmed_without_cached_state(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A mounted file system can show a stale directory listing."""
     mine, other = lake.create_topic("t", key="STRING", value="STRING"), lake.topic("t")
     mine.append([record("a")])
     last = commit_file.newest(lake.spark, mine.bronze)
@@ -106,8 +102,8 @@ def test_a_refusal_is_given_only_after_a_look_that_no_cache_answers(
 
 
 @pytest.mark.parametrize("by", ["path", "name"])
-def test_every_writer_plans_its_rows_within_its_transaction(spark: SparkSession, tmp_path: Path, by: str) -> None:
-    """The guard of an append and the gate of an overwrite rely on it: what was committed before is read, what is committed after conflicts."""
+def test_writers_plan_rows_inside_their_transaction(spark: SparkSession, tmp_path: Path, by: str) -> None:
+    """Append and overwrite guards rely on this: earlier commits are read, and later commits conflict."""
     from pyspark.sql import functions as F
 
     def write(rows: DataFrame, path: str) -> None:
@@ -119,7 +115,7 @@ def test_every_writer_plans_its_rows_within_its_transaction(spark: SparkSession,
     def begun(name: str) -> tuple[str, DataFrame]:
         path = str(tmp_path / name)
         spark.range(3).withColumn("p", F.lit(0)).write.format("delta").partitionBy("p").save(path)
-        # One task: the other core is the other writer's.
+        # Use one task, leaving a core for the other writer.
         return path, spark.read.table(TableRef(path=path).sql()).filter("p = 0").coalesce(1)
 
     def meanwhile(path: str) -> None:
@@ -161,10 +157,8 @@ def test_every_writer_plans_its_rows_within_its_transaction(spark: SparkSession,
 
 
 @pytest.mark.parametrize("locked", [True, False])
-def test_a_rebuild_whose_topic_is_deleted_meanwhile_makes_no_table(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch, locked: bool
-) -> None:
-    """With locks the deletion comes before the overwrite or after it; where there are none, the statement itself finds no table."""
+def test_rebuild_does_not_recreate_a_deleted_topic(lake: Lake, monkeypatch: pytest.MonkeyPatch, locked: bool) -> None:
+    """Locks serialize the deletion and the overwrite. Without locks, the statement itself finds no table."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([record("a")])
     topic.merge()
@@ -193,8 +187,8 @@ def test_a_rebuild_whose_topic_is_deleted_meanwhile_makes_no_table(
 
 
 @pytest.mark.long
-def test_a_half_left_name_can_be_deleted_and_created(lake: Lake, tmp_path: Path) -> None:
-    """An orphan that lakelog's writer made, data files before the first commit of a table, a table without its log: none blocks the name."""
+def test_leftover_files_do_not_block_a_topic_name(lake: Lake, tmp_path: Path) -> None:
+    """Covers an orphaned table, data files without a first commit, and a table without its log."""
     lake.create_topic("first")
     note = json.dumps({"lakelog.progress": {}})
     for name, place in (("one", "silver"), ("two", "bronze"), ("three", "silver")):
@@ -218,14 +212,14 @@ def test_a_half_left_name_can_be_deleted_and_created(lake: Lake, tmp_path: Path)
         topic = lake.create_topic(name, key="STRING", value="STRING")
         topic.append([record("a")])
         assert topic.merge().inserted == 1
-    # Files that are no topic's stay, and what is there is told.
+    # Unrelated files are kept and reported.
     lake.spark.range(1).write.parquet(f"{lake.root}/six/bronze")
     with pytest.raises(NotFound):
         lake.delete_topic("six")
     assert list(Path(lake.root, "six", "bronze").glob("*.parquet"))
 
 
-def test_silver_is_replaced_where_it_is_and_not_made(lake: Lake) -> None:
+def test_replace_does_not_create_a_missing_latest_table(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     lake.delete_topic("t")
     with pytest.raises((NotFound, Refused)):
@@ -234,10 +228,10 @@ def test_silver_is_replaced_where_it_is_and_not_made(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_a_slow_creator_leaves_a_latest_table_that_another_made_meanwhile(
+def test_slow_creator_keeps_concurrently_created_latest_table(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Where the latest table of a deleted topic was left behind, whoever completes the new one replaces it: once."""
+    """A deleted topic's leftover latest table is replaced exactly once."""
     old = lake.create_topic("t", key="STRING", value="STRING")
     old.append([record("old")])
     old.merge()
@@ -249,7 +243,7 @@ def test_a_slow_creator_leaves_a_latest_table_that_another_made_meanwhile(
     shutil.copytree(tmp_path / "silver", f"{lake.root}/t/silver")
 
     def completed() -> Topic:
-        with pytest.raises(InvalidRequest, match="exists already"):
+        with pytest.raises(InvalidRequest, match="already exists"):
             lake.create_topic("t", key="STRING", value="STRING")
         return lake.topic("t")
 

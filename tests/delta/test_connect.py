@@ -1,4 +1,4 @@
-"""The conditional suite over Spark Connect: the public API is enough, no Java within reach. A process of its own, for the session's kind."""
+"""Run tests over Spark Connect, which has no JVM access. The session needs a separate process."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ FOLDERS = sorted(
 
 
 def over_connect(*what: str) -> str:
-    """What pytest says of some tests over Spark Connect, all of which passed."""
+    """Run tests over Spark Connect, assert that they pass, and return pytest's output."""
     environment = {**os.environ, "LAKELOG_TEST_SESSION": "connect"}
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-n", "0", *what],
@@ -36,12 +36,12 @@ def over_connect(*what: str) -> str:
 
 
 @pytest.mark.long
-def test_the_conditional_suite_passes_over_spark_connect() -> None:
+def test_conditional_appends_over_spark_connect() -> None:
     assert " passed" in over_connect("tests/log/test_append_terms.py")
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("folder", FOLDERS)
-def test_the_whole_suite_passes_over_spark_connect(folder: str) -> None:
-    """All tests but those marked as classic, each with its reason; a server for each folder."""
+def test_full_suite_over_spark_connect(folder: str) -> None:
+    """Runs all tests not marked classic, with one server per directory."""
     assert " passed" in over_connect("-m", "not soak", f"tests/{folder}", "--deselect", "tests/delta/test_connect.py")

@@ -1,4 +1,4 @@
-"""What errors of Spark, Delta and Python become at the door, without Spark."""
+"""Translation of Spark, Delta and Python errors. Needs no Spark session."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from lakelog.errors import Damaged, GateFailed, InvalidRequest, NotFound, NotRea
         ValueError("year -3 is out of range"),
     ],
 )
-def test_a_time_that_python_does_not_know_says_how_to_see_it(error: Exception) -> None:
+def test_out_of_range_date_suggests_a_cast(error: Exception) -> None:
     with pytest.raises(InvalidRequest, match="years 1 to 9999.*CAST"), door("t"):
         raise error
 
 
-def test_other_wrong_values_pass_as_they_are() -> None:
+def test_other_value_errors_propagate() -> None:
     with pytest.raises(ValueError, match="is none"), door("t"):
         raise ValueError("the date is none")
 
@@ -30,14 +30,18 @@ def test_other_wrong_values_pass_as_they_are() -> None:
     ("says", "kind", "shown"),
     [
         (
-            "An error occurred while calling o5.sql.\n: org.apache.spark.SparkException: Job aborted\n\tat a.b(C.java)\n"
-            "Caused by: java.io.UncheckedIOException: org.apache.hadoop.fs.ChecksumException: Checksum error: file:/a/00003.json at 0",
+            "An error occurred while calling o5.sql.\n: org.apache.spark.SparkException: Job aborted\n\tat"
+            " a.b(C.java)\n"
+            "Caused by: java.io.UncheckedIOException: org.apache.hadoop.fs.ChecksumException: Checksum error:"
+            " file:/a/00003.json at 0",
             Damaged,
             "ChecksumException: Checksum error",
         ),
         (
-            "An error occurred while calling o5.collectToPython.\n: org.apache.spark.SparkException: [STAGE_MATERIALIZATION_MULTIPLE_FAILURES]"
-            " Multiple failures (2) in stage materialization:\n[FAILED_READ_FILE.NO_HINT] Encountered error while reading file a.parquet",
+            "An error occurred while calling o5.collectToPython.\n: org.apache.spark.SparkException:"
+            " [STAGE_MATERIALIZATION_MULTIPLE_FAILURES]"
+            " Multiple failures (2) in stage materialization:\n[FAILED_READ_FILE.NO_HINT] Encountered error while"
+            " reading file a.parquet",
             Damaged,
             "[FAILED_READ_FILE.NO_HINT] Encountered error while reading file a.parquet",
         ),
@@ -49,7 +53,7 @@ def test_other_wrong_values_pass_as_they_are() -> None:
         (
             "(java.net.UnknownHostException) bucket.example: Name or service not known",
             NotReady,
-            "there is no host bucket.example.",
+            "unknown host bucket.example.",
         ),
         (
             "[DELTA_VERSION_NOT_FOUND] Cannot time travel Delta table to version 9. Available versions: [2, 3].",
@@ -58,7 +62,7 @@ def test_other_wrong_values_pass_as_they_are() -> None:
         ),
     ],
 )
-def test_what_java_says_of_files_and_versions(says: str, kind: type[Exception], shown: str) -> None:
+def test_java_file_and_version_errors_are_translated(says: str, kind: type[Exception], shown: str) -> None:
     with pytest.raises(kind) as error, door("t"):
         raise RuntimeError(says)
     assert shown in str(error.value)
@@ -68,7 +72,7 @@ def test_what_java_says_of_files_and_versions(says: str, kind: type[Exception], 
 @pytest.mark.parametrize(
     "sign", ["TABLE_OR_VIEW_NOT_FOUND", "DELTA_SCHEMA_CHANGE_SINCE_ANALYSIS", "FAILED_READ_FILE.NO_HINT"]
 )
-def test_what_a_record_says_is_not_what_spark_says(sign: str) -> None:
+def test_record_text_is_not_mistaken_for_a_spark_condition(sign: str) -> None:
     says = f"record 0: n should be int but is [{sign}]"
     with pytest.raises(GateFailed) as error, source_door():
         raise GateFailed(says)

@@ -1,4 +1,4 @@
-"""Frames that are kept."""
+"""DataFrame helpers use their own session, not the active one."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
-def test_a_kept_frame_is_of_its_own_session_whichever_is_active(spark: SparkSession) -> None:
+def test_checkpoint_belongs_to_its_own_session(spark: SparkSession) -> None:
     active, other = type(spark).getActiveSession(), another(spark)
     assert active is not other
     rows = frames.kept(other.range(3))
@@ -24,7 +24,7 @@ def test_a_kept_frame_is_of_its_own_session_whichever_is_active(spark: SparkSess
     assert type(spark).getActiveSession() is active
 
 
-def test_a_type_is_parsed_by_its_own_session_without_an_active_one(spark: SparkSession) -> None:
+def test_type_is_parsed_without_an_active_session(spark: SparkSession) -> None:
     active: Any = type(spark)._active_session if CONNECT else None  # type: ignore[attr-defined]
     try:
         if CONNECT:
@@ -34,7 +34,7 @@ def test_a_type_is_parsed_by_its_own_session_without_an_active_one(spark: SparkS
             == "struct<order_id:bigint,region:string>"
         )
         for wrong in ("STRINGS", "DECIMAL(99,1)", "a", ""):
-            with pytest.raises(InvalidConfig, match="is no type"):
+            with pytest.raises(InvalidConfig, match="is not a valid type"):
                 frames.declared(spark, wrong, what="key")
         assert frames.kept(spark.range(2)).count() == 2
     finally:

@@ -1,4 +1,4 @@
-"""Roots that are not on this machine's disk: a path without a scheme belongs to Spark's default file system."""
+"""Remote roots. A path without a scheme belongs to Spark's default file system."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ def cluster(tmp_path: Path) -> str:
 
 @pytest.fixture
 def elsewhere(spark: SparkSession, tmp_path: Path) -> SparkSession:
-    """A session whose default file system is not this machine's disk: its ``/data`` is a folder that is called otherwise here.
+    """Provide a session with a non-local default file system, whose ``/data`` maps to a temporary directory.
 
-    Hadoop keeps file systems by their names, so each has one of its own.
+    Hadoop caches file systems by name, so each one gets a unique name.
     """
     session = another(spark)
     (tmp_path / "store").mkdir()
@@ -42,9 +42,7 @@ def elsewhere(spark: SparkSession, tmp_path: Path) -> SparkSession:
     return session
 
 
-def test_what_lies_on_this_disk_is_for_the_session_to_say(
-    spark: SparkSession, elsewhere: SparkSession, tmp_path: Path
-) -> None:
+def test_session_determines_which_paths_are_local(spark: SparkSession, elsewhere: SparkSession, tmp_path: Path) -> None:
     assert on_this_disk(spark, "/data/lake") == on_this_disk(spark, "file:///data/lake") == "/data/lake"
     assert on_this_disk(elsewhere, "file:/data/lake") == "/data/lake"
     for location in ("/data/lake", "viewfs://cluster/data/lake", "hdfs:/data/lake", "s3a://bucket/lake"):
@@ -57,7 +55,7 @@ def test_what_lies_on_this_disk_is_for_the_session_to_say(
 
 
 @pytest.mark.parametrize("scheme", [True, pytest.param(False, marks=pytest.mark.long)])
-def test_a_lake_elsewhere_does_what_any_does(
+def test_remote_lake_supports_normal_operations(
     elsewhere: SparkSession, clock: Clock, tmp_path: Path, scheme: bool
 ) -> None:
     root = f"viewfs://{cluster(tmp_path)}/data/lake" if scheme else "/data/lake"
@@ -72,7 +70,7 @@ def test_a_lake_elsewhere_does_what_any_does(
     assert not Path(root).exists()
     assert not (there / "_lakelog" / "locks").exists()
     if CONNECT:
-        # No Java removes it, and nothing else here opens a viewfs.
+        # Spark cannot remove it here, and pyarrow does not support viewfs.
         with pytest.raises(InvalidRequest, match="cannot be removed from here"):
             lake.delete_topic("t")
         assert topic.append([{"key": "c", "value": "3"}]).offsets == {0: (2, 3)}
@@ -88,11 +86,11 @@ def test_a_lake_elsewhere_does_what_any_does(
 
     (there.parent / "other" / "x").mkdir(parents=True)
     (there.parent / "other" / "x" / "file").write_text("somebody's")
-    with pytest.raises(InvalidRequest, match=r"not empty \(it holds x\)"):
+    with pytest.raises(InvalidRequest, match=r"not empty \(it contains x\)"):
         Lake(elsewhere, root.replace("lake", "other"), clock=clock).create_topic("t")
 
 
-def test_a_topic_that_cannot_be_removed_from_here_stays_and_is_not_reported_deleted(
+def test_unremovable_topic_is_not_reported_as_deleted(
     elsewhere: SparkSession, clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lake = Lake(elsewhere, "/data/lake", clock=clock)
@@ -101,7 +99,7 @@ def test_a_topic_that_cannot_be_removed_from_here_stays_and_is_not_reported_dele
     monkeypatch.setattr(filesystem, "has_own_catalog", lambda spark: False)
     with pytest.raises(
         InvalidRequest,
-        match=r"viewfs://\w+/data/lake/t/(silver|bronze) cannot be removed from here.*tools of its storage",
+        match=r"viewfs://\w+/data/lake/t/(silver|bronze) cannot be removed from here.*storage provider's tools",
     ):
         lake.delete_topic("t")
     assert versions(str(tmp_path / "store" / "lake"), "t") == before

@@ -1,4 +1,4 @@
-"""The lock of a table: one writer at a time, of all threads and processes of this machine, whatever becomes of them."""
+"""Table locks admit one writer at a time across threads and processes, and survive crashes."""
 
 from __future__ import annotations
 
@@ -25,11 +25,14 @@ if TYPE_CHECKING:
     from lakelog import Lake
 
 ROOT = Path(__file__).parent.parent.parent
-HOLDER = "import sys; from lakelog.delta.lock import _TableLock; _TableLock(sys.argv[1]).acquire(); print('held', flush=True); sys.stdin.read()"
+HOLDER = (
+    "import sys; from lakelog.delta.lock import _TableLock; _TableLock(sys.argv[1]).acquire(); print('held',"
+    " flush=True); sys.stdin.read()"
+)
 
 
 def holder(file: str) -> subprocess.Popen[str]:
-    """Another process that holds a lock."""
+    """Start another process that holds a lock."""
     process = subprocess.Popen(
         [sys.executable, "-c", HOLDER, file],
         stdin=subprocess.PIPE,
@@ -42,7 +45,7 @@ def holder(file: str) -> subprocess.Popen[str]:
     return process
 
 
-def test_a_lock_keeps_out_threads_and_processes_and_ends_with_its_process(spark: SparkSession, tmp_path: Path) -> None:
+def test_lock_is_exclusive_and_released_on_exit(spark: SparkSession, tmp_path: Path) -> None:
     table = TableRef.of(str(tmp_path), "t", "bronze")
     file = lock_file(spark, table)
     assert file == str(tmp_path / "_lakelog" / "locks" / "t.bronze")
@@ -69,7 +72,7 @@ def test_a_lock_keeps_out_threads_and_processes_and_ends_with_its_process(spark:
     assert os.path.exists(file)
 
 
-def test_a_writer_that_waits_too_long_is_told_which_lock_it_is(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_timeout_error_names_the_lock(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
     before = versions(lake.root, "t")
@@ -84,7 +87,7 @@ def test_a_writer_that_waits_too_long_is_told_which_lock_it_is(lake: Lake, monke
         with pytest.raises(Conflict, match=f"has held {file} for"):
             lake.delete_topic("t")
         assert versions(lake.root, "t")["bronze"] == before["bronze"]
-        # Readers wait for nobody, and other tables are other locks.
+        # Readers do not wait, and other tables have their own locks.
         assert topic.read().count() == 1
     finally:
         process.kill()
@@ -93,7 +96,7 @@ def test_a_writer_that_waits_too_long_is_told_which_lock_it_is(lake: Lake, monke
     assert lake.delete_topic("t").dry_run is False
 
 
-def test_a_lock_whose_file_was_deleted_by_hand_is_taken_on_the_new_one(spark: SparkSession, tmp_path: Path) -> None:
+def test_deleted_lock_file_is_recreated(spark: SparkSession, tmp_path: Path) -> None:
     table = TableRef.of(str(tmp_path), "t", "bronze")
     file = Path(str(lock_file(spark, table)))
     process = holder(str(file))
@@ -113,7 +116,7 @@ def test_a_lock_whose_file_was_deleted_by_hand_is_taken_on_the_new_one(spark: Sp
     process.wait(10)
 
 
-def test_a_folder_that_cannot_be_written_says_so_and_readers_do_not_lock(lake: Lake) -> None:
+def test_unwritable_lock_directory_fails_only_writers(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
     locks = Path(lake.root, "_lakelog", "locks")
@@ -129,7 +132,7 @@ def test_a_folder_that_cannot_be_written_says_so_and_readers_do_not_lock(lake: L
     assert (topic.status().records, topic.verify().ok) == (1, True)
 
 
-def test_a_deleted_topics_locks_stay_and_a_lake_that_is_gone_is_not_made_again(lake: Lake) -> None:
+def test_locks_outlive_topics_but_do_not_recreate_a_lake(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     lake.delete_topic("t")
     assert Path(str(lock_file(lake.spark, topic.bronze))).exists()

@@ -1,4 +1,4 @@
-"""Which LogStore arbitrates two writers on S3, and what delta-rs is told of Spark's settings."""
+"""Which LogStores support concurrent writers on S3, and how Spark settings map to delta-rs."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ STORE = "spark.delta.logStore.s3a.impl"
 @pytest.mark.parametrize(
     ("store", "says"),
     [
-        ("", "Delta's default LogStore cannot arbitrate two writers"),
-        ("io.delta.storage.S3SingleDriverLogStore", "S3SingleDriverLogStore cannot arbitrate two writers"),
-        ("io.delta.storage.GCSLogStore", "GCSLogStore cannot arbitrate two writers"),
+        ("", "Delta's default LogStore does not support concurrent writers"),
+        ("io.delta.storage.S3SingleDriverLogStore", "S3SingleDriverLogStore does not support concurrent writers"),
+        ("io.delta.storage.GCSLogStore", "GCSLogStore does not support concurrent writers"),
         ("io.delta.storage.S3DynamoDBLogStore", ""),
         ("com.example.ConditionalLogStore", ""),
     ],
 )
-def test_what_lets_s3_arbitrate(store: str, says: str) -> None:
+def test_log_store_support_for_concurrent_writers(store: str, says: str) -> None:
     why = unarbitrated("s3a://bucket/lake", {STORE: store}.get, {})
 
     assert says in why and bool(says) == bool(why)
@@ -40,7 +40,7 @@ def test_what_lets_s3_arbitrate(store: str, says: str) -> None:
     )
 
 
-def test_a_writer_of_plain_s3_is_warned_once(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unsafe_s3_bucket_warns_once(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(object_store, "_warned", set())
     told = []
     for bucket in ("one", "one", "two"):
@@ -52,7 +52,7 @@ def test_a_writer_of_plain_s3_is_warned_once(spark: SparkSession, monkeypatch: p
     assert told == ["s3a://one: s3a://", "s3a://two: s3a://"]
 
 
-def test_settings_of_hadoop_become_those_of_delta_rs() -> None:
+def test_hadoop_settings_map_to_delta_rs_options() -> None:
     hadoop = {
         "endpoint": "127.0.0.1:9000",
         "connection.ssl.enabled": "false",

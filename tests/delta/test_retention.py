@@ -1,4 +1,4 @@
-"""Versions that are kept beyond their table's retention, beside those that are not, by threads of one session."""
+"""Threads of one session read retained and expired table versions concurrently."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
-def test_a_statement_that_ends_takes_the_setting_from_no_other(spark: SparkSession, tmp_path: Path) -> None:
+def test_override_lasts_until_the_last_statement_ends(spark: SparkSession, tmp_path: Path) -> None:
     table = three_versions(tmp_path / "table")
     before = setting(spark, ENFORCE_RETENTION)
     first, second = beyond_retention(spark), beyond_retention(spark)
@@ -36,7 +36,7 @@ def test_a_statement_that_ends_takes_the_setting_from_no_other(spark: SparkSessi
     assert [row["n"] for row in kept.collect()] == [0]
 
 
-def test_threads_that_are_refused_a_version_leave_kept_ones_readable(spark: SparkSession, tmp_path: Path) -> None:
+def test_rejected_reads_do_not_affect_retained_versions(spark: SparkSession, tmp_path: Path) -> None:
     table = three_versions(tmp_path / "table")
     kept = past.pinned(spark, table, 0)
 

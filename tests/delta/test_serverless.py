@@ -1,4 +1,4 @@
-"""The main path on a session that refuses what serverless sessions refuse."""
+"""The main operations on a session with serverless restrictions."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
-def test_the_main_path_needs_nothing_that_serverless_refuses(spark: SparkSession, tmp_path: Path) -> None:
+def test_main_operations_work_on_serverless(spark: SparkSession, tmp_path: Path) -> None:
     with serverless(spark) as session:
         with pytest.raises(Exception, match="CONFIG_NOT_AVAILABLE"):
             session.conf.set("spark.databricks.delta.commitInfo.userMetadata", "x")

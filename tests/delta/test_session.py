@@ -1,4 +1,4 @@
-"""A session of this machine: what it costs to make a column, and what it leaves behind."""
+"""The local session's JVM lookup cache and log rotation."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
-@pytest.mark.classic("a client of Spark Connect has no Java to ask")
-def test_what_makes_columns_is_asked_for_once(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.classic("a Spark Connect client has no JVM")
+def test_jvm_lookups_are_cached(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
     from py4j.clientserver import JavaClient
     from py4j.protocol import CALL_COMMAND_NAME, REFLECTION_COMMAND_NAME
     from pyspark.sql import functions as F
@@ -35,7 +35,7 @@ def test_what_makes_columns_is_asked_for_once(spark: SparkSession, monkeypatch: 
     assert sum(command.startswith(CALL_COMMAND_NAME) for command in sent) >= 8
 
 
-def test_what_java_prints_does_not_grow_for_ever(tmp_path: Path) -> None:
+def test_jvm_log_is_rotated(tmp_path: Path) -> None:
     file, old = tmp_path / "spark.log", tmp_path / "spark.log.1"
     assert session._log_file(tmp_path) == file
     assert not file.exists() and not old.exists()

@@ -1,4 +1,4 @@
-"""The settings of a session around a statement."""
+"""Temporary session settings."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from lakelog.delta.statement import during
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-# The session has the first, and not the second.
+# Only the first is initially set in the session.
 BEFORE, WANTED = (
     {"lakelog.test.one": "user's", "lakelog.test.two": None},
     {"lakelog.test.one": "a", "lakelog.test.two": "b"},
@@ -17,7 +17,7 @@ BEFORE, WANTED = (
 
 
 class Interrupted:
-    """A session whose settings are told to it, of which one is interrupted, as by Ctrl-C, before it is set."""
+    """A fake session in which Ctrl-C interrupts one settings change before it takes effect."""
 
     def __init__(self, spark: SparkSession, at: int) -> None:
         self.spark, self.at, self.told, self.conf = spark, at, 0, self
@@ -39,7 +39,7 @@ class Interrupted:
             raise KeyboardInterrupt
 
 
-def test_settings_are_set_back_wherever_a_statement_is_interrupted(spark: SparkSession) -> None:
+def test_settings_are_restored_after_any_interruption(spark: SparkSession) -> None:
     spark.conf.set("lakelog.test.one", "user's")
     interrupted = []
     for at in range(6):
@@ -50,5 +50,5 @@ def test_settings_are_set_back_wherever_a_statement_is_interrupted(spark: SparkS
         except KeyboardInterrupt:
             interrupted.append(at)
         assert {name: spark.conf.get(name, None) for name in BEFORE} == BEFORE
-    # Two are set, then set back.
+    # Two settings are applied and then restored.
     assert interrupted == [1, 2, 3, 4]

@@ -1,4 +1,4 @@
-"""The end of what a session is doing."""
+"""Cancelling a session's jobs."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
-def test_a_query_that_is_cancelled_ends_and_the_session_stays(spark: SparkSession) -> None:
+def test_cancel_stops_the_query_and_keeps_the_session(spark: SparkSession) -> None:
     ended: list[BaseException] = []
 
     def ask() -> None:
         try:
-            # It takes minutes, and ends by itself where it is not cancelled.
+            # This query takes minutes, but does finish if cancellation fails.
             spark.sql("SELECT sum(a.id * b.id) FROM range(1000000) a CROSS JOIN range(1000000) b").collect()
         except Exception as error:
             ended.append(error)
@@ -24,7 +24,7 @@ def test_a_query_that_is_cancelled_ends_and_the_session_stays(spark: SparkSessio
     asking = threading.Thread(target=ask, daemon=True)
     asking.start()
     for _ in range(60):
-        # Until it has begun there is nothing to cancel. From a thread of its own: of the caller's the connection to Java is closed.
+        # Repeat until the query has started. Use a separate thread, because cancel closes its caller's Py4J connection.
         cancelling = threading.Thread(target=stopping.cancel, args=(spark,))
         cancelling.start()
         cancelling.join()

@@ -1,4 +1,4 @@
-"""What verify and repair make of deletes that expired: those that left log and latest table, and those that have left one of them."""
+"""Verify and repair with expired tombstones, removed from both tables or only from the log."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def cleaned(topic: Topic, times: int = 1) -> None:
 
 
 def timed(topic: Topic, **values: tuple[int, str | None]) -> None:
-    """Append values, or deletes, at times."""
+    """Append values or deletes with the given timestamps."""
     topic.append(
         [
             {"key": key, "timestamp": at, **({"value": value} if value else {"tombstone": True})}
@@ -35,8 +35,8 @@ def timed(topic: Topic, **values: tuple[int, str | None]) -> None:
     )
 
 
-def test_deletes_that_expire_where_a_restore_began_the_log_anew_are_not_missing(lake: Lake) -> None:
-    """The delete lies below the log's start then, in no segment, so that the log says nothing of its leaving."""
+def test_expired_delete_below_restored_log_start_is_not_missing(lake: Lake) -> None:
+    """The delete is below the log start, outside every segment, so the log does not record its expiry."""
     topic = lake.create_topic("t", key="STRING", value="STRING", config=AT_ONCE)
     put(topic, k="1", a="1")
     put(topic, k=None)
@@ -52,8 +52,8 @@ def test_deletes_that_expire_where_a_restore_began_the_log_anew_are_not_missing(
     assert live(topic) == {"a": "1", "b": "1", "c": "1"}
 
 
-def test_a_key_that_lives_again_after_its_delete_was_forgotten_is_not_wrong(lake: Lake) -> None:
-    """The snapshot that stands for the log still has the delete, which is newer than what was written since."""
+def test_key_rewritten_after_its_delete_expired_verifies(lake: Lake) -> None:
+    """The base snapshot still has the delete, whose timestamp is later than the new record's."""
     config = {**VERSIONED, "tombstone.version.retention.ms": 0}
     topic = lake.create_topic("t", key="STRING", value="STRING", config=config)
     timed(topic, k=(1, "1"))
@@ -68,15 +68,13 @@ def test_a_key_that_lives_again_after_its_delete_was_forgotten_is_not_wrong(lake
     found = topic.verify()
     assert (found.problems, "snapshot s" in str(found.base)) == ([], True)
     assert topic.repair().problems == []
-    # What is wrong is still seen: the row, and a delete that has not expired.
+    # Real damage is still detected.
     lake.spark.sql(f"UPDATE {topic.silver.sql()} SET value = '6' WHERE key = 'k'")
-    assert topic.verify().problems == ["1 rows of silver differ from their record in the log"]
+    assert topic.verify().problems == ["1 key whose content differs between the latest table and the log"]
 
 
-def test_a_delete_that_a_clean_took_out_of_the_log_alone_still_stands(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A clean is cut off between its two commits, and a late record of the key is in the log."""
+def test_delete_removed_only_from_the_log_still_applies(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Cleaning is interrupted between its two commits while the log has a late record for the key."""
     topic = lake.create_topic(
         "t", key="STRING", value="STRING", config={**VERSIONED, "tombstone.version.retention.ms": -1}
     )
@@ -87,17 +85,17 @@ def test_a_delete_that_a_clean_took_out_of_the_log_alone_still_stands(
     topic.merge()
 
     def cut_off(*given: Any) -> int | None:
-        raise OSError("cut off")
+        raise OSError("interrupted")
 
     with monkeypatch.context() as patch:
         patch.setattr(Tombstones, "write", cut_off)
-        with pytest.raises(OSError, match="cut off"):
+        with pytest.raises(OSError, match="interrupted"):
             topic.clean(force=True)
     assert {row["offset"] for row in topic.read().collect()} == {1, 3}, "the delete, at offset 2, has left the log"
     assert (topic.verify().problems, topic.repair().problems, live(topic)) == ([], [], {"a": "1"})
     lake.spark.sql(f"DELETE FROM {topic.silver.sql()} WHERE key = 'a'")
-    assert topic.verify().problems == ["1 keys are missing in silver"]
-    assert topic.repair().done == ["the latest table was computed anew"]
+    assert topic.verify().problems == ["1 key missing from the latest table"]
+    assert topic.repair().done == ["the latest table was rebuilt"]
     assert (topic.verify().problems, live(topic)) == ([], {"a": "1"})
     cleaned(topic, 2)
     timed(topic, k=(16, "late too"))

@@ -1,4 +1,4 @@
-"""A first merge of a large log: the same winners and counts as the ordinary fold, without a copy of the log."""
+"""The fast path for a large first merge gives the same winners and counts as the regular path."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ COLUMN = RULES["barrier"]
 
 
 def history(seed: int, keys: int, records: int) -> list[dict[str, Any]]:
-    """Records of two partitions: late ones, ties, deletes with and without a version, headers that are no version."""
+    """Generate two partitions with late records, ties, versioned and unversioned deletes, and invalid headers."""
     chance = random.Random(seed)
     found = []
     for number in range(records):
@@ -52,9 +52,7 @@ def history(seed: int, keys: int, records: int) -> list[dict[str, Any]]:
 @pytest.mark.parametrize(
     "rule", [pytest.param(rule, marks=[] if rule == "barrier" else pytest.mark.long) for rule in RULES]
 )
-def test_it_finds_the_winners_and_counts_of_the_ordinary_fold(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch, rule: str
-) -> None:
+def test_fast_path_matches_regular_merge(lake: Lake, monkeypatch: pytest.MonkeyPatch, rule: str) -> None:
     topic = lake.create_topic(
         "t", key="STRING", value="version BIGINT, payload STRING", partitions=2, config=RULES[rule]
     )
@@ -83,7 +81,7 @@ def test_it_finds_the_winners_and_counts_of_the_ordinary_fold(
 
 
 @pytest.mark.parametrize("vectors", [True, pytest.param(False, marks=pytest.mark.long)])
-def test_a_first_merge_and_a_rebuild_write_what_was_found_under_the_same_gate(
+def test_fast_path_is_guarded_in_first_merge_and_rebuild(
     lake: Lake, monkeypatch: pytest.MonkeyPatch, vectors: bool
 ) -> None:
     monkeypatch.setattr(fill, "SMALL", 10)
@@ -100,7 +98,7 @@ def test_a_first_merge_and_a_rebuild_write_what_was_found_under_the_same_gate(
 
     monkeypatch.setattr(tables, "replace", overtaken)
     mine = topic.merge()
-    assert (raced, mine.records, mine.version) == ([True, 50], 0, None), "the other merge had done all there was"
+    assert (raced, mine.records, mine.version) == ([True, 50], 0, None), "the other merge left nothing to do"
     assert progress(topic.log).totals()["records"] == 50
     assert topic.verify().problems == []
 

@@ -1,7 +1,7 @@
-"""Real data: the change histories of two public git repositories, one record per file change, as an independent witness.
+"""Check the latest table against the histories of two public git repositories, with one record per file change.
 
-At chosen points of a history git itself says which file has which content (``tree-*.tsv.gz``). The latest table must say the same.
-All points are checked at once: the history up to each point lies in a partition of its own.
+At selected commits, the table must match git's own tree (``tree-*.tsv.gz``). The history up to each of those commits
+has its own partition, so all are checked at once.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ SHORT, LONG = (
     pytest.param(name, id=name, marks=mark) for name, mark in (("requests", ()), ("kafka", pytest.mark.long))
 )
 REPOSITORIES = [SHORT, LONG]
-# The long suite merges the long history in ten steps; at once, and shuffled, it takes two minutes each: that is soak.
+# The long suite merges the long history in ten steps. The single-step and shuffled runs (2 minutes each) are soak.
 LONGEST = pytest.param("kafka", id="kafka", marks=pytest.mark.soak)
 UNEVEN = (0, 1, 2, 9, 13, 30, 31, 55, 70, 99, 100)  # ten steps, in percent of a history
 
 
 @dataclass(frozen=True)
 class History:
-    """A repository: its records, and per point (records so far, file to blob)."""
+    """A repository's records, and (record count, file-to-blob mapping) at each selected commit."""
 
     records: list[dict[str, Any]]
     points: list[tuple[int, dict[str, str]]]
@@ -62,7 +62,7 @@ def _append(topic: Topic, folder: Path, by_partition: dict[int, list[dict[str, A
 
 
 def _trees(topic: Topic, at: int | None = None) -> dict[int, dict[str, str]]:
-    """Partition to (file to blob) of the live rows."""
+    """Read the live rows as a file-to-blob mapping per partition."""
     found: dict[int, dict[str, str]] = {}
     for row in topic.latest(at).select("_partition", "key", "blob").collect():
         assert row["key"] not in found.setdefault(row["_partition"], {}), "one live row per file"
@@ -71,7 +71,7 @@ def _trees(topic: Topic, at: int | None = None) -> dict[int, dict[str, str]]:
 
 
 def _merge_twice(lake: Lake, topic: Topic) -> int:
-    """Merge, and again: the second one must not write; gives silver's version."""
+    """Merge twice, assert that the second merge writes nothing, and return the table version."""
     version = topic.merge().version
     before = versions(lake.root, topic.name)
     assert topic.merge().version is None
@@ -81,8 +81,7 @@ def _merge_twice(lake: Lake, topic: Topic) -> int:
 
 
 @pytest.mark.parametrize("repository", [SHORT, LONGEST])
-def test_the_latest_rows_are_gits_trees_merged_in_one_go(repository: str, lake: Lake, tmp_path: Path) -> None:
-    """The history up to every point, appended at once and merged once (and again): exactly the files git has there."""
+def test_single_merge_matches_git_trees(repository: str, lake: Lake, tmp_path: Path) -> None:
     history = _history(repository)
     topic = lake.create_topic("files", partitions=len(history.points), **TYPES)
     _append(topic, tmp_path, {index: history.records[:count] for index, (count, _) in enumerate(history.points)})
@@ -92,8 +91,7 @@ def test_the_latest_rows_are_gits_trees_merged_in_one_go(repository: str, lake: 
 
 @pytest.mark.long
 @pytest.mark.parametrize("repository", REPOSITORIES)
-def test_the_latest_rows_are_gits_trees_merged_in_ten_uneven_steps(repository: str, lake: Lake, tmp_path: Path) -> None:
-    """The same in ten appends of very different size, a merge (and another) after each: how jobs cut the day changes nothing."""
+def test_ten_uneven_merges_match_git_trees(repository: str, lake: Lake, tmp_path: Path) -> None:
     history = _history(repository)
     topic = lake.create_topic("files", partitions=len(history.points), **TYPES)
     for low, high in zip(UNEVEN, UNEVEN[1:], strict=False):
@@ -108,8 +106,8 @@ def test_the_latest_rows_are_gits_trees_merged_in_ten_uneven_steps(repository: s
 
 @pytest.mark.long
 @pytest.mark.parametrize("repository", NAMES)
-def test_every_point_of_the_past_can_be_read_again_by_its_version(repository: str, lake: Lake, tmp_path: Path) -> None:
-    """One table that grew point by point: silver's version at each point shows git's tree of that day, after all later merges."""
+def test_time_travel_matches_git_trees(repository: str, lake: Lake, tmp_path: Path) -> None:
+    """Each earlier table version still shows its tree after all later merges."""
     history = _history(repository)
     points = history.points
     topic = lake.create_topic("files", **TYPES)
@@ -124,8 +122,8 @@ def test_every_point_of_the_past_can_be_read_again_by_its_version(repository: st
 
 @pytest.mark.long
 @pytest.mark.parametrize("repository", REPOSITORIES)
-def test_under_timestamp_the_result_is_that_of_plain_python(repository: str, lake: Lake) -> None:
-    """Commit times run backwards in places: late records must lose, whatever came last. The compressed file is appended as it is."""
+def test_timestamp_strategy_matches_plain_python(repository: str, lake: Lake) -> None:
+    """Some commit times go backwards, and those late records must lose. The gzip file is appended directly."""
     history = _history(repository)
     expected: dict[str, tuple[int, int]] = {}
     late = 0
@@ -150,10 +148,8 @@ def test_under_timestamp_the_result_is_that_of_plain_python(repository: str, lak
 
 
 @pytest.mark.parametrize("repository", [pytest.param("requests", id="requests", marks=pytest.mark.long), LONGEST])
-def test_a_shuffled_history_with_its_line_numbers_as_versions_gives_the_same_trees(
-    repository: str, lake: Lake, tmp_path: Path
-) -> None:
-    """Under ``header`` the order of arrival is nothing: the line number in a header puts every record in its place again."""
+def test_shuffled_history_with_header_versions_matches_git_trees(repository: str, lake: Lake, tmp_path: Path) -> None:
+    """With line numbers as header versions, the arrival order does not matter."""
     history = _history(repository)
     chance = random.Random(20260506)
     config = {"compaction.strategy": "header", "compaction.strategy.header": "line"}

@@ -1,4 +1,4 @@
-"""Data files that are gone: the verbs that look at everything name the file and the remedy, and what is said to help helps."""
+"""Errors for missing data files name the file and give advice that works."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.tables import versions
 
 
 def lose(lake: Lake, table: str) -> str:
-    """Take the data files of a topic's records away; gives the first one's name."""
+    """Delete the data files that hold records, and return the first file's name."""
     folder = Path(lake.root, "orders", table)
     lost = [file for file in data_files(folder) if "=-" not in str(file.relative_to(folder))]
     for file in lost:
@@ -28,7 +28,7 @@ def lose(lake: Lake, table: str) -> str:
     return f"{lost[0].parent.name}/" if len(lost) > 1 else str(lost[0].relative_to(folder))
 
 
-def test_a_lost_file_is_named_and_the_latest_table_is_written_anew(lake: Lake, cli: Callable[..., Answer]) -> None:
+def test_missing_file_is_reported_and_rebuild_fixes_it(lake: Lake, cli: Callable[..., Answer]) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": key, "value": "1"} for key in "abc"])
     topic.merge()
@@ -36,37 +36,39 @@ def test_a_lost_file_is_named_and_the_latest_table_is_written_anew(lake: Lake, c
     lost = lose(lake, "silver")
     verbs: list[Callable[[], object]] = [topic.merge, topic.verify]
     for verb in verbs:
-        with pytest.raises(Damaged, match="run merge with rebuild once") as refused:
+        with pytest.raises(Damaged, match=r"rebuild the latest table with merge\(rebuild=True\)") as refused:
             verb()
-        assert f"{lost} is missing. A file of the table is missing or broken: put it back from a copy" in str(
+        assert f"{lost} is missing. A file of the table is missing or corrupt. Restore it from a backup" in str(
             refused.value
         )
     for command in ("merge", "verify", "latest --engine spark"):
         answer = cli(
             f"--root {lake.root} {command.replace(' ', ' orders ', 1) if ' ' in command else f'{command} orders'}"
         )
-        assert (answer.code, "run `lakelog merge orders --rebuild` once" in answer.err) == (70, True), answer
+        assert (answer.code, "with `lakelog merge orders --rebuild`." in answer.err) == (70, True), answer
     assert topic.merge(rebuild=True).inserted == 3
     assert topic.verify().ok
     again = lose(lake, "silver")
     mended = topic.repair()
-    assert again in mended.problems[0] and mended.done == ["the latest table was computed anew"]
+    assert again in mended.problems[0] and mended.done == ["the latest table was rebuilt"]
     assert topic.verify().ok
     assert sorted(row["value"] for row in topic.latest().collect()) == ["1", "1", "2"]
 
     lost = lose(lake, "bronze")
     before = sorted(str(file) for file in Path(lake.root).rglob("*") if file.is_file())
     for verb in (topic.verify, topic.repair):
-        with pytest.raises(Damaged, match="is missing or broken: put it back from a copy before going on") as refused:
+        with pytest.raises(
+            Damaged, match="is missing or corrupt. Restore it from a backup before continuing"
+        ) as refused:
             verb()
-        assert lost in str(refused.value) and "anew" not in str(refused.value)
+        assert lost in str(refused.value) and "rebuild the latest table" not in str(refused.value)
     assert sorted(str(file) for file in Path(lake.root).rglob("*") if file.is_file()) == before, "nothing was written"
     answer = cli(f"--root {lake.root} read orders --engine spark")
     assert (answer.code, lost in answer.err) == (70, True), answer
 
 
 @pytest.mark.long
-def test_control_rows_that_are_lost_are_made_anew_with_the_latest_table(lake: Lake) -> None:
+def test_rebuild_recreates_missing_control_rows(lake: Lake) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": key, "value": "1"} for key in "abc"])
     topic.merge()
@@ -78,12 +80,12 @@ def test_control_rows_that_are_lost_are_made_anew_with_the_latest_table(lake: La
     for mend in (lambda: topic.merge(rebuild=True), topic.repair):
         topic.append([{"key": "b", "value": "2"}])
         lost()
-        with pytest.raises(Damaged, match="run merge with rebuild once"):
+        with pytest.raises(Damaged, match=r"rebuild the latest table with merge\(rebuild=True\)"):
             topic.merge()
         mend()
         assert (topic.verify().problems, len(topic.latest().collect()), topic.status().unmerged_records) == ([], 3, 0)
 
-    # Somebody else makes them anew while this one looks at the log: nothing of that is undone.
+    # Another writer rebuilds while this one reads the log. Its work must not be undone.
     lost()
     known = rebuild.found(topic.log)
     end = log_end(topic.log, pin=True)
@@ -94,8 +96,8 @@ def test_control_rows_that_are_lost_are_made_anew_with_the_latest_table(lake: La
 
 
 @pytest.mark.long
-def test_a_lost_file_is_named_where_no_snapshot_can_prove_the_latest_table(lake: Lake) -> None:
-    """The log begins behind the snapshot, which shares the file that is lost; of what nothing proves, the files are looked at."""
+def test_missing_file_is_reported_without_a_usable_snapshot(lake: Lake) -> None:
+    """The log starts after the snapshot, which shares the missing file. Verify must still check the files."""
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": key, "value": "1"} for key in "ab"])
     topic.snapshot("s")
@@ -104,7 +106,7 @@ def test_a_lost_file_is_named_where_no_snapshot_can_prove_the_latest_table(lake:
     assert topic.verify().ok
     shutil.copytree(folder, aside)
     lost = lose(lake, "silver")
-    with pytest.raises(Damaged, match="is missing or broken: put it back from a copy") as refused:
+    with pytest.raises(Damaged, match="is missing or corrupt. Restore it from a backup") as refused:
         topic.verify()
     assert lost in str(refused.value)
     with pytest.raises((LogIncomplete, Damaged)) as found:
@@ -113,7 +115,7 @@ def test_a_lost_file_is_named_where_no_snapshot_can_prove_the_latest_table(lake:
     shutil.copytree(aside, folder, dirs_exist_ok=True)
     assert topic.verify().ok
 
-    # The snapshot's own files alone, and those that say how far it is.
+    # Delete only the files unique to the snapshot, including its control rows.
     topic.append([{"key": key, "value": "2"} for key in "ab"])
     topic.merge()
     old = set(aside.rglob("*.parquet"))
@@ -126,22 +128,22 @@ def test_a_lost_file_is_named_where_no_snapshot_can_prove_the_latest_table(lake:
             Path(folder, file.relative_to(aside)).unlink()
     found = topic.verify()
     assert len(found.problems) == 1, found
-    assert "no snapshot whose files are there (those of s are gone, some or all) holds them" in found.problems[0]
+    assert "no readable snapshot (files of s are missing) covers the missing records" in found.problems[0]
     topic.snapshot("anew")
     again = topic.verify()
     assert again.problems == [], again
     topic.spark.sql(f"INSERT INTO {topic.silver.sql()} SELECT * FROM {topic.silver.sql()} WHERE key = 'a'")
     topic.delete_snapshot("anew")
-    assert "1 keys stand more than once in silver" in topic.verify().problems
+    assert "1 key duplicated in the latest table" in topic.verify().problems
 
 
 @pytest.mark.long
-def test_a_version_whose_files_are_gone_is_not_found_by_either_engine(
+def test_vacuumed_version_is_not_found_in_both_engines(
     spark: SparkSession, tmp_path: Path, clock: Clock, cli: Callable[..., Answer]
 ) -> None:
-    """What a VACUUM took of older versions is no damage; of the newest one it is. The log can be asked all the same.
+    """Missing files are damage only in the current version. The log remains queryable.
 
-    The root is called as a layer of a medallion architecture is, and as the folder of a latest table.
+    The lake root is named "silver", as in a medallion architecture, to check that it is not mistaken for the table.
     """
     lake = Lake(spark, str(tmp_path / "a house" / "silver"), clock=clock)
     topic = lake.create_topic("orders", key="STRING", value="STRING")
@@ -180,7 +182,7 @@ def test_a_version_whose_files_are_gone_is_not_found_by_either_engine(
     with pytest.raises(NotFound, match=f"files of version {older} were removed"):
         topic.export(str(tmp_path / "export"), "first")
 
-    # A table that is not the lake's, in a folder called as a topic's, and the log are damaged as ever.
+    # Missing files are still damage in the log, and in an external table whose path resembles a topic's.
     theirs = tmp_path / "orders" / "silver"
     spark.sql(f"CREATE TABLE delta.`{theirs}` USING delta AS SELECT 1 AS n")
     for file in data_files(theirs):
@@ -202,7 +204,7 @@ def test_a_version_whose_files_are_gone_is_not_found_by_either_engine(
             assert answer.code == 0, (query, engine, answer)
 
 
-def test_what_the_newest_version_needs_as_well_is_damage_at_every_point(lake: Lake, cli: Callable[..., Answer]) -> None:
+def test_missing_file_of_current_version_is_damage_at_any_version(lake: Lake, cli: Callable[..., Answer]) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
     older = topic.merge().version
@@ -226,7 +228,7 @@ def test_what_the_newest_version_needs_as_well_is_damage_at_every_point(lake: La
 
 
 def is_of(topic: Topic, file: Path, version: int) -> bool:
-    """Whether a data file of records, below a folder of a bucket of them, belongs to a version of silver and the newest one."""
+    """Return whether a data file belongs to both the given version and the current version of the latest table."""
     rows = [
         topic.spark.sql(f"SELECT * FROM {topic.silver.sql()}{at} WHERE bucket > -1")
         for at in (f" VERSION AS OF {version}", "")
@@ -235,10 +237,8 @@ def is_of(topic: Topic, file: Path, version: int) -> bool:
 
 
 @pytest.mark.long
-def test_a_deletion_vector_that_only_an_older_version_needs_is_no_damage(
-    lake: Lake, cli: Callable[..., Answer]
-) -> None:
-    """Spark names the data file, which is there."""
+def test_missing_old_deletion_vector_is_not_damage(lake: Lake, cli: Callable[..., Answer]) -> None:
+    """Spark's error names the data file, which still exists."""
     topic = lake.create_topic("orders", key="STRING", value="STRING", config={"deletion.vectors": True})
     topic.append([{"key": str(number), "value": "1"} for number in range(500)])
     topic.merge()
@@ -265,7 +265,7 @@ def test_a_deletion_vector_that_only_an_older_version_needs_is_no_damage(
     for command in (["latest", "orders", "--engine", "spark"], ["snapshot", "diff", "orders", str(versions[1]), "now"]):
         assert cli(["--root", lake.root, *command]).code == 0
 
-    # What cannot be said of another topic, whose name is part of this one's, stands in the way of nothing.
+    # Another topic whose name is a substring of this one's must not interfere.
     other = lake.create_topic("order", key="STRING", value="STRING")
     lake.spark.sql(f"ALTER TABLE {other.bronze.sql()} SET TBLPROPERTIES ('lakelog.format' = '99')")
     answer = cli(

@@ -1,4 +1,4 @@
-"""What one merge does to silver's files and commits: the gate, the progress it carries, and how little it rewrites."""
+"""A merge's commit: its concurrency guard, its progress metadata and the files it rewrites."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def records(*pairs: tuple[str, int]) -> list[dict[str, Any]]:
 
 
 def data_files(lake: Lake, version: int) -> dict[str, set[str]]:
-    """The data files that a commit of silver added and removed, control rows' aside."""
+    """Return the data files that a commit added and removed, excluding control rows."""
     actions = [
         json.loads(line)
         for line in Path(lake.root, "t", "silver", "_delta_log", f"{version:020}.json").read_text().splitlines()
@@ -38,7 +38,7 @@ def data_files(lake: Lake, version: int) -> dict[str, set[str]]:
 
 
 @pytest.mark.parametrize("vectors", [False, pytest.param(True, marks=pytest.mark.long)])
-def test_a_merge_rewrites_what_changes_and_no_more(lake: Lake, vectors: bool) -> None:
+def test_merge_rewrites_only_changed_files(lake: Lake, vectors: bool) -> None:
     topic = lake.create_topic(
         "t", key="STRING", value="payload STRING, version BIGINT", config={**COLUMN, "deletion.vectors": vectors}
     )
@@ -50,7 +50,7 @@ def test_a_merge_rewrites_what_changes_and_no_more(lake: Lake, vectors: bool) ->
     late = topic.merge()
     assert late.late == 50
     assert data_files(lake, late.version) == {"add": set(), "remove": set()}, (
-        "a batch that is late as a whole touched data files"
+        "a batch of only late records touched data files"
     )
     assert topic.merge().version is None, "a merge with nothing to do made a commit"
 
@@ -60,7 +60,7 @@ def test_a_merge_rewrites_what_changes_and_no_more(lake: Lake, vectors: bool) ->
     touched = data_files(lake, merged.version)
     assert len(touched["remove"]) == 1
     assert bool(touched["add"] & touched["remove"]) == vectors, (
-        "with deletion vectors the old file stays, without it is rewritten"
+        "the old file is rewritten only without deletion vectors"
     )
     assert {row["key"]: row["version"] for row in topic.latest().collect()} == {
         **{f"k{index}": 100 + index for index in range(50) if index not in (1, 2)},
@@ -71,8 +71,8 @@ def test_a_merge_rewrites_what_changes_and_no_more(lake: Lake, vectors: bool) ->
 
 
 @pytest.mark.long
-def test_a_merge_that_was_overtaken_writes_nothing(lake: Lake) -> None:
-    """The gate stands in the statement: progress that another merge moved stops it, whatever was known before."""
+def test_stale_merge_writes_nothing(lake: Lake) -> None:
+    """The guard is part of the statement, so it detects a concurrent merge regardless of cached state."""
     topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", partitions=2, config=COLUMN)
     topic.append([{**record, "partition": index % 2} for index, record in enumerate(records(("a", 1), ("b", 1)))])
     before = progress(topic.log)
@@ -83,7 +83,7 @@ def test_a_merge_that_was_overtaken_writes_nothing(lake: Lake) -> None:
     assert version is None
     assert tables.history(lake.spark, topic.silver, 1)[0]["version"] == done.version
     assert topic.merge().inserted == 1
-    # Another rule or another generation of silver, at the very same offsets, stops it as well.
+    # A different rule or generation at the same offsets also stops it.
     before = progress(topic.log)
     topic.merge(rebuild=True)
     topic.append([{**records(("d", 1))[0], "partition": 1}])
@@ -93,8 +93,8 @@ def test_a_merge_that_was_overtaken_writes_nothing(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_winners_are_broadcast_only_while_what_they_carry_is_small(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A million winners are few as numbers; as whole rows their octets decide, or the memory of the driver does."""
+def test_winners_are_broadcast_only_if_small(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The limit must count bytes as well as rows, or wide rows would exhaust the driver's memory."""
     topic = lake.create_topic(
         "t", key="STRING", value="payload STRING, version BIGINT", config={**COLUMN, "deletion.vectors": True}
     )
@@ -105,7 +105,7 @@ def test_winners_are_broadcast_only_while_what_they_carry_is_small(lake: Lake, m
 
     def explained(source: Any, *given: Any, **more: Any) -> int | None:
         source.createOrReplaceTempView("source_of_merge")
-        # So that Spark broadcasts nothing of its own accord.
+        # Disable automatic broadcasts.
         with during(
             lake.spark,
             {"spark.sql.autoBroadcastJoinThreshold": "-1", "spark.sql.adaptive.autoBroadcastJoinThreshold": "-1"},
@@ -120,7 +120,7 @@ def test_winners_are_broadcast_only_while_what_they_carry_is_small(lake: Lake, m
         assert topic.merge().updated == 1
     assert plans == [True, True, False, True]
 
-    # Records that lose are not carried.
+    # Losing records do not count toward the limit.
     start = topic.ends()
     topic.append([{"key": key, "value": {"payload": "v" * 100_000, "version": 1}} for key in ("k1", "k1")])
     topic.append([{"key": "k1", "value": {"payload": "0123456789", "version": 9}, "headers": [["name", "four"]]}])
@@ -131,10 +131,10 @@ def test_winners_are_broadcast_only_while_what_they_carry_is_small(lake: Lake, m
 
 
 @pytest.mark.parametrize(("vectors", "way"), [(False, "replace"), pytest.param(True, "merge", marks=pytest.mark.long)])
-def test_a_merge_overtaken_before_its_transaction_begins_starts_over(
+def test_merge_retries_if_overtaken_before_its_transaction(
     lake: Lake, monkeypatch: pytest.MonkeyPatch, vectors: bool, way: str
 ) -> None:
-    """The rows are planned, another merge commits, then the statement runs: it must see that, whichever way it writes."""
+    """Another merge commits between planning and execution. Both write paths must detect it."""
     config = {**COLUMN, "deletion.vectors": vectors}
     topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", config=config)
     topic.append(records(("a", 1), ("b", 1), ("c", 1)))
@@ -154,14 +154,14 @@ def test_a_merge_overtaken_before_its_transaction_begins_starts_over(
     monkeypatch.setattr(tables, way, overtaken)
     mine = topic.merge()
     assert raced == [True, 1]
-    assert (mine.version, mine.records) == (None, 0), "the other merge had done all there was"
+    assert (mine.version, mine.records) == (None, 0), "the other merge left nothing to do"
     assert {row["key"]: row["version"] for row in topic.latest().collect()} == {"a": 2, "b": 2, "c": 1}
     assert topic.verify().problems == []
 
 
 @pytest.mark.long
-def test_the_progress_a_commit_carries_is_that_of_the_control_rows(lake: Lake) -> None:
-    """The newest commit tells it; after a commit that is no merge the rows do, and after a RESTORE those that came back."""
+def test_commit_metadata_matches_control_rows(lake: Lake) -> None:
+    """Progress comes from the latest commit after a merge, and from the rows after a RESTORE or other commit."""
     topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", partitions=2, config=COLUMN)
     seen = {}
     for number in range(3):
@@ -179,7 +179,7 @@ def test_the_progress_a_commit_carries_is_that_of_the_control_rows(lake: Lake) -
     assert topic.merge().records == 4
 
 
-def test_a_bitmap_holds_for_its_offsets_and_for_few_others(spark: Any) -> None:
+def test_bitmap_has_few_false_positives(spark: Any) -> None:
     sets = [{-1}, {0}, {63, 64, 10**12}, set(range(0, 90_000, 7)), {-1, 2**62, *range(5_000, 5_300)}]
     every = sorted({*range(-1, 100_000), *sets[2], *sets[4]})
     frame = spark.createDataFrame([(offset,) for offset in every], "o BIGINT")
@@ -192,7 +192,7 @@ def test_a_bitmap_holds_for_its_offsets_and_for_few_others(spark: Any) -> None:
         assert len(found - offsets) <= len(every) / 10
 
 
-def test_the_bounds_of_offsets_seldom_change() -> None:
+def test_rounded_offset_bounds_rarely_change() -> None:
     assert [floor_of(offset) for offset in (0, 65_535, 65_536, 100_000, 131_072, 2**40 + 5)] == [
         0,
         0,
@@ -208,8 +208,8 @@ def test_the_bounds_of_offsets_seldom_change() -> None:
 
 
 @pytest.mark.long
-def test_a_rebuild_keeps_the_partitioning(lake: Lake) -> None:
-    """Or buckets are no longer directories: under the same rule, under one whose versions are of another type, and where it was lost."""
+def test_rebuild_keeps_partitioning(lake: Lake) -> None:
+    """Covers an unchanged rule, a new version type, and a table that has lost its partitioning."""
     topic = lake.create_topic("t", key="STRING", value="v BIGINT, w INT", config={"silver.buckets": 3})
     topic.append([{"key": str(number), "value": {"v": 1, "w": 2}} for number in range(20)])
     topic.merge()
@@ -223,7 +223,7 @@ def test_a_rebuild_keeps_the_partitioning(lake: Lake) -> None:
         "overwriteSchema", "true"
     ).saveAsTable(topic.silver.sql())
     assert tables.partition_columns(lake.spark, topic.silver) == ()
-    assert "silver" in topic.maintain().files, "as a whole, since it has no directories"
+    assert "silver" in topic.maintain().files, "an unpartitioned table is optimized in full"
     topic.merge(rebuild=True)
     assert tables.partition_columns(lake.spark, topic.silver) == ("bucket",)
     assert tables.identity(lake.spark, topic.silver) == identity

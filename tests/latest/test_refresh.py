@@ -1,4 +1,4 @@
-"""The verbs that read the latest table read the topic's configuration first: another process may have changed it since the topic was opened."""
+"""Reads of the latest table reload the topic's configuration, which another process may have changed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from lakelog.snapshots import point
 
 
 class Opened(LatestTable):
-    """A topic that knows what was so when it was opened, until it looks again."""
+    """A fake topic whose configuration is stale until it is refreshed."""
 
     name = "t"
     known: Any = "old"
@@ -32,7 +32,7 @@ class Opened(LatestTable):
 
 
 class Frame:
-    """Rows that tell by what they were read."""
+    """A fake DataFrame that records the configuration it was read with."""
 
     def __init__(self, *read_by: Any) -> None:
         self.read_by = read_by
@@ -73,11 +73,11 @@ def frames(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("verb", VERBS)
-def test_a_verb_goes_by_what_is_so_now(verb: Callable[[Opened], Frame]) -> None:
+def test_reads_use_current_configuration(verb: Callable[[Opened], Frame]) -> None:
     assert set(verb(Opened()).read_by) == {"new"}
 
 
-def test_views_are_of_what_is_so_now() -> None:
+def test_views_use_current_configuration() -> None:
     VIEWS.clear()
     Opened().register()
     assert VIEWS == {"t": ("new", "new"), "t_deleted": ("new", "new"), "t_log": ("new",)}

@@ -1,4 +1,4 @@
-"""What verify says of a latest table that others changed or brought back, or write beside it: what is wrong, all of it, and nothing else."""
+"""Verify reports every external change to the latest table, with no false positives."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def put(topic: Topic, **values: str | None) -> None:
 
 
 def live(topic: Topic, column: str = "value") -> dict[Any, Any]:
-    """Key to value of the live rows; a key that stands twice fails."""
+    """Return the live rows as a key-to-value mapping. Fail on duplicate keys."""
     rows = topic.latest().collect()
     found = {row["key"]: row[column] for row in rows}
     assert len(rows) == len(found)
@@ -35,28 +35,26 @@ def live(topic: Topic, column: str = "value") -> dict[Any, Any]:
 
 
 @pytest.mark.parametrize("vectors", [False, True])
-def test_a_key_that_stands_twice_is_named_and_no_merge_makes_it_worse(lake: Lake, vectors: bool) -> None:
+def test_duplicate_key_is_reported_and_blocks_merges(lake: Lake, vectors: bool) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", config={"deletion.vectors": vectors})
     put(topic, a="1", b="1")
     old = topic.merge().version
     silver = topic.silver.sql()
     put(topic, b="2")
     topic.merge()
-    # The very row of a, and of b the one before.
+    # Insert a copy of a's current row and of b's previous row.
     lake.spark.sql(f"INSERT INTO {silver} SELECT * FROM {silver} VERSION AS OF {old} WHERE bucket >= 0")
     found = topic.verify()
-    assert (found.problems, found.keys) == (["2 keys stand more than once in silver"], 2)
+    assert (found.problems, found.keys) == (["2 keys duplicated in the latest table"], 2)
     assert {one["key"]: one["difference"] for one in found.differences} == {"a": "twice", "b": "twice"}
     put(topic, a="3", b="3")
-    with pytest.raises(
-        Damaged, match=r"holds a key more than once \(partition 0: 2 rows more .*Run verify with repair"
-    ):
+    with pytest.raises(Damaged, match=r"has duplicate keys \(partition 0: 2 extra rows .*Run repair\(\)"):
         topic.merge()
-    assert topic.repair().done == ["the latest table was computed anew"]
+    assert topic.repair().done == ["the latest table was rebuilt"]
     assert (live(topic), topic.verify().problems) == ({"a": "3", "b": "3"}, [])
 
 
-def test_a_remembered_version_that_stands_twice_is_one_again_after_a_repair(lake: Lake) -> None:
+def test_repair_deduplicates_remembered_versions(lake: Lake) -> None:
     config = {**CLEANED, "delete.retention.ms": 0, "compaction.strategy": "column", "compaction.strategy.column": "v"}
     topic = lake.create_topic("t", key="STRING", value="v INT", config={**config, "tombstone.unversioned": "lose"})
     topic.append([{"key": "k", "value": {"v": 5}}, {"key": "a", "value": {"v": 1}}])
@@ -69,14 +67,14 @@ def test_a_remembered_version_that_stands_twice_is_one_again_after_a_repair(lake
     remembered = f"FROM {silver} WHERE bucket >= 0 AND control IS NOT NULL"
     assert (lake.spark.sql(f"SELECT * {remembered}").count(), topic.verify().problems) == (1, [])
     lake.spark.sql(f"INSERT INTO {silver} SELECT * {remembered}")
-    assert topic.verify().problems == ["1 keys stand more than once in silver"]
+    assert topic.verify().problems == ["1 key duplicated in the latest table"]
     topic.repair()
     assert (lake.spark.sql(f"SELECT * {remembered}").count(), topic.verify().problems) == (1, [])
     topic.append([{"key": "k", "value": {"v": 6}}])
     assert topic.merge().late_after_delete == 1
 
 
-def test_versions_and_times_of_the_latest_table_are_compared(lake: Lake) -> None:
+def test_versions_and_timestamps_are_compared(lake: Lake) -> None:
     config = {"compaction.strategy": "column", "compaction.strategy.column": "v"}
     topic = lake.create_topic("t", key="STRING", value="v INT", config=config)
     topic.append([{"key": key, "value": {"v": 5}} for key in "abcd"])
@@ -88,8 +86,8 @@ def test_versions_and_times_of_the_latest_table_are_compared(lake: Lake) -> None
         lake.spark.sql(f"UPDATE {topic.silver.sql()} SET {change} WHERE key = '{key}'")
     found = topic.verify()
     assert found.problems == [
-        "1 rows of silver have another version than their record in the log",
-        "2 rows of silver have another timestamp or epoch than their record in the log",
+        "1 key whose version differs between the latest table and the log",
+        "2 keys whose timestamp or epoch differs between the latest table and the log",
     ]
     assert {one["key"]: one["difference"] for one in found.differences} == {"a": "version", "b": "time", "c": "time"}
     topic.repair()
@@ -97,7 +95,7 @@ def test_versions_and_times_of_the_latest_table_are_compared(lake: Lake) -> None
     assert (topic.merge().late, live(topic, "v")["a"], topic.verify().problems) == (1, 5, [])
 
 
-def test_values_that_differ_by_microseconds_differ(lake: Lake) -> None:
+def test_microsecond_differences_are_detected(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="at TIMESTAMP, local TIMESTAMP_NTZ")
     for micros in (100, 200):
         at = datetime.datetime(2026, 1, 1, 0, 0, 0, micros)
@@ -106,16 +104,16 @@ def test_values_that_differ_by_microseconds_differ(lake: Lake) -> None:
     assert [(row["key"], row["change"]) for row in topic.diff("of100", "of200").collect()] == [("a", "changed")]
     value = "named_struct('at', value.at, 'local', value.local + INTERVAL 100 MICROSECOND)"
     lake.spark.sql(f"UPDATE {topic.silver.sql()} SET value = {value} WHERE key = 'a'")
-    assert topic.verify().problems == ["1 rows of silver differ from their record in the log"]
+    assert topic.verify().problems == ["1 key whose content differs between the latest table and the log"]
 
 
-def test_log_and_latest_table_are_looked_at_in_one_moment(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_verify_reads_consistent_table_versions(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic, other = lake.create_topic("t", key="STRING", value="STRING"), lake.topic("t")
     put(topic, a="1")
     topic.merge()
 
     def beside(module: Any, name: str, *, after: bool) -> None:
-        """Let others write and merge once, before or after a function."""
+        """Run one concurrent append and merge, before or after a function."""
         original = getattr(module, name)
 
         def called(*given: Any, **more: Any) -> Any:
@@ -137,8 +135,8 @@ def test_log_and_latest_table_are_looked_at_in_one_moment(lake: Lake, monkeypatc
             assert topic.verify().problems == [], name
 
 
-def test_a_latest_table_of_another_epoch_is_damaged_where_the_log_begins_at_its_end(lake: Lake) -> None:
-    """What was merged last has left the log: its epoch alone tells that it is not what the log gave there."""
+def test_diverged_epoch_is_detected_at_the_log_start(lake: Lake) -> None:
+    """The last merged batch is gone from the log, so only its epoch reveals the divergence."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     put(topic, a="1")
     topic.snapshot("s")
@@ -153,18 +151,16 @@ def test_a_latest_table_of_another_epoch_is_damaged_where_the_log_begins_at_its_
     assert topic.verify().problems == []
     lake.spark.sql(f"RESTORE TABLE {topic.silver.sql()} TO VERSION AS OF {old}").collect()
     put(topic, d="1")
-    with pytest.raises(
-        Damaged, match="up to offset 2, of epoch 0, but shares only what is below offset 1 .*Run verify with repair"
-    ):
+    with pytest.raises(Damaged, match=r"up to offset 2 in epoch 0, but the log diverged at offset 1 .*Run repair\(\)"):
         topic.merge()
-    assert any("of epoch 0" in problem for problem in topic.verify().problems)
+    assert any("in epoch 0" in problem for problem in topic.verify().problems)
     topic.repair()
     assert (live(topic), topic.verify().problems) == ({"a": "1", "c": "of epoch 1", "d": "1"}, [])
 
 
 @pytest.mark.parametrize("how", ["INSERT OVERWRITE {0} SELECT * FROM {0} VERSION AS OF {1}", "CREATE OR REPLACE TABLE"])
-def test_a_latest_table_overwritten_with_an_old_version_was_brought_back(lake: Lake, how: str) -> None:
-    """k was deleted, and no delete of it is in the log any more."""
+def test_overwrite_with_old_version_counts_as_rollback(lake: Lake, how: str) -> None:
+    """Key k was deleted, and its tombstone is no longer in the log."""
     topic = lake.create_topic("t", key="STRING", value="STRING", config={**CLEANED, "delete.retention.ms": 0})
     put(topic, k="1", a="1")
     old = topic.merge().version
@@ -174,7 +170,7 @@ def test_a_latest_table_overwritten_with_an_old_version_was_brought_back(lake: L
     for _ in range(3):
         topic.clean(force=True)
     silver = topic.silver.sql()
-    # A commit of another writer that brings nothing back is none of these.
+    # An external commit that leaves the progress unchanged is not a rollback.
     lake.spark.sql(f"UPDATE {silver} SET merged_at = NULL WHERE key = 'a'")
     put(topic, x="1")
     assert (topic.merge().inserted, live(topic)) == (1, {"a": "1", "x": "1"})
@@ -186,7 +182,7 @@ def test_a_latest_table_overwritten_with_an_old_version_was_brought_back(lake: L
             topic.silver.path
         )
     put(topic, y="1")
-    with pytest.raises(Damaged, match="the log holds every delete from offset 3 on: silver was brought back by hand"):
+    with pytest.raises(Damaged, match="manually rolled back .* the log has all deletes only from offset 3"):
         topic.merge()
     topic.repair()
     topic.merge()
@@ -194,8 +190,8 @@ def test_a_latest_table_overwritten_with_an_old_version_was_brought_back(lake: L
 
 
 @pytest.mark.parametrize("how", ["restore", "RESTORE"])
-def test_a_latest_table_brought_back_on_a_cleaned_log_is_not_wrong(lake: Lake, how: str) -> None:
-    """The cleaner went by records that the latest table no longer holds."""
+def test_rollback_on_a_cleaned_log_verifies(lake: Lake, how: str) -> None:
+    """The cleaner relied on records that the rollback removed from the latest table."""
     topic = lake.create_topic("t", key="STRING", value="STRING", config=CLEANED)
     put(topic, a="1", b="1")
     topic.snapshot("s", keep="9 days")
@@ -213,13 +209,16 @@ def test_a_latest_table_brought_back_on_a_cleaned_log_is_not_wrong(lake: Lake, h
     assert (topic.verify().problems, topic.repair().problems) == ([], [])
     assert live(topic) == {"a": "1", "b": "1"}, "nothing was undone"
     lake.spark.sql(f"UPDATE {topic.silver.sql()} SET key = 'z' WHERE key = 'b'")
-    assert topic.verify().problems == ["1 keys are missing in silver", "1 keys of silver are not in the log"]
+    assert topic.verify().problems == [
+        "1 key missing from the latest table",
+        "1 key in the latest table but not in the log",
+    ]
     lake.spark.sql(f"UPDATE {topic.silver.sql()} SET key = 'b' WHERE key = 'z'")
     topic.merge()
     assert (live(topic), topic.verify().problems) == ({"a": "2", "b": "1"}, [])
 
 
-def test_a_snapshot_whose_files_are_gone_proves_nothing(lake: Lake) -> None:
+def test_snapshot_with_missing_files_is_not_used_as_base(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     put(topic, a="1", b="1")
     old = topic.snapshot("old").version
@@ -243,20 +242,20 @@ def test_a_snapshot_whose_files_are_gone_proves_nothing(lake: Lake) -> None:
     assert topic.repair().done == []
 
 
-def test_a_column_of_somebody_elses_is_named(lake: Lake) -> None:
+def test_externally_added_column_is_reported(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     put(topic, a="1")
     topic.merge()
     lake.spark.sql(f"ALTER TABLE {topic.silver.sql()} ADD COLUMNS (note STRING)")
     put(topic, b="1")
     assert any("columns that are not lakelog's: note" in problem for problem in topic.verify().problems)
-    with pytest.raises(Damaged, match="columns that are not lakelog's: note.*Run verify with repair"):
+    with pytest.raises(Damaged, match=r"columns that are not lakelog's: note.*Run repair\(\)"):
         topic.merge()
-    assert topic.repair().done == ["the latest table was computed anew"]
+    assert topic.repair().done == ["the latest table was rebuilt"]
     assert (live(topic), topic.verify().problems) == ({"a": "1", "b": "1"}, [])
 
 
-def test_keys_that_python_does_not_know_are_named_as_text(lake: Lake) -> None:
+def test_out_of_range_keys_are_reported_as_strings(lake: Lake) -> None:
     topic = lake.create_topic("t", key="TIMESTAMP", value="STRING")
     far = "timestamp_millis(253402300800000 + 86400000)"
     topic.append(lake.spark.sql(f"SELECT {far} AS key, '1' AS value UNION ALL SELECT TIMESTAMP '2020-01-01', '1'"))
@@ -264,15 +263,15 @@ def test_keys_that_python_does_not_know_are_named_as_text(lake: Lake) -> None:
     lake.spark.sql(f"DELETE FROM {topic.silver.sql()} WHERE bucket >= 0 AND key > TIMESTAMP '2021-01-01'")
     found = topic.verify()
     assert (found.problems, [one["key"] for one in found.differences]) == (
-        ["1 keys are missing in silver"],
+        ["1 key missing from the latest table"],
         ["+10000-01-02 00:00:00"],
     )
-    assert topic.repair().done == ["the latest table was computed anew"]
+    assert topic.repair().done == ["the latest table was rebuilt"]
     assert topic.verify().problems == []
 
 
-def test_a_key_that_was_erased_is_not_missing(lake: Lake) -> None:
-    """A snapshot without a name still holds it, until its files go; the latest table is computed from there."""
+def test_erased_key_is_not_reported_missing(lake: Lake) -> None:
+    """The unnamed base snapshot still contains the key until its files are vacuumed."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     put(topic, k="secret", a="1")
     first = topic.snapshot()
@@ -287,8 +286,8 @@ def test_a_key_that_was_erased_is_not_missing(lake: Lake) -> None:
 
 
 @pytest.mark.parametrize("rule", ["offset", "column"])
-def test_a_tombstone_that_expired_since_a_snapshot_is_not_missing(lake: Lake, rule: str) -> None:
-    """The snapshot from which the latest table is computed still has it."""
+def test_tombstone_expired_since_snapshot_is_not_missing(lake: Lake, rule: str) -> None:
+    """The base snapshot still contains the tombstone."""
     config = {**CLEANED, "delete.retention.ms": 0, "tombstone.version.retention.ms": -1}
     config |= {"compaction.strategy": "column", "compaction.strategy.column": "v"} if rule == "column" else {}
     topic = lake.create_topic("t", key="STRING", value="v INT", config=config)

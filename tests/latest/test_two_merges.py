@@ -1,4 +1,4 @@
-"""Two of anything at once on silver: merges that move different partitions, a rebuild beside a merge, notes that are old."""
+"""Concurrent merges, rebuilds and repairs of the latest table, and stale commit metadata."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def record(key: str, partition: int, value: str = "v") -> dict[str, Any]:
 
 
 def overtaken_once(monkeypatch: pytest.MonkeyPatch, module: Any, name: str, act: Any) -> list[Any]:
-    """Let another act just before the first call of a function; gives what came of it."""
+    """Run a competing action just before the first call of a function, and capture its result."""
     original, seen = getattr(module, name), []
 
     def first(*given: Any, **more: Any) -> Any:
@@ -43,12 +43,10 @@ def live(topic: Topic) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("way", ["merge", pytest.param("replace", marks=pytest.mark.long)])
-def test_merges_that_move_different_partitions_do_not_stop_each_other_for_good(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch, way: str
-) -> None:
-    """A merge that moves partition 1 alone commits while a bounded one, that moves partition 0 alone, is about to.
+def test_merges_of_different_partitions_both_finish(lake: Lake, monkeypatch: pytest.MonkeyPatch, way: str) -> None:
+    """A merge of partition 1 commits just before a bounded merge of partition 0.
 
-    Two appends of different partitions race, so a bounded merge may take them in either order; the first merge has seen only one of them.
+    The two appends raced, so a bounded merge may take them in either order. The first merge saw only one of them.
     """
     topic, other = lake.create_topic("t", key="STRING", value="STRING", partitions=2), lake.topic("t")
     topic.append([record("a", 0), record("b", 1)])
@@ -77,17 +75,17 @@ def test_merges_that_move_different_partitions_do_not_stop_each_other_for_good(
     overtaken_once(monkeypatch, guard, "insert", append_and_begin_to_merge)
     topic.append([record("a", 0, "w")])
     mine = topic.merge(max_records=1)
-    assert answers["other"].to_offsets == {0: 1, 1: 2}, "the other merge moved partition 1 alone"
+    assert answers["other"].to_offsets == {0: 1, 1: 2}, "the other merge advanced only partition 1"
     assert mine.to_offsets == {0: 2, 1: 2}
-    assert progress(topic.log).marks == stored(lake.spark, topic.silver).marks, "the note says what the rows say"
+    assert progress(topic.log).marks == stored(lake.spark, topic.silver).marks, "the metadata matches the rows"
     topic.append([record("d", 0), record("d", 1)])
     topic.merge()
     assert (topic.status().unmerged_records, live(topic)) == (0, {"a": "w", "b": "w", "d": "v"})
     assert topic.verify().problems == []
 
 
-def test_an_old_note_is_corrected_by_the_rows(lake: Lake) -> None:
-    """A commit whose note says less than its rows (an older lakelog wrote such) does not stop merges."""
+def test_control_rows_override_stale_metadata(lake: Lake) -> None:
+    """Older releases could write metadata that lags behind the rows. It must not block merges."""
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     note = progress(topic.log).note()
     topic.append([record("a", 0), record("b", 1)])
@@ -95,7 +93,8 @@ def test_an_old_note_is_corrected_by_the_rows(lake: Lake) -> None:
     lake.spark.conf.set("spark.databricks.delta.commitInfo.userMetadata", note or "")
     try:
         lake.spark.sql(
-            f"MERGE INTO {topic.silver.sql()} t USING (SELECT 1 AS x) s ON t.key = 'a' WHEN MATCHED THEN UPDATE SET tombstone = false"
+            f"MERGE INTO {topic.silver.sql()} t USING (SELECT 1 AS x) s ON t.key = 'a'"
+            " WHEN MATCHED THEN UPDATE SET tombstone = false"
         )
     finally:
         lake.spark.conf.unset("spark.databricks.delta.commitInfo.userMetadata")
@@ -110,10 +109,10 @@ def test_an_old_note_is_corrected_by_the_rows(lake: Lake) -> None:
     [{}, pytest.param({"compaction.strategy": "timestamp"}, marks=pytest.mark.long)],
     ids=["same rule", "other rule"],
 )
-def test_a_rebuild_does_not_move_progress_backwards(
+def test_rebuild_does_not_move_progress_backwards(
     lake: Lake, monkeypatch: pytest.MonkeyPatch, config: dict[str, str]
 ) -> None:
-    """Where the versions are of another type, silver's columns are replaced too."""
+    """If the version type changes, the schema is replaced too."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([record("a", 0)])
     topic.merge()
@@ -131,8 +130,8 @@ def test_a_rebuild_does_not_move_progress_backwards(
 
 
 @pytest.mark.long
-def test_what_others_do_while_a_rebuild_looks_at_the_log_stands(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An erasure, a restore and a merge, each between the look at the log and the fold: the rebuild begins anew, or refuses."""
+def test_rebuild_does_not_undo_concurrent_changes(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An erasure, restore or merge after the log end was read makes the rebuild retry or fail."""
     topic, other = lake.create_topic("t", key="STRING", value="STRING"), lake.topic("t")
     topic.append([record("person", 0), record("b", 0)])
     topic.merge()
@@ -168,10 +167,10 @@ def test_what_others_do_while_a_rebuild_looks_at_the_log_stands(lake: Lake, monk
 
 @pytest.mark.soak
 @pytest.mark.parametrize("lost", ["another topic's", "gone"])
-def test_what_others_do_while_a_lost_latest_table_is_computed_anew_stands(
+def test_repair_of_missing_table_does_not_undo_concurrent_changes(
     lake: Lake, monkeypatch: pytest.MonkeyPatch, lost: str
 ) -> None:
-    """Another repair is first, and the topic goes on: the slower one finds that nothing is left to do."""
+    """Another repair finishes first and writes continue, leaving the slower repair nothing to do."""
     topic, other = lake.create_topic("t", key="STRING", value="STRING"), lake.topic("t")
     topic.append([record("a", 0)])
     topic.merge()
@@ -181,7 +180,7 @@ def test_what_others_do_while_a_lost_latest_table_is_computed_anew_stands(
         shutil.copytree(Path(lake.root, "u", "silver"), topic.silver.path or "")
 
     def repair_and_go_on() -> None:
-        assert other.repair().done == ["the latest table was computed anew"]
+        assert other.repair().done == ["the latest table was rebuilt"]
         other.append([record("b", 0)])
         other.merge()
 
@@ -199,10 +198,8 @@ def test_what_others_do_while_a_lost_latest_table_is_computed_anew_stands(
         ({"compaction.strategy": "timestamp"}, {"compaction.strategy": "header", "compaction.strategy.header": "n"}),
     ],
 )
-def test_a_repair_while_a_change_of_the_rule_waits_for_its_rebuild(
-    lake: Lake, before: dict[str, str], after: dict[str, str]
-) -> None:
-    """What silver remembers is of the old rule: of another type, and nothing to the new one."""
+def test_repair_during_pending_rule_change(lake: Lake, before: dict[str, str], after: dict[str, str]) -> None:
+    """Versions remembered under the old rule have a different type and must be ignored."""
     topic = lake.create_topic("t", key="STRING", value="at TIMESTAMP, n INT", config=before)
 
     def put(key: str, number: int) -> None:
@@ -213,7 +210,7 @@ def test_a_repair_while_a_change_of_the_rule_waits_for_its_rebuild(
     put("a", 1)
     topic.merge()
     topic.configure(after)
-    # Where both rules give the same rows nothing is wrong.
+    # There is no problem to report if both rules give the same rows.
     topic.repair()
     topic.merge(rebuild=True)
     assert {row["n"] for row in topic.latest().collect()} == {2}
@@ -229,7 +226,7 @@ def test_a_repair_while_a_change_of_the_rule_waits_for_its_rebuild(
 
 
 @pytest.mark.long
-def test_a_latest_table_that_is_gone_or_broken_is_never_made_anew_in_silence(lake: Lake) -> None:
+def test_damaged_latest_table_is_never_rebuilt_silently(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([record("a", 0), record("b", 0)])
     topic.merge()
@@ -237,17 +234,17 @@ def test_a_latest_table_that_is_gone_or_broken_is_never_made_anew_in_silence(lak
     for verb in (lake.topic("t").merge, lambda: lake.create_topic("t", key="STRING", value="STRING")):
         with pytest.raises((Damaged, Exception)) as caught:
             verb()
-        assert "Run verify with repair" in str(caught.value) or "exists already" in str(caught.value)
+        assert "Run repair()" in str(caught.value) or "already exists" in str(caught.value)
         assert not silver_is_there(topic)
     assert lake.topic("t").merge(rebuild=True).inserted == 2
     assert live(topic) == {"a": "v", "b": "v"}
-    # Control rows deleted by hand, and twice.
+    # Control rows that were manually deleted or duplicated.
     for damage in (
         f"DELETE FROM {topic.silver.sql()} WHERE bucket = -1",
         f"INSERT INTO {topic.silver.sql()} SELECT * FROM {topic.silver.sql()}",
     ):
         lake.spark.sql(damage)
-        with pytest.raises(Damaged, match="Run verify with repair"):
+        with pytest.raises(Damaged, match=r"Run repair\(\)"):
             topic.merge()
         assert topic.merge(rebuild=True).inserted == 2
         assert (live(topic), topic.verify().problems) == ({"a": "v", "b": "v"}, [])
@@ -257,12 +254,13 @@ def silver_is_there(topic: Topic) -> bool:
     return Path(topic.silver.path or "", "_delta_log").is_dir()
 
 
-def test_a_merge_beside_an_append_reads_a_log_that_rested_longer_than_its_retention(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Delta refuses a version older than the retention of removed files as soon as it is not the newest: the merge has pinned that one."""
+def test_merge_reads_log_that_was_idle_beyond_retention(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A concurrent append supersedes the pinned version, which Delta would then reject as too old."""
     topic, other = lake.create_topic("t", key="STRING", value="STRING", partitions=1), lake.topic("t")
-    kept = "'delta.logRetentionDuration' = 'interval 1 seconds', 'delta.deletedFileRetentionDuration' = 'interval 1 seconds'"
+    kept = (
+        "'delta.logRetentionDuration' = 'interval 1 seconds', 'delta.deletedFileRetentionDuration' = 'interval 1"
+        " seconds'"
+    )
     lake.spark.sql(f"ALTER TABLE {topic.bronze.sql()} SET TBLPROPERTIES ({kept})").collect()
     topic.append([record("a", 0)])
     time.sleep(3)

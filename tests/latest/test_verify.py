@@ -1,4 +1,4 @@
-"""What `verify` finds, each in its own words: many tests end with it finding nothing."""
+"""Check that `verify` detects each kind of damage. Many other tests rely on it reporting nothing."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ SIX = {"origin": 0, "start": 0, "cleaned": 0, "deletes_from": 0}
 def says(
     merged: int | None = 6, end: int = 6, epochs: tuple[tuple[int, int], ...] = ((0, 0),), epoch: int = 0, **state: int
 ) -> list[str]:
-    """What is wrong with a partition of six records, all merged, that says so of itself."""
+    """Return the problems of a fully merged six-record partition with the given state."""
     return wrong(Tail(0, end, 0, 0, None, "b", PartitionState(0, 1, "b", epoch, epochs, **{**SIX, **state})), merged)
 
 
-def test_what_a_partition_says_of_itself_and_cannot_be() -> None:
+def test_inconsistent_partition_state_is_reported() -> None:
     assert (
         says()
         == says(merged=0)
@@ -48,9 +48,7 @@ def test_what_a_partition_says_of_itself_and_cannot_be() -> None:
         (((0, 0), (1, 7)), 1),
     ):
         listed = [list(pair) for pair in epochs]
-        assert says(epochs=epochs, epoch=epoch) == [
-            f"its epochs {listed} do not follow one upon the other up to epoch {epoch}"
-        ]
+        assert says(epochs=epochs, epoch=epoch) == [f"its epochs {listed} are not an ascending sequence up to {epoch}"]
     assert says(start=7, merged=7)[0] == "the log start 7 lies outside [0, 6]"
     assert says(origin=3, start=2) == ["the log start 2 lies outside [3, 6]"]
     assert (
@@ -60,10 +58,10 @@ def test_what_a_partition_says_of_itself_and_cannot_be() -> None:
         == ["it was cleaned up to 7, beyond its end 6"]
     )
     assert says(records_from=7) == ["it lacks records below 7, beyond its end 6"]
-    assert says(merged=None) == ["silver has no progress of it"]
-    assert says(merged=7) == ["silver holds it up to 7, outside the log [0, 6)"]
-    assert says(merged=2, start=3) == ["silver holds it up to 2, outside the log [3, 6)"]
-    assert len(says(epochs=((0, 9),), start=7, cleaned=8, merged=None)) == 4, "one finding hides no other"
+    assert says(merged=None) == ["the latest table has no merge progress for it"]
+    assert says(merged=7) == ["it is merged up to 7, outside the log [0, 6)"]
+    assert says(merged=2, start=3) == ["it is merged up to 2, outside the log [3, 6)"]
+    assert len(says(epochs=((0, 9),), start=7, cleaned=8, merged=None)) == 4, "all problems are reported"
 
 
 def put(topic: Topic, *keys: str) -> None:
@@ -72,7 +70,7 @@ def put(topic: Topic, *keys: str) -> None:
 
 
 def batches(bronze: Path, partition: int) -> list[str]:
-    """The identities of a partition's appends, in order."""
+    """Return a partition's batch IDs in order."""
     rows = (
         DeltaTable(str(bronze))
         .to_pyarrow_table(columns=["partition", "segment", "offset", "control", "batch"])
@@ -83,9 +81,9 @@ def batches(bronze: Path, partition: int) -> list[str]:
 
 
 def damage(bronze: Path) -> None:
-    """Each partition but the first in another way, as a writer that does not know lakelog would; each holds three, two and one records."""
+    """Damage every partition but the first in a different way. Each has batches of three, two and one records."""
     first, second, third = batches(bronze, 0)
-    # A segment that is no state's; of a record.
+    # Use a record segment, not the state segment.
     one = {"segment": 0, "epoch": 0, "tombstone": False}
     deleted(bronze, "partition = 1 AND segment = -1")
     rows_like(bronze, **one, partition=2, offset=1, batch=first)
@@ -113,21 +111,21 @@ def damage(bronze: Path) -> None:
 
 
 FOUND = [
-    "partition None: there is no such partition, yet it holds 1 records",
+    "partition None: the topic has no such partition, but the log has 1 record in it",
     "partition 1: there is no state row",
-    "partition 2: 1 offsets were given twice",
-    "partition 3: 1 batches hold records beyond their last offset",
-    "partition 4: 2 records carry no batch of lakelog's: another writer wrote them",
-    "partition 5: 2 records belong to appends whose batch rows are missing",
-    "partition 6: 1 records of its batches are missing",
-    "partition 7: 2 offsets below its end belong to no append: whole appends are missing",
-    "partition 8: holds offset 0 below the log start 2",
-    "partition 9: there is no such partition, yet it holds 1 records",
+    "partition 2: 1 offset given twice",
+    "partition 3: 1 batch with records beyond the batch's last offset",
+    "partition 4: 2 records added by another writer",
+    "partition 5: 2 records without a batch row",
+    "partition 6: 1 record missing from committed batches",
+    "partition 7: entire batches are missing (2 offsets)",
+    "partition 8: offset 0 is below the log start offset 2",
+    "partition 9: the topic has no such partition, but the log has 1 record in it",
 ]
 
 
 @pytest.mark.long
-def test_what_is_wrong_with_the_log_is_named(lake: Lake) -> None:
+def test_log_damage_is_reported(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=9)
     for keys in ("abc", "de", "f"):
         put(topic, *keys)
@@ -140,16 +138,16 @@ def test_what_is_wrong_with_the_log_is_named(lake: Lake) -> None:
     verified = topic.verify()
     commits = DeltaTable(str(bronze)).version() - before
     foreign, rest = verified.problems[:commits], verified.problems[commits:]
-    by = r"another writer changed the log: version (\d+) of .* \((?:WRITE|DELETE) by "
+    by = r"another writer changed the log: version (\d+) at .* \((?:WRITE|DELETE) by "
     assert [int(found[1]) for text in foreign if (found := re.match(by, text))] == list(
         range(before + commits, before, -1)
     )
-    assert rest == [*FOUND, f"{topic.bronze}: partition 1 has no state row. The log is not as lakelog left it."]
+    assert rest == [*FOUND, f"{topic.bronze}: partition 1 has no state row. The log was modified outside lakelog."]
     assert (verified.records, verified.keys, verified.share, verified.ok) == (58, 0, 0.0, False)
 
 
 @pytest.mark.soak
-def test_where_records_are_missing_is_known_above_what_may_be_gone(lake: Lake) -> None:
+def test_missing_records_are_located_above_the_cleaned_offset(lake: Lake) -> None:
     """Logs that begin at offset 3, or were cleaned up to 4: the appends are [0, 3), [3, 5) and [5, 6)."""
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=5)
     for keys in ("abc", "de", "f"):
@@ -182,19 +180,19 @@ def test_where_records_are_missing_is_known_above_what_may_be_gone(lake: Lake) -
     deleted(bronze, f"partition IN (2, 4) AND batch = '{second}'")
     deleted(bronze, f"partition = 3 AND batch = '{second}' AND control IS NOT NULL")
     assert inspection.problems(topic.log)[1] == [
-        "partition 1: 1 records of its batches are missing",
-        "partition 2: 2 offsets below its end belong to no append: whole appends are missing",
-        "partition 3: 2 records belong to appends whose batch rows are missing",
-        "partition 4: 1 offsets below its end belong to no append: whole appends are missing",
+        "partition 1: 1 record missing from committed batches",
+        "partition 2: entire batches are missing (2 offsets)",
+        "partition 3: 2 records without a batch row",
+        "partition 4: entire batches are missing (1 offset)",
     ]
     assert inspection.missing(topic.log) == {1: (3, 5), 2: (3, 5), 4: (4, 5)}
-    # At offset 3 lies the second append, or nothing: with its row and half its records in 1, without its row in 3, gone in 2.
+    # Offset 3 is in the second batch: incomplete in partition 1, missing in 2, and without a batch row in 3.
     assert inspection.across(topic.log, dict.fromkeys(range(5), (3, "another"))) == [0, 1, 3]
     assert inspection.across(topic.log, dict.fromkeys(range(5), (3, second))) == []
 
 
 @pytest.mark.long
-def test_what_is_wrong_with_the_latest_table_is_named_key_by_key(lake: Lake) -> None:
+def test_latest_table_differences_are_reported_by_key(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     for keys in ("abcd", "ab"):
         put(topic, *keys)
@@ -208,10 +206,10 @@ def test_what_is_wrong_with_the_latest_table_is_named_key_by_key(lake: Lake) -> 
     )
     verified = topic.verify()
     assert verified.problems == [
-        "1 keys are missing in silver",
-        "1 keys of silver are not in the log",
-        "1 keys have another row in silver than the one the rule puts first",
-        "1 rows of silver differ from their record in the log",
+        "1 key missing from the latest table",
+        "1 key in the latest table but not in the log",
+        "1 key with the wrong record in the latest table",
+        "1 key whose content differs between the latest table and the log",
     ]
     assert {one["key"]: (one["difference"], one["expected"], one["found"]) for one in verified.differences} == {
         "a": ("other", 4, 0),
@@ -223,27 +221,26 @@ def test_what_is_wrong_with_the_latest_table_is_named_key_by_key(lake: Lake) -> 
 
 
 @pytest.mark.soak
-def test_what_the_latest_table_says_of_itself_and_cannot_be_is_named(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_inconsistent_merge_progress_is_reported(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     put(topic, "a")
     topic.snapshot("s")
     put(topic, "b")
     sound = topic.verify()
-    assert (sound.problems, sound.keys, sound.commits) == ([], 2, 3), "what is not merged yet is not wrong"
+    assert (sound.problems, sound.keys, sound.commits) == ([], 2, 3), "unmerged records are not a problem"
     silver = topic.silver.sql()
     lake.spark.sql(f"UPDATE {silver} SET offset = 7 WHERE bucket = -1 AND partition = 1")
-    assert topic.verify().problems[0] == "partition 1: silver holds it up to 8, outside the log [0, 2)"
+    assert topic.verify().problems[0] == "partition 1: it is merged up to 8, outside the log [0, 2)"
     lake.spark.sql(f"DELETE FROM {silver} WHERE bucket = -1 AND partition = 1")
-    assert topic.verify().problems[0] == "partition 1: silver has no progress of it"
+    assert topic.verify().problems[0] == "partition 1: the latest table has no merge progress for it"
     lake.spark.sql(f"RESTORE TABLE {silver} TO VERSION AS OF {topic.describe_snapshot('s').version}").collect()
     lake.spark.sql(f"UPDATE {silver} SET control = replace(control, '{topic.uuid}', 'other') WHERE bucket = -1")
-    assert topic.verify().problems == ["silver was made for another topic (other)"]
+    assert topic.verify().problems == ["the latest table belongs to another topic (other)"]
     lake.spark.sql(f"RESTORE TABLE {silver} TO VERSION AS OF {topic.describe_snapshot('s').version}").collect()
     topic.configure({"compaction.strategy": "timestamp"})
     assert topic.verify().problems == [
-        "silver was made under the rule offset, the topic says timestamp: run merge with rebuild"
+        "the latest table was built with the ordering rule offset, but the topic now uses timestamp. Run"
+        " merge(rebuild=True)"
     ]
     topic.configure({"compaction.strategy": None})
 
@@ -254,9 +251,7 @@ def test_what_the_latest_table_says_of_itself_and_cannot_be_is_named(
         patch.setattr(restore, "carry_out", cut)
         topic.restore("s")
     begun = topic.verify()
-    assert begun.problems == [
-        "the operation restore was begun and is not finished: the next command that writes finishes it"
-    ]
+    assert begun.problems == ["the operation restore is unfinished; the next write will complete it"]
     assert (begun.keys, begun.share) == (0, 0.0)
     topic.merge()
     assert topic.verify().problems == []
@@ -264,12 +259,12 @@ def test_what_the_latest_table_says_of_itself_and_cannot_be_is_named(
 
 @pytest.mark.long
 @pytest.mark.parametrize("damage", ["silver-control-garbage", "silver-plain-table"])
-def test_a_latest_table_that_somebody_else_wrote_is_computed_anew(lake: Lake, damage: str) -> None:
+def test_externally_written_latest_table_is_rebuilt(lake: Lake, damage: str) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     topic.append([{"key": "a", "value": "1"}, {"key": "b", "value": "1"}])
     topic.merge()
     UNREADABLE[damage](Path(lake.root), Path(lake.root, "t"))
-    with pytest.raises(Damaged, match="the control rows of silver are not as lakelog left them"):
+    with pytest.raises(Damaged, match="the control rows that track merge progress are missing or invalid"):
         topic.latest(at=0 if damage == "silver-plain-table" else None)
     assert len(topic.repair().problems) == 1
     assert sorted(row["key"] for row in topic.latest().collect()) == ["a", "b"]

@@ -1,4 +1,4 @@
-"""What holds of every topic of the laws: no append was blind."""
+"""An invariant for all property tests: no append is a Delta blind append."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.tables import append_notes
 
 @pytest.fixture(autouse=True)
 def never_blind(request: pytest.FixtureRequest) -> Iterator[None]:
-    """At the end of a test, a look at the commits of all appends of its lake's topics."""
+    """After each test, check the commits of every append in its lake."""
     if "lake" not in request.fixturenames:
         yield
         return

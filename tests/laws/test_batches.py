@@ -1,4 +1,8 @@
-"""Laws 8, 10 and 11: refused means nothing written; batches are atomic and merges end on whole commits; a reader at the head sees all."""
+"""Batch properties.
+
+A rejected batch writes nothing, batches are atomic, merges end on batch boundaries, and a consumer that keeps up sees
+every record.
+"""
 
 from __future__ import annotations
 
@@ -64,18 +68,16 @@ def _refused(lake: Lake, examples: int, *, derandomize: bool) -> None:
         assert topic.ends() == ends
 
     law()
-    assert topic.append([{**GOOD, "partition": 1}]).offsets == {1: (1, 2)}, (
-        "the offsets of refused records are not used up"
-    )
+    assert topic.append([{**GOOD, "partition": 1}]).offsets == {1: (1, 2)}, "rejected records do not use up offsets"
 
 
-def test_a_refused_batch_leaves_every_table_unmoved(lake: Lake) -> None:
-    """A producer that is told no can correct one record and send the batch again, without asking what got in."""
+def test_rejected_batch_changes_no_table(lake: Lake) -> None:
+    """A producer can fix the record and resend the batch without checking what was written."""
     _refused(lake, 6, derandomize=True)
 
 
 @pytest.mark.long
-def test_many_refused_batches_leave_every_table_unmoved(lake: Lake) -> None:
+def test_rejected_batch_changes_no_table_extended(lake: Lake) -> None:
     """The same with many more mixtures of good and bad records."""
     _refused(lake, 60, derandomize=False)
 
@@ -95,9 +97,9 @@ def _follow(lake: Lake, logs: list[list[Record]], cut: Cut) -> None:
         topic.append(topics.batch(batch, HEADER))
         model.append(batch)
         version_of_bronze += 1
-        assert versions(lake.root, topic.name)["bronze"] == version_of_bronze, "law 10: one commit over all partitions"
+        assert versions(lake.root, topic.name)["bronze"] == version_of_bronze, "one commit covers all partitions"
         commits.append({partition: len(model.log.get(partition, [])) for partition in position})
-        for partition in position:  # law 11: a reader at each partition's head, from where it stopped
+        for partition in position:  # a consumer resumes each partition where it stopped
             got = topics.log(topic.read(partition=partition, offset=position[partition])).get(partition, [])
             read[partition] += got
             position[partition] = got[-1][0] + 1 if got else position[partition]
@@ -107,9 +109,7 @@ def _follow(lake: Lake, logs: list[list[Record]], cut: Cut) -> None:
             (offset, record.key, *topics.seen(record)) for offset, record in enumerate(model.log.get(partition, []))
         ]
         topics.same(topic, model, {partition: records}, {partition: sent})
-    for index, ends in enumerate(
-        commits[1:], 1
-    ):  # law 10, seen from outside: every version of the table holds whole appends
+    for index, ends in enumerate(commits[1:], 1):  # every table version contains only complete appends
         held = (
             lake.spark.read.format("delta")
             .option("versionAsOf", first + index)
@@ -141,8 +141,7 @@ def _merge_in_steps(topic: Any, model: Model, commits: list[dict[int, int]], cut
 
 
 @pytest.mark.long
-def test_batches_are_whole_and_a_reader_at_the_head_misses_nothing(lake: Lake) -> None:
-    """A reader never sees half a batch, and one that keeps up needs no other source."""
+def test_batches_are_atomic_and_consumers_miss_nothing(lake: Lake) -> None:
 
     @few(1)
     @given(histories(HEADER, count=4, longest=8), cuts(most=4))
@@ -153,8 +152,8 @@ def test_batches_are_whole_and_a_reader_at_the_head_misses_nothing(lake: Lake) -
 
 
 @pytest.mark.parametrize("tries", [pytest.param(1, marks=pytest.mark.long), pytest.param(8, marks=pytest.mark.soak)])
-def test_many_batches_are_whole_and_a_reader_at_the_head_misses_nothing(tries: int, lake: Lake) -> None:
-    """The same with more partitions, cuts and histories."""
+def test_batches_are_atomic_and_consumers_miss_nothing_extended(tries: int, lake: Lake) -> None:
+    """The same with more partitions, batch sizes and histories."""
 
     @few(tries, derandomize=False)
     @given(histories(HEADER, count=6, longest=12), cuts(most=6))

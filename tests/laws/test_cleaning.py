@@ -1,4 +1,4 @@
-"""Law 5, with 1, 3, 4 and 9: a clean changes nothing that anyone can learn from the log, whatever the rule, and however appends, merges, cleans mix."""
+"""Cleaning never changes the state derived from the log, under any rule and any order of operations."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ HISTORIES, STEPS, DAY = 36, 5, 86_400_000
 
 
 class Cleaned:
-    """A topic with a history in each partition, beside the model, which is never cleaned."""
+    """A topic with a history in each partition, and a reference model that is never cleaned."""
 
     def __init__(self, lake: Lake, clock: Clock, kind: Kind) -> None:
         config = {"segment.bytes": 14, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": DAY}
@@ -37,7 +37,7 @@ class Cleaned:
         self.position: dict[int, int] = {}
 
     def append(self, dice: random.Random) -> None:
-        """Up to four records more in most partitions."""
+        """Append up to four more records to most partitions."""
         batch: dict[int, list[Record]] = {
             index: [decoded(dice.randrange(CODES), struct=self.kind.struct) for _ in range(dice.randint(1, 4))]
             for index in range(HISTORIES)
@@ -47,7 +47,7 @@ class Cleaned:
         self.model.append(batch)
 
     def append_late(self) -> None:
-        """To every key that is deleted a record of the least version there is."""
+        """Append a record with the lowest possible version for every deleted key."""
         batch: dict[int, list[Record]] = {}
         for (partition, key), row in topics.wanted(self.model).items():
             if row[-1]:
@@ -56,12 +56,12 @@ class Cleaned:
         self.model.append(batch)
 
     def merge(self) -> None:
-        """The live table is the model's; what was late after its tombstone had gone is noted."""
+        """Merge, compare with the model, and track records that arrived after their key's tombstone expired."""
         self.topic.merge()
         self.same()
 
     def same(self) -> None:
-        """Live rows are those of the model; of deleted keys a tombstone may be there still."""
+        """Check that the live rows match the model. Deleted keys may still have a tombstone."""
         rows, wanted = topics.silver(self.topic), topics.wanted(self.model)
         assert {key: row for key, row in rows.items() if not row[-1]} == {
             key: row for key, row in wanted.items() if not row[-1]
@@ -69,7 +69,7 @@ class Cleaned:
         assert {key: row for key, row in rows.items() if row[-1]}.items() <= wanted.items()
 
     def clean(self) -> None:
-        """A dry run and the clean: they are the same in all they say; offsets stay, and the log keeps every live winner."""
+        """Clean, and check that the dry run matches, offsets are preserved and every live winner is kept."""
         ends = self.topic.ends()
         planned, done = self.topic.clean(dry_run=True), self.topic.clean()
         assert {**planned.to_dict(), "dry_run": False} == done.to_dict()
@@ -83,12 +83,12 @@ class Cleaned:
         self.same()
 
     def begin_to_read(self) -> None:
-        """A reader loads the latest table as it is."""
+        """Bootstrap a consumer from the current latest table."""
         begin = self.topic.bootstrap()
         self.held, self.position = loaded(begin.rows, self.kind.rule), dict(begin.position.offsets)
 
     def read_on(self) -> int:
-        """In partitions whose log tells everything from the reader's position on, it ends with the model's live rows. Returns how many those are."""
+        """Check a consumer against the model where the log is complete from its position. Count those partitions."""
         tails = log_end(self.topic.log).tails
         told = {
             index
@@ -106,7 +106,7 @@ class Cleaned:
         return len(told)
 
     def end(self) -> None:
-        """In the end the log holds the winners alone, at their offsets; a fold of it is the table. Late records are counted by partition."""
+        """Check that the final log has only the winners and reproduces the table, with the right late counts."""
         self.topic.merge()
         for _ in range(2):
             self.clock.now += 3 * DAY
@@ -126,7 +126,7 @@ class Cleaned:
 
 
 @pytest.mark.parametrize("kind", KINDS_BY_SUITE)
-def test_of_random_histories_cleaned_at_moving_clocks_the_latest_table_is_that_of_the_full_log(
+def test_cleaning_random_histories_preserves_the_latest_table(
     kind: Kind, lake: Lake, clock: Clock, record_property: Callable[[str, object], None]
 ) -> None:
     dice, topic = random.Random(KINDS.index(kind)), Cleaned(lake, clock, kind)
@@ -145,6 +145,6 @@ def test_of_random_histories_cleaned_at_moving_clocks_the_latest_table_is_that_o
     record_property(
         "of 36 histories", {"expired": len(topic.expired), "twice": twice, "late": len(topic.late), "told": told}
     )
-    # Of the 216 of all rules at least 50 of each.
+    # Across the 216 histories of all rules, each case occurs at least 50 times.
     assert min(len(topic.expired), twice) >= 24 and told > 0, (topic.expired, twice, told)
     assert len(topic.late) >= (0 if kind.rule.strategy == "offset" else 12), topic.late

@@ -1,6 +1,6 @@
-"""Laws 1, 2 and 3: silver holds the rule's winner of every key; again changes nothing; the order of jobs does not matter.
+"""Merge properties: each key has the rule's winner, merges are idempotent, and their scheduling is irrelevant.
 
-None of it depends on the type of the keys, on how silver is laid out, or on the way it is written: each example has another shape.
+The examples vary the key type, the table layout and the write path.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def _append_and_merge(topic: Topic, model: Model, kind: Kind, shape: Shape, logs
 
 
 def _cut_up(lake: Lake, kind: Kind, shape: Shape, logs: list[list[Record]], cut: Cut) -> Model:
-    """The histories cut up, next to the model, which knows nothing of batches and merges."""
+    """Append and merge the histories in pieces. The reference model is unaware of batches and merges."""
     topic, model = topics.fresh(lake, kind, partitions=len(logs), shape=shape), Model(kind.rule)
     _append_and_merge(topic, model, kind, shape, logs, cut)
     _as_the_model_says(lake, topic, shape, model)
@@ -53,27 +53,27 @@ def _in_one_go(lake: Lake, kind: Kind, shape: Shape, logs: list[list[Record]], m
 
 
 def _as_the_model_says(lake: Lake, topic: Topic, shape: Shape, model: Model) -> None:
-    topics.same(topic, model, topics.silver(topic, shape=shape), topics.wanted(model))  # laws 1 and 3
+    topics.same(topic, model, topics.silver(topic, shape=shape), topics.wanted(model))
     counts = topic.status().counts
     assert {name: counts[name] for name in COUNTED} == model.counts(), (
-        "what became of the losers does not depend on the jobs either"
+        "the counts of losing records do not depend on scheduling either"
     )
     before = versions(lake.root, topic.name)
     again = topic.merge()
     assert (again.records, again.version) == (0, None)
-    assert versions(lake.root, topic.name) == before, "law 2: a merge without new records writes nothing"
+    assert versions(lake.root, topic.name) == before, "a merge without new records writes nothing"
 
 
 def _written(patch: pytest.MonkeyPatch, shape: Shape) -> None:
-    """From now on silver is written in a shape's way, however much of it a merge touches."""
+    """Force the shape's write path, regardless of how much of the table a merge changes."""
     patch.setattr(upsert, "MOSTLY", 0 if shape.overwrites else 10)
 
 
 @pytest.mark.parametrize(("kind", "shape"), zip(KINDS, SHAPES, strict=True), ids=str)
-def test_the_latest_table_is_the_rules_winner_of_every_key_however_jobs_ran(
+def test_latest_table_has_each_keys_winner(
     kind: Kind, shape: Shape, lake: Lake, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An analyst reads one table and need not know which jobs ran when, nor in which order records came in."""
+    """The result is independent of when the jobs ran and how the records were batched."""
     _written(monkeypatch, shape)
 
     @few(1)
@@ -91,8 +91,10 @@ def test_the_latest_table_is_the_rules_winner_of_every_key_however_jobs_ran(
         *[pytest.param(3, kind, marks=pytest.mark.soak, id=f"{kind}-3") for kind in KINDS],
     ],
 )
-def test_the_same_over_many_more_histories(tries: int, kind: Kind, lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Rare ties and rare cuts need many tries, and so do the shapes; the seed of a failure is printed."""
+def test_latest_table_has_each_keys_winner_extended(
+    tries: int, kind: Kind, lake: Lake, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Rare ties, batch boundaries and shapes need many examples. A failure prints its seed."""
 
     @few(tries, derandomize=False)
     @given(histories(kind, count=300, longest=14, beside=30), cuts(most=5), shapes())
@@ -103,8 +105,8 @@ def test_the_same_over_many_more_histories(tries: int, kind: Kind, lake: Lake, m
     law()
 
 
-def test_a_copy_of_a_batch_is_a_new_record_that_changes_no_value(lake: Lake) -> None:
-    """Without a token a repeated delivery is a new record: where versions are equal the later copy stands, and no value differs."""
+def test_redelivered_batch_changes_no_value(lake: Lake) -> None:
+    """Without a token, a redelivery adds new records. On equal versions the later copy wins."""
     kind = next(kind for kind in KINDS if kind.name == "header")
 
     @few(1)
@@ -120,8 +122,8 @@ def test_a_copy_of_a_batch_is_a_new_record_that_changes_no_value(lake: Lake) -> 
     law()
 
 
-def test_the_model_itself_knows_the_rules() -> None:
-    """An oracle is checked by hand once: a version beats a later record without one, and a barrier beats both."""
+def test_reference_model_follows_the_rules() -> None:
+    """A versioned record beats a later unversioned one, and a barrier beats both."""
     versioned, plain = Record(b"a", b"1", 0, (("seq", (5).to_bytes(8, "big")),)), Record(b"a", b"2", 0)
     delete = Record(b"a", None, 0)
     kinds = {kind.name: kind.rule for kind in KINDS}

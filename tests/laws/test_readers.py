@@ -1,6 +1,6 @@
-"""Laws 9 and 11 for readers: a snapshot and the log from its end are the latest table; who keeps up sees every record, in order.
+"""Consumer properties: a snapshot plus the later log equals the latest table, and no record is skipped.
 
-The reader here is a dict and the oracle's comparison: it knows nothing of lakelog but what a position and the records it reads tell.
+The consumer is a dict that uses the reference model's ordering. It sees only positions and records.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ Held = dict[tuple[int, bytes], tuple[int, Record]]
 
 
 def apply(model: Model, held: Held, log: dict[int, list[tuple[Any, ...]]]) -> None:
-    """Apply records in the log's order: each that beats what is held of its key replaces it."""
+    """Apply records in log order. Each replaces its key's current record if it outranks it."""
     for partition, records in log.items():
         for offset, key, value, timestamp, headers, tombstone in records:
             record = Record(key, value, timestamp, headers, tombstone)
@@ -33,7 +33,7 @@ def apply(model: Model, held: Held, log: dict[int, list[tuple[Any, ...]]]) -> No
 
 
 def loaded(rows: Any, rule: Rule) -> Held:
-    """Silver's rows as a reader holds them; a remembered version has no headers and value, the model is told it by such as have it."""
+    """Convert table rows to consumer state, giving remembered versions the header or value the model needs."""
     versions = {
         (row["partition"], bytes(row["key"])): row["version"]
         for row in rows.select("partition", "key", "version").collect()
@@ -55,7 +55,7 @@ def shown(held: Held) -> dict[Any, Any]:
 
 
 def caught_up(topic: Topic, model: Model, held: Held, position: Position, most: int | None) -> Held:
-    """What a reader holds after it has read the log from a position on, in batches; its position is written down and read again each time."""
+    """Read the log from a position in batches and return the state, serializing the position after each batch."""
     batches = [topic.read(since=position)] if most is None else topic.follow(position, max_records=most)
     for batch in batches:
         assert batch.position == position
@@ -94,7 +94,7 @@ def _snapshot_and_tail(lake: Lake, kind: Kind, logs: list[list[Record]], chance:
             model.append(batch)
         if chance.random() < 0.6:
             topic.merge()
-        # Law 11: who keeps up sees every record, whatever is cut off behind it.
+        # A consumer that keeps up sees every record, even if the log is truncated behind it.
         fetched = topic.read(since=position)
         log = topics.log(fetched.records)
         for index, records in log.items():
@@ -117,7 +117,7 @@ def _snapshot_and_tail(lake: Lake, kind: Kind, logs: list[list[Record]], chance:
     starts = topic.start().offsets
     for name, ends in taken:
         cut = any(ends[index] < start for index, start in starts.items())
-        # No tombstone expires here: what a clean alone takes from who is above the log start are barriers.
+        # No tombstone expires here, so barriers are all that a consumer above the log start can lose to cleaning.
         missed = cleaned > 0 and kind.rule.barriers and topic.validate(Position(ends, 0)).answer == "SNAPSHOT"
         if not cut and not missed:
             begin = topic.bootstrap(name)
@@ -142,8 +142,8 @@ def _snapshot_and_tail(lake: Lake, kind: Kind, logs: list[list[Record]], chance:
 @pytest.mark.parametrize(
     "kind", [kind for kind in KINDS if kind.name in ("offset", "header-barriers", "column")], ids=str
 )
-def test_a_snapshot_and_the_log_from_its_end_are_the_latest_table(kind: Kind, lake: Lake) -> None:
-    """A reader may begin at any snapshot, stop, and go on: it ends with the table that everybody else has, or is told what to load."""
+def test_snapshot_plus_log_equals_latest_table(kind: Kind, lake: Lake) -> None:
+    """A consumer can start at any snapshot, pause and resume. It either converges or is told what to load."""
 
     @few(1)
     @given(histories(kind, count=40, longest=8, beside=10), dice())
@@ -155,8 +155,8 @@ def test_a_snapshot_and_the_log_from_its_end_are_the_latest_table(kind: Kind, la
 
 @pytest.mark.soak
 @pytest.mark.parametrize("kind", KINDS, ids=str)
-def test_many_snapshots_and_logs_are_the_latest_table(kind: Kind, lake: Lake) -> None:
-    """The same over more histories, cuts and truncations."""
+def test_snapshot_plus_log_equals_latest_table_extended(kind: Kind, lake: Lake) -> None:
+    """The same with more histories, batch sizes and truncations."""
 
     @few(2, derandomize=False)
     @given(histories(kind, count=80, longest=12, beside=20), dice())

@@ -1,4 +1,4 @@
-"""Law 6: after ``restore(s)`` the table equals what ``latest(at=s)`` gave, progress is where ``s`` was, and append and merge go on from there."""
+"""After ``restore(s)``, the table equals ``latest(at=s)``, and appends and merges continue from ``s``."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Past:
-    """A topic beside a model that can go back: the model's log, and for each snapshot its end offsets and its rows."""
+    """A topic and a reference model that stores its log and each snapshot's end offsets and rows."""
 
     def __init__(self, lake: Lake, kind: Kind, logs: list[list[Record]]) -> None:
         config = {"segment.bytes": 100, "min.cleanable.dirty.ratio": 0}
@@ -57,7 +57,7 @@ class Past:
         try:
             self.topic.restore(name, log=mode)
         except (LogIncomplete, OffsetOutOfRange):
-            assert mode == "keep", "only a replay needs what an earlier restore took away"
+            assert mode == "keep", "only a replay needs records that an earlier restore removed"
             assert (self.cleaned and self.kind.rule.barriers) or any(
                 self.model.log.get(partition, [])[:end] != self.logs[name].get(partition, [])[:end]
                 or not starts[partition] <= end <= log_ends[partition]
@@ -65,8 +65,8 @@ class Past:
             )
             return
         status = self.topic.status()
-        assert topics.silver(self.topic) == rows, "the table is the snapshot's"
-        assert {part.partition: part.merged_offset for part in status.partitions} == ends, "and so is its progress"
+        assert topics.silver(self.topic) == rows, "the rows match the snapshot"
+        assert {part.partition: part.merged_offset for part in status.partitions} == ends, "the progress matches too"
         if mode == "keep":
             assert (status.epoch, self.topic.ends()) == (epoch, log_ends)
         else:
@@ -107,7 +107,7 @@ def _law(lake: Lake, kind: Kind, logs: list[list[Record]], chance: random.Random
 
 
 @pytest.mark.long
-def test_after_a_restore_the_table_is_the_snapshots_and_all_goes_on_from_there(lake: Lake) -> None:
+def test_restore_matches_snapshot_and_writes_continue(lake: Lake) -> None:
     kind = next(kind for kind in KINDS if kind.name == "header")
 
     @few(1)
@@ -120,7 +120,7 @@ def test_after_a_restore_the_table_is_the_snapshots_and_all_goes_on_from_there(l
 
 @pytest.mark.soak
 @pytest.mark.parametrize("kind", KINDS, ids=str)
-def test_the_same_over_many_histories(kind: Kind, lake: Lake) -> None:
+def test_restore_matches_snapshot_and_writes_continue_extended(kind: Kind, lake: Lake) -> None:
     @few(1, derandomize=False)
     @given(histories(kind, count=12, longest=14, beside=4), dice())
     def law(logs: list[list[Record]], chance: random.Random) -> None:

@@ -1,4 +1,4 @@
-"""Histories into a topic, and the topic's tables back as the model's dicts."""
+"""Write generated histories to a topic, and read its tables in the reference model's format."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PLAIN = Shape()
 def fresh(
     lake: Lake, kind: Kind, *, partitions: int, shape: Shape = PLAIN, config: dict[str, Any] | None = None
 ) -> Topic:
-    """A new topic of a kind, in a shape."""
+    """Create a topic with the given rule and shape."""
     settings = {**kind.config, **shape.config, **(config or {})}
     return lake.create_topic(
         f"t{next(_names)}", key=shape.key, value=kind.value, partitions=partitions, config=settings
@@ -31,7 +31,7 @@ def _json(octets: bytes | None) -> Any:
 
 
 def ndjson(record: Record, partition: int, kind: Kind, shape: Shape) -> dict[str, Any]:
-    """A record as an NDJSON line has it."""
+    """Convert a record to its NDJSON form."""
     value = record.value
     if kind.struct:
         value = None if value is None else {"v": value[0], "w": value[1]}
@@ -48,7 +48,7 @@ def ndjson(record: Record, partition: int, kind: Kind, shape: Shape) -> dict[str
 
 
 def batch(pieces: dict[int, list[Record]], kind: Kind, shape: Shape = PLAIN) -> list[dict[str, Any]]:
-    """Pieces of several partitions as one request."""
+    """Combine the records of several partitions into one request."""
     return [ndjson(record, partition, kind, shape) for partition, piece in pieces.items() for record in piece]
 
 
@@ -64,17 +64,17 @@ def _shown(row: Any) -> tuple[Any, ...]:
 
 
 def seen(record: Record) -> tuple[Any, ...]:
-    """What a stored record shows of a record: a null value counts as flagged."""
+    """Return a record as it would be stored. A null value sets the tombstone flag."""
     return (record.value, record.timestamp, record.headers, record.deletes)
 
 
 def silver(topic: Topic, at: int | None = None, shape: Shape = PLAIN) -> dict[tuple[int, bytes], tuple[Any, ...]]:
-    """(partition, key) to (offset, value, timestamp, headers, tombstone) of silver's rows; one row a key, or the test fails here."""
+    """Map (partition, key) to (offset, value, timestamp, headers, tombstone). Fail on duplicate keys."""
     return stored(topic.rows(at), shape)
 
 
 def stored(frame: Any, shape: Shape = PLAIN) -> dict[tuple[int, bytes], tuple[Any, ...]]:
-    """`silver` of a frame of its rows."""
+    """Convert a DataFrame of latest-table rows to the format of `silver`."""
     from pyspark.sql import functions as F
 
     rows = frame.withColumn("ms", F.unix_millis("timestamp")).collect()
@@ -84,12 +84,12 @@ def stored(frame: Any, shape: Shape = PLAIN) -> dict[tuple[int, bytes], tuple[An
 
 
 def wanted(model: Model, ends: dict[int, int] | None = None) -> dict[tuple[int, bytes], tuple[Any, ...]]:
-    """The model's latest table in the same words."""
+    """Return the model's latest table in the format of `silver`."""
     return {key: (offset, *seen(record)) for key, (offset, record) in model.latest(ends).items()}
 
 
 def log(frame: Any) -> dict[int, list[tuple[Any, ...]]]:
-    """Partition to (offset, key, value, timestamp, headers, tombstone) of the log's records, in the order of the frame."""
+    """List each partition's records as (offset, key, value, timestamp, headers, tombstone), in DataFrame order."""
     from pyspark.sql import functions as F
 
     found: dict[int, list[tuple[Any, ...]]] = {}
@@ -99,7 +99,7 @@ def log(frame: Any) -> dict[int, list[tuple[Any, ...]]]:
 
 
 def same(topic: Topic, model: Model, actual: dict[Any, Any], expected: dict[Any, Any]) -> None:
-    """Fail with the history of the first key or partition that differs: one short list of records, ready for a test of its own."""
+    """Assert equality. On failure, show the history of the first differing key or partition as a reproducer."""
     if actual == expected:
         return
     key = sorted(key for key in actual.keys() | expected.keys() if actual.get(key) != expected.get(key))[0]

@@ -1,4 +1,4 @@
-"""Inputs at their edges: sources that change, two thousand fields, types and names that tables cannot hold, octets and times that are none."""
+"""Append edge cases: changing sources, very wide records, unsupported types and names, invalid bytes and times."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ SWAPPED: dict[str, dict[str, Any]] = {
 
 
 @pytest.mark.parametrize("what", SWAPPED)
-def test_a_file_swapped_after_the_check_is_refused_by_the_write(
+def test_file_replaced_after_validation_is_rejected(
     what: str, lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     topic = lake.create_topic("swapped", key="STRING", value="STRING", config={"max.message.bytes": 50})
@@ -54,13 +54,13 @@ def test_a_file_swapped_after_the_check_is_refused_by_the_write(
         return write_batch(*given, **more)
 
     monkeypatch.setattr(append_module.bronze, "append", swap_first)
-    with pytest.raises(Refused, match="changed while it was appended") as caught:
+    with pytest.raises(Refused, match="source changed during the append") as caught:
         topic.append(str(path))
     assert caught.value.name == "SOURCE_CHANGED"
     assert versions(lake.root, "swapped") == before
 
 
-def test_records_of_files_that_expect_offsets_are_written_as_they_were_checked(
+def test_conditional_file_records_are_written_as_validated(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     topic = lake.create_topic("kept", key="STRING", value="STRING")
@@ -77,7 +77,7 @@ def test_records_of_files_that_expect_offsets_are_written_as_they_were_checked(
 
 
 @pytest.mark.long
-def test_two_thousand_fields_are_appended_merged_and_read(lake: Lake, tmp_path: Path) -> None:
+def test_two_thousand_fields_round_trip(lake: Lake, tmp_path: Path) -> None:
     names = [f"f{index}" for index in range(2000)]
     topic = lake.create_topic("wide", key="id BIGINT", value=", ".join(f"{name} INT" for name in names))
     record = {"key": {"id": 1}, "value": {name: index for index, name in enumerate(names)}}
@@ -114,11 +114,11 @@ UNUSABLE = {
     "`a(b)` INT": "'a(b)'",
     "a INT, A INT": "repeat",
     "x STRUCT<a: INT, A: INT>": "repeat",
-    "no such type": "is no type",
+    "no such type": "is not a valid type",
 }
 
 
-def test_a_type_or_a_name_that_tables_cannot_hold_is_refused_at_creation(lake: Lake) -> None:
+def test_unsupported_type_or_name_is_rejected_at_creation(lake: Lake) -> None:
     lake.create_topic("there")
     for text, word in UNUSABLE.items():
         for side in ("key", "value"):
@@ -132,7 +132,7 @@ def test_a_type_or_a_name_that_tables_cannot_hold_is_refused_at_creation(lake: L
     assert not Path(lake.root, "never").exists()
 
 
-def test_names_of_fields_may_hold_anything_else(lake: Lake, tmp_path: Path) -> None:
+def test_field_names_allow_other_special_characters(lake: Lake, tmp_path: Path) -> None:
     names = ["a.b", "c`d", "e'f", 'g"h', "i$j", "[k]", "l\\m", "né🙂", "'\""]
     ddl = ", ".join("`" + name.replace("`", "``") + "` STRING" for name in names)
     topic = lake.create_topic("names", key="`k.k` STRING", value=ddl)
@@ -145,7 +145,7 @@ def test_names_of_fields_may_hold_anything_else(lake: Lake, tmp_path: Path) -> N
     assert [[row[name] for name in names] for row in topic.latest().collect()] == [["x"] * len(names)] * 3
 
 
-def test_octets_that_are_none_and_keys_of_nulls_are_refused(lake: Lake) -> None:
+def test_invalid_hex_and_all_null_keys_are_rejected(lake: Lake) -> None:
     topic = lake.create_topic("octets", key="a STRING, b STRUCT<c: INT>", value="BINARY")
     before = versions(lake.root, "octets")
     good = {"a": "x"}
@@ -166,7 +166,7 @@ def test_octets_that_are_none_and_keys_of_nulls_are_refused(lake: Lake) -> None:
     assert bytes(topic.read().collect()[0]["value"]) == b"\x0a\xbc"
 
 
-def test_a_frames_time_beyond_all_years_is_refused_by_record(lake: Lake) -> None:
+def test_out_of_range_dataframe_timestamps_are_rejected(lake: Lake) -> None:
     topic = lake.create_topic("years", key="STRING", value="STRING")
     before = versions(lake.root, "years")
     frame = lake.spark.sql(

@@ -1,4 +1,4 @@
-"""Every kind of bad input: a clear error, and tables that did not move."""
+"""Invalid input produces a clear error and leaves the tables unchanged."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module")
 def text(house: Lake) -> Topic:
-    """A topic of text keys and values with one record, small records only, and a window for timestamps."""
+    """Create a string topic with one record, a small size limit and a timestamp window."""
     config = {"max.message.bytes": 30, "message.timestamp.after.max.ms": 1000}
     topic = house.create_topic("text", key="STRING", value="STRING", partitions=2, config=config)
     topic.append([{"key": "first", "value": "1", "partition": 0}])
@@ -32,7 +32,7 @@ def text(house: Lake) -> Topic:
 def _refuses(
     topic: Topic, action: Callable[[], Any], kind: type[LakelogError], *words: str, name: str | None = None
 ) -> Any:
-    """The action raises that error, its text has all words, and no table of the topic moved."""
+    """Assert that the action raises the error, the message contains all the words, and no table changed."""
     before = versions(topic.root, topic.name)
     with pytest.raises(kind) as refused:
         action()
@@ -70,8 +70,8 @@ BAD_LINES = {
 
 
 @pytest.mark.parametrize("bad", BAD_LINES)
-def test_a_bad_line_is_named_by_file_and_line_and_nothing_is_written(bad: str, text: Topic, tmp_path: Path) -> None:
-    """Whoever sent the file can open it at that line; a blank line before it counts, as it does in an editor."""
+def test_bad_line_is_reported_by_file_and_line(bad: str, text: Topic, tmp_path: Path) -> None:
+    """Blank lines count, so the line number matches an editor's."""
     line, name, word = BAD_LINES[bad]
     path = write(
         tmp_path / "batch.ndjson",
@@ -86,17 +86,14 @@ def test_a_bad_line_is_named_by_file_and_line_and_nothing_is_written(bad: str, t
     assert (error.problems[0]["line"], Path(error.problems[0]["file"]).name) == (4, "batch.ndjson")
 
 
-def test_many_bad_records_are_counted_and_the_first_twenty_listed(text: Topic) -> None:
-    """A broken export has thousands of bad records: the answer stays readable and still says how many."""
+def test_bad_records_are_counted_and_first_twenty_listed(text: Topic) -> None:
     records = [{"key": None if index % 2 else "k", "value": "v"} for index in range(60)]
     error = _refuses(text, lambda: text.append(records), InvalidRecords, "29 more")
     assert (error.records, error.count) == (list(range(1, 41, 2)), 30)
 
 
-def test_the_line_of_a_bad_record_is_right_however_spark_splits_the_file(
-    text: Topic, spark: SparkSession, tmp_path: Path
-) -> None:
-    """Large files are read in pieces; the number is still that of the file, whose name Spark might take for a pattern."""
+def test_line_number_is_correct_in_a_split_file(text: Topic, spark: SparkSession, tmp_path: Path) -> None:
+    """The file name also contains characters that Spark could mistake for a glob."""
     lines = ['{"key": "k", "value": "v"}'] * 500
     lines[371] = '{"key": "k", "value": broken}'
     path = write(tmp_path / "long[1].ndjson", *lines)
@@ -111,27 +108,26 @@ def test_the_line_of_a_bad_record_is_right_however_spark_splits_the_file(
 # ---- bad frames, files, names, settings ----
 
 
-def test_an_unknown_column_is_refused_with_a_suggestion(text: Topic, spark: SparkSession) -> None:
-    """A misspelt column would otherwise be dropped without a word."""
+def test_unknown_column_is_rejected_with_a_suggestion(text: Topic, spark: SparkSession) -> None:
+    """A misspelled column would otherwise be dropped silently."""
     frame = spark.sql("SELECT 'a' AS key, 'b' AS value, true AS tombstoned")
     _refuses(text, lambda: text.append(frame), InvalidRequest, "tombstoned", "Did you mean tombstone?")
 
 
-def test_a_column_of_the_wrong_type_is_refused(text: Topic, spark: SparkSession) -> None:
-    """Nothing is cast where something could be lost."""
+def test_column_of_wrong_type_is_rejected(text: Topic, spark: SparkSession) -> None:
+    """Lossy casts are never applied."""
     _refuses(
         text, lambda: text.append(spark.sql("SELECT 'a' AS key, 5 AS value")), InvalidRequest, "value", "int", "string"
     )
 
 
-def test_a_frame_without_a_key_is_refused(text: Topic, spark: SparkSession) -> None:
+def test_dataframe_without_key_is_rejected(text: Topic, spark: SparkSession) -> None:
     """Every record of a compacted topic has a key."""
     _refuses(text, lambda: text.append(spark.sql("SELECT 'b' AS value")), InvalidRequest, "key")
 
 
 @pytest.mark.parametrize("ending", ["csv", "parquet"])
-def test_a_file_without_a_key_column_is_refused(ending: str, text: Topic, spark: SparkSession, tmp_path: Path) -> None:
-    """The same for files with columns."""
+def test_file_without_key_column_is_rejected(ending: str, text: Topic, spark: SparkSession, tmp_path: Path) -> None:
     path = tmp_path / f"batch.{ending}"
     if ending == "csv":
         write(path, "value", "x")
@@ -140,46 +136,43 @@ def test_a_file_without_a_key_column_is_refused(ending: str, text: Topic, spark:
     _refuses(text, lambda: text.append(str(path)), InvalidRequest, "key")
 
 
-def test_a_null_key_in_a_frame_is_refused_by_its_position(text: Topic, spark: SparkSession) -> None:
-    """The position counts over the whole request, in the order of the frame's partitions."""
+def test_null_key_is_reported_by_position(text: Topic, spark: SparkSession) -> None:
+    """Positions count across the entire request, in DataFrame partition order."""
     frame = spark.createDataFrame(
         [("a", "1"), ("b", "2"), (None, "3"), ("c", "4")], "key STRING, value STRING"
     ).coalesce(1)
     assert _refuses(text, lambda: text.append(frame), InvalidRecords, "key", name="INVALID_RECORD").records == [2]
 
 
-def test_a_file_that_is_not_there_or_of_no_known_format_is_refused(text: Topic, tmp_path: Path) -> None:
-    """A wrong path is the commonest mistake of all."""
+def test_missing_file_or_unknown_format_is_rejected(text: Topic, tmp_path: Path) -> None:
     _refuses(text, lambda: text.append(str(tmp_path / "absent.ndjson")), LakelogError, "absent.ndjson")
     _refuses(text, lambda: text.append(write(tmp_path / "batch.xml", "<x/>")), InvalidRequest, "batch.xml", "ndjson")
     _refuses(text, lambda: text.append([]) and text.append([1]), InvalidRequest)  # type: ignore[list-item]
 
 
-def test_an_unknown_topic_is_answered_with_those_there_are(house: Lake, text: Topic) -> None:
-    """A misspelt name costs a second, not a search."""
+def test_unknown_topic_error_lists_existing_topics(house: Lake, text: Topic) -> None:
     error = _refuses(
         text, lambda: house.topic("texd"), TopicNotFound, "texd", "Did you mean text?", name="UNKNOWN_TOPIC"
     )
     assert "text" in error.details["existing"]
 
 
-def test_an_existing_topic_is_not_created_again(house: Lake, text: Topic) -> None:
-    """Creating must never empty what is there."""
+def test_existing_topic_is_not_recreated(house: Lake, text: Topic) -> None:
     _refuses(text, lambda: house.create_topic("text"), Invalid, "text", name="TOPIC_ALREADY_EXISTS")
 
 
 @pytest.mark.parametrize(
     "name", ["a'b", 'a"b', "a.b", "a`b", "", "Orders", "9lives", "a b", "x_silver", "lakelog_runs", "../up", "a;drop"]
 )
-def test_a_hostile_or_reserved_topic_name_is_refused(name: str, house: Lake, text: Topic) -> None:
-    """Names become folders, tables and views: none may reach SQL or the file system as anything else than a name."""
+def test_unsafe_or_reserved_topic_name_is_rejected(name: str, house: Lake, text: Topic) -> None:
+    """Topic names are used in paths and SQL, so they must not allow injection."""
     _refuses(text, lambda: house.create_topic(name), Invalid)
     _refuses(text, lambda: house.topic(name), TopicNotFound)
     assert name not in house.topics()
 
 
-def test_a_bad_setting_is_refused_before_anything_is_created(house: Lake, text: Topic) -> None:
-    """An illegal value, an unknown name, an illegal combination, a name of a later release: each says what is wrong."""
+def test_invalid_setting_is_rejected_before_creation(house: Lake, text: Topic) -> None:
+    """Covers invalid values, unknown names and invalid combinations."""
     bad: list[tuple[dict[str, Any], str]] = [
         ({"segment.bytes": 3}, "segment.bytes"),
         ({"segment.bytes": "many"}, "segment.bytes"),
@@ -200,8 +193,8 @@ def test_a_bad_setting_is_refused_before_anything_is_created(house: Lake, text: 
     assert "never" not in house.topics()
 
 
-def test_a_folder_that_is_no_lake_is_left_alone(spark: SparkSession, tmp_path: Path) -> None:
-    """Neither read as a lake nor filled with tables between somebody's files."""
+def test_unrelated_directory_is_left_untouched(spark: SparkSession, tmp_path: Path) -> None:
+    """It is neither read as a lake nor used for new tables."""
     write(tmp_path / "thesis.txt", "do not touch")
     lake = Lake(spark, str(tmp_path))
     for action in (lake.topics, lambda: lake.topic("t")):
@@ -212,8 +205,7 @@ def test_a_folder_that_is_no_lake_is_left_alone(spark: SparkSession, tmp_path: P
     assert [path.name for path in tmp_path.iterdir()] == ["thesis.txt"]
 
 
-def test_a_lake_or_topic_of_a_newer_release_is_refused(spark: SparkSession, lake: Lake) -> None:
-    """An older program must not write what it does not understand."""
+def test_newer_format_is_rejected(spark: SparkSession, lake: Lake) -> None:
     topic = lake.create_topic("t")
     spark.sql(f"ALTER TABLE delta.`{lake.root}/t/bronze` SET TBLPROPERTIES ('lakelog.format' = '99')")
     for action in (lambda: topic.append([{"key": "a", "value": "b"}]), topic.merge, lambda: lake.topic("t")):
@@ -223,8 +215,7 @@ def test_a_lake_or_topic_of_a_newer_release_is_refused(spark: SparkSession, lake
         lake.topics()
 
 
-def test_an_empty_append_writes_nothing(text: Topic, spark: SparkSession) -> None:
-    """A quiet day is no error and no commit."""
+def test_empty_append_writes_nothing(text: Topic, spark: SparkSession) -> None:
     before = versions(text.root, text.name)
     assert text.append(spark.createDataFrame([], "key STRING, value STRING")).offsets == {}
     assert text.append([]).records == 0

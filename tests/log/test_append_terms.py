@@ -1,6 +1,6 @@
-"""What an append may ask: expected offsets, tokens, an epoch; what a commit log and a bulk load make of them; foreign writers named.
+"""Conditional appends: expected offsets, tokens, epochs, commit logs, bulk loads and external writers.
 
-After every refusal the tables are looked at, not only the error.
+Each rejection is checked against the tables as well as the error.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def topic(lake: Lake) -> Topic:
     return lake.create_topic("t", key="STRING", value="STRING", partitions=2)
 
 
-def test_an_append_is_refused_unless_the_log_ends_where_it_expects(lake: Lake, topic: Topic) -> None:
+def test_append_requires_the_expected_offset(lake: Lake, topic: Topic) -> None:
     first = topic.append(records("a", "b", partition=0))
     assert (first.offsets, first.expected_offsets_checked) == ({0: (0, 2)}, None)
     second = topic.append(records("c", partition=0), expected_offset={0: 2, 1: -1})
@@ -68,7 +68,7 @@ def test_an_append_is_refused_unless_the_log_ends_where_it_expects(lake: Lake, t
     assert versions(lake.root, "t") == before
 
 
-def test_a_token_is_written_once_and_answers_again_until_it_is_forgotten(lake: Lake, topic: Topic, clock) -> None:
+def test_token_deduplicates_until_it_expires(lake: Lake, topic: Topic, clock) -> None:
     first = topic.append(records("a", partition=0) + records("b", partition=1), token="day 'one'")
     topic.append(records("x", partition=0))
     again = lake.topic("t").append(records("a", partition=0) + records("b", partition=1), token="day 'one'")
@@ -87,7 +87,7 @@ def test_a_token_is_written_once_and_answers_again_until_it_is_forgotten(lake: L
     assert (forgotten.repeated, forgotten.offsets) == (False, {0: (2, 3)})
 
 
-def test_a_writer_of_an_older_or_of_no_epoch_is_refused(lake: Lake, topic: Topic) -> None:
+def test_stale_or_unknown_epoch_is_rejected(lake: Lake, topic: Topic) -> None:
     topic.append(records("a"), epoch=0)
     before = versions(lake.root, "t")
 
@@ -99,7 +99,7 @@ def test_a_writer_of_an_older_or_of_no_epoch_is_refused(lake: Lake, topic: Topic
     assert versions(lake.root, "t") == before
 
 
-def test_a_merge_runs_only_at_the_version_it_was_given(lake: Lake, topic: Topic) -> None:
+def test_merge_requires_the_expected_version(lake: Lake, topic: Topic) -> None:
     topic.append(records("a"))
     before = versions(lake.root, "t")
 
@@ -111,7 +111,7 @@ def test_a_merge_runs_only_at_the_version_it_was_given(lake: Lake, topic: Topic)
     assert topic.merge(expected_version=0).version == 1
 
 
-def test_two_leaders_of_a_commit_log_learn_what_they_missed(topic: Topic) -> None:
+def test_competing_commit_log_leaders_catch_up(topic: Topic) -> None:
     one, two = CommitLog(topic), CommitLog(topic)
     with pytest.raises(InvalidRequest, match="bootstrap"):
         one.append(records("a"))
@@ -130,8 +130,8 @@ def test_two_leaders_of_a_commit_log_learn_what_they_missed(topic: Topic) -> Non
 
 
 @pytest.mark.long
-def test_a_commit_log_that_was_restored_is_read_anew(topic: Topic) -> None:
-    """Offsets that it has read are given again for other records: none of those is passed over."""
+def test_commit_log_bootstraps_again_after_restore(topic: Topic) -> None:
+    """Records that reuse offsets it has already read must not be skipped."""
     topic.append(records("a", partition=0))
     topic.snapshot("s")
     topic.append(records("b", "c", partition=0))
@@ -146,9 +146,7 @@ def test_a_commit_log_that_was_restored_is_read_anew(topic: Topic) -> None:
     assert [row["key"] for row in log.bootstrap().collect()] == ["a", "x", "y", "z"]
 
 
-def test_a_bulk_load_goes_on_behind_its_own_chunks_and_stops_behind_others(
-    lake: Lake, topic: Topic, tmp_path: Path
-) -> None:
+def test_bulk_load_resumes_unless_another_writer_intervenes(lake: Lake, topic: Topic, tmp_path: Path) -> None:
     file = tmp_path / "long.ndjson"
     file.write_text(
         "".join(
@@ -167,7 +165,7 @@ def test_a_bulk_load_goes_on_behind_its_own_chunks_and_stops_behind_others(
     assert versions(lake.root, "t") == before
     assert [row["value"] for row in topic.read(1).collect()] == [str(index) for index in range(1, 25, 2)]
 
-    # Another writer appends between two chunks of a second file: the load stops there, what stood stands.
+    # Another writer appends between two chunks of a second file. The load stops and keeps its earlier chunks.
     other = tmp_path / "other.ndjson"
     other.write_text(
         "".join(json.dumps({"key": f"o{index}", "value": str(index), "partition": 0}) + "\n" for index in range(4))
@@ -180,7 +178,7 @@ def test_a_bulk_load_goes_on_behind_its_own_chunks_and_stops_behind_others(
 
     stated = tmp_path / "stated.ndjson"
     stated.write_text(json.dumps({"key": "a", "partition": 0, "expected_offset": 0}) + "\n")
-    with pytest.raises(InvalidRequest, match="gives the expected offsets itself"):
+    with pytest.raises(InvalidRequest, match="sets expected offsets itself"):
         topic.load(str(stated), identity="stated")
     assert versions(lake.root, "t") == before
     with pytest.raises(ExpectedOffsetMismatch):
@@ -190,8 +188,8 @@ def test_a_bulk_load_goes_on_behind_its_own_chunks_and_stops_behind_others(
 
 
 @pytest.mark.long
-def test_a_bulk_load_never_writes_a_record_twice(lake: Lake, topic: Topic, tmp_path: Path, clock: Clock) -> None:
-    """Whatever the chunk of a restart is, and however many of the load's tokens have expired."""
+def test_bulk_load_never_duplicates_records(lake: Lake, topic: Topic, tmp_path: Path, clock: Clock) -> None:
+    """Holds for any chunk size on restart and any number of expired tokens."""
     file = tmp_path / "long.ndjson"
     file.write_text(
         "".join(
@@ -209,9 +207,7 @@ def test_a_bulk_load_never_writes_a_record_twice(lake: Lake, topic: Topic, tmp_p
         clock.tick(400_000_000)
     before = versions(lake.root, "t")
 
-    with pytest.raises(
-        Refused, match=r"17 of 25 records of the bulk load long .*producer\.id\.expiration\.ms"
-    ) as refused:
+    with pytest.raises(Refused, match=r"17 of 25 records of bulk load long .*producer\.id\.expiration\.ms") as refused:
         topic.load(str(file), identity="long", chunk=10, tell=killed)
     assert (refused.value.name, versions(lake.root, "t")) == ("LOAD_EXPIRED", before)
 
@@ -227,7 +223,7 @@ def test_a_bulk_load_never_writes_a_record_twice(lake: Lake, topic: Topic, tmp_p
     shorter.write_text(json.dumps({"key": "k0", "value": "0"}) + "\n")
     clock.tick(2_000_000_000)
     before = versions(lake.root, "t")
-    with pytest.raises(Refused, match="another input"):
+    with pytest.raises(Refused, match="a different input"):
         topic.load(str(shorter), identity="long")
     with pytest.raises(Refused, match="25 of 25 records"):
         topic.load(str(file), identity="long", chunk=10)
@@ -237,7 +233,7 @@ def test_a_bulk_load_never_writes_a_record_twice(lake: Lake, topic: Topic, tmp_p
     assert topic.load(str(shorter), identity="shorter").records == 1
 
 
-def test_a_writer_that_is_not_lakelog_is_named(spark, lake: Lake, topic: Topic) -> None:
+def test_external_writer_is_reported(spark, lake: Lake, topic: Topic) -> None:
     topic.append(records("a", "b"))
     bronze = f"{lake.root}/t/bronze"
     copied = spark.read.format("delta").load(bronze).filter("control IS NULL").limit(1)
@@ -261,12 +257,12 @@ def test_a_writer_that_is_not_lakelog_is_named(spark, lake: Lake, topic: Topic) 
     spark.sql(f"RESTORE TABLE delta.`{bronze}` TO VERSION AS OF 1")
     before = versions(lake.root, "t")
     for verb in (topic.merge, lambda: topic.append(records("d"))):
-        with pytest.raises(Damaged, match="restored by hand: version 5 .*RESTORE"):
+        with pytest.raises(Damaged, match="restored manually: version 5 .*RESTORE"):
             verb()
     assert versions(lake.root, "t") == before
 
 
-def test_settings_of_conditional_appends_do_what_they_say(lake: Lake) -> None:
+def test_conditional_append_settings(lake: Lake) -> None:
     off = lake.create_topic("off", key="STRING", value="STRING", config={"check.expected.offsets": False})
     appended = off.append(records("a", expected_offset=77), expected_offset={0: 99})
     assert (appended.offsets, appended.expected_offsets_checked) == ({0: (0, 1)}, False)
@@ -276,7 +272,7 @@ def test_settings_of_conditional_appends_do_what_they_say(lake: Lake) -> None:
     per_key.append(records("a", "b"))
     before = versions(lake.root, "keys")
     with pytest.raises(
-        ExpectedOffsetMismatch, match="record 0 expected offset 1 of partition 0, it would get 2"
+        ExpectedOffsetMismatch, match="record 0 expected offset 1 of partition 0, but would get 2"
     ) as mismatch:
         per_key.append(records("c", expected_offset=7), expected_offset={0: 1})
     assert (mismatch.value.expected, mismatch.value.actual, versions(lake.root, "keys")) == (1, 2, before)
@@ -288,8 +284,8 @@ def test_settings_of_conditional_appends_do_what_they_say(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_a_late_record_that_lost_is_its_keys_last_until_it_is_cleaned(lake: Lake) -> None:
-    """The same request is refused before the clean and accepted after it: the latest record of the key is the one at offset 0 all along."""
+def test_late_record_counts_for_per_key_check_until_cleaned(lake: Lake) -> None:
+    """The request fails before cleaning and succeeds afterwards. The record at offset 0 wins throughout."""
     config = {"compaction.strategy": "timestamp", "check.expected.offsets.scope": "key"}
     topic = lake.create_topic("t", key="STRING", value="STRING", config=config)
     topic.append(records("a", timestamp=2000))
@@ -297,7 +293,9 @@ def test_a_late_record_that_lost_is_its_keys_last_until_it_is_cleaned(lake: Lake
     topic.merge()
     topic.roll()
     request = records("a", timestamp=3000, expected_offset=1)
-    with pytest.raises(ExpectedOffsetMismatch, match="greater than its key's last, 1, but states 1") as mismatch:
+    with pytest.raises(
+        ExpectedOffsetMismatch, match="offset 1, which must be greater than its key's last offset, 1"
+    ) as mismatch:
         topic.append(request)
     assert (mismatch.value.expected, mismatch.value.actual) == (1, 1)
     latest = [(row["key"], row["value"], row["_offset"]) for row in topic.latest().orderBy("key").collect()]

@@ -1,4 +1,4 @@
-"""A commit log passes over nothing: what it cannot read any more is refused, again and again, and it appends nothing on top of what it missed."""
+"""A CommitLog never skips records: once it has missed some, it can neither read on nor append."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ def records(*keys: str, **more: object) -> list[dict[str, object]]:
 
 
 @pytest.mark.long
-def test_what_the_log_no_longer_tells_is_refused_and_stays_so(lake: Lake) -> None:
-    """It was truncated beyond the position; what another partition lost is nothing to it."""
+def test_truncated_position_keeps_failing(lake: Lake) -> None:
+    """Only truncation of the commit log's own partition matters."""
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     log, other = CommitLog(topic), CommitLog(topic, 1)
     assert log.bootstrap().count() == other.bootstrap().count() == 0
@@ -38,7 +38,7 @@ def test_what_the_log_no_longer_tells_is_refused_and_stays_so(lake: Lake) -> Non
 
 
 @pytest.mark.long
-def test_a_delete_that_has_expired_is_not_passed_over(lake: Lake, clock: Clock) -> None:
+def test_expired_delete_is_not_skipped(lake: Lake, clock: Clock) -> None:
     topic = lake.create_topic(
         "t", key="STRING", value="STRING", config={"min.cleanable.dirty.ratio": 0, "delete.retention.ms": DAY}
     )
@@ -58,7 +58,7 @@ def test_a_delete_that_has_expired_is_not_passed_over(lake: Lake, clock: Clock) 
     assert [row["key"] for row in log.bootstrap().collect()] == ["z"]
 
 
-def test_nothing_is_appended_once_expected_offsets_are_no_longer_checked(lake: Lake) -> None:
+def test_append_fails_once_offset_checks_are_disabled(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     log = CommitLog(topic)
     assert log.bootstrap().count() == 0
@@ -78,8 +78,8 @@ def test_nothing_is_appended_once_expected_offsets_are_no_longer_checked(lake: L
     assert log.append(records("mine")).offsets == {0: (1, 2)}
 
 
-def test_another_topic_of_the_name_is_not_the_one_that_was_read(lake: Lake) -> None:
-    """It may end at the same offset, in the same epoch."""
+def test_recreated_topic_is_detected(lake: Lake) -> None:
+    """The new topic may have the same end offset and epoch."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append(records("a"))
     log = CommitLog(topic)
@@ -89,14 +89,14 @@ def test_another_topic_of_the_name_is_not_the_one_that_was_read(lake: Lake) -> N
     other.create_topic("t", key="STRING", value="STRING").append(records("x"))
     before = versions(lake.root, "t")
     for verb in (log.catch_up, lambda: log.append(records("b"))):
-        with pytest.raises(FencedEpoch, match="deleted and made anew since it was read"):
+        with pytest.raises(FencedEpoch, match="deleted and recreated since it was read"):
             verb()
     assert (versions(lake.root, "t"), log.position) == (before, 1)
     assert [row["key"] for row in log.bootstrap().collect()] == ["x"]
     assert log.append(records("b")).offsets == {0: (1, 2)}
 
 
-def test_what_is_no_partition_and_no_records_is_refused(lake: Lake) -> None:
+def test_invalid_partition_or_records_are_rejected(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     for partition in ("0", None, 1, 0.5, True):
         with pytest.raises(InvalidRequest, match="there is no partition"):

@@ -1,4 +1,4 @@
-"""CSV files by RFC 4180: what programs write comes in as it was; what is not sure is refused with file and line."""
+"""RFC 4180 CSV input: valid files round-trip, and ambiguous ones are rejected with the file and line."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def _file(path: Path, content: str | bytes) -> str:
 
 
 def _appended(topic: Topic, source: Any, **options: Any) -> list[tuple[Any, ...]]:
-    """The (key, value, tombstone) of what an append of these files added, in order."""
+    """Append the files and return the (key, value, tombstone) of the new records, in order."""
     start = topic.ends()[0]
     topic.append(source, **options)
     return [(row["key"], row["value"], row["tombstone"]) for row in topic.read(0, start).collect()]
@@ -60,7 +60,7 @@ def _refused(topic: Topic, source: Any, *words: str, kind: type[Invalid] = Inval
 @pytest.mark.long
 @given(st.lists(TEXTS, min_size=150, max_size=150))
 @few(2)
-def test_texts_written_by_other_programs_come_back_equal(
+def test_files_from_other_tools_round_trip(
     house: Lake, tmp_path_factory: pytest.TempPathFactory, texts: list[str]
 ) -> None:
     import duckdb
@@ -74,7 +74,7 @@ def test_texts_written_by_other_programs_come_back_equal(
     pandas.DataFrame(rows, columns=["key", "value"]).to_csv(
         folder / "b_pandas.csv", index=False, quoting=csv.QUOTE_NONNUMERIC
     )
-    # Where it quotes what it must alone, an empty text and a lone carriage return are not quoted.
+    # With minimal quoting, an empty string and a lone carriage return are not quoted.
     filled = [(key, value.replace("\r", "r") or "-") for key, value in rows]
     pandas.DataFrame(filled, columns=["key", "value"]).to_csv(folder / "c_minimal.csv", index=False)
     frame = pandas.DataFrame(rows, columns=["key", "value"])  # noqa: F841 - DuckDB finds it by its name
@@ -86,9 +86,7 @@ def test_texts_written_by_other_programs_come_back_equal(
     assert found == [*rows, *rows, *filled, *rows, *rows]
 
 
-def test_a_quoted_empty_field_is_text_and_an_empty_one_is_never_guessed_to_be_a_delete(
-    text: Topic, tmp_path: Path
-) -> None:
+def test_empty_field_is_never_an_implicit_delete(text: Topic, tmp_path: Path) -> None:
     path = _file(tmp_path / "a.csv", 'key,value\na,1\n"b",""\nc,\n')
     error = _refused(text, path, "a.csv", "line 4", "a delete is not guessed", "say what means NULL: null=''")
     assert (error.count, error.problems[0]["line"]) == (1, 4)
@@ -112,11 +110,11 @@ def test_fields_with_delimiters_line_breaks_and_doubled_quotes(text: Topic, tmp_
 
 WRONG: dict[str, tuple[str | bytes, tuple[str, ...]]] = {
     "a quote that is not closed": ('key,value\na,"x\ny"\nb,"open\nc,3\n', ("line 4", "not closed")),
-    "text behind a closing quote": ('key,value\na,"x\ny"\n\nb,"12" pipe"\nc,3\n', ("line 5", "doubled")),
+    "text after a closing quote": ('key,value\na,"x\ny"\n\nb,"12" pipe"\nc,3\n', ("line 5", "doubled")),
     "a carriage return that is not quoted": ("key,value\na,1\nb,\r2\n", ("line 3", "quoted")),
     "too few fields": ('key,value\n"a\n",1\nb\nc,3\n', ("line 4", "1 instead of 2")),
     "too many fields": ("key,value\na,1\nb,2,3\n", ("line 3", "3 instead of 2")),
-    "octets that are not UTF-8": (
+    "bytes that are not UTF-8": (
         b"key,value\na,1\n\nb,\xe9\nc,3\n",
         ("line 4", "is not utf-8 text", "encoding='cp1252'"),
     ),
@@ -124,30 +122,28 @@ WRONG: dict[str, tuple[str | bytes, tuple[str, ...]]] = {
 
 
 @pytest.mark.parametrize("what", WRONG)
-def test_what_is_not_csv_is_refused_with_file_and_line(what: str, text: Topic, tmp_path: Path) -> None:
+def test_malformed_csv_is_reported_by_file_and_line(what: str, text: Topic, tmp_path: Path) -> None:
     content, words = WRONG[what]
     _refused(text, _file(tmp_path / "some file.csv", content), "some file.csv", *words)
 
 
-def test_a_file_that_names_other_columns_than_the_first_is_refused(text: Topic, tmp_path: Path) -> None:
+def test_files_with_different_headers_are_rejected(text: Topic, tmp_path: Path) -> None:
     one, other = _file(tmp_path / "a.csv", "key,value\n" + "a,1\n" * 9), _file(tmp_path / "b.csv", "value,key\n1,a\n")
-    _refused(text, [one, other], "b.csv", "line 1", "names the columns value, key")
+    _refused(text, [one, other], "b.csv", "line 1", "has the columns value, key")
 
 
-def test_where_records_are_put_aside_lines_are_kept_and_what_hides_others_refuses_the_file(
-    house: Lake, tmp_path: Path
-) -> None:
+def test_quarantine_keeps_bad_lines_but_rejects_unreadable_files(house: Lake, tmp_path: Path) -> None:
     suites = write(tmp_path / "suites", "sifted", append=[rows("any", "true")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     topic = house.create_topic("sifted", key="STRING", value="STRING", config=config)
     one = _file(tmp_path / "a.csv", b"key,value\nk1,v1\nk2,v2,and more\nk3,caf\xe9\nk4,v4\n")
     for content, *words in (
-        (WRONG["text behind a closing quote"][0], "line 5", "doubled"),
+        (WRONG["text after a closing quote"][0], "line 5", "doubled"),
         (WRONG["a quote that is not closed"][0], "line 4", "not closed"),
-        ("value,key\n1,a\n", "line 1", "names the columns value, key"),
+        ("value,key\n1,a\n", "line 1", "has the columns value, key"),
     ):
         error = _refused(
-            topic, [one, _file(tmp_path / "b.csv", content)], "b.csv", *words, "mend the file, or leave it out"
+            topic, [one, _file(tmp_path / "b.csv", content)], "b.csv", *words, "Fix the file, or leave it out"
         )
         assert (error.count, len(error.problems), error.name) == (1, 1, "INVALID_RECORD")
     done = topic.append(one)
@@ -157,7 +153,7 @@ def test_where_records_are_put_aside_lines_are_kept_and_what_hides_others_refuse
     assert set(aside) == {"k2,v2,and more", '{"hex": "' + b"k3,caf\xe9".hex() + '"}'}, aside
 
 
-def test_delimiter_encoding_and_names_are_as_stated_or_a_hint_is_given(text: Topic, tmp_path: Path) -> None:
+def test_wrong_delimiter_encoding_or_header_gets_a_hint(text: Topic, tmp_path: Path) -> None:
     semicolons = _file(tmp_path / "a.csv", "key;value\né;1\n".encode("cp1252"))
     assert _appended(text, semicolons, delimiter=";", encoding="cp1252") == [("é", "1", False)]
     assert _appended(
@@ -174,12 +170,12 @@ def test_delimiter_encoding_and_names_are_as_stated_or_a_hint_is_given(text: Top
     _refused(text, _file(tmp_path / "d.csv", "key, value\na,1\n"), "Did you mean value?", kind=InvalidRequest)
     _refused(text, _file(tmp_path / "e.csv", "key,value,value\na,1,2\n"), "named twice", kind=InvalidRequest)
     _refused(text, semicolons, "one character", kind=InvalidRequest, delimiter=";;")
-    _refused(text, semicolons, "no such encoding", kind=InvalidRequest, encoding="klingon")
+    _refused(text, semicolons, "no such text encoding", kind=InvalidRequest, encoding="klingon")
     _refused(text, _file(tmp_path / "f.ndjson", "{}"), "CSV", kind=InvalidRequest, delimiter=";")
     _refused(text, _file(tmp_path / "g.csv", "key,headers,value\na,[],1\n"), "headers", "NDJSON", kind=InvalidRequest)
 
 
-def test_files_in_folders_and_compressed_ones_are_read(text: Topic, tmp_path: Path) -> None:
+def test_directories_and_compressed_files_are_read(text: Topic, tmp_path: Path) -> None:
     import gzip
 
     (tmp_path / "in").mkdir()
@@ -191,7 +187,7 @@ def test_files_in_folders_and_compressed_ones_are_read(text: Topic, tmp_path: Pa
     _refused(text, broken, "broken.csv.gz", "cannot be read")
 
 
-def test_a_large_file_is_read_in_batches(house: Lake, tmp_path: Path) -> None:
+def test_large_file_is_read_in_batches(house: Lake, tmp_path: Path) -> None:
     topic = house.create_topic("large", key="id BIGINT", value="note STRING")
     lines = [f'{index},"note\n{index}"\n' for index in range(50_000)]
     assert topic.append(_file(tmp_path / "a.csv", "id,note\n" + "".join(lines))).records == 50_000
@@ -205,9 +201,7 @@ def test_a_large_file_is_read_in_batches(house: Lake, tmp_path: Path) -> None:
     )
 
 
-def test_the_command_line_takes_the_same_options(
-    house: Lake, text: Topic, cli: Callable[..., Answer], tmp_path: Path
-) -> None:
+def test_cli_accepts_the_csv_options(house: Lake, text: Topic, cli: Callable[..., Answer], tmp_path: Path) -> None:
     path = _file(tmp_path / "a.csv", "key\tvalue\né\tNA\n".encode("cp1252"))
     start = text.ends()[0]
     answer = cli(
@@ -217,7 +211,7 @@ def test_the_command_line_takes_the_same_options(
     assert [(row["key"], row["tombstone"]) for row in text.read(0, start).collect()] == [("é", True)]
 
 
-def test_what_runs_within_sparks_tasks_needs_no_package_there(tmp_path: Path) -> None:
+def test_executors_do_not_need_lakelog_installed(tmp_path: Path) -> None:
     from pyspark import cloudpickle
 
     from lakelog.formats import csv as module
@@ -230,8 +224,10 @@ def test_what_runs_within_sparks_tasks_needs_no_package_there(tmp_path: Path) ->
     program = (
         "import sys, types, pickle; sys.modules['lakelog'] = None\n"
         "batches, stream = pickle.load(open(sys.argv[1], 'rb'))\n"
-        "how = types.SimpleNamespace(delimiter=',', encoding='utf-8', codec='utf-8-sig', octets='utf-8', errors='surrogateescape', null='')\n"
-        "print([b.to_pylist() for b in batches('s', stream('file:' + sys.argv[2], None), names=['k', 'v'], of='', options=how)])"
+        "how = types.SimpleNamespace(delimiter=',', encoding='utf-8', codec='utf-8-sig', octets='utf-8',"
+        " errors='surrogateescape', null='')\n"
+        "print([b.to_pylist() for b in batches('s', stream('file:' + sys.argv[2], None), names=['k', 'v'], of='',"
+        " options=how)])"
     )
     done = subprocess.run(
         [sys.executable, "-c", program, tmp_path / "f", tmp_path / "a.csv"], capture_output=True, text=True, check=False

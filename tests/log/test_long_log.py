@@ -1,4 +1,4 @@
-"""Nothing that an append or a merge reads grows with the log: all that is old enough may be missing."""
+"""Appends and merges never read old files, so their cost does not grow with the log."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ COMMITS = 150
 
 
 @pytest.mark.long
-def test_appends_and_merges_read_the_end_of_the_log_alone(lake: Lake) -> None:
+def test_append_and_merge_read_only_the_log_tail(lake: Lake) -> None:
     lake.create_topic("long", key="STRING", value="STRING")
     table = Path(lake.root) / "long" / "bronze"
     long_log(table, COMMITS, lake.clock() - COMMITS)
     topic = lake.topic("long")
     assert topic.merge().inserted == COMMITS
-    # Whoever reads a file from before the last commit, of records or of tokens, fails from here on. The epoch's file stays.
+    # From here on, reading any record or token file older than the last commit fails. The state file is kept.
     old = sorted(table.glob("partition=0/segment=0/*.parquet"))[:-1]
     tokens = list(table.glob("partition=-1/*/*.parquet"))
     assert (len(old), len(tokens)) == (COMMITS - 1, COMMITS // 10)

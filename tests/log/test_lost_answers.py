@@ -1,4 +1,4 @@
-"""Commits that are in a table although what was said of them was an error: whoever made one finds it there, and writes nothing a second time."""
+"""If a commit succeeds but reports an error, the writer finds the commit and does not repeat it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from lakelog import Lake, Topic
 
 POSITIVE = rows("positive", "_tombstone OR value > 0")
-# What Spark says where the connection breaks, as a defect and as an error that has a meaning to lakelog's users.
+# Connection failures: one that lakelog does not recognize and one that it translates.
 RAW, OURS = (
     RuntimeError("Connection reset"),
     RuntimeError("java.net.UnknownHostException: bucket.example: Name or service not known"),
@@ -31,7 +31,7 @@ def lose(
     *,
     unreadable: bool = False,
 ) -> None:
-    """The answer to the next commit is lost; with ``unreadable`` the log cannot be read from then on."""
+    """Lose the next commit's acknowledgement. With ``unreadable``, later reads of the log fail too."""
     function = getattr(owner, name)
 
     def unread(*_: Any) -> Any:
@@ -63,10 +63,10 @@ def aside(topic: Topic) -> list[str]:
 
 
 @pytest.mark.parametrize("error", [RAW, OURS])
-def test_an_append_whose_answer_was_lost_is_written_once(
+def test_unacknowledged_append_is_written_once(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
-    """Without a gate; behind one that leaves its rules to the write, which an error would make it try again."""
+    """Runs without a gate, and with a gate that checks during the write and would retry after an error."""
     plain = lake.create_topic("plain", key="STRING", value="INT")
     lose(monkeypatch, error)
     done = plain.append(some(a=1, b=2))
@@ -79,10 +79,10 @@ def test_an_append_whose_answer_was_lost_is_written_once(
 
 
 @pytest.mark.parametrize("error", [RAW, pytest.param(OURS, marks=pytest.mark.long)])
-def test_what_is_put_aside_stays_where_the_answer_was_lost(
+def test_unacknowledged_append_keeps_quarantined_records(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
-    """Of a batch of which nothing was let in its token, or its mark, is all that the log holds."""
+    """If every record is quarantined, the log has only the batch's token or marker."""
     topic = gated(lake, tmp_path, "quarantine")
     for token, batch, end in (("day", some(bad=-1), 0), (None, some(worse=-2), 0), (None, some(good=1, worst=-3), 1)):
         lose(monkeypatch, error)
@@ -93,15 +93,15 @@ def test_what_is_put_aside_stays_where_the_answer_was_lost(
     assert aside(topic) == ["bad", "worse", "worst"]
 
 
-def test_where_nobody_can_look_the_append_says_so_and_changes_nothing_more(
+def test_unknown_outcome_is_reported_without_further_changes(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is neither tried again nor is what was put aside taken back: under its token a repeat gets the first answer."""
+    """There is no retry and no quarantine rollback. Repeating the token returns the original result."""
     refusing, splitting = gated(lake, tmp_path, "refuse"), gated(lake, tmp_path, "quarantine")
     for topic, batch in ((refusing, some(a=1)), (splitting, some(bad=-1))):
         with (
             monkeypatch.context() as patched,
-            pytest.raises(Damaged, match=r"failed \(Connection reset\), and whether .* there is no host") as error,
+            pytest.raises(Damaged, match=r"failed \(Connection reset\), and so did the check .* unknown host") as error,
         ):
             lose(patched, RAW, unreadable=True)
             topic.append(batch, token=None if topic is refusing else "day")
@@ -116,10 +116,10 @@ def test_where_nobody_can_look_the_append_says_so_and_changes_nothing_more(
     assert (again.quarantined, again.repeated, aside(splitting)) == (1, True, ["bad"])
 
 
-def test_records_are_put_aside_once_where_the_answer_to_that_was_lost(
+def test_unacknowledged_quarantine_write_is_not_duplicated(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The commit met itself when it was tried again: the append goes on. Another failure refuses it, and then nothing is put aside."""
+    """A commit that conflicts with its own retry is harmless. Other failures leave nothing in quarantine."""
     topic = gated(lake, tmp_path, "quarantine")
     lose(monkeypatch, Conflict("another writer committed first"), tables, "merge")
     assert (topic.append(some(good=1, bad=-1)).quarantined, aside(topic)) == (1, ["bad"])
@@ -130,7 +130,7 @@ def test_records_are_put_aside_once_where_the_answer_to_that_was_lost(
 
 
 @pytest.mark.long
-def test_a_requeue_whose_append_failed_after_its_commit_tells_what_was_written(
+def test_unacknowledged_requeue_reports_what_was_written(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     topic = gated(lake, tmp_path, "quarantine")

@@ -1,4 +1,4 @@
-"""NDJSON: one object a line, UTF-8, nothing passed over and nothing replaced."""
+"""NDJSON input: one UTF-8 object per line, with nothing skipped or replaced."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ if TYPE_CHECKING:
 
 GOOD = b'{"key": "a", "value": "1"}'
 WRONG = {
-    b'{"key": "a"}{"key": "b"}': "text behind its object",
-    b'{"key": "a"} {"key": "b"}': "text behind its object",
-    b'{"key": "a"},{"key": "b"}': "text behind its object",
-    b'{"key": "a"} trailing': "text behind its object",
-    b'{"key": "a"}}': "text behind its object",
-    b'{"key": "a"}, "key": {}': "text behind its object",
+    b'{"key": "a"}{"key": "b"}': "text after its object",
+    b'{"key": "a"} {"key": "b"}': "text after its object",
+    b'{"key": "a"},{"key": "b"}': "text after its object",
+    b'{"key": "a"} trailing': "text after its object",
+    b'{"key": "a"}}': "text after its object",
+    b'{"key": "a"}, "key": {}': "text after its object",
     b'{"key": "\xe9"}': "is not UTF-8 text",
     b'{"key": "caf\xc3"}': "is not UTF-8 text",
     b'{"key": "\\ud800"}': "half of a surrogate pair",
@@ -43,7 +43,7 @@ RIGHT = {
 }
 
 
-def test_a_line_is_one_object_of_sound_text(lake: Lake, tmp_path: Path) -> None:
+def test_line_must_be_one_valid_object(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     before = versions(lake.root, "t")
     path = tmp_path / "a.ndjson"
@@ -61,7 +61,7 @@ def test_a_line_is_one_object_of_sound_text(lake: Lake, tmp_path: Path) -> None:
     assert [row["key"] for row in topic.read().collect()] == list(RIGHT.values())
 
 
-def test_numbers_that_json_does_not_have_go_in_as_text(lake: Lake) -> None:
+def test_non_json_numbers_are_accepted_as_strings(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="DOUBLE")
     topic.append([{"key": text, "value": text} for text in ("NaN", "Infinity", "-Infinity")])
     assert [str(row["value"]) for row in topic.read().collect()] == ["nan", "inf", "-inf"]
@@ -72,8 +72,8 @@ def test_numbers_that_json_does_not_have_go_in_as_text(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_a_null_where_any_value_may_stand_is_null(lake: Lake) -> None:
-    """A VARIANT has a null of its own, which SQL takes for a value. Printed, it is the JSON that it was."""
+def test_variant_null_becomes_sql_null(lake: Lake) -> None:
+    """SQL treats a VARIANT null as a value. Printing the record must still give the original JSON."""
     from lakelog.terminal.rows import records
 
     topic = lake.create_topic("t", key="STRING", value="VARIANT")

@@ -1,4 +1,4 @@
-"""What the commits of bronze tell, newest first, of what other writers did: decided from the history alone."""
+"""Detect external changes to the log from its commit history."""
 
 from __future__ import annotations
 
@@ -46,19 +46,19 @@ DONE = commit(8, kind="done")
 
 
 @pytest.mark.parametrize("to", [1, 4, 6])
-def test_a_repair_that_was_taken_back_hides_nothing(to: int) -> None:
-    """Cut off or done, the epoch it began is gone, and appends would give its offsets and those before it again."""
-    with pytest.raises(Damaged, match=r"restored by hand: version 8 .*repair"):
+def test_reverted_repair_does_not_hide_damage(to: int) -> None:
+    """Reverting a repair, finished or not, removes its epoch, so offsets would be reused."""
+    with pytest.raises(Damaged, match=r"restored manually: version 8 .*repair"):
         looked_at(*BROKEN, REPAIR, commit(8, "RESTORE", to=to))
-    with pytest.raises(Damaged, match="restored by hand: version 9"):
+    with pytest.raises(Damaged, match="restored manually: version 9"):
         looked_at(*BROKEN, REPAIR, DONE, commit(9, "RESTORE", to=to))
 
 
-def test_a_repair_that_stands_settles_what_was_before_it() -> None:
-    with pytest.raises(Damaged, match="restored by hand: version 6"):
+def test_repair_resolves_earlier_damage() -> None:
+    with pytest.raises(Damaged, match="restored manually: version 6"):
         looked_at(*BROKEN)
     assert looked_at(*BROKEN, REPAIR)[0] == 7
-    assert looked_at(*BROKEN, REPAIR, commit(8, "RESTORE", to=7))[0] == 8, "nothing was taken back"
+    assert looked_at(*BROKEN, REPAIR, commit(8, "RESTORE", to=7))[0] == 8, "nothing was reverted"
     assert looked_at(*BROKEN, REPAIR, DONE, commit(9, kind="append"))[0] == 9
 
 
@@ -72,7 +72,7 @@ def log_of(batch: str, *, end: int, epoch: int = 0, state: str = "made") -> dict
 
 CREATED = commit(0, "CREATE TABLE")
 A, B = append(1, "a", end=3), append(2, "b", end=5)
-# A restore to behind a, then an append that ends where b did.
+# A restore to just after a, then an append that ends where b did.
 CUT = commit(3, "MERGE", kind="restore", epoch=1, state=[0, "cut"], ends={"0": 3})
 Z = append(4, "z", end=5)
 OLD_CUT = commit(3, "MERGE", kind="restore", epoch=1, ends={"0": 3})
@@ -88,18 +88,18 @@ MAINTAINED = commit(3, "OPTIMIZE", kind="maintain", ends={"0": 3})
         ([A, B, CUT, Z], log_of("b", end=5), False),
         ([A, B, CUT], log_of("a", end=3), False),
         ([A, B, CUT], log_of("a", end=3, epoch=1, state="cut"), True),
-        # The note of a commit that gives no offsets may be of an end that was read before the append.
+        # A commit that assigns no offsets may record a log end that was read before the append.
         ([A, B, MAINTAINED], log_of("b", end=5), True),
         ([A, B, MAINTAINED], log_of("a", end=3), False),
-        # The restore of an older lakelog names no rows, but the epoch that it began.
+        # A restore by an older release records its epoch but references no rows.
         ([A, B, OLD_CUT], log_of("a", end=3, epoch=1), True),
         ([A, B, OLD_CUT], log_of("b", end=5), False),
     ],
 )
-def test_a_restore_to_a_time_is_judged_by_the_newest_rows_before_it(
+def test_timestamp_restore_is_checked_against_latest_rows(
     commits: list[dict[str, Any]], rows: Mapping[int, Tail], sound: bool
 ) -> None:
-    """The same end offsets are not the same log."""
+    """Equal end offsets do not prove that the log is unchanged."""
     history = sorted([CREATED, *commits, commit(9, "RESTORE")], key=lambda row: -row["version"])
 
     def look() -> tuple[int, dict[str, Any]]:
@@ -108,11 +108,11 @@ def test_a_restore_to_a_time_is_judged_by_the_newest_rows_before_it(
     if sound:
         assert look()[0] == 9
         return
-    with pytest.raises(Damaged, match="restored by hand: version 9"):
+    with pytest.raises(Damaged, match="restored manually: version 9"):
         look()
 
 
-def test_a_note_that_names_no_rows_is_held_against_its_ends_and_epoch() -> None:
+def test_legacy_metadata_is_compared_by_ends_and_epoch() -> None:
     assert is_newest(log_of("a", end=3), {"ends": {"0": 3}})
     assert not is_newest(log_of("a", end=3), {"ends": {"0": 3}, "epoch": 1})
     assert not is_newest(log_of("a", end=3), {"ends": {"0": 5}, "epoch": 0})
@@ -179,7 +179,7 @@ def test_a_note_that_names_no_rows_is_held_against_its_ends_and_epoch() -> None:
         ),
     ],
 )
-def test_only_what_moves_no_rows_is_harmless(operation: str, is_harmless: bool) -> None:
+def test_only_non_data_operations_are_ignored(operation: str, is_harmless: bool) -> None:
     rows = [*APPENDS, commit(6, operation)]
     if is_harmless:
         assert looked_at(*rows)[0] == 6
@@ -188,7 +188,7 @@ def test_only_what_moves_no_rows_is_harmless(operation: str, is_harmless: bool) 
         looked_at(*rows)
 
 
-# In the time zone of this process, as Spark's rows have it.
+# In the local time zone, like timestamps in PySpark rows.
 NOON = datetime.datetime(2026, 5, 6, 12)
 
 
@@ -201,7 +201,7 @@ def at(
 
 
 def as_java_says(minutes: float, *, hours: float) -> str:
-    """A time in a zone that is so far from UTC."""
+    """Format a time as a JVM with the given UTC offset would."""
     told = (NOON + datetime.timedelta(minutes=minutes)).astimezone(datetime.timezone.utc) + datetime.timedelta(
         hours=hours
     )
@@ -212,33 +212,33 @@ def as_java_says(minutes: float, *, hours: float) -> str:
 @pytest.mark.parametrize(
     ("to", "minutes", "found"),
     [
-        # Appends at 0 and 1, another writer's at 2 and 3, all within the steps of zones: there is one version for the time.
+        # Appends at 0 and 1, external commits at 2 and 3. All fall within one time zone step, so one version matches.
         (2.5, (0, 1, 2, 3), (2, 2)),
         (1.5, (0, 1, 2, 3), (1, 1)),
-        # An hour between two: in another zone it is one before, or behind.
+        # With an hour between commits, another time zone gives an earlier or later version.
         (150, (0, 60, 120, 180), (0, 2)),
-        # After the last but one: nothing before the RESTORE but its own version is later.
+        # A time after the second-to-last commit.
         (130, (0, 1, 120, 240), (1, 2)),
     ],
 )
-def test_a_restore_to_a_time_went_to_one_of_these_versions(
+def test_timestamp_restore_target_bounds(
     hours: float, to: float, minutes: tuple[int, ...], found: tuple[int, int]
 ) -> None:
-    """Whatever the zone is in which Delta notes the time; the last commit before it is none it went to."""
+    """The bounds hold in any time zone and exclude the commit just before the RESTORE."""
     older = [at(version, minute) for version, minute in enumerate(minutes)][::-1]
     restore = at(4, minutes[-1] + 1, "RESTORE", text=as_java_says(to, hours=hours))
     least, greatest = restored_between(restore, older)
     assert least <= found[0] and greatest == found[1]
-    # Of a history that goes back further, what lies before it may be meant as well.
+    # If the history is incomplete, the target may precede it.
     assert (
         restored_between({**restore, "version": 5}, [{**row, "version": row["version"] + 1} for row in older])[1]
         == found[1] + 1
     )
-    # Where nothing is known of times, nothing is known.
+    # Without timestamps, any earlier version is possible.
     assert restored_between({**restore, "operationParameters": {"version": None}}, older) == (-1, 3)
 
 
-def test_a_commit_is_taken_back_by_a_restore_to_a_time_below_it_alone() -> None:
+def test_timestamp_restore_reverts_only_later_commits() -> None:
     log = [{**CREATED, "timestamp": NOON}, at(1, 1, ours=True)]
     for to, is_sound in ((1.5, True), (2.5, False)):
         rows = [*log, at(2, 2, "UPDATE"), at(3, 3), at(4, 4, "RESTORE", text=as_java_says(to, hours=2))]
@@ -249,10 +249,10 @@ def test_a_commit_is_taken_back_by_a_restore_to_a_time_below_it_alone() -> None:
             Damaged, match=r"another writer changed the log: version 2 .*RESTORE to version 1\)"
         ) as found:
             looked_at(*rows)
-    assert "A RESTORE to a time came after it, and may have left it." in str(found.value)
+    assert "A later RESTORE by timestamp may not have reverted it." in str(found.value)
 
 
-def test_a_repair_that_a_restore_to_a_time_may_have_taken_back_settles_nothing() -> None:
+def test_possibly_reverted_repair_resolves_nothing() -> None:
     repaired = {**at(3, 3), "userMetadata": REPAIR["userMetadata"]}
     older = [at(4, 4, "UPDATE"), repaired, at(2, 2, "UPDATE"), at(1, 1, ours=True), {**CREATED, "timestamp": NOON}]
     for text, foreign in ((None, [4, 2]), (as_java_says(3.5, hours=1), []), (as_java_says(2.5, hours=1), [2])):

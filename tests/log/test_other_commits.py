@@ -1,4 +1,4 @@
-"""What others commit to bronze beside an append or a merge: what moves no rows stops nobody, what may have moved some is named."""
+"""External commits to the log: those that change no data are ignored, and the rest are reported."""
 
 from __future__ import annotations
 
@@ -28,9 +28,7 @@ def record(key: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("text", ["nightly 7", "7", '["a list"]', '{"lakelog": "append"}'])
-def test_a_harmless_commit_with_a_text_of_its_own_stops_no_append(
-    text: str, lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_non_data_commit_with_user_metadata_is_ignored(text: str, lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([record("a")])
 
@@ -48,7 +46,7 @@ def test_a_harmless_commit_with_a_text_of_its_own_stops_no_append(
 
 
 def overwritten(lake: Lake, topic: Topic, condition: str) -> None:
-    """What people do who take a record out of a table with Spark."""
+    """Overwrite the log, as a user would to remove a record with Spark."""
     rows = lake.spark.read.table(topic.bronze.sql()).filter(condition)
     writer = (
         rows.write.format("delta")
@@ -59,7 +57,7 @@ def overwritten(lake: Lake, topic: Topic, condition: str) -> None:
     writer.saveAsTable(topic.bronze.sql())
 
 
-def test_a_log_that_was_written_over_is_named(lake: Lake) -> None:
+def test_overwritten_log_is_reported(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([record(key) for key in "abc"])
     overwritten(lake, topic, "NOT (segment >= 0 AND offset = 1 AND control IS NULL)")
@@ -70,9 +68,7 @@ def test_a_log_that_was_written_over_is_named(lake: Lake) -> None:
     assert versions(lake.root, "t") == before
 
 
-def test_records_that_were_checked_under_other_settings_are_not_written(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_validation_setting_change_aborts_append(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", config={"check.expected.offsets": False})
     for setting, append in (
         ("check.expected.offsets", lambda: topic.append([record("a")], expected_offset={0: 7})),
@@ -80,9 +76,9 @@ def test_records_that_were_checked_under_other_settings_are_not_written(
     ):
         with monkeypatch.context() as patch:
             late(patch, staging, "staged", lambda setting=setting: lake.topic("t").configure({setting: True}))  # type: ignore[misc]
-            with pytest.raises(Conflict, match=f"were changed while the append ran: {setting}"):
+            with pytest.raises(Conflict, match=f"settings changed during the append: {setting}"):
                 append()
-    # One that decides nothing about records stops no append.
+    # A setting that does not affect validation does not abort the append.
     with monkeypatch.context() as patch:
         late(patch, staging, "staged", lambda: lake.topic("t").configure({"retention.ms": 1}))
         assert topic.append([record("a")]).offsets == {0: (0, 1)}
@@ -91,10 +87,10 @@ def test_records_that_were_checked_under_other_settings_are_not_written(
 @pytest.mark.parametrize(
     ("owner", "name", "refusal"), [(Token, "remembered", Conflict), (topics, "log_end", InvalidRecords)]
 )
-def test_settings_that_are_changed_before_an_append_looks_at_the_log_are_known_to_it(
+def test_append_sees_settings_changed_before_it_reads_the_log(
     owner: Any, name: str, refusal: type[Exception], lake: Lake, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After its topic was read: while it looks for its token, and before it has looked for the log's end, when it reads the topic again."""
+    """The change happens after the topic is loaded: during the token lookup, or before the log end is read."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     late(monkeypatch, owner, name, lambda: lake.topic("t").configure({"tombstone.strict": True}))
     with pytest.raises(refusal, match=r"tombstone\.strict"):
@@ -102,19 +98,17 @@ def test_settings_that_are_changed_before_an_append_looks_at_the_log_are_known_t
     assert topic.ends() == {0: 0}
 
 
-def test_a_version_that_was_read_under_another_encoding_is_not_written(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_header_encoding_change_aborts_append(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     config = {"compaction.strategy": "header", "compaction.strategy.header": "v", "compaction.header.invalid": "reject"}
     topic = lake.create_topic("t", key="STRING", value="STRING", config=config)
     late(monkeypatch, staging, "staged", lambda: lake.topic("t").configure({"compaction.header.encoding": "text"}))
-    with pytest.raises(Conflict, match=r"were changed while the append ran: compaction\.header\.encoding"):
+    with pytest.raises(Conflict, match=r"settings changed during the append: compaction\.header\.encoding"):
         topic.append([{**record("a"), "headers": [["v", 1]]}])
     assert topic.ends() == {0: 0}
 
 
 @pytest.mark.long
-def test_a_load_writes_no_chunk_of_records_that_were_checked_under_other_settings(
+def test_validation_setting_change_aborts_bulk_load(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
@@ -126,18 +120,18 @@ def test_a_load_writes_no_chunk_of_records_that_were_checked_under_other_setting
     with monkeypatch.context() as patch:
         late(patch, staging, "staged", lambda: changed({"tombstone.strict": True}))
         with pytest.raises(
-            Conflict, match=r"changed while the append ran: tombstone\.strict\. Nothing was written; try again\.$"
+            Conflict, match=r"changed during the append: tombstone\.strict\. Nothing was written\. Try again\.$"
         ):
             topic.load(path, identity="load", chunk=2)
     assert topic.ends() == {0: 0, 1: 0}
-    # Others append to the other partition while a chunk is written, or do not: the end is read anew for the next one, or is known.
+    # With a concurrent append to the other partition, the next chunk rereads the log end. Otherwise it is cached.
     for beside, bound, done in ((True, 900, 1), (False, 901, 2)):
         with monkeypatch.context() as patch:
             if beside:
                 late(patch, guard, "insert", lambda: lake.topic("t").append([{**record("x"), "partition": 1}]))
             with pytest.raises(
                 Conflict,
-                match=rf"Nothing of this chunk was written; try again\. {done} of 4 records .* goes on behind them\.$",
+                match=rf"This chunk was not written\. Try again\. {done} of 4 records .* again resumes it\.$",
             ):
                 topic.load(
                     path,

@@ -1,4 +1,4 @@
-"""Bronze changed by hand: a RESTORE, rows deleted, another writer. Nothing is skipped in silence, and a repair brings the topic back."""
+"""Manual changes to the log (RESTORE, DELETE, external writes) are detected and can be repaired."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ def live(topic: Topic) -> dict[str, str]:
     return {row["key"]: row["value"] for row in topic.latest().collect()}
 
 
-def test_records_after_a_restore_of_the_log_are_never_skipped(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The log is restored by hand and appended to by a lakelog that does not notice: offsets mean other records than those silver has merged."""
+def test_reused_offsets_are_never_skipped(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After an unnoticed manual RESTORE, new records get offsets that were already merged."""
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     topic.append([record("a"), record("p", partition=1)])
     topic.append([record("b"), record("c")])
@@ -41,14 +41,14 @@ def test_records_after_a_restore_of_the_log_are_never_skipped(lake: Lake, monkey
         lambda: topic.append([record("x")]),
         lambda: lake.topic("t").append([record("x")], token="once"),
     ):
-        with pytest.raises(Damaged, match=r"restored by hand: version 3 .*RESTORE.*repair"):
+        with pytest.raises(Damaged, match=r"restored manually: version 3 .*RESTORE.*repair"):
             verb()
     assert versions(lake.root, "t") == before
     with monkeypatch.context() as patch:
         patch.setattr(notes, "lost_appends", lambda rows: None)
         assert topic.append([record("d"), record("e")]).offsets == {0: (1, 3)}, "the same offsets as b and c had"
-    # The RESTORE lies behind a note of lakelog's now; silver remembers which append ends at its progress.
-    with pytest.raises(Damaged, match=r"offsets were given a second time.*repair"):
+    # A later lakelog commit now hides the RESTORE, but the latest table has the ID of its last merged batch.
+    with pytest.raises(Damaged, match=r"offsets were reused.*repair"):
         topic.merge()
     repaired = topic.repair()
     assert (repaired.epoch, repaired.ends, live(topic)) == (1, {0: 3, 1: 1}, {"a": "v", "d": "v", "e": "v", "p": "v"})
@@ -68,12 +68,12 @@ def test_records_after_a_restore_of_the_log_are_never_skipped(lake: Lake, monkey
 
 
 @pytest.mark.long
-def test_a_repair_that_is_cut_off_is_finished_by_the_next_writer(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_next_writer_finishes_interrupted_repair(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([record("a"), record("b"), record("c")])
     topic.merge()
     topic.append([record("d")])
-    # Rows deleted by hand, the last append's batch row with them: its record stays.
+    # Delete some rows manually, including the last append's batch row but not its record.
     lake.spark.sql(f"DELETE FROM {topic.bronze.sql()} WHERE offset = 0 AND control IS NULL AND partition = 0")
     lake.spark.sql(f"DELETE FROM {topic.bronze.sql()} WHERE offset = 3 AND control IS NOT NULL AND partition = 0")
     for verb in (topic.merge, lambda: topic.append([record("x")])):
@@ -98,8 +98,8 @@ def test_a_repair_that_is_cut_off_is_finished_by_the_next_writer(lake: Lake, mon
 
 
 @pytest.mark.long
-def test_a_restore_to_a_time_is_judged_by_the_rows(lake: Lake) -> None:
-    """Delta notes that time in a zone nobody else knows; the other writer's rows are there, or they are not."""
+def test_timestamp_restore_is_checked_by_rows(lake: Lake) -> None:
+    """The timestamp's zone is unknown, so only the rows show whether the external write was reverted."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([record("a"), record("b")])
     bronze = topic.bronze.sql()
@@ -124,10 +124,10 @@ def test_a_restore_to_a_time_is_judged_by_the_rows(lake: Lake) -> None:
             lake.spark.conf.set("spark.sql.session.timeZone", before)
             lake.spark.sql(f"RESTORE TABLE {bronze} TO TIMESTAMP AS OF '{at}'")
             lake.spark.conf.set("spark.sql.session.timeZone", zone)
-            assert lake.topic("t").ends() == {0: 2}, "what was taken back is gone"
+            assert lake.topic("t").ends() == {0: 2}, "the reverted rows are gone"
     finally:
         lake.spark.conf.set("spark.sql.session.timeZone", before)
-    # A commit that stands, beside a RESTORE that did not take it back, and took back another.
+    # The RESTORE reverts one external commit but leaves another in effect.
     lake.spark.sql(f"UPDATE {bronze} SET value = 'forged' WHERE partition = 0 AND key = 'a'")
     forged = lake.spark.sql(f"DESCRIBE HISTORY {bronze} LIMIT 1").select(
         F.expr("timestamp + INTERVAL 1 MILLISECOND").cast("string"), "version"
@@ -152,22 +152,22 @@ def test_a_restore_to_a_time_is_judged_by_the_rows(lake: Lake) -> None:
     lake.spark.sql(f"DELETE FROM {bronze} WHERE partition = 77")
     lake.spark.sql(f"ALTER TABLE {bronze} SET TBLPROPERTIES ('a.user' = 'was here')")
     lake.spark.sql(f"RESTORE TABLE {bronze} TO TIMESTAMP AS OF '{now}'")
-    with pytest.raises(Damaged, match="another writer|restored by hand"):
+    with pytest.raises(Damaged, match="another writer|restored manually"):
         lake.topic("t").append([record("x")])
     assert version
 
 
-def test_a_restore_of_records_that_were_not_merged_is_told_by_verify(lake: Lake) -> None:
+def test_verify_reports_restore_of_unmerged_records(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([record("a")])
     topic.append([record("b")])
     lake.spark.sql(f"RESTORE TABLE {topic.bronze.sql()} TO VERSION AS OF 1")
     (told,) = topic.verify().problems
-    assert "the log was restored by hand: version 3" in told and "Run verify with repair" in told
+    assert "the log was restored manually: version 3" in told and "Run repair()" in told
 
 
 @pytest.mark.soak
-def test_a_restore_to_a_time_before_an_epoch_is_seen_where_the_log_ends_at_the_same_offsets(lake: Lake) -> None:
+def test_timestamp_restore_across_epochs_with_equal_ends_is_detected(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([record("a")])
     topic.snapshot("s")
@@ -177,12 +177,12 @@ def test_a_restore_to_a_time_before_an_epoch_is_seen_where_the_log_ends_at_the_s
     topic.restore("s")
     topic.append([record("x"), record("y")])
     lake.spark.sql(f"RESTORE TABLE {topic.bronze.sql()} TO TIMESTAMP AS OF '{at}'")
-    with pytest.raises(Damaged, match="restored by hand"):
+    with pytest.raises(Damaged, match="restored manually"):
         lake.topic("t").append([record("z")])
     assert lake.topic("t").repair().epoch == 2
 
 
-def test_what_restores_took_back_is_told_by_versions() -> None:
+def test_reverted_commits_are_identified_by_version() -> None:
     def commit(version: int, operation: str = "WRITE", **more: Any) -> dict[str, Any]:
         note = '{"lakelog": "append"}' if more.get("ours") else None
         return {
@@ -198,18 +198,18 @@ def test_what_restores_took_back_is_told_by_versions() -> None:
     rows[1] = commit(5, "RESTORE", to="4")
     assert lost_appends(rows) is None
     unknown = [commit(5, "RESTORE"), *rows[2:]]
-    assert [row["version"] for row in standing(unknown)] == [5, 4, 3, 2, 1], "a time: it may have left all of them"
+    assert [row["version"] for row in standing(unknown)] == [5, 4, 3, 2, 1], "a timestamp may have reverted none"
     assert [row["version"] for row in standing(unknown, surely=True)] == [5]
 
 
-def test_an_append_that_a_restore_had_cut_away_is_not_asked_for_again() -> None:
+def test_advice_omits_appends_already_truncated() -> None:
     def commit(version: int, kind: str, *ends: int, to: int = 0) -> dict[str, Any]:
         said = {"lakelog": kind, "batch": f"b{version}", "ends": dict(enumerate(ends))} | (
             {"tails": {str(to): []}} if kind == "append" else {}
         )
         return {"version": version, "operation": "WRITE", "operationParameters": {}, "userMetadata": json.dumps(said)}
 
-    # An append knows the ends of other partitions by hearsay: that of version 5 says less than there is.
+    # An append's ends for other partitions may be stale. Those of version 5 are too low.
     rows = [
         commit(6, "append", 9, 4, to=1),
         commit(5, "append", 2, 3, to=1),
@@ -222,7 +222,7 @@ def test_an_append_that_a_restore_had_cut_away_is_not_asked_for_again() -> None:
 
 
 @pytest.mark.soak
-def test_a_repair_does_not_give_up_what_another_began_meanwhile(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_repair_does_not_abandon_concurrent_operation(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic, other = lake.create_topic("t", key="STRING", value="STRING"), lake.topic("t")
     topic.append([record("a")])
     topic.merge()
@@ -240,7 +240,7 @@ def test_a_repair_does_not_give_up_what_another_began_meanwhile(lake: Lake, monk
 
     with monkeypatch.context() as patch:
         late(patch, repair.inspection, "problems", begin)
-        with pytest.raises(Conflict, match="the operation restore was begun meanwhile"):
+        with pytest.raises(Conflict, match="another process started the operation restore"):
             topic.repair()
     assert topic.append([record("d")]).offsets == {0: (1, 2)}, "it is finished first"
     topic.merge()
@@ -248,10 +248,8 @@ def test_a_repair_does_not_give_up_what_another_began_meanwhile(lake: Lake, monk
 
 
 @pytest.mark.soak
-def test_the_appends_that_the_advice_against_another_writer_takes_back_are_named(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The other writer commits while an append is about to: what was acknowledged after it goes with it."""
+def test_restore_advice_lists_appends_it_would_revert(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The external commit lands just before an append, so reverting it also reverts that acknowledged append."""
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     topic.append([record("a"), record("p", partition=1)])
 
@@ -265,11 +263,14 @@ def test_the_appends_that_the_advice_against_another_writer_takes_back_are_named
         late(patch, guard, "_appended", foreign)
         mine = topic.append([record("mine")])
     assert mine.offsets == {0: (1, 2)}
-    named = rf"version 3 \(batch {mine.batch}: up to offset 2 of partition 0\)\. Append their records again"
-    with pytest.raises(Damaged, match=rf"RESTORE to version 1\).* takes back appends too: {named}"):
+    named = (
+        rf"version 3 \(batch {mine.batch}: up to offset 2 of partition 0\)\. Read their records from those versions"
+        r" and append them again"
+    )
+    with pytest.raises(Damaged, match=rf"RESTORE to version 1\).* will also revert these appends: {named}"):
         topic.append([record("n")])
     lake.spark.sql(f"RESTORE TABLE {topic.bronze.sql()} TO VERSION AS OF 1")
-    with pytest.raises(Damaged, match=f"restored by hand: version 4 .*It took back appends: {named}"):
+    with pytest.raises(Damaged, match=f"restored manually: version 4 .*The RESTORE reverted these appends: {named}"):
         topic.append([record("n")])
     repaired = topic.repair()
     assert mine.batch in repaired.problems[0]
@@ -280,8 +281,8 @@ def test_the_appends_that_the_advice_against_another_writer_takes_back_are_named
 
 
 @pytest.mark.soak
-def test_readers_of_what_a_hole_took_go_back_to_it(lake: Lake) -> None:
-    """Rows deleted by hand: a reader that has them differs from the latest table, which is computed without them."""
+def test_consumers_of_deleted_rows_must_rewind(lake: Lake) -> None:
+    """A consumer that read manually deleted rows would disagree with the rebuilt latest table."""
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     topic.append([record("a"), record("p", partition=1)])
     before = topic.position()

@@ -1,4 +1,4 @@
-"""Tokens go with the records that they answer for, and a known one answers before anything else is refused."""
+"""Tokens are removed with their records, and a known token takes precedence over other errors."""
 
 from __future__ import annotations
 
@@ -29,21 +29,21 @@ def values(topic: Topic) -> list[int]:
 
 
 def numbered(folder: Path, count: int) -> str:
-    """A file of so many records."""
+    """Write a file with the given number of records."""
     file = folder / "long.ndjson"
     file.write_text("".join(json.dumps({"key": f"k{index}", "value": str(index)}) + "\n" for index in range(count)))
     return str(file)
 
 
 def take_snapshot(lake: Lake) -> None:
-    """As somebody else takes it, beside a load."""
+    """Take a snapshot as another process would during a load."""
     other = lake.topic("t")
     other.merge()
     other.snapshot("first")
 
 
 def while_staging(monkeypatch: pytest.MonkeyPatch, what: Callable[[], Any]) -> None:
-    """Do something once, while the next append reads its records."""
+    """Run an action once, while the next append reads its records."""
     staged = staging.staged
 
     def slow(*given: Any, **more: Any) -> Any:
@@ -55,9 +55,7 @@ def while_staging(monkeypatch: pytest.MonkeyPatch, what: Callable[[], Any]) -> N
 
 
 @pytest.mark.long
-def test_a_restore_leaves_the_tokens_of_a_loads_chunks_whose_records_stay(
-    lake: Lake, topic: Topic, tmp_path: Path
-) -> None:
+def test_restore_keeps_tokens_of_surviving_chunks(lake: Lake, topic: Topic, tmp_path: Path) -> None:
     file = numbered(tmp_path, 30)
 
     def tell(done: int, total: int) -> None:
@@ -74,10 +72,10 @@ def test_a_restore_leaves_the_tokens_of_a_loads_chunks_whose_records_stay(
 
 
 @pytest.mark.long
-def test_a_load_does_not_go_on_behind_chunks_that_a_restore_takes_away(
+def test_load_does_not_resume_after_removed_chunks(
     lake: Lake, topic: Topic, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The restore comes after the load has looked for its chunks, and before it writes the next one."""
+    """The restore happens after the load has looked up its chunks and before it writes the next one."""
     file = numbered(tmp_path, 6)
 
     def tell(done: int, total: int) -> None:
@@ -90,7 +88,7 @@ def test_a_load_does_not_go_on_behind_chunks_that_a_restore_takes_away(
         topic.load(file, identity="long", chunk=2, tell=tell)
     with (
         monkeypatch.context() as patch,
-        pytest.raises(FencedEpoch, match="the log was restored while the load ran: epoch 1 instead of 0"),
+        pytest.raises(FencedEpoch, match=r"the log was restored during the load \(expected epoch 0, found 1\)"),
     ):
         late(patch, bulk, "_part", lambda: lake.topic("t").restore("first"))
         topic.load(file, identity="long", chunk=2)
@@ -98,7 +96,7 @@ def test_a_load_does_not_go_on_behind_chunks_that_a_restore_takes_away(
     assert (topic.load(file, identity="long", chunk=2).found, values(topic)) == (1, list(range(6)))
 
 
-def test_a_token_that_is_written_while_the_repeat_is_read_answers_before_the_expected_offset(
+def test_concurrent_token_takes_precedence_over_expected_offset(
     lake: Lake, topic: Topic, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     records = [{"key": "a", "value": "1"}]
@@ -115,7 +113,7 @@ def test_a_token_that_is_written_while_the_repeat_is_read_answers_before_the_exp
         topic.append(records, token="three", expected_offset={0: 1})
 
 
-def test_two_processes_at_one_bulk_load_share_it(lake: Lake, topic: Topic, tmp_path: Path) -> None:
+def test_two_processes_share_one_bulk_load(lake: Lake, topic: Topic, tmp_path: Path) -> None:
     file = numbered(tmp_path, 3)
 
     def beside(done: int, total: int) -> None:
@@ -128,7 +126,7 @@ def test_two_processes_at_one_bulk_load_share_it(lake: Lake, topic: Topic, tmp_p
 
 
 @pytest.mark.soak
-def test_a_token_answers_although_the_log_was_restored_behind_it_meanwhile(
+def test_surviving_token_takes_precedence_over_concurrent_restore(
     lake: Lake, topic: Topic, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     records = [{"key": "a", "value": "1"}]
@@ -147,7 +145,7 @@ def test_a_token_answers_although_the_log_was_restored_behind_it_meanwhile(
     assert values(topic) == [1]
 
 
-def test_a_token_may_be_called_as_a_load_is(topic: Topic, tmp_path: Path) -> None:
+def test_token_may_equal_a_load_identity(topic: Topic, tmp_path: Path) -> None:
     file = tmp_path / "x.ndjson"
     file.write_text(json.dumps({"key": "a", "value": "1"}) + "\n", encoding="utf-8")
     topic.load(str(file), identity="orders")

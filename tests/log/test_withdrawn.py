@@ -1,4 +1,4 @@
-"""What a restore takes out of the ledger of sources, and what one to a newer snapshot brings back: decided over histories with branches."""
+"""Restores withdraw and reinstate source ledger entries, including across branching histories."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ Rows = list[tuple[dict[str, Any], dict[str, Any]]]
 
 
 def taken(name: str, epoch: int, low: int, high: int) -> tuple[dict[str, Any], dict[str, Any]]:
-    """An entry as an append writes it."""
+    """Build a ledger entry as an append would write it."""
     said = {
         "type": "source",
         "source": "in",
@@ -25,7 +25,7 @@ def taken(name: str, epoch: int, low: int, high: int) -> tuple[dict[str, Any], d
 
 
 def restored(rows: Rows, *, leave: int, end: int, epoch: int, number: int) -> Rows:
-    """The rows after a restore, as the log then holds them."""
+    """Return the log's rows after a restore."""
     gone, written = decided(rows, {0: (leave, end, epoch)}, number)
     left = [(row, said) for row, said in rows if (row["segment"], row["offset"], row["batch"]) not in gone]
     for _, segment, offset, _, made, batch, control in written:
@@ -39,16 +39,16 @@ def held(rows: Rows) -> list[tuple[str, list[int]]]:
     return sorted((said["name"], said["offsets"]["0"]) for row, said in rows if row["segment"] != WITHDRAWN_SEGMENT)
 
 
-def test_entries_go_and_come_with_their_records() -> None:
+def test_entries_follow_their_records() -> None:
     rows: Rows = [taken("a", 0, 0, 5), taken("b", 0, 5, 10)]
-    # Back to 0@5, forth to 0@10: b's records are in it.
+    # Restore back to 0@5, then forward to 0@10, which contains b's records.
     rows = restored(rows, leave=5, end=5, epoch=0, number=1)
     assert held(rows) == [("a", [0, 5])]
     rows = restored(rows, leave=5, end=10, epoch=0, number=2)
     assert held(rows) == [("a", [0, 5]), ("b", [5, 10])]
     assert [said["taken"] for row, said in rows if row["segment"] == 16 and said["name"] == "b"] == [1]
 
-    # Back again; c, and b once more, are taken in this branch, which ends at 3@12.
+    # Restore back again. This branch ingests c, and b a second time, and ends at 3@12.
     rows = restored(rows, leave=5, end=5, epoch=0, number=3)
     rows += [taken("c", 3, 5, 8), taken("b", 3, 8, 12)]
     rows = restored(rows, leave=5, end=10, epoch=0, number=4)
@@ -57,16 +57,16 @@ def test_entries_go_and_come_with_their_records() -> None:
     assert held(rows) == [("a", [0, 5]), ("b", [8, 12]), ("c", [5, 8])]
     rows = restored(rows, leave=5, end=8, epoch=3, number=6)
     assert held(rows) == [("a", [0, 5]), ("c", [5, 8])]
-    # The first branch, in which b was brought back as generation 2: a snapshot that was taken then holds it.
+    # In the first branch b was reinstated in epoch 2, so a snapshot from that time contains it.
     rows = restored(rows, leave=5, end=11, epoch=2, number=7)
     assert held(rows) == [("a", [0, 5]), ("b", [5, 10])]
-    # An intent of an older lakelog says no generations: nothing comes back.
+    # An intent from an older release has no epochs, so nothing is reinstated.
     rows = restored(rows, leave=0, end=0, epoch=0, number=8)
     assert held(rows) == []
     assert decided(rows, {0: (0, 10, None)}, 9) == ([], [])
 
 
-def test_tokens_are_forgotten() -> None:
+def test_tokens_are_not_reinstated() -> None:
     row = {"segment": 3, "offset": 9, "epoch": 0, "batch": "t", "ms": 1}
     assert decided([(row, {"type": "token", "digest": "t", "offsets": {"0": [5, 6]}})], {0: (5, 5, 0)}, 1) == (
         [(3, 9, "t")],
