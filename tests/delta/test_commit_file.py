@@ -167,15 +167,15 @@ def test_topic_widened_deleted_or_recreated_during_append(lake: Lake) -> None:
         append()
     assert not Path(lake.root, "gone").exists()
 
-    def anew(topic: Topic) -> None:
+    def recreate(topic: Topic) -> None:
         lake.delete_topic(topic.name)
         lake.create_topic(topic.name, key="STRING", value="n INT").append([{"key": "before", "value": {"n": 1}}])
 
-    _, append = overtaken("anew", anew)
-    before = versions(lake.root, "anew")
+    _, append = overtaken("recreated", recreate)
+    before = versions(lake.root, "recreated")
     with pytest.raises(TopicNotFound, match="deleted during the append"):
         append()
-    assert versions(lake.root, "anew") == before
+    assert versions(lake.root, "recreated") == before
     # If the directory remains, the guard itself detects the missing log.
     _, append = overtaken("folder", lambda topic: shutil.rmtree(topic.bronze.path or ""))
     (Path(lake.root) / "folder" / "bronze" / "_delta_log").mkdir(parents=True)

@@ -129,11 +129,11 @@ def test_missing_file_is_reported_without_a_usable_snapshot(lake: Lake) -> None:
     found = topic.verify()
     assert len(found.problems) == 1, found
     assert "no readable snapshot (files of s are missing) covers the missing records" in found.problems[0]
-    topic.snapshot("anew")
+    topic.snapshot("fresh")
     again = topic.verify()
     assert again.problems == [], again
     topic.spark.sql(f"INSERT INTO {topic.silver.sql()} SELECT * FROM {topic.silver.sql()} WHERE key = 'a'")
-    topic.delete_snapshot("anew")
+    topic.delete_snapshot("fresh")
     assert "1 key duplicated in the latest table" in topic.verify().problems
 
 

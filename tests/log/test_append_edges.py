@@ -112,8 +112,8 @@ UNUSABLE = {
     "a STRUCT<`x=1`: INT>": "'x=1'",
     "`a,b` INT": "'a,b'",
     "`a(b)` INT": "'a(b)'",
-    "a INT, A INT": "repeat",
-    "x STRUCT<a: INT, A: INT>": "repeat",
+    "a INT, A INT": "duplicate field names",
+    "x STRUCT<a: INT, A: INT>": "duplicate field names",
     "no such type": "is not a valid type",
 }
 

@@ -88,7 +88,7 @@ def test_files_from_other_tools_round_trip(
 
 def test_empty_field_is_never_an_implicit_delete(text: Topic, tmp_path: Path) -> None:
     path = _file(tmp_path / "a.csv", 'key,value\na,1\n"b",""\nc,\n')
-    error = _refused(text, path, "a.csv", "line 4", "a delete is not guessed", "say what means NULL: null=''")
+    error = _refused(text, path, "a.csv", "line 4", "empty, which is ambiguous", "specify the NULL text: null=''")
     assert (error.count, error.problems[0]["line"]) == (1, 4)
     assert _appended(text, path, null="") == [("a", "1", False), ("b", "", False), ("c", None, True)]
     assert _appended(text, path, null="1") == [("a", None, True), ("b", "", False), ("c", "", False)]
