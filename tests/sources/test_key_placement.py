@@ -1,0 +1,39 @@
+"""A key that occurs in two Kafka partitions: `verify` warns, and `partition_by_key` avoids it."""
+
+import pytest
+
+from lakelog import BatchAppender
+
+MESSAGES = """
+SELECT binary(key) AS key, binary(value) AS value, 'stock' AS topic, partition, bigint(offset) AS offset,
+    timestamp_seconds(1700000000 + second) AS timestamp
+FROM VALUES
+    ('bolt', '{"qty": 1}', 0, 0, 1), ('nut', '{"qty": 2}', 0, 1, 2), ('pin', '{"qty": 0}', 0, 2, 3),
+    ('cog', NULL, 0, 3, 4), ('bolt', '{"qty": 9}', 1, 0, 5), ('nut', NULL, 1, 1, 6), ('cog', NULL, 1, 2, 7)
+    AS t(key, value, partition, offset, second)
+"""
+
+
+def load(lake, spark, folder, **options):
+    config = {"compaction.strategy": "timestamp"}
+    topic = lake.create_topic("stock", key="STRING", value="qty INT", partitions=2, config=config)
+    (folder / "metadata").write_text('{"id": "query"}')
+    BatchAppender(str(folder / "lake"), "stock", str(folder), {"value": "json"}, **options)(spark.sql(MESSAGES), 0)
+    topic.merge()
+    return topic
+
+
+def test_verify_warns_about_keys_in_two_partitions(lake, spark, tmp_path, cli):
+    load(lake, spark, tmp_path)
+    result = cli(f"--root {tmp_path}/lake verify stock")
+    assert result.code == 0
+    warning = "2 keys in more than one partition, for example at partition 0 offset 0 and partition 1 offset 0"
+    assert warning in result.err and "partition_by_key=True" in result.err
+
+
+@pytest.mark.long
+def test_partition_by_key_gives_one_row_per_key(lake, spark, tmp_path):
+    topic = load(lake, spark, tmp_path, partition_by_key=True, delete_when="qty = 0")
+    assert [tuple(row) for row in topic.latest().select("key", "qty").collect()] == [("bolt", 9)]
+    result = topic.verify()
+    assert (result.problems, result.warnings) == ([], [])
