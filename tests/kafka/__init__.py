@@ -1,1 +1,1 @@
-"""A real Kafka broker as the judge."""
+"""Tests against Kafka, Schema Registry and Debezium."""

@@ -1,4 +1,4 @@
-"""A real Kafka broker: Maven Central's jars, KRaft, a process of its own on loopback, that can be killed and started again."""
+"""A real Kafka broker in KRaft mode, run as a local process on loopback."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ JARS = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "lakelog
 
 
 def jars() -> Path:
-    """The folder with the broker's jars, fetched once (Ivy comes with Spark)."""
+    """Return the folder with the broker's jars, downloading them once with Spark's copy of Ivy."""
     if not JARS.is_dir():
         ivy = next((Path(pyspark.__file__).parent / "jars").glob("ivy-*.jar"))
         part = JARS.with_name(f"{JARS.name}.{os.getpid()}")
@@ -46,16 +46,16 @@ def jars() -> Path:
 
 
 def _free_port() -> int:
-    with socket.socket() as one:
-        one.bind(("127.0.0.1", 0))
-        return int(one.getsockname()[1])
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return int(probe.getsockname()[1])
 
 
 class Broker:
-    """One broker that is its own controller. `start`, `kill` (with -9), `start` again: its log stays.
+    """A single broker that is its own controller. Its log survives `kill` and `start`.
 
-    With ``users`` (name to password) it has a second door, at ``secured_port``, for these alone: SASL_SSL with PLAIN, and a certificate that
-    ``truststore`` (PKCS12, `STORE_PASSWORD`) trusts.
+    With ``users`` (name to password), it also listens at ``secured_port`` with SASL_SSL and PLAIN. ``truststore``
+    (PKCS12, `STORE_PASSWORD`) trusts its certificate.
     """
 
     def __init__(self, folder: Path, users: Mapping[str, str] | None = None) -> None:
@@ -91,21 +91,21 @@ auto.create.topics.enable=false
         self._run("kafka.tools.StorageTool", "format", "-t", _cluster_id(), "-c", str(self.settings))
 
     def _secure(self, users: Mapping[str, str]) -> None:
-        """Add the second door to the settings, with a certificate of its own."""
+        """Add the SASL_SSL listener with a self-signed certificate."""
         store = self.folder / "broker.p12"
-        own = ["-storetype", "PKCS12", "-storepass", STORE_PASSWORD, "-alias", "broker"]
+        store_options = ["-storetype", "PKCS12", "-storepass", STORE_PASSWORD, "-alias", "broker"]
         name = ["-dname", "CN=127.0.0.1", "-ext", "SAN=ip:127.0.0.1", "-validity", "2"]
         certificate = self.folder / "broker.pem"
-        for given in (
-            ["-genkeypair", "-keystore", str(store), "-keyalg", "RSA", "-keysize", "2048", *name, *own],
-            ["-exportcert", "-rfc", "-keystore", str(store), "-file", str(certificate), *own],
-            ["-importcert", "-noprompt", "-keystore", str(self.truststore), "-file", str(certificate), *own],
+        for arguments in (
+            ["-genkeypair", "-keystore", str(store), "-keyalg", "RSA", "-keysize", "2048", *name, *store_options],
+            ["-exportcert", "-rfc", "-keystore", str(store), "-file", str(certificate), *store_options],
+            ["-importcert", "-noprompt", "-keystore", str(self.truststore), "-file", str(certificate), *store_options],
         ):
-            subprocess.run(["keytool", *given], check=True, capture_output=True, timeout=120)
+            subprocess.run(["keytool", *arguments], check=True, capture_output=True, timeout=120)
         known = " ".join(f'user_{user}="{password}"' for user, password in users.items())
         secured, text = f"SASL_SSL://127.0.0.1:{self.secured_port}", self.settings.read_text(encoding="utf-8")
-        for doors in ("\nlisteners=", "\nadvertised.listeners="):
-            text = text.replace(doors, f"{doors}{secured},")
+        for setting in ("\nlisteners=", "\nadvertised.listeners="):
+            text = text.replace(setting, f"{setting}{secured},")
         text += f"""listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL
 inter.broker.listener.name=PLAINTEXT
 sasl.enabled.mechanisms=PLAIN
@@ -118,7 +118,7 @@ ssl.keystore.password={STORE_PASSWORD}
 
     @property
     def address(self) -> str:
-        """Where clients find it."""
+        """The bootstrap address."""
         return f"127.0.0.1:{self.port}"
 
     def _command(self, main: str, *given: str) -> list[str]:
@@ -129,7 +129,7 @@ ssl.keystore.password={STORE_PASSWORD}
         assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-2000:]
 
     def start(self) -> None:
-        """Start it and wait until it takes connections."""
+        """Start the broker and wait until it accepts connections."""
         with (self.folder / "broker.out").open("ab") as out:
             self.process = subprocess.Popen(
                 self._command("kafka.Kafka", str(self.settings)),
@@ -146,25 +146,25 @@ ssl.keystore.password={STORE_PASSWORD}
             time.sleep(0.2)
 
     def kill(self) -> None:
-        """kill -9."""
+        """Send SIGKILL."""
         if self.process is not None and self.process.poll() is None:
             os.killpg(self.process.pid, signal.SIGKILL)
             self.process.wait(30)
 
 
 def _cluster_id() -> str:
-    """A new id in Kafka's spelling; as in ``Uuid.randomUuid`` none that begins with a dash, which is read as an option."""
+    """Generate a cluster id. As in ``Uuid.randomUuid``, it never starts with a dash, which would read as an option."""
     import base64
 
     while True:
-        given = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
-        if not given.startswith("-"):
-            return given
+        cluster_id = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
+        if not cluster_id.startswith("-"):
+            return cluster_id
 
 
 @contextlib.contextmanager
 def running(folder: Path, users: Mapping[str, str] | None = None) -> Iterator[Broker]:
-    """A broker that is there for the length of a block."""
+    """Run a broker for the length of a block."""
     broker = Broker(folder, users)
     try:
         broker.start()

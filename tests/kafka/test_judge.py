@@ -1,4 +1,4 @@
-"""Kafka's own broker as judge of the log cleaner: the same records, batches and segments; the same latest values, the same retained offsets."""
+"""Compare lakelog's compaction with a real broker's, on the same records, batches and segments."""
 
 from __future__ import annotations
 
@@ -16,23 +16,21 @@ if TYPE_CHECKING:
     from lakelog import Lake
 
 TOPIC = "judged"
-# A batch is larger than half a segment, so that each is a segment of its own in the broker, as it is in lakelog with such small segments.
+# A batch is larger than half a segment, so each gets its own segment in the broker, as it does in lakelog.
 SEGMENT = 4096
 Batch = list[tuple[bytes, bytes | None]]
 
 
-def _batches(dice: random.Random, count: int) -> list[Batch]:
-    """Batches of records over few keys, with deletes and keys that come back; each a little over half a segment."""
+def _batches(rng: random.Random, count: int) -> list[Batch]:
+    """Generate batches of just over half a segment, with few keys, deletes and re-inserts."""
     found = []
     for number in range(count):
         batch: Batch = []
         size = 0
         while size < 0.6 * SEGMENT:
-            key = f"k{dice.randrange(60)}".encode()
+            key = f"k{rng.randrange(60)}".encode()
             value = (
-                None
-                if dice.random() < 0.15
-                else f"{number}-{dice.randrange(10**9)}".encode() + b"." * dice.randrange(60)
+                None if rng.random() < 0.15 else f"{number}-{rng.randrange(10**9)}".encode() + b"." * rng.randrange(60)
             )
             batch.append((key, value))
             size += len(key) + len(value or b"") + 8
@@ -41,7 +39,7 @@ def _batches(dice: random.Random, count: int) -> list[Batch]:
 
 
 def _produced(broker: Broker, batches: list[Batch], **settings: Any) -> None:
-    """The batches in a compacted topic of the broker, each as one batch of Kafka's."""
+    """Write each batch to a compacted topic as one Kafka record batch."""
     from kafka import KafkaProducer
     from kafka.admin import KafkaAdminClient, NewTopic
 
@@ -60,7 +58,7 @@ def _produced(broker: Broker, batches: list[Batch], **settings: Any) -> None:
 
 
 def _consumed(broker: Broker) -> dict[int, tuple[bytes, bytes | None]]:
-    """Offset to record of all that the topic holds, from the beginning."""
+    """Read the whole topic as a mapping of offset to record."""
     from kafka import KafkaConsumer, TopicPartition
 
     consumer = KafkaConsumer(bootstrap_servers=broker.address, auto_offset_reset="earliest", enable_auto_commit=False)
@@ -76,7 +74,7 @@ def _consumed(broker: Broker) -> dict[int, tuple[bytes, bytes | None]]:
 
 
 def _cleaned(broker: Broker, last: int) -> dict[int, tuple[bytes, bytes | None]]:
-    """What the broker keeps, once its cleaner has been at the segments below ``last`` and finds no more to do."""
+    """Wait until compaction has settled at fewer than ``last`` records, and return them."""
     until, before, since = time.monotonic() + 180, dict[int, Any](), time.monotonic()
     while True:
         found = _consumed(broker)
@@ -84,15 +82,15 @@ def _cleaned(broker: Broker, last: int) -> dict[int, tuple[bytes, bytes | None]]
             before, since = found, time.monotonic()
         if time.monotonic() - since > 10 and len(found) < last:
             return found
-        assert time.monotonic() < until, f"the broker's cleaner did not come: {len(found)} of {last} records are there"
+        assert time.monotonic() < until, f"the broker did not compact: {len(found)} of {last} records remain"
         time.sleep(1)
 
 
 @pytest.mark.long
-def test_the_cleaned_log_is_that_of_a_broker(lake: Lake, tmp_path: Path) -> None:
-    """A fold of both gives the same map; of closed segments both keep the same offsets, but for what each rule explains.
+def test_compaction_matches_kafka(lake: Lake, tmp_path: Path) -> None:
+    """Both logs give the same latest values and keep the same offsets, with one exception.
 
-    Kafka's cleaner knows of the active segment's records only when it is closed: what only they supersede stays until then. lakelog has merged them.
+    Kafka keeps a record that only the active segment supersedes. lakelog has merged that segment and removes it.
     """
     batches = _batches(random.Random(3), 40)
     topic = lake.create_topic(TOPIC, config={"segment.bytes": 14, "min.cleanable.dirty.ratio": 0})
@@ -134,8 +132,8 @@ def test_the_cleaned_log_is_that_of_a_broker(lake: Lake, tmp_path: Path) -> None
     assert closed_ours <= closed_theirs
     in_active = {key for offset, (key, _) in whole.items() if offset >= active}
     explained = {offset for offset in closed_theirs - closed_ours if whole[offset][0] in in_active}
-    assert closed_theirs - closed_ours == explained, "superseded by records of the active segment alone"
-    assert explained, "or the difference was not seen"
+    assert closed_theirs - closed_ours == explained, "only records superseded in the active segment may differ"
+    assert explained, "the data must exercise the difference"
     print(
         json.dumps(
             {"records": total, "ours": len(closed_ours), "theirs": len(closed_theirs), "explained": len(explained)}

@@ -1,4 +1,4 @@
-"""A broker that asks who comes and shows a certificate (SASL_SSL): its topic is taken, the secrets by reference; without them nothing is."""
+"""A Kafka source with SASL_SSL and secrets given by reference."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ SECRET = "s3cr3t-of-the-shop"
 
 
 @pytest.mark.long
-def test_a_topic_is_taken_from_a_broker_with_sasl_and_tls(
+def test_sasl_ssl_source(
     lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The way of README's "From Kafka": the name and password in the environment, the store's password in a file."""
+    """The login is in an environment variable, and the truststore password is in a file."""
     topic, report, store = lake.create_topic("shop"), tmp_path / "run.json", tmp_path / "store-password"
     store.write_text(f"{STORE_PASSWORD}\n", encoding="utf-8")
 
@@ -51,8 +51,8 @@ def test_a_topic_is_taken_from_a_broker_with_sasl_and_tls(
             return cli(f"--json run shop --config {tmp_path / 'lakelog.toml'} --report {report}")
 
         monkeypatch.setenv("SHOP_JAAS", jaas("of-somebody-else"))
-        refused = run()
-        assert refused.code != 0 and "uthentication" in refused.out + refused.err
+        rejected = run()
+        assert rejected.code != 0 and "uthentication" in rejected.out + rejected.err
         monkeypatch.setenv("SHOP_JAAS", jaas(SECRET))
         stranger = run(
             **{
@@ -71,5 +71,5 @@ def test_a_topic_is_taken_from_a_broker_with_sasl_and_tls(
         )
 
     runs = [str(row) for row in lake.spark.read.format("delta").load(f"{lake.root}/_lakelog/runs").collect()]
-    told = "".join([report.read_text(), *runs, *(one.out + one.err for one in (refused, stranger, done))])
+    told = "".join([report.read_text(), *runs, *(one.out + one.err for one in (rejected, stranger, done))])
     assert not any(secret in told for secret in (SECRET, "of-somebody-else", STORE_PASSWORD, "PlainLoginModule"))

@@ -1,4 +1,4 @@
-"""A night in ten minutes: the job runs every few seconds while messages come, and job and broker are killed with -9 at random."""
+"""Run the job every few seconds while messages arrive, and kill the job and the broker at random."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ JOB = "import sys\nfrom jobs.append import main\nsys.exit(main(sys.argv[1:]))"
 
 
 class Producer(threading.Thread):
-    """Produces the whole history in its order, each record to two partitions, whatever becomes of the broker meanwhile."""
+    """Produces a history in order, each record to two partitions, across broker restarts."""
 
     def __init__(self, broker: Broker, records: list[dict[str, Any]], seconds: float) -> None:
         super().__init__(daemon=True)
@@ -36,7 +36,7 @@ class Producer(threading.Thread):
         self.failed: BaseException | None = None
 
     def run(self) -> None:
-        """Produce; what is not answered is sent again under the same sequence number (idempotence), so that nothing comes twice."""
+        """Produce with idempotent retries, so that no message is duplicated."""
         from kafka import KafkaProducer
 
         try:
@@ -69,7 +69,7 @@ def message(record: dict[str, Any], number: int) -> Message:
 
 
 def job(lake: Lake, toml: Path) -> subprocess.Popen[str]:
-    """The job in a process group of its own, its Java with it."""
+    """Start the job in its own process group, which includes its JVM."""
     command = [sys.executable, "-c", JOB, "--config", str(toml), "--topic", "history"]
     return subprocess.Popen(
         command,
@@ -83,22 +83,26 @@ def job(lake: Lake, toml: Path) -> subprocess.Popen[str]:
 
 
 @pytest.mark.soak
-def test_the_log_is_the_topic_whatever_is_killed(lake: Lake, tmp_path: Path) -> None:
-    """In the end the log equals the topic offset by offset, and the latest table git's own tree."""
-    known, dice = history("requests"), random.Random(7)
+def test_mirror_survives_random_kills(lake: Lake, tmp_path: Path) -> None:
+    """The log equals the Kafka topic offset by offset, and the latest table equals git's tree."""
+    known, rng = history("requests"), random.Random(7)
     toml = tmp_path / "lakelog.toml"
     topic = lake.create_topic("history", key="STRING", value="commit STRING, blob STRING, mode STRING", partitions=2)
     with running(tmp_path / "broker") as broker:
         create(broker, "history", 2)
         options = '{"kafka.default.api.timeout.ms" = "8000", "kafka.request.timeout.ms" = "4000"}'
-        source = f'{{kafka = "history", bootstrap_servers = "{broker.address}", mirror = true, decode = {{value = "json"}}, options = {options}}}'
+        source = (
+            f'{{kafka = "history", bootstrap_servers = "{broker.address}", mirror = true,'
+            f' decode = {{value = "json"}}, options = {options}}}'
+        )
         toml.write_text(
-            f'root = "{lake.root}"\n[session]\nmaster = "local[2]"\nmemory = "1g"\n[topics.history]\nsources = [{source}]\n',
+            f'root = "{lake.root}"\n[session]\nmaster = "local[2]"\nmemory = "1g"\n'
+            f"[topics.history]\nsources = [{source}]\n",
             encoding="utf-8",
         )
         producer = Producer(broker, known.records, seconds=float(os.environ.get("LAKELOG_SOAK_SECONDS", "300")))
         producer.start()
-        _cut_off(lake, toml, broker, dice)
+        _cut_off(lake, toml, broker, rng)
         producer.join(1200)
         assert not producer.is_alive() and producer.failed is None, producer.failed
         last = _until_done(lake, toml)
@@ -115,7 +119,7 @@ def test_the_log_is_the_topic_whatever_is_killed(lake: Lake, tmp_path: Path) -> 
             assert {row["key"]: row["blob"] for row in rows} == known.points[-1][1], partition
         assert topic.verify().ok and "SOURCE" not in last
 
-        # The topic is truncated under the job.
+        # Kafka deletes unread messages.
         end = max(offset for index, offset in truth if index == 0) + 1
         from kafka import KafkaProducer
 
@@ -133,28 +137,28 @@ def test_the_log_is_the_topic_whatever_is_killed(lake: Lake, tmp_path: Path) -> 
         assert len(_log(lake.topic("history"))) == len(truth)
 
 
-def _cut_off(lake: Lake, toml: Path, broker: Broker, dice: random.Random) -> None:
+def _cut_off(lake: Lake, toml: Path, broker: Broker, rng: random.Random) -> None:
     """Run the job every few seconds, and kill it or the broker with -9 while it runs, twenty times."""
     killed = {"job": 0, "broker": 0}
     for _ in range(5 * KILLS):
         if sum(killed.values()) >= KILLS and min(killed.values()) >= KILLS // 4:
             break
-        process, victim = job(lake, toml), dice.choice(sorted(killed))
+        process, victim = job(lake, toml), rng.choice(sorted(killed))
         try:
             # Anywhere from the start of Python to the end of the job.
-            out, err = process.communicate(timeout=dice.uniform(2, 25))
+            out, err = process.communicate(timeout=rng.uniform(2, 25))
             assert process.returncode in (0, 75), (out, err)
         except subprocess.TimeoutExpired:
             killed[victim] += 1
             if victim == "broker":
                 broker.kill()
                 out, err = process.communicate(timeout=300)
-                # It had all it needed, or the broker did not answer, which is to be tried again.
+                # The job either had finished reading or reports a retryable error.
                 assert process.returncode == 0 or (process.returncode == 75 and "NETWORK_EXCEPTION" in out), (out, err)
                 broker.start()
         finally:
             kill(process)
-        time.sleep(dice.uniform(0, PAUSE))
+        time.sleep(rng.uniform(0, PAUSE))
     assert sum(killed.values()) >= KILLS and min(killed.values()) >= KILLS // 4, killed
     broker.kill()
     process = job(lake, toml)
@@ -171,7 +175,7 @@ def _until_done(lake: Lake, toml: Path) -> str:
         assert process.returncode in (0, 75), (out, err)
         if process.returncode == 0 and not json.loads(out)["sources"][0]["batches"]:
             return out
-    raise AssertionError("the job does not come to an end")
+    raise AssertionError("the job never caught up")
 
 
 def _log(topic: Any) -> dict[tuple[int, int], tuple[str, dict[str, Any] | None, int]]:

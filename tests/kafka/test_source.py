@@ -1,9 +1,10 @@
-"""Topics of a real broker as sources: mirrored offset by offset, or taken once by the ledger; what is gone is named; what is no record is told."""
+"""Kafka sources against a real broker: mirrors, the ledger, data loss and invalid messages."""
 
 from __future__ import annotations
 
 import dataclasses
 import json
+import socket
 from collections.abc import Callable, Iterator
 from decimal import Decimal
 from pathlib import Path
@@ -28,8 +29,8 @@ from tests.running.test_kafka_decisions import SCHEMA, encoded
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
-    with running(tmp_path_factory.mktemp("kafka") / "broker") as one:
-        yield one
+    with running(tmp_path_factory.mktemp("kafka") / "broker") as server:
+        yield server
 
 
 def messages(keys: str, partition: int = 0, **more: Any) -> list[Message]:
@@ -39,7 +40,7 @@ def messages(keys: str, partition: int = 0, **more: Any) -> list[Message]:
 
 
 def log(topic: Topic) -> dict[tuple[int, int], tuple[Any, ...]]:
-    """(partition, offset) to (key, value, timestamp) of what the log holds, as `topics.held`."""
+    """Read the log in the form that `topics.held` returns."""
     from pyspark.sql import functions as F
 
     rows = topic.read().select("partition", "offset", "key", "value", F.unix_millis("timestamp").alias("ms")).collect()
@@ -60,14 +61,14 @@ def ends(topic: Topic) -> dict[int, int]:
     return log_end(topic.log).ends()
 
 
-def test_a_mirror_keeps_offsets_and_goes_on_where_the_log_ends(lake: Lake, broker: Broker) -> None:
+def test_mirror_keeps_offsets_and_resumes(lake: Lake, broker: Broker) -> None:
     create(broker, "mirror", 3)
     topic, source = lake.create_topic("mirror", partitions=3), KafkaSource("mirror", broker.address, mirror=True)
     with pytest.raises(InvalidRequest, match="has 3 partitions, the topic has 2"):
         take(lake.create_topic("narrow", partitions=2), source)
     assert (take(topic, source).records, ends(topic)) == (0, {0: 0, 1: 0, 2: 0})
 
-    # An aborted transaction and the markers of all leave holes; partition 1 ends with nothing but those.
+    # Aborted transactions and markers leave gaps. Partition 1 contains nothing else.
     headers = (("trace", b"\x01"), ("trace", b"\x02"))
     truth = produce(
         broker,
@@ -80,7 +81,7 @@ def test_a_mirror_keeps_offsets_and_goes_on_where_the_log_ends(lake: Lake, broke
     assert sorted(truth) == [(0, 0), (0, 1), (0, 2), (0, 7)]
     first = take(topic, source)
     assert (first.records, first.ends, log(topic)) == (4, {0: 9, 1: 4, 2: 0}, truth)
-    assert ends(topic) == {0: 9, 1: 4, 2: 0}, "the log ends where its source does, whatever lies there"
+    assert ends(topic) == {0: 9, 1: 4, 2: 0}, "the log ends where its source does, even in a gap"
     kept = [
         (one["key"], bytes(one["value"]))
         for one in topic.read(partition=0, offset=2).orderBy("offset").first()["headers"]
@@ -108,7 +109,7 @@ def test_a_mirror_keeps_offsets_and_goes_on_where_the_log_ends(lake: Lake, broke
 
 
 @pytest.mark.long
-def test_a_mirror_is_written_by_its_source_alone(lake: Lake, broker: Broker) -> None:
+def test_mirror_rejects_other_writers(lake: Lake, broker: Broker) -> None:
     create(broker, "alone")
     produce(broker, "alone", messages("abc"))
     topic, source = lake.create_topic("alone"), KafkaSource("alone", broker.address, mirror=True)
@@ -117,12 +118,12 @@ def test_a_mirror_is_written_by_its_source_alone(lake: Lake, broker: Broker) -> 
         lambda: topic.append([{"key": b"x", "value": b"y"}]),
         lambda: take(topic, dataclasses.replace(source, mirror=False)),
     ):
-        with pytest.raises(Refused, match="whose offsets its records keep") as refused:
+        with pytest.raises(Refused, match="mirrors kafka alone and keeps its offsets") as rejected:
             append()
-        assert refused.value.name == "LOG_MIRRORED"
+        assert rejected.value.name == "LOG_MIRRORED"
     own = lake.create_topic("own")
     own.append([{"key": b"x", "value": b"y"}])
-    with pytest.raises(Refused, match="is no mirror of kafka alone"):
+    with pytest.raises(Refused, match="is not a mirror of kafka alone"):
         take(own, source)
     with pytest.raises(NotFound, match="there is no such topic") as missing:
         take(own, KafkaSource("nowhere", broker.address))
@@ -131,7 +132,7 @@ def test_a_mirror_is_written_by_its_source_alone(lake: Lake, broker: Broker) -> 
 
 
 @pytest.mark.long
-def test_what_is_gone_is_named(lake: Lake, broker: Broker) -> None:
+def test_data_loss_is_reported(lake: Lake, broker: Broker) -> None:
     create(broker, "gone", 2)
     produce(broker, "gone", messages("abcdef") + messages("a", 1))
     truncate(broker, "gone", {0: 4})
@@ -150,25 +151,25 @@ def test_what_is_gone_is_named(lake: Lake, broker: Broker) -> None:
     truncate(broker, "gone", {0: 8})
     for target, one in ((topic, source), (ledger, plain)):
         before = ends(target)
-        with pytest.raises(Refused, match=r"offsets \[6, 8\) of partition 0 of kafka://.*are gone") as refused:
+        with pytest.raises(Refused, match=r"offsets \[6, 8\) of partition 0 of kafka://.*were deleted") as rejected:
             take(target, one)
-        assert (refused.value.name, refused.value.expected, refused.value.actual) == (
+        assert (rejected.value.name, rejected.value.expected, rejected.value.actual) == (
             "SOURCE_TRUNCATED",
             {0: 6},
             {0: 8},
         )
         assert ends(target) == before
-        # What may be missing is said, and stays a hole.
+        # An accepted loss stays a gap.
         assert take(target, dataclasses.replace(one, starting_offsets={0: 8})).records == 3
         assert take(target, one).batches == []
     assert sorted(log(topic)) == [(0, 4), (0, 5), (0, 8), (0, 9), (1, 0), (1, 1)]
     topic.merge()
     assert topic.verify().ok and ledger.verify().ok
 
-    # Restored to before they began: what the source has removed since is missed, as before, and not passed over.
+    # After a restore to before the first run, the deleted messages are reported again.
     for target, one, first in ((topic, source, 0), (ledger, plain, 4)):
         target.restore("nothing")
-        with pytest.raises(Refused, match=rf"offsets \[{first}, 8\) of partition 0 of kafka://.*are gone"):
+        with pytest.raises(Refused, match=rf"offsets \[{first}, 8\) of partition 0 of kafka://.*were deleted"):
             take(target, one)
         assert take(target, dataclasses.replace(one, starting_offsets={0: 8})).records == 4
         assert target.verify().ok
@@ -177,13 +178,37 @@ def test_what_is_gone_is_named(lake: Lake, broker: Broker) -> None:
     create(broker, "gone", 2)
     produce(broker, "gone", messages("a"))
     for target, one in ((topic, source), (ledger, plain)):
-        with pytest.raises(Refused, match=r"partition 0 ends at 1, up to 10 was taken") as refused:
+        with pytest.raises(Refused, match=r"partition 0 ends at 1, but the read position is 10") as rejected:
             take(target, one)
-        assert refused.value.name == "SOURCE_REPLACED"
+        assert rejected.value.name == "SOURCE_REPLACED"
 
 
 @pytest.mark.long
-def test_a_restore_rewinds_both(lake: Lake, broker: Broker) -> None:
+@pytest.mark.parametrize("mirror", [False, True])
+def test_recreated_topic_that_outgrew_the_position_is_rejected(lake, broker, mirror):
+    name = f"recreated_{mirror}".lower()
+    create(broker, name, 2)
+    produce(broker, name, messages("ab") + messages("c", 1), transactional=True)
+    topic, source = lake.create_topic(name, partitions=2), KafkaSource(name, broker.address, mirror=mirror)
+    assert take(topic, source).records == 3
+
+    # Retention removes the last consumed message, which is not a loss.
+    produce(broker, name, messages("d"))
+    truncate(broker, name, {0: 3})
+    assert take(topic, source).records == 1
+
+    delete(broker, name)
+    create(broker, name, 2)
+    produce(broker, name, [Message(index % 2, b"k", b"v", NOON + 1000) for index in range(12)])
+    with pytest.raises(Refused, match="offset 3 of partition 0 .* is not the message that was read earlier") as error:
+        take(topic, source)
+    assert (error.value.name, len(log(topic))) == ("SOURCE_REPLACED", 4)
+    if not mirror:
+        assert take(topic, dataclasses.replace(source, name="second")).records == 12
+
+
+@pytest.mark.long
+def test_restore_rewinds_mirror_and_ledger(lake: Lake, broker: Broker) -> None:
     create(broker, "rewound")
     produce(broker, "rewound", messages("abc"))
     source = KafkaSource("rewound", broker.address, mirror=True)
@@ -238,18 +263,18 @@ def test_messages_are_decoded_into_the_declared_types(lake: Lake, broker: Broker
         assert int(read[0]["timestamp"].timestamp() * 1000) == (NOON + 5 if form == "debezium" else NOON - 1)
         assert take(topic, source).batches == []
 
-        # One that is wrong refuses the batch, and is named by its offset.
+        # An invalid message fails the batch and is identified by its offset.
         produce(
             broker, name, [Message(0, b'{"order_id": 2}', found[0]), Message(0, b'{"order_id": 3}', b'{"id": "x"}')]
         )
-        with pytest.raises(InvalidRecords, match=rf"{name}-0, offset {len(found) + 1}: value") as refused:
+        with pytest.raises(InvalidRecords, match=rf"{name}-0, offset {len(found) + 1}: value") as rejected:
             take(topic, source)
-        assert refused.value.problems[0]["offset"] == len(found) + 1
+        assert rejected.value.problems[0]["offset"] == len(found) + 1
         assert topic.read().count() == len(found)
 
 
 @pytest.mark.long
-def test_what_cannot_be_decoded_is_put_aside_and_leaves_a_hole(lake: Lake, broker: Broker, tmp_path: Path) -> None:
+def test_undecodable_messages_are_quarantined(lake: Lake, broker: Broker, tmp_path: Path) -> None:
     create(broker, "aside")
     config = {
         "quality.suites": write(tmp_path, "aside", append=[rows("has_n", "n IS NOT NULL")]),
@@ -267,7 +292,7 @@ def test_what_cannot_be_decoded_is_put_aside_and_leaves_a_hole(lake: Lake, broke
         ("aside-0", 1, "{"),
         ("aside-0", 4, "hex FF"),
     ]
-    # Nothing but what cannot be decoded: the log moves on, so that it is put aside once.
+    # The log advances past a batch of only invalid messages, so they are quarantined once.
     produce(broker, "aside", [Message(0, b"k", b"[")])
     assert (take(topic, source).quarantined, take(topic, source).batches, ends(topic)) == (1, [], {0: 6})
     assert topic.quarantined().count() == 4
@@ -292,7 +317,7 @@ def test_micro_batches_are_appended_once(spark: SparkSession, lake: Lake, broker
         writer.trigger(availableNow=True).start().awaitTermination()
 
     run()
-    # As by a query that was killed between the append and its own commit: the batch comes again.
+    # A query that was killed between the append and its own commit repeats the batch.
     appender(kafka.records(spark, Connection(broker.address, "streamed"), {0: (0, 3), 1: (0, 1)}), 0)
     produce(broker, "streamed", messages("ef"))
     run()
@@ -301,7 +326,7 @@ def test_micro_batches_are_appended_once(spark: SparkSession, lake: Lake, broker
 
 
 @pytest.mark.long
-def test_the_command_line_and_what_it_does_not_tell(
+def test_cli_ingests_and_hides_secrets(
     lake: Lake, broker: Broker, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     create(broker, "shop")
@@ -314,8 +339,11 @@ def test_the_command_line_and_what_it_does_not_tell(
         f"shop: appended 2 records of 1 range from {address}: offsets [0, 2) of partition 0\n",
     )
     toml = tmp_path / "lakelog.toml"
-    client = '{"kafka.security.protocol" = "SASL_PLAINTEXT", "kafka.sasl.mechanism" = "PLAIN", "kafka.sasl.jaas.config" = "env:SHOP_JAAS",'
-    client += ' "kafka.default.api.timeout.ms" = "4000", "kafka.request.timeout.ms" = "3000"}'
+    client = (
+        '{"kafka.security.protocol" = "SASL_PLAINTEXT", "kafka.sasl.mechanism" = "PLAIN",'
+        ' "kafka.sasl.jaas.config" = "env:SHOP_JAAS",'
+        ' "kafka.default.api.timeout.ms" = "4000", "kafka.request.timeout.ms" = "3000"}'
+    )
     source = f'{{kafka = "shop", bootstrap_servers = "{broker.address}", mirror = true%s}}'
     text = f'root = "{lake.root}"\n[topics.shop]\nsources = [{source}]\n'
     toml.write_text(text % "")
@@ -324,7 +352,7 @@ def test_the_command_line_and_what_it_does_not_tell(
     done = cli(f"run shop --config {toml} --report {report}")
     assert done.code == 0 and "append: 1 record of 1 range" in done.out
     assert json.loads(report.read_text())["steps"][0]["report"]["sources"][0]["ends"] == {"0": 3}
-    # A broker that does not speak so: the secret is in no message, report, or table.
+    # The broker does not use SASL, so the run fails. The secret must be in no message, report or table.
     toml.write_text(text % f", options = {client}")
     secret = "s3cr3t-of-the-shop"
     module = "org.apache.kafka.common.security.plain.PlainLoginModule"
@@ -340,9 +368,10 @@ def test_the_command_line_and_what_it_does_not_tell(
 
 
 @pytest.mark.long
-def test_a_broker_that_is_not_there(lake: Lake) -> None:
+def test_unreachable_broker(lake: Lake) -> None:
     topic = lake.create_topic("absent")
     options = {"kafka.default.api.timeout.ms": "3000", "kafka.request.timeout.ms": "2000"}
-    with pytest.raises(Conflict) as refused:
-        kafka.ends(topic.spark, Connection("127.0.0.1:1", "absent", options))
-    assert refused.value.name == "NETWORK_EXCEPTION"
+    with socket.socket() as closed, pytest.raises(Conflict) as rejected:
+        closed.bind(("127.0.0.1", 0))
+        kafka.ends(topic.spark, Connection(f"127.0.0.1:{closed.getsockname()[1]}", "absent", options))
+    assert rejected.value.name == "NETWORK_EXCEPTION"

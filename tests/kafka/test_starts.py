@@ -1,4 +1,4 @@
-"""Where a topic of a real broker begins is said in the log at the first run, be it empty: what is removed before the next run is named."""
+"""The first run records the start offsets, even of an empty topic, so later data loss is detected."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
-    with running(tmp_path_factory.mktemp("kafka") / "broker") as one:
-        yield one
+    with running(tmp_path_factory.mktemp("kafka") / "broker") as server:
+        yield server
 
 
-def test_what_is_gone_of_a_topic_that_was_empty_at_the_first_run_is_named(lake: Lake, broker: Broker) -> None:
+def test_data_loss_after_empty_first_run(lake: Lake, broker: Broker) -> None:
     create(broker, "empty", 2)
     topic, source = lake.create_topic("empty"), KafkaSource("empty", broker.address)
     first = take(topic, source)
@@ -34,17 +34,17 @@ def test_what_is_gone_of_a_topic_that_was_empty_at_the_first_run_is_named(lake: 
     truncate(broker, "empty", {0: 3, 1: 2})
     for _ in range(2):
         with pytest.raises(
-            Refused, match=r"offsets \[0, 3\) of partition 0, offsets \[0, 2\) of partition 1 of kafka://.*are gone"
-        ) as refused:
+            Refused, match=r"offsets \[0, 3\) of partition 0, offsets \[0, 2\) of partition 1 of kafka://.*were deleted"
+        ) as rejected:
             take(topic, source)
-        assert (refused.value.name, log(topic)) == ("SOURCE_TRUNCATED", {})
+        assert (rejected.value.name, log(topic)) == ("SOURCE_TRUNCATED", {})
     accepted = take(topic, dataclasses.replace(source, starting_offsets={0: 3, 1: 2}))
     assert (accepted.records, accepted.ends) == (1, {0: 4, 1: 2})
     assert topic.verify().ok
 
 
-def test_what_is_gone_since_a_first_run_that_was_refused_is_named(lake: Lake, broker: Broker) -> None:
-    """By its own records or another source's: every source that was looked at has its start."""
+def test_data_loss_after_failed_first_run(lake: Lake, broker: Broker) -> None:
+    """Every source gets its start offsets, whichever source made the run fail."""
     for name in ("wrong", "behind"):
         create(broker, name)
         produce(broker, name, messages("ab"))
@@ -54,13 +54,13 @@ def test_what_is_gone_since_a_first_run_that_was_refused_is_named(lake: Lake, br
         append_from(topic, sources)
     for source in sources:
         truncate(broker, source.topic, {0: 1})
-        with pytest.raises(Refused, match=r"offsets \[0, 1\) of partition 0 of kafka://.*are gone") as refused:
+        with pytest.raises(Refused, match=r"offsets \[0, 1\) of partition 0 of kafka://.*were deleted") as rejected:
             take(topic, source)
-        assert refused.value.name == "SOURCE_TRUNCATED"
+        assert rejected.value.name == "SOURCE_TRUNCATED"
 
 
-def test_a_restore_of_the_log_keeps_where_an_empty_topic_begins(lake: Lake, broker: Broker) -> None:
-    """Of a log that had records when the topic was seen first, too: the restore goes to before that."""
+def test_restore_keeps_start_offsets(lake: Lake, broker: Broker) -> None:
+    """The restore goes back to before the first run, in a log that already had records then."""
     create(broker, "kept")
     topic, source = lake.create_topic("kept"), KafkaSource("kept", broker.address)
     topic.snapshot("nothing")
@@ -69,15 +69,15 @@ def test_a_restore_of_the_log_keeps_where_an_empty_topic_begins(lake: Lake, brok
     topic.restore("nothing")
     produce(broker, "kept", messages("ab"))
     truncate(broker, "kept", {0: 1})
-    with pytest.raises(Refused, match=r"offsets \[0, 1\) of partition 0 of kafka://.*are gone"):
+    with pytest.raises(Refused, match=r"offsets \[0, 1\) of partition 0 of kafka://.*were deleted"):
         take(topic, source)
 
 
 @pytest.mark.parametrize("mirror", [False, True])
-def test_a_first_run_finishes_an_operation_that_was_cut_off(
+def test_first_run_completes_pending_operation(
     lake: Lake, broker: Broker, monkeypatch: pytest.MonkeyPatch, mirror: bool
 ) -> None:
-    """As any writing command does: a run that is refused before it comes to one would be refused each night."""
+    """Otherwise every scheduled run would fail on the pending operation."""
     name = f"open_{mirror}".lower()
     create(broker, name)
     produce(broker, name, messages("a"))

@@ -1,4 +1,4 @@
-"""Topics of a real broker as sources while another process takes or writes the same: nothing is passed over, nothing is refused without a reason."""
+"""Kafka sources with a concurrent writer: no skipped messages and no false errors."""
 
 from __future__ import annotations
 
@@ -22,13 +22,11 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
-    with running(tmp_path_factory.mktemp("kafka") / "broker") as one:
-        yield one
+    with running(tmp_path_factory.mktemp("kafka") / "broker") as server:
+        yield server
 
 
-def test_a_mirror_does_not_begin_behind_what_another_appended_meanwhile(
-    lake: Lake, broker: Broker, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_concurrent_append_prevents_mirror_start(lake: Lake, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
     create(broker, "begun", 1)
     produce(broker, "begun", messages("abc"))
     topic = lake.create_topic("begun")
@@ -39,14 +37,14 @@ def test_a_mirror_does_not_begin_behind_what_another_appended_meanwhile(
         lambda: lake.topic("begun").append([{"key": {"hex": "ff"}, "value": {"hex": "00"}}]),
     )
 
-    with pytest.raises(Refused) as refused:
+    with pytest.raises(Refused) as rejected:
         take(topic, KafkaSource("begun", broker.address, mirror=True))
 
-    assert (refused.value.name, ends(topic)) == ("LOG_MIRRORED", {0: 1})
+    assert (rejected.value.name, ends(topic)) == ("LOG_MIRRORED", {0: 1})
 
 
 @pytest.mark.parametrize("mirror", [False, True])
-def test_what_another_took_since_the_end_was_asked_for_is_no_other_topic(
+def test_concurrent_consumer_is_not_mistaken_for_recreated_topic(
     lake: Lake, broker: Broker, monkeypatch: pytest.MonkeyPatch, mirror: bool
 ) -> None:
     name = f"shared_{mirror}".lower()

@@ -1,4 +1,4 @@
-"""Topics of a real broker, as tests fill and look at them."""
+"""Create, fill and read the topics of a test broker."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Message:
 
 @contextlib.contextmanager
 def admin(broker: Broker) -> Iterator[Any]:
-    """The broker's administration."""
+    """Open an admin client."""
     from kafka.admin import KafkaAdminClient
 
     client = KafkaAdminClient(bootstrap_servers=broker.address)
@@ -37,7 +37,7 @@ def admin(broker: Broker) -> Iterator[Any]:
 
 
 def create(broker: Broker, name: str, partitions: int = 1, **settings: Any) -> None:
-    """A topic, there for clients when this returns; its records stay, however old their timestamps are."""
+    """Create a topic with unlimited retention."""
     from kafka.admin import NewTopic
 
     with admin(broker) as client:
@@ -46,7 +46,7 @@ def create(broker: Broker, name: str, partitions: int = 1, **settings: Any) -> N
 
 
 def widen(broker: Broker, name: str, partitions: int) -> None:
-    """Add partitions to a topic, up to so many in all."""
+    """Raise a topic's partition count."""
     from kafka.admin import NewPartitions
 
     with admin(broker) as client:
@@ -73,56 +73,59 @@ def truncate(broker: Broker, name: str, before: dict[int, int]) -> None:
 def produce(
     broker: Broker, name: str, *batches: Sequence[Message], abort: Sequence[int] = (), transactional: bool = False
 ) -> dict[tuple[int, int], tuple[Any, ...]]:
-    """Produce batches, each in order, each as a transaction where that is wanted; those whose number is in ``abort`` are aborted.
+    """Produce batches in order, optionally as transactions. Abort those whose index is in ``abort``.
 
-    Gives: (partition, offset) to (key, value, timestamp) of the records that were not.
+    Return the other records as a mapping of (partition, offset) to (key, value, timestamp).
     """
     from kafka import KafkaProducer
 
-    more: dict[str, Any] = {"transactional_id": f"tests-{name}"} if transactional or abort else {}
-    producer = KafkaProducer(bootstrap_servers=broker.address, acks="all", **more)
-    if more:
+    options: dict[str, Any] = {"transactional_id": f"tests-{name}"} if transactional or abort else {}
+    producer = KafkaProducer(bootstrap_servers=broker.address, acks="all", **options)
+    if options:
         producer.init_transactions()
-    found: dict[tuple[int, int], tuple[Any, ...]] = {}
+    produced: dict[tuple[int, int], tuple[Any, ...]] = {}
     for number, batch in enumerate(batches):
-        if more:
+        if options:
             producer.begin_transaction()
         sent = [
             producer.send(
                 name,
-                value=one.value,
-                key=one.key,
-                partition=one.partition,
-                timestamp_ms=one.ms,
-                headers=list(one.headers),
+                value=message.value,
+                key=message.key,
+                partition=message.partition,
+                timestamp_ms=message.ms,
+                headers=list(message.headers),
             )
-            for one in batch
+            for message in batch
         ]
         producer.flush()
-        if more:
+        if options:
             producer.abort_transaction() if number in abort else producer.commit_transaction()
         if number not in abort:
-            found |= {
-                (one.partition, future.get(30).offset): (one.key, one.value, one.ms)
-                for one, future in zip(batch, sent, strict=True)
+            produced |= {
+                (message.partition, future.get(30).offset): (message.key, message.value, message.ms)
+                for message, future in zip(batch, sent, strict=True)
             }
     producer.close()
-    return found
+    return produced
 
 
 def held(broker: Broker, name: str, partitions: int = 1) -> dict[tuple[int, int], tuple[Any, ...]]:
-    """(partition, offset) to (key, value, timestamp) of the records that a topic without transactions holds."""
+    """Read a non-transactional topic as a mapping of (partition, offset) to (key, value, timestamp)."""
     from kafka import KafkaConsumer, TopicPartition
 
     consumer = KafkaConsumer(bootstrap_servers=broker.address, enable_auto_commit=False)
     places = [TopicPartition(name, index) for index in range(partitions)]
     consumer.assign(places)
     consumer.seek_to_beginning(*places)
-    ends, found = consumer.end_offsets(places), dict[tuple[int, int], tuple[Any, ...]]()
+    ends, messages = consumer.end_offsets(places), dict[tuple[int, int], tuple[Any, ...]]()
     until = time.monotonic() + 60
     while any(consumer.position(place) < ends[place] for place in places):
         assert time.monotonic() < until, "the topic cannot be read to its end"
         for records in consumer.poll(500).values():
-            found |= {(one.partition, one.offset): (one.key, one.value, one.timestamp) for one in records}
+            messages |= {
+                (message.partition, message.offset): (message.key, message.value, message.timestamp)
+                for message in records
+            }
     consumer.close()
-    return found
+    return messages

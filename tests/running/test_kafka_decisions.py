@@ -1,4 +1,4 @@
-"""What Kafka sources decide without Spark or a broker: settings, secrets, steps, refusals, places in the log, Avro."""
+"""Kafka source logic that needs neither Spark nor a broker: settings, secrets, offset planning, errors and Avro."""
 
 from __future__ import annotations
 
@@ -61,29 +61,29 @@ def test_settings() -> None:
 @pytest.mark.parametrize(
     ("said", "problem"),
     [
-        ({"directory": "/in"}, "needs either a directory or a table, or a topic"),
-        ({"pattern": "*"}, "pattern does not go with a kafka"),
+        ({"directory": "/in"}, "needs exactly one of directory, table and kafka"),
+        ({"pattern": "*"}, "pattern does not apply to a kafka"),
         ({"mirror": "yes"}, "mirror must be true or false"),
-        ({"kafka": "a b"}, "no topic of Kafka's"),
+        ({"kafka": "a b"}, "not a valid Kafka topic name"),
         ({"decode": {"value": "jsno"}}, "Did you mean json"),
         ({"decode": {"body": "json"}}, "there is no side body"),
         ({"decode": {"value": "avro"}}, "avro needs a schema file"),
         ({"decode": {"value": "avro:x=a.avsc"}}, "avro needs a schema file"),
         ({"options": {"kafka.bootstrap.servers": "x"}}, "cannot be set"),
         ({"options": {"startingOffsets": "x"}}, "cannot be set"),
-        ({"options": {"kafka.ssl.key.password": "hunter22"}}, "is a secret: name where it is"),
-        ({"options": {"kafka.sasl.jaas.config": 'x password="hunter22";'}}, "is a secret: name where it is"),
+        ({"options": {"kafka.ssl.key.password": "hunter22"}}, "is a secret and must be a reference"),
+        ({"options": {"kafka.sasl.jaas.config": 'x password="hunter22";'}}, "is a secret and must be a reference"),
         ({"starting_offsets": {"0": "5"}}, "a table of partitions and offsets"),
         ({"max_offsets": 0}, "at least 1"),
     ],
 )
-def test_settings_that_are_wrong(said: dict[str, Any], problem: str) -> None:
-    with pytest.raises(InvalidConfig, match=problem) as refused:
+def test_invalid_settings(said: dict[str, Any], problem: str) -> None:
+    with pytest.raises(InvalidConfig, match=problem) as rejected:
         of(**said)
-    assert "hunter22" not in str(refused.value)
+    assert "hunter22" not in str(rejected.value)
 
 
-def test_a_source_without_servers_and_an_address_that_is_none() -> None:
+def test_missing_servers_and_invalid_uris() -> None:
     with pytest.raises(InvalidConfig, match="needs bootstrap_servers"):
         parsed([{"kafka": "orders"}], where="sources", folder="/")
     for text in ("kafka://orders", "kafka://b:1/", "kafka:b/orders", "kafka://b/a/b"):
@@ -91,7 +91,7 @@ def test_a_source_without_servers_and_an_address_that_is_none() -> None:
             of_uri(text)
 
 
-def test_secrets_are_found_by_reference_and_told_to_nobody(tmp_path: Path) -> None:
+def test_secrets_are_resolved_and_redacted(tmp_path: Path) -> None:
     file = tmp_path / "jaas"
     file.write_text('Module required username="shop" password="s3cr\'t";\n')
     options = {
@@ -112,16 +112,16 @@ def test_secrets_are_found_by_reference_and_told_to_nobody(tmp_path: Path) -> No
         secrets.resolved(options, "sources", {})
     with pytest.raises(InvalidConfig, match="cannot be read: No such file"):
         secrets.resolved({"kafka.client.id": f"file:{tmp_path}/none"}, "sources")
-    # What a run's digest of its configuration is made of.
+    # A run's configuration digest is computed from these fields.
     source = dataclasses.asdict(of(options={"kafka.sasl.jaas.config": f"file:{file}"}))
     assert "s3cr't" not in json.dumps(source) and f"file:{file}" in json.dumps(source)
 
 
-def test_a_foreign_error_is_raised_without_its_secrets() -> None:
+def test_untranslated_errors_are_redacted() -> None:
     connection = Connection("broker:9092", "orders", {}, ("opensesame",))
-    with pytest.raises(InvalidConfig, match=r"\*\*\*") as refused, kafka.door(connection):
+    with pytest.raises(InvalidConfig, match=r"\*\*\*") as rejected, kafka.door(connection):
         raise ValueError("what is opensesame?")
-    assert refused.value.__cause__ is None and "opensesame" not in str(refused.value)
+    assert rejected.value.__cause__ is None and "opensesame" not in str(rejected.value)
     with pytest.raises(Conflict) as conflict, kafka.door(connection):
         raise Conflict("opensesame")
     assert str(conflict.value) == "***"
@@ -141,7 +141,7 @@ def test_a_foreign_error_is_raised_without_its_secrets() -> None:
         ("org.apache.kafka.common.config.ConfigException: No resolvable bootstrap urls given", InvalidConfig),
     ],
 )
-def test_what_messages_of_java_mean(text: str, kind: type[Exception]) -> None:
+def test_java_errors_are_translated(text: str, kind: type[Exception]) -> None:
     assert isinstance(kafka.translated(text, Connection("broker:9092", "orders")), kind)
     assert kafka.translated("java.lang.ArithmeticException", Connection("b", "t")) is None
 
@@ -154,7 +154,7 @@ def test_steps_reach_the_end_and_stop() -> None:
         found.append(step.spans)
         at = dict(step.ends)
     assert (found, at) == ([{0: (3, 8), 1: (0, 4)}, {0: (8, 12)}], ends)
-    # What is said to be missing is covered, and not read.
+    # Offsets below starting_offsets are covered but not read.
     accepted = dataclasses.replace(SOURCE, starting_offsets={0: 9})
     step = offsets.next_step(accepted, {0: 3, 1: 4}, {0: 12, 1: 4})
     assert step is not None and (step.spans, step.read) == ({0: (3, 12)}, {0: (9, 12)})
@@ -162,20 +162,18 @@ def test_steps_reach_the_end_and_stop() -> None:
     assert step is not None and (step.spans, step.read) == ({0: (3, 8)}, {})
 
 
-def test_a_partition_that_was_added_begins_at_0() -> None:
-    """Of it the source may have removed messages already; where it is read from 0 that is found, and named."""
+def test_added_partition_starts_at_zero() -> None:
+    """Reading from 0 detects messages that Kafka has already deleted from it."""
     assert offsets.beginnings([1, 3], {0: 5, 2: 7}, {}) == {1: 0, 3: 0}
-    assert offsets.beginnings([1, 3], {0: 5, 2: 7}, {3: 40}) == {1: 0, 3: 40}, "a restore took back its first messages"
+    assert offsets.beginnings([1, 3], {0: 5, 2: 7}, {3: 40}) == {1: 0, 3: 40}, "a restore removed its first messages"
     assert offsets.beginnings([0, 1], {}, {0: 9}) == {0: 9, 1: 0}, (
-        "a restore took back the first messages of all that there was"
+        "a restore removed the first messages of every partition"
     )
-    assert offsets.beginnings([0, 1], {}, {}) == {}, (
-        "nothing was taken yet: what the source removed before is not missed"
-    )
+    assert offsets.beginnings([0, 1], {}, {}) == {}, "messages deleted before the first run are not a loss"
 
 
 @pytest.mark.parametrize(("taken", "starts"), [({}, {0: 40, 1: 40}), ({"0": 90}, {0: 90, 1: 0})])
-def test_a_look_asks_for_first_records_only_where_nothing_was_taken(
+def test_first_offsets_are_fetched_only_on_first_run(
     monkeypatch: pytest.MonkeyPatch, taken: dict[str, int], starts: dict[int, int]
 ) -> None:
     entries = {"start": Entry("start", 0, "", more={"to": taken, "from": taken})} if taken else {}
@@ -187,13 +185,13 @@ def test_a_look_asks_for_first_records_only_where_nothing_was_taken(
     monkeypatch.setattr(of_kafka, "_said", lambda topic, source, firsts, epoch: said.append(firsts) or True)
     position = of_kafka.look(SimpleNamespace(name="orders", spark=None, log=None), SOURCE)  # type: ignore[arg-type]
     assert (position.at, position.known) == (starts, {int(index): offset for index, offset in taken.items()} or starts)
-    assert said == ([] if taken else [starts]), "where it begins is said before anything is taken"
-    # What may be missing is said, and not read.
+    assert said == ([] if taken else [starts]), "start offsets are recorded before reading"
+    # Offsets below starting_offsets are not read.
     step = offsets.next_step(dataclasses.replace(SOURCE, starting_offsets={1: 60}), position.at, position.ends)
     assert step is not None and step.read[1] == (60, 100)
 
 
-def test_the_ledger_names_a_step_by_what_it_follows_on() -> None:
+def test_ledger_entry_is_named_after_previous_position() -> None:
     step = offsets.next_step(SOURCE, {0: 3, 1: 0}, {0: 12, 1: 4})
     assert step is not None
     first, other = offsets.entry({}, step), offsets.entry({0: 3}, step)
@@ -201,22 +199,20 @@ def test_the_ledger_names_a_step_by_what_it_follows_on() -> None:
     assert first.more == {"from": {"0": 3, "1": 0}, "to": {"0": 12, "1": 4}}
     begun = offsets.entry({}, offsets.start({0: 3, 1: 0}))
     assert (begun.name, begun.more) == ("start", {"from": {"0": 3, "1": 0}, "to": {"0": 3, "1": 0}})
-    assert other.more == {"from": {"1": 0}, "to": {"0": 12, "1": 4}}, (
-        "where a partition was begun is said once, by the step that begins it"
-    )
+    assert other.more == {"from": {"1": 0}, "to": {"0": 12, "1": 4}}, "only a partition's first step records its start"
     entries = {one.name: one for one in (first, other, Entry("x", 0, "", more={"to": {"0": 20}}))}
     assert (offsets.taken(entries), offsets.taken({})) == ({0: 20, 1: 4}, {})
 
 
-def test_refusals_name_what_is_gone() -> None:
+def test_errors_name_missing_offsets() -> None:
     with pytest.raises(InvalidRequest, match=r"has 3 partitions, the topic has 2.*partitions=3"):
         offsets.require_same_partitions("orders", SOURCE, 2, {0: 0, 1: 0, 2: 0})
-    with pytest.raises(Refused, match=r"partition 0 ends at 5, up to 9 was taken") as refused:
+    with pytest.raises(Refused, match=r"partition 0 ends at 5, but the read position is 9") as rejected:
         offsets.require_not_replaced("orders", SOURCE, {0: 9, 1: 3}, {0: 5, 1: 3})
-    assert (refused.value.name, refused.value.expected, refused.value.actual) == ("SOURCE_REPLACED", {0: 9}, {0: 5})
-    with pytest.raises(Refused, match=r"there is no partition 1, up to 0 was taken") as refused:
+    assert (rejected.value.name, rejected.value.expected, rejected.value.actual) == ("SOURCE_REPLACED", {0: 9}, {0: 5})
+    with pytest.raises(Refused, match=r"there is no partition 1, but the read position is 0") as rejected:
         offsets.require_not_replaced("orders", SOURCE, {0: 9, 1: 0}, {0: 9})
-    assert refused.value.actual == {1: 0}
+    assert rejected.value.actual == {1: 0}
     with pytest.raises(
         InvalidConfig, match=r"starting_offsets 0 = 50 lies beyond the end of .*, whose partition 0 ends at 6"
     ):
@@ -232,7 +228,7 @@ def tail(end: int, *, mirror: str | None = "kafka orders", batch: str | None = "
     return Tail(0, end, 0, 100, 1000, batch, state if mirror is None else state.mirroring("x", mirror, 0))
 
 
-def test_mirrored_offsets_leave_holes_and_move_without_records() -> None:
+def test_mirror_advances_over_gaps() -> None:
     limits = {"segment_bytes": 1 << 30, "segment_ms": 1 << 40}
     piece = Mirrored("kafka orders", {0: (5, 20)}).pieces({0: tail(5)}, {0: Share(0, 4, 50, 2000, 3000)}, **limits)[0]
     assert (piece.start, piece.end, piece.records, piece.holes, piece.octets) == (5, 20, 4, 11, 150)
@@ -247,7 +243,7 @@ def test_mirrored_offsets_leave_holes_and_move_without_records() -> None:
         "records": 0,
         "holes": 4,
     }
-    with pytest.raises(ExpectedOffsetMismatch, match="ends at 7, what was read of its source begins at 5"):
+    with pytest.raises(ExpectedOffsetMismatch, match="ends at 7, but the source was read from offset 5"):
         Mirrored("kafka orders", {0: (5, 9)}).pieces({0: tail(7)}, {}, **limits)
     assert Mirrored("s", {0: (5, 9)}).token == Mirrored("s", {0: (5, 30)}).token != Mirrored("s", {0: (6, 9)}).token
 
@@ -257,9 +253,9 @@ def test_a_mirror_has_one_writer() -> None:
     require_writer("orders", {0: tail(5)}, mirrored)
     require_writer("orders", {0: tail(5, mirror=None)}, None)
     for known, writer in (("kafka orders", None), ("kafka other", mirrored), (None, mirrored)):
-        with pytest.raises(Refused) as refused:
+        with pytest.raises(Refused) as rejected:
             require_writer("orders", {0: tail(5, mirror=known)}, writer)
-        assert refused.value.name == "LOG_MIRRORED"
+        assert rejected.value.name == "LOG_MIRRORED"
     state = PartitionState.first(3, "topic").mirroring("x", "kafka orders", 40)
     assert (state.origin, state.start, state.epochs, state.whole) == (40, 40, ((0, 40),), True)
     assert PartitionState.from_row(3, 0, "x", state.to_json("topic")) == state
@@ -286,14 +282,14 @@ def encoded(value: dict[str, Any], schema: dict[str, Any] = SCHEMA) -> bytes:
     return stream.getvalue()
 
 
-def test_avro_is_read_to_its_last_octet_by_the_schema_it_was_written_with(tmp_path: Path) -> None:
+def test_avro_record_must_match_its_schema_exactly(tmp_path: Path) -> None:
     (tmp_path / "v7.avsc").write_text(json.dumps(SCHEMA))
     (tmp_path / "broken.avsc").write_text('{"type": "recrod"}')
     octets = encoded(
         {"id": 1, "amount": Decimal("12.50"), "at": 1_700_000_000_123, "raw": b"\xff", "share": float("inf")}
     )
-    plain, by_id = avro.schemas(f"{tmp_path}/v7.avsc", "decode"), avro.schemas(f"7={tmp_path}/v7.avsc", "decode")
-    text, problem = avro.decoded(octets, plain)
+    reader = avro.load_readers(f"{tmp_path}/v7.avsc", "decode")[avro.UNFRAMED]
+    text, problem = reader.read(octets)
     assert problem is None and json.loads(str(text)) == {
         "id": 1,
         "amount": "12.50",
@@ -301,17 +297,10 @@ def test_avro_is_read_to_its_last_octet_by_the_schema_it_was_written_with(tmp_pa
         "raw": {"hex": "ff"},
         "share": "Infinity",
     }
-    assert avro.decoded(b"\0\0\0\0\x07" + octets, by_id) == (text, None)
-    assert avro.decoded(None, plain) == (None, None)
-    for wrong, known, says in (
-        (octets + b"\0", plain, "1 octets behind"),
-        (octets[:-3], plain, "cannot be read by its Avro schema"),
-        (octets, by_id, "no wire header"),
-        (b"\0\0\0\0\x09" + octets, by_id, "schema 9, of which there is no file: known are 7"),
-        (b"", by_id, "no wire header"),
-    ):
-        text, problem = avro.decoded(wrong, known)
-        assert text is None and says in str(problem), (says, problem)
-    for file, says in (("none.avsc", "No such file"), ("broken.avsc", "is no Avro schema")):
-        with pytest.raises(InvalidConfig, match=says):
-            avro.schemas(f"{tmp_path}/{file}", "decode")
+    assert avro.load_readers(f"7={tmp_path}/v7.avsc", "decode")["7"].read(octets) == (text, None)
+    for data, expected in ((octets + b"\0", "1 byte after"), (octets[:-3], "cannot be read with its Avro schema")):
+        text, problem = reader.read(data)
+        assert text is None and expected in problem
+    for file, expected in (("none.avsc", "No such file"), ("broken.avsc", "is not a valid Avro schema")):
+        with pytest.raises(InvalidConfig, match=expected):
+            avro.load_readers(f"{tmp_path}/{file}", "decode")

@@ -1,4 +1,4 @@
-"""Sources as a configuration names them."""
+"""Parsing of source settings."""
 
 from __future__ import annotations
 
@@ -9,26 +9,26 @@ from lakelog.sources.configured import DirectorySource, of_name, parsed
 
 
 @pytest.mark.parametrize(
-    ("said", "problem"),
+    ("settings", "problem"),
     [
         ("./in", "must be a list"),
         ([3], r"s\[0\] must be a directory"),
         ([{"directry": "./in"}], r"no setting directry\. Did you mean directory\?"),
         ([{"directory": "./in", "recursive": "yes"}], r"recursive must be true or false"),
-        ([{"directory": ""}], "directory must be text"),
-        ([{"name": "a"}], "needs either a directory or a table"),
-        (["./in", "in/"], "two sources are the directory /here/in"),
-        (["./in", "file:///here/in"], "two sources are the directory /here/in"),
-        (["file:/here/in/", "file:///here/in"], "two sources are the directory /here/in"),
-        ([{"table": "./raw"}, {"table": "file:///here/raw/"}], "two sources are the table /here/raw"),
+        ([{"directory": ""}], "directory must be a non-empty string"),
+        ([{"name": "a"}], "needs exactly one of directory, table and kafka"),
+        (["./in", "in/"], "directory /here/in is listed twice"),
+        (["./in", "file:///here/in"], "directory /here/in is listed twice"),
+        (["file:/here/in/", "file:///here/in"], "directory /here/in is listed twice"),
+        ([{"table": "./raw"}, {"table": "file:///here/raw/"}], "table /here/raw is listed twice"),
     ],
 )
-def test_sources_that_are_not_understood(said: object, problem: str) -> None:
+def test_invalid_source_settings(settings: object, problem: str) -> None:
     with pytest.raises(InvalidConfig, match=problem):
-        parsed(said, where="s", folder="/here")
+        parsed(settings, where="s", folder="/here")
 
 
-def test_sources_as_they_are_written() -> None:
+def test_source_paths_and_identities() -> None:
     found = parsed(["in", {"directory": "s3://bucket/in/", "name": "shop", "null": ""}], where="s", folder="/here")
     assert found == (DirectorySource("/here/in"), DirectorySource("s3://bucket/in", name="shop", null=""))
     assert [one.identity for one in found] == ["directory /here/in", "directory shop"]

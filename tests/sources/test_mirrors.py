@@ -1,4 +1,4 @@
-"""Mirrors of a topic of Kafka, told by a frame in a broker's place."""
+"""Interrupted mirrors, with a DataFrame in place of the broker."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ NOON = datetime.datetime(2023, 11, 14, 12)
 MESSAGES = [(b"good", b"1", 0, 0), (b"bad", b"-1", 0, 1), (b"worse", b"-2", 0, 2), (b"other", b"2", 1, 0)]
 
 
-class CutOff(BaseException):
-    """The process is gone."""
+class Killed(BaseException):
+    """Simulates a killed process."""
 
 
 def mirror(lake: Lake, folder: Path, patch: pytest.MonkeyPatch, ends: dict[int, int]) -> tuple[Topic, KafkaSource]:
-    """A topic that puts aside, and a source in the broker's place that ends there."""
+    """Create a topic that quarantines bad records, and a fake source with the given end offsets."""
     config = {
         "quality.suites": write(folder, "m", append=[rows("positive", "value > 0")]),
         "quality.on.failure": "quarantine",
@@ -44,17 +44,18 @@ def mirror(lake: Lake, folder: Path, patch: pytest.MonkeyPatch, ends: dict[int, 
     patch.setattr(kafka, "ends", lambda *_: dict(ends))
     patch.setattr(kafka, "firsts", lambda _, __, wanted, ___: dict.fromkeys(wanted, 0))
     patch.setattr(kafka, "records", records)
+    patch.setattr(kafka, "fetch_last_messages", lambda *arguments: kafka.collect_last_messages(records(*arguments)))
     topic = lake.create_topic("m", key="STRING", value="INT", partitions=len(ends), config=config)
     return topic, KafkaSource("m", "nowhere:9", mirror=True, decode={"value": "json"})
 
 
 def cut_off(topic: Topic, source: KafkaSource, patch: pytest.MonkeyPatch) -> None:
-    """A take that ends between its commit on the quarantine and the one on the log."""
+    """Interrupt an append between its commits to the quarantine and to the log."""
 
     def gone(*_: Any) -> Any:
-        raise CutOff
+        raise Killed
 
-    with patch.context() as patched, pytest.raises(CutOff):
+    with patch.context() as patched, pytest.raises(Killed):
         patched.setattr(append, "_written", gone)
         take(topic, source)
 
@@ -63,7 +64,7 @@ def aside(topic: Topic) -> list[str]:
     return sorted(row["key"] for row in topic.quarantined().collect())
 
 
-def test_a_mirror_that_was_cut_off_puts_nothing_aside_twice_whichever_partitions_moved_since(
+def test_interrupted_mirror_quarantines_records_once(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ends = {0: 2, 1: 0}
@@ -76,10 +77,10 @@ def test_a_mirror_that_was_cut_off_puts_nothing_aside_twice_whichever_partitions
 
 
 @pytest.mark.soak
-def test_what_a_slow_mirror_put_aside_is_not_lost_to_another_that_read_less(
+def test_concurrent_shorter_read_keeps_quarantined_records(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The other one asked earlier where the source ends, and is cut off."""
+    """The other process saw earlier end offsets and is interrupted."""
     ends = {0: 3}
     topic, source = mirror(lake, tmp_path, monkeypatch, ends)
 

@@ -1,4 +1,4 @@
-"""Which sources an append takes from, and what the command line says of them."""
+"""How command-line options select and override sources."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ def taken(configured: Sequence[Source], named: Sequence[str], **written: Any) ->
     return sources_of(Settings(root="/lake", sources={"orders": tuple(configured)}), "orders", named, written)
 
 
-def test_the_command_line_says_more_than_the_configuration(
+def test_options_override_configuration(
     cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also where it says what would be so by default."""
+    """An option overrides the configuration even when it has its default value."""
     said: list[dict[str, Any]] = []
     monkeypatch.setattr(running, "append_from", lambda call, topic, directories, written, **more: said.append(written))
     cli("append orders --encoding utf-8 --delimiter ,")
@@ -38,19 +38,19 @@ def test_the_command_line_says_more_than_the_configuration(
     assert taken([source], []) == [source]
 
 
-def test_what_is_said_of_files_needs_files() -> None:
+def test_file_options_require_a_file_source() -> None:
     kafka = KafkaSource("orders", "broker:9092")
     for written in ({"format": "csv"}, {"null": ""}, {"delimiter": ","}, {"encoding": "utf-8"}):
-        with pytest.raises(InvalidRequest, match="are about files"):
+        with pytest.raises(InvalidRequest, match="can only be used with files"):
             taken([], [KAFKA], **written)
-        with pytest.raises(InvalidRequest, match="are about files"):
+        with pytest.raises(InvalidRequest, match="can only be used with files"):
             taken([kafka], [], **written)
-    with pytest.raises(InvalidRequest, match="what is to be appended"):
+    with pytest.raises(InvalidRequest, match="nothing to append"):
         taken([], [], format="csv")
     assert taken([kafka, DirectorySource("/in")], [], format="csv") == [kafka, DirectorySource("/in", format="csv")]
 
 
-def test_a_directory_is_all_the_sources_that_are_configured_of_it() -> None:
+def test_from_selects_all_sources_of_a_directory() -> None:
     two = [DirectorySource("/in", pattern="*.csv"), DirectorySource("/in", name="notes", pattern="*.ndjson")]
     assert taken([*two, DirectorySource("/other")], ["/in/"]) == two
     assert taken(two, ["/in/below"]) == [DirectorySource("/in/below")]

@@ -1,4 +1,4 @@
-"""A restore while a source is being taken: what the restore takes back is taken again, in its order, and nothing is passed over."""
+"""A restore during ingestion: the removed records are appended again, in order, and none is skipped."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.sources.test_tables import add
 
 
 def restoring(topic: Topic) -> Callable[[int, int], None]:
-    """What restores the topic, once, after the first append."""
+    """Return a progress callback that restores the topic after the first append."""
     left = ["good"]
 
     def tell(done: int, total: int) -> None:
@@ -34,7 +34,7 @@ def restoring(topic: Topic) -> Callable[[int, int], None]:
 
 
 def looking(look: Callable[..., Any], topic: Topic) -> Callable[..., Any]:
-    """A look at a source after which, once, the topic is restored."""
+    """Wrap a function so that the topic is restored after its first call."""
     left = ["good"]
 
     def looked(*given: Any) -> Any:
@@ -47,7 +47,7 @@ def looking(look: Callable[..., Any], topic: Topic) -> Callable[..., Any]:
 
 
 @pytest.mark.soak
-def test_versions_of_a_table_that_a_restore_takes_back_are_taken_again(
+def test_table_versions_are_reread_after_restore(
     lake: Lake, spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     topic, raw = lake.create_topic("orders", key="STRING", value="STRING"), str(tmp_path / "raw")
@@ -68,7 +68,7 @@ def test_versions_of_a_table_that_a_restore_takes_back_are_taken_again(
 
 
 @pytest.mark.long
-def test_files_that_a_restore_takes_back_keep_their_order(
+def test_files_keep_their_order_after_restore(
     lake: Lake, spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     topic, inbox = lake.create_topic("prices", key="STRING", value="STRING"), tmp_path / "in"
@@ -91,10 +91,8 @@ def test_files_that_a_restore_takes_back_keep_their_order(
 
 
 @pytest.mark.parametrize("terms", [{"epoch": 0}, pytest.param({"expected_offset": {0: 2}}, marks=pytest.mark.long)])
-def test_an_append_is_refused_whenever_the_log_was_restored(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch, terms: dict[str, Any]
-) -> None:
-    """Between the look at the log's end and the write, too: without an epoch it is of the one that the log had when the call began."""
+def test_concurrent_restore_fences_append(lake: Lake, monkeypatch: pytest.MonkeyPatch, terms: dict[str, Any]) -> None:
+    """Without an explicit epoch, the append uses the epoch at the start of the call."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
     topic.merge()
@@ -114,7 +112,7 @@ def test_an_append_is_refused_whenever_the_log_was_restored(
     assert topic.append([{"key": "c", "value": "1"}], epoch=1).offsets == {0: (2, 3)}
 
 
-def test_a_parquet_file_that_is_exchanged_before_the_write_is_not_what_is_written(
+def test_parquet_file_replaced_after_staging_is_not_written(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     topic, inbox = lake.create_topic("t", key="STRING", value="STRING"), tmp_path / "in"

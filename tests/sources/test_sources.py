@@ -1,4 +1,4 @@
-"""Files of a directory are taken once each, for good, whatever expires, is cleaned, killed or restored."""
+"""Each file of a directory source is appended exactly once, across expiry, compaction, crashes and restores."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def inbox(tmp_path: Path) -> Path:
     return tmp_path / "in"
 
 
-def test_a_file_is_taken_once_for_good(lake: Lake, clock: Clock, inbox: Path) -> None:
+def test_each_file_is_appended_once(lake: Lake, clock: Clock, inbox: Path) -> None:
     topic = lake.create_topic(
         "orders", key="STRING", value="STRING", config={"producer.id.expiration.ms": 1000, "segment.ms": DAY}
     )
@@ -72,7 +72,7 @@ def test_a_file_is_taken_once_for_good(lake: Lake, clock: Clock, inbox: Path) ->
     ]
     assert first.octets == sum((inbox / name).stat().st_size for name in ("a.ndjson", "b.ndjson"))
 
-    # Tokens are long forgotten, and the log was cleaned and cut off.
+    # Tokens expire, and the log is compacted and truncated.
     topic.append([{"key": "a1", "value": "new"}, {"key": "b1", "value": "new"}])
     clock.tick(30 * DAY)
     (inbox / "c.ndjson.tmp").rename(inbox / "c.ndjson")
@@ -92,7 +92,7 @@ def test_a_file_is_taken_once_for_good(lake: Lake, clock: Clock, inbox: Path) ->
 
 
 @pytest.mark.long
-def test_a_file_whose_rest_cannot_be_read_is_not_taken_where_records_are_put_aside(lake: Lake, inbox: Path) -> None:
+def test_unparseable_file_fails_even_with_quarantine(lake: Lake, inbox: Path) -> None:
     suites = suite(inbox.parent / "suites", "orders", append=[rows("any", "true")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     topic, source = (
@@ -111,16 +111,18 @@ def test_a_file_whose_rest_cannot_be_read_is_not_taken_where_records_are_put_asi
 
 
 @pytest.mark.long
-def test_a_file_that_changed_is_named_and_nothing_is_written(lake: Lake, inbox: Path) -> None:
+def test_changed_file_is_rejected(lake: Lake, inbox: Path) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     source = DirectorySource(str(inbox))
     write(inbox, "a.ndjson", "a1")
     append_from(topic, [source])
     write(inbox, "a.ndjson", "a2")
     write(inbox, "b.ndjson", "b1")
-    with pytest.raises(Refused, match=r"/in/a\.ndjson is no longer the file .* another name") as refused:
+    with pytest.raises(
+        Refused, match=r"/in/a\.ndjson has changed since it was appended .* rename the file"
+    ) as rejected:
         append_from(topic, [DirectorySource(str(inbox), name="other", pattern="b*"), source])
-    assert refused.value.name == "SOURCE_FILE_CHANGED"
+    assert rejected.value.name == "SOURCE_FILE_CHANGED"
     assert topic.ends() == {0: 1}
 
     # Either remedy works.
@@ -129,7 +131,7 @@ def test_a_file_that_changed_is_named_and_nothing_is_written(lake: Lake, inbox: 
     assert names(append_from(topic, [source])[0]) == [["a2.ndjson", "b.ndjson"]]
     assert keys(topic) == ["a1", "a2", "b1"]
 
-    # A bad record refuses its batch; what was taken before it stays, and is not taken again.
+    # An invalid record fails its batch. Earlier batches stay and are not appended again.
     (inbox / "c d.ndjson").write_text('{"key": "c"}\n{"key"')
     write(inbox, "c.ndjson", "c1")
     with pytest.raises(InvalidRecords, match=r"c d\.ndjson, line 2") as wrong:
@@ -140,7 +142,7 @@ def test_a_file_that_changed_is_named_and_nothing_is_written(lake: Lake, inbox: 
     assert names(done) == [["c d.ndjson"], ["c.ndjson"]]
     assert (done.known, topic.ends()) == (3, {0: 5})
 
-    # Somebody writes while it is read.
+    # A file grows while it is being read.
     growing = write(inbox, "e.ndjson", "e1")
     from lakelog.inputs import staging
 
@@ -153,14 +155,14 @@ def test_a_file_that_changed_is_named_and_nothing_is_written(lake: Lake, inbox: 
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(staging, "staged", while_it_grows)
-        with pytest.raises(Refused, match=r"e\.ndjson was changed while it was read") as refused:
+        with pytest.raises(Refused, match=r"e\.ndjson changed while it was being read") as rejected:
             append_from(topic, [source])
     assert topic.ends() == {0: 5}
     assert append_from(topic, [source])[0].records == 2
 
 
 @pytest.mark.long
-def test_a_restore_rewinds_the_ledger_with_the_records_it_cut(lake: Lake, clock: Clock, inbox: Path) -> None:
+def test_restore_rewinds_ledger(lake: Lake, clock: Clock, inbox: Path) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING", partitions=2)
     source = DirectorySource(str(inbox))
     write(inbox, "a.ndjson", *[f"a{n}" for n in range(20)])
@@ -187,7 +189,7 @@ def test_a_restore_rewinds_the_ledger_with_the_records_it_cut(lake: Lake, clock:
 
 
 @pytest.mark.soak
-def test_a_restore_to_a_newer_snapshot_brings_the_ledger_back(lake: Lake, clock: Clock, inbox: Path) -> None:
+def test_forward_restore_recovers_ledger(lake: Lake, clock: Clock, inbox: Path) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     source = DirectorySource(str(inbox))
     for name in ("a", "b"):
@@ -198,7 +200,7 @@ def test_a_restore_to_a_newer_snapshot_brings_the_ledger_back(lake: Lake, clock:
     topic.restore("with_a")
     topic.restore("with_b")
     assert append_from(topic, [source])[0].files == 0
-    # Taken again in another branch of the log: each snapshot knows its own.
+    # The file is appended again on another branch of the log. Each snapshot has its own ledger.
     topic.restore("with_a")
     write(inbox, "c.ndjson", "c")
     assert names(append_from(topic, [source])[0]) == [["b.ndjson", "c.ndjson"]]
@@ -213,8 +215,8 @@ def test_a_restore_to_a_newer_snapshot_brings_the_ledger_back(lake: Lake, clock:
 
 
 @pytest.mark.long
-def test_names_of_every_kind_and_links(lake: Lake, inbox: Path) -> None:
-    """Spark takes some of these for patterns, or shows them otherwise than they are written."""
+def test_special_file_names_and_links(lake: Lake, inbox: Path) -> None:
+    """Spark reads some of these names as glob patterns, or reports them URL-encoded."""
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     plain, odd = (
         ["a.ndjson", "b.ndjson"],
@@ -231,7 +233,7 @@ def test_names_of_every_kind_and_links(lake: Lake, inbox: Path) -> None:
     assert append_from(topic, [DirectorySource(str(inbox), recursive=True)])[0].files == 0
 
 
-def test_what_goes_into_one_append(lake: Lake, inbox: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_files_are_grouped_into_batches(lake: Lake, inbox: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     monkeypatch.setattr(directory, "BATCH_FILES", 2)
     for name in ("1.ndjson", "2.ndjson", "3.ndjson"):
@@ -271,8 +273,8 @@ def test_what_goes_into_one_append(lake: Lake, inbox: Path, monkeypatch: pytest.
         append_from(topic, [DirectorySource(str(inbox / "nowhere"))])
 
 
-def test_files_that_begin_with_a_blank_line_are_taken_alone(inbox: Path) -> None:
-    """Their first line does not tell whether they have the same columns."""
+def test_files_with_blank_first_line_get_own_batch(inbox: Path) -> None:
+    """Their first line does not show whether they have the same columns."""
     for number, start in enumerate(("\n", "\n", " \r\n", "\ufeff\n", "\ufeff\n", "key,value\n", "key,value\n")):
         (inbox / f"{number}.csv").write_text(f"{start}key,value\na,1\n")
     topic: Any = SimpleNamespace(config=SimpleNamespace(text=lambda name: ""))
@@ -280,8 +282,8 @@ def test_files_that_begin_with_a_blank_line_are_taken_alone(inbox: Path) -> None
     assert [list(one) for one in found] == [["0.csv"], ["1.csv"], ["2.csv"], ["3.csv"], ["4.csv"], ["5.csv", "6.csv"]]
 
 
-def test_two_at_once_take_each_file_once(lake: Lake, inbox: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The other process takes files between our look and our commit."""
+def test_concurrent_runs_append_each_file_once(lake: Lake, inbox: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The other process appends files between this one's listing and its commit."""
     topic, other = lake.create_topic("orders", key="STRING", value="STRING"), lake.topic("orders")
     source = DirectorySource(str(inbox))
     for name in ("a", "b", "c"):
@@ -304,13 +306,11 @@ def test_two_at_once_take_each_file_once(lake: Lake, inbox: Path, monkeypatch: p
 
 
 @pytest.mark.long
-def test_a_directory_is_the_same_however_its_path_is_written(
-    lake: Lake, inbox: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_path_spellings_share_one_identity(lake: Lake, inbox: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     write(inbox, "a.ndjson", "a")
     ways = [DirectorySource(f"{scheme}{inbox}") for scheme in ("file://", "file:", "")]
-    # What was taken when the path was a part of the identity as it was written is known too.
+    # Older ledger entries identify the source by the path as it was written.
     with monkeypatch.context() as patch:
         patch.setattr(DirectorySource, "identity", property(lambda source: f"directory {source.directory}"))
         append_from(topic, ways[:1])

@@ -1,4 +1,4 @@
-"""Batches of a stream that a restore takes out of the log are not passed over: the query does not send them again."""
+"""A streaming query does not resend batches that a restore removed, so they must not be skipped silently."""
 
 from __future__ import annotations
 
@@ -19,20 +19,18 @@ def entry(number: int, *, epoch: int = 0) -> dict[str, Any]:
     }
 
 
-def test_batches_before_one_that_are_not_in_the_log_again() -> None:
+def test_rewound_batches_are_found() -> None:
     aside = [entry(3), entry(2), entry(3, epoch=4), entry(1), entry(7)]
     found = streaming.rewound(aside, {"batch 1": None}, 7)
     assert {number: len(lives) for number, lives in found.items()} == {2: 1, 3: 2}
     assert list(found) == [2, 3]
     assert streaming.rewound(aside, {}, 1) == {}, "the query sends these again"
-    assert list(streaming.rewound([{**entry(4), "more": {}}], {}, 5)) == [4], "as they were written without a number"
+    assert list(streaming.rewound([{**entry(4), "more": {}}], {}, 5)) == [4], "older entries have no number"
 
 
 @pytest.mark.long
-def test_a_query_that_goes_on_behind_what_a_restore_took_back_is_refused(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    # As the appender opens it.
+def test_stream_is_rejected_after_restore(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Use the real clock, as the appender does.
     topic = Lake(lake.spark, lake.root).create_topic("orders", key="STRING", value="STRING")
     monkeypatch.setattr(streaming, "query_of", lambda spark, checkpoint: "q")
     appender = BatchAppender(lake.root, "orders", "/checkpoint")
@@ -51,14 +49,14 @@ def test_a_query_that_goes_on_behind_what_a_restore_took_back_is_refused(
     topic.merge()
     topic.restore("before")
     with pytest.raises(
-        Refused, match=r"appended as batch 1, 2 out of the log; the query goes on at batch 3"
-    ) as refused:
+        Refused, match=r"removed batch 1, 2 of stream q from the log, but the query resumes at batch 3"
+    ) as rejected:
         send(3, "e")
-    assert (refused.value.name, refused.value.expected, refused.value.actual) == ("STREAM_REWOUND", [1, 2], 3)
+    assert (rejected.value.name, rejected.value.expected, rejected.value.actual) == ("STREAM_REWOUND", [1, 2], 3)
     assert keys() == ["a"]
-    # What it sends again, as with an older copy of its checkpoint, it may.
+    # A resent batch is accepted, for example from an older copy of the checkpoint.
     send(1, "b", "c")
-    with pytest.raises(Refused, match="appended as batch 2 out of the log"):
+    with pytest.raises(Refused, match="removed batch 2 of stream q"):
         send(3, "e")
     topic.requeue(rule="RESTORED", key="d")
     send(3, "e")

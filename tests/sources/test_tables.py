@@ -1,4 +1,4 @@
-"""Rows of a Delta table are taken once each, version by version; what is no append is refused by name."""
+"""A Delta source without a change data feed: appends are read once each, and other changes are rejected."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def names(taken: Taken) -> list[list[str]]:
 
 
 @pytest.mark.long
-def test_rows_are_taken_version_by_version(lake: Lake, spark: SparkSession, tmp_path: Path) -> None:
+def test_appends_are_read_version_by_version(lake: Lake, spark: SparkSession, tmp_path: Path) -> None:
     topic, table = lake.create_topic("orders", key="STRING", value="STRING"), str(tmp_path / "raw")
     source = TableSource(table)
     with pytest.raises(NotFound):
@@ -48,13 +48,13 @@ def test_rows_are_taken_version_by_version(lake: Lake, spark: SparkSession, tmp_
     assert (names(second), second.position) == ([["version 2"], ["version 5"]], 5)
     assert sorted(keys(topic)) == ["a", "b", "c", "d", "e", "f"] and keys(topic)[3] == "d"
 
-    # A restore rewinds the position with the records that it cuts.
+    # A restore rewinds the read position.
     topic.restore("before")
     again = append_from(topic, [source])[0]
     assert (names(again), again.position) == ([["version 2"], ["version 5"]], 5)
     assert sorted(keys(topic)) == ["a", "b", "c", "d", "e", "f"]
 
-    # From a version on, as another source; a directory it is not.
+    # A second source with a starting version. A Delta table is not a directory source.
     since = append_from(topic, [TableSource(table, name="since", starting_version=5)])[0]
     assert (names(since), since.records) == ([["version 5"]], 2)
     with pytest.raises(InvalidRequest, match="is a Delta table"):
@@ -64,39 +64,39 @@ def test_rows_are_taken_version_by_version(lake: Lake, spark: SparkSession, tmp_
     add(spark, table, "g")
     end = topic.ends()
     with pytest.raises(
-        Refused, match=r"changed otherwise than by appends: version 8 .*DELETE.* starting_version = 9"
-    ) as refused:
+        Refused, match=r"no readable change data feed: version 8 .*DELETE.* reload_without_feed = true"
+    ) as rejected:
         append_from(topic, [source])
-    assert (refused.value.name, refused.value.details["version"], topic.ends()) == ("SOURCE_REWRITTEN", 8, end)
-    assert append_from(topic, [TableSource(table, name="anew", starting_version=9)])[0].records == 1
+    assert (rejected.value.name, rejected.value.details["version"], topic.ends()) == ("SOURCE_REWRITTEN", 8, end)
+    assert append_from(topic, [TableSource(table, name="second", starting_version=9)])[0].records == 1
     spark.sql("SELECT 'h' AS key, 'x' AS value").write.format("delta").mode("overwrite").save(table)
     with pytest.raises(Refused, match="version 10 "):
-        append_from(topic, [TableSource(table, name="anew")])
+        append_from(topic, [TableSource(table, name="second")])
     shutil.rmtree(table)
     add(spark, table, "i")
-    with pytest.raises(Refused, match="it was made anew") as refused:
+    with pytest.raises(Refused, match="was recreated") as rejected:
         append_from(topic, [source])
-    assert (refused.value.name, append_from(topic, [TableSource(table, name="third")])[0].records) == (
+    assert (rejected.value.name, append_from(topic, [TableSource(table, name="third")])[0].records) == (
         "SOURCE_REPLACED",
         1,
     )
 
 
 @pytest.mark.parametrize(
-    ("said", "problem"),
+    ("settings", "problem"),
     [
-        ({"table": "/raw", "directory": "/in"}, "needs either a directory or a table"),
-        ({"table": "/raw", "pattern": "*"}, r"pattern does not go with a table"),
-        ({"directory": "/in", "starting_version": 1}, r"starting_version does not go with a directory"),
-        ({"table": "/raw", "starting_version": "1"}, r"starting_version must be a whole number"),
+        ({"table": "/raw", "directory": "/in"}, "needs exactly one of directory, table and kafka"),
+        ({"table": "/raw", "pattern": "*"}, r"pattern does not apply to a table"),
+        ({"directory": "/in", "starting_version": 1}, r"starting_version does not apply to a directory"),
+        ({"table": "/raw", "starting_version": "1"}, r"starting_version must be an integer"),
     ],
 )
-def test_tables_that_are_not_understood(said: object, problem: str) -> None:
+def test_invalid_table_settings(settings: object, problem: str) -> None:
     with pytest.raises(InvalidConfig, match=problem):
-        parsed([said], where="s", folder="/here")
+        parsed([settings], where="s", folder="/here")
 
 
-def test_tables_as_they_are_written() -> None:
+def test_table_paths_and_names() -> None:
     found = parsed([{"table": "./raw"}, {"table": "main.raw.orders", "name": "raw"}], where="s", folder="/here")
     assert found == (TableSource("/here/raw"), TableSource("main.raw.orders", name="raw"))
     assert str(found[1].ref) == "main.raw.orders"  # type: ignore[union-attr]
