@@ -1,4 +1,4 @@
-"""A clean or a removal of records that was decided for a log, a latest table or a rule that another writer has changed since."""
+"""Cleaning and record deletion when another writer changes the topic after planning."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 DAY = 86_400_000
 AT_ONCE = {"min.cleanable.dirty.ratio": 0}
-# As many octets as a segment has at least.
+# As long as the minimum segment size.
 LONG = "12345678901234"
 
 
@@ -26,7 +26,7 @@ def put(topic: Topic, *keys: str) -> None:
 
 
 def restored(lake: Lake, to: Any, *keys: str) -> None:
-    """The log taken back by another writer, and records appended to it."""
+    """Restore the topic from another handle, then append."""
     other = lake.topic("t")
     other.restore(to)
     put(other, *keys)
@@ -42,10 +42,10 @@ def keys_of(topic: Topic) -> set[str]:
 
 @pytest.mark.soak
 @pytest.mark.parametrize("verb", ["delete_records", "retention"])
-def test_a_log_start_is_not_given_to_a_log_that_was_restored_since(
+def test_stale_log_start_is_rejected_after_restore(
     lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch, verb: str
 ) -> None:
-    """The offset lies beyond the end of the restored log, and what lies below it are records of another epoch that nothing has merged."""
+    """The planned offset is past the restored log's end, and would remove unmerged records of the new epoch."""
     topic = lake.create_topic(
         "t", key="STRING", value="STRING", config={"cleanup.policy": "compact,delete", "retention.ms": str(DAY)}
     )
@@ -66,10 +66,8 @@ def test_a_log_start_is_not_given_to_a_log_that_was_restored_since(
 
 
 @pytest.mark.soak
-def test_after_retention_has_moved_the_log_start_the_clean_takes_a_restored_log_for_what_it_is(
-    lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The records that were appended since the restore lie below the offset up to which the latest table was merged before it."""
+def test_clean_sees_restore_after_retention(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Records appended after the restore have offsets that were already merged before it."""
     config = {**AT_ONCE, "cleanup.policy": "compact,delete", "retention.ms": str(DAY), "segment.bytes": 14}
     topic = lake.create_topic("t", key="STRING", value="STRING", config=config)
     put(topic, "a")
@@ -80,8 +78,8 @@ def test_after_retention_has_moved_the_log_start_the_clean_takes_a_restored_log_
         put(topic, key)
     move = retention.move
 
-    def overtaken(*given: Any, **more: Any) -> int:
-        gone = move(*given, **more)
+    def overtaken(*args: Any, **kwargs: Any) -> int:
+        gone = move(*args, **kwargs)
         restored(lake, early, "x")
         put(lake.topic("t"), "y")
         return gone
@@ -95,9 +93,7 @@ def test_after_retention_has_moved_the_log_start_the_clean_takes_a_restored_log_
 
 
 @pytest.mark.soak
-def test_a_state_that_another_writer_put_after_the_announcement_stops_the_rewrite(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_state_change_aborts_rewrite(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", config={**AT_ONCE, "segment.bytes": 14})
     put(topic, "a")
     topic.merge()
@@ -106,8 +102,8 @@ def test_a_state_that_another_writer_put_after_the_announcement_stops_the_rewrit
         put(topic, key)
     change = state.change_state
 
-    def overtaken(log: Any, end: Any, states: Any, kind: str, **more: Any) -> bool:
-        done = change(log, end, states, kind, **more)
+    def overtaken(log: Any, end: Any, states: Any, kind: str, **kwargs: Any) -> bool:
+        done = change(log, end, states, kind, **kwargs)
         if kind == "clean":
             monkeypatch.setattr(state, "change_state", change)
             restored(lake, "s", "x")
@@ -124,10 +120,8 @@ def test_a_state_that_another_writer_put_after_the_announcement_stops_the_rewrit
 
 @pytest.mark.soak
 @pytest.mark.parametrize("where", ["carry_out", "_announce"])
-def test_a_clean_that_was_planned_under_another_rule_removes_nothing(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch, where: str
-) -> None:
-    """The records that it would keep are the latest under the earlier rule."""
+def test_rule_change_aborts_clean(lake: Lake, monkeypatch: pytest.MonkeyPatch, where: str) -> None:
+    """The plan would keep the records that win under the old rule."""
     topic = lake.create_topic("t", key="STRING", value="STRING", config=AT_ONCE)
     topic.append([{"key": "a", "value": "new", "timestamp": 2}, {"key": "a", "value": "old", "timestamp": 1}])
     topic.roll()

@@ -1,4 +1,4 @@
-"""A clean in many steps ends as one in a single step; a clean with nothing to do reads nothing; what status, lag and the figures tell of it."""
+"""Size limits on cleaning, no-op cleans, and cleaner metrics."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ FULL = {"segment.bytes": 14, "min.cleanable.dirty.ratio": 0}
 
 
 def filled(topic: Topic, *keys: str) -> None:
-    """A segment for each record, of 21 octets; then the active one is closed."""
+    """Append one 21-byte record per segment, then roll."""
     for number, key in enumerate(keys):
         topic.append(
             [
@@ -37,7 +37,7 @@ def log(topic: Topic) -> list[tuple[int, int, bytes]]:
 
 
 @pytest.mark.long
-def test_of_several_commits_of_a_partition_the_second_fails_and_the_next_clean_goes_on(
+def test_clean_resumes_after_failed_commit(
     lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     topic = lake.create_topic("t", config={**FULL, "max.compaction.lag.ms": 1000})
@@ -46,45 +46,43 @@ def test_of_several_commits_of_a_partition_the_second_fails_and_the_next_clean_g
     monkeypatch.setattr(clean, "GROUP_OCTETS", 50)
     rewrite, runs = dropping.rewrite, []
 
-    def counted(log: Any, rows: Any, end: Any, run: Any, to: Any, **more: Any) -> int:
-        runs.append([one.base for _, one in run])
+    def counted(log: Any, rows: Any, end: Any, run: Any, to: Any, **kwargs: Any) -> int:
+        runs.append([segment.base for _, segment in run])
         if len(runs) == 2:
             raise Conflict("Another writer was first.")
-        return rewrite(log, rows, end, run, to, **more)
+        return rewrite(log, rows, end, run, to, **kwargs)
 
     monkeypatch.setattr(dropping, "rewrite", counted)
     planned, done = topic.plan_cleaning(), topic.clean()
     (failed,) = done.partitions
     assert (planned.records, done.records, failed.error, failed.to_dirty) == (4, 2, "Another writer was first.", 0)
-    assert [offset for _, offset, _ in log(topic)] == [2, 3, 4, 5, 6], "what was cleaned before stays so"
-    told = [
-        (one.base, one.superseded, one.superseded_octets, one.dropped_octets)
-        for one in planned.partitions[0].segments
-        if one.dropped
+    assert [offset for _, offset, _ in log(topic)] == [2, 3, 4, 5, 6], "the first commit is kept"
+    reported = [
+        (segment.base, segment.superseded, segment.superseded_octets, segment.dropped_octets)
+        for segment in planned.partitions[0].segments
+        if segment.dropped
     ]
-    assert told == [(0, 1, 21, 21), (1, 1, 21, 21), (2, 1, 21, 21), (3, 1, 21, 21)]
+    assert reported == [(0, 1, 21, 21), (1, 1, 21, 21), (2, 1, 21, 21), (3, 1, 21, 21)]
     overdue = "t: compaction of partition 0 is overdue for 7 s (max.compaction.lag.ms), and was not done: Another writer was first."
     assert caplog.messages.count(overdue) == 1
     assert topic.verify().problems == []
     again = topic.clean()
-    assert runs == [[0, 1], [2, 3], [2, 3]], "at most 50 octets a commit, and nothing twice"
+    assert runs == [[0, 1], [2, 3], [2, 3]], "at most 50 bytes per commit; only the failed one is repeated"
     assert (again.records, again.failure, again.partitions[0].to_dirty) == (2, None, 7)
-    assert caplog.messages.count(overdue) == 1, "once it is done nobody is alarmed"
+    assert caplog.messages.count(overdue) == 1, "no warning after a successful clean"
     assert [offset for _, offset, _ in log(topic)] == [4, 5, 6]
     assert topic.verify().problems == []
 
 
 @pytest.mark.long
-def test_segments_of_several_partitions_are_written_again_by_one_commit(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Up to the bound, whatever partitions they are of: a clean of many small partitions takes no longer than one of as many octets in one."""
+def test_one_commit_rewrites_several_partitions(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The number of commits depends on the data size, not on the number of partitions."""
     runs: list[list[tuple[int, int]]] = []
     rewrite = dropping.rewrite
 
-    def noted(log: Any, rows: Any, end: Any, run: Any, to: Any, **more: Any) -> int:
-        runs.append([(index, one.base) for index, one in run])
-        return rewrite(log, rows, end, run, to, **more)
+    def noted(log: Any, rows: Any, end: Any, run: Any, to: Any, **kwargs: Any) -> int:
+        runs.append([(index, segment.base) for index, segment in run])
+        return rewrite(log, rows, end, run, to, **kwargs)
 
     monkeypatch.setattr(dropping, "rewrite", noted)
     topic = lake.create_topic("t", partitions=5, config=FULL)
@@ -93,13 +91,13 @@ def test_segments_of_several_partitions_are_written_again_by_one_commit(
     assert topic.clean().records == 5
     assert runs == [[(partition, 0) for partition in range(5)]]
     assert topic.status().bronze_version - before == 3, (
-        "what will be missing is said, the segments are written again, the checkpoints move"
+        "one commit each for the state, the segments and the checkpoints"
     )
     looked_at = [
         row["version"] - json.loads(row["userMetadata"])["checked"]
         for row in tables.history(topic.spark, topic.log.table, 3)
     ]
-    assert looked_at == [1, 1, 1], "who looks at the log next need not look at what the clean committed"
+    assert looked_at == [1, 1, 1], "each commit marks the previous one as checked"
     filled(topic, "b")
     monkeypatch.setattr(clean, "GROUP_OCTETS", 70)
     monkeypatch.setattr(clean, "GROUP_SEGMENTS", 2)
@@ -110,24 +108,24 @@ def test_segments_of_several_partitions_are_written_again_by_one_commit(
 
 
 @pytest.mark.long
-def test_bounded_cleans_end_where_an_unbounded_one_does(lake: Lake) -> None:
+def test_bounded_cleans_match_unbounded_clean(lake: Lake) -> None:
     whole, bounded = (lake.create_topic(name, partitions=2, config=FULL) for name in ("whole", "bounded"))
     for topic in (whole, bounded):
         filled(topic, "a", "b", "a", "c", "b", "a")
     done, steps = whole.clean(), []
-    while not steps or any(one.selected for one in steps[-1].partitions):
+    while not steps or any(part.selected for part in steps[-1].partitions):
         planned = bounded.plan_cleaning(max_bytes=90)
         steps.append(bounded.clean(max_bytes=90))
         assert {**planned.to_dict(), "dry_run": False} == steps[-1].to_dict()
         dirty = [
             segment
-            for one in steps[-1].partitions
-            for segment in one.segments
-            if one.from_dirty <= segment.base < one.to_dirty
+            for part in steps[-1].partitions
+            for segment in part.segments
+            if part.from_dirty <= segment.base < part.to_dirty
         ]
         assert sum(segment.octets for segment in dirty) <= 90
-    assert len(steps) == 4, "252 octets, at most 90 at once; the last one finds nothing"
-    assert [one.records for one in steps if one.records] and sum(one.records for one in steps) == done.records == 6
+    assert len(steps) == 4, "252 bytes at 90 per clean, plus a final no-op"
+    assert [step.records for step in steps if step.records] and sum(step.records for step in steps) == done.records == 6
     assert (
         log(bounded)
         == log(whole)
@@ -138,9 +136,7 @@ def test_bounded_cleans_end_where_an_unbounded_one_does(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_what_status_lag_and_the_figures_of_kafka_tell_before_a_clean_and_after_it(
-    lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_cleaner_metrics_before_and_after_clean(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     config = {"segment.bytes": 14, "delete.retention.ms": DAY, "max.compaction.lag.ms": 1000}
     topic = lake.create_topic("t", config=config)
 

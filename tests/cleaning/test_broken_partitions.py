@@ -1,4 +1,4 @@
-"""A partition that cannot be cleaned, or not even read, is named; the others are cleaned."""
+"""A partition that cannot be read or cleaned is reported, and the others are cleaned."""
 
 from __future__ import annotations
 
@@ -17,9 +17,7 @@ from tests.native.damages import data_files
 pytestmark = pytest.mark.long
 
 
-def test_a_partition_that_could_not_be_cleaned_counts_as_it_still_is(
-    lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_failed_partition_is_excluded_from_counts(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", partitions=2, config={**AT_ONCE, "segment.bytes": 14})
     both = [(b"a", b"1" * 20), (b"a", b"2" * 20), (b"d", None), (b"e", b"3" * 20)]
     for key, value in both:
@@ -29,18 +27,18 @@ def test_a_partition_that_could_not_be_cleaned_counts_as_it_still_is(
     topic.append([{"key": b"z", "value": b"5" * 20, "partition": partition} for partition in (0, 1)])
     clock.now += DAY
     planned = topic.plan_cleaning()
-    assert (planned.records, planned.expired) == (4, 2), "of each partition an earlier e, and the tombstone"
+    assert (planned.records, planned.expired) == (4, 2), "the earlier e and the tombstone, per partition"
     rewrite, asked = dropping.rewrite, []
 
-    def stopped(log: Any, rows: Any, end: Any, run: Any, *given: Any, **more: Any) -> int:
+    def stopped(log: Any, rows: Any, end: Any, run: Any, *args: Any, **kwargs: Any) -> int:
         asked.append(sorted({index for index, _ in run}))
         if 1 in asked[-1]:
             raise Conflict("Another writer was first.")
-        return rewrite(log, rows, end, run, *given, **more)
+        return rewrite(log, rows, end, run, *args, **kwargs)
 
     monkeypatch.setattr(dropping, "rewrite", stopped)
     done = topic.clean()
-    assert asked == [[0, 1], [0], [1]], "all at once, then each by itself"
+    assert asked == [[0, 1], [0], [1]], "together first, then separately"
     failed = done.partitions[1]
     assert (failed.error, failed.to_dirty, failed.total("dropped")) == (
         "Another writer was first.",
@@ -60,7 +58,7 @@ def test_a_partition_that_could_not_be_cleaned_counts_as_it_still_is(
     )
 
 
-def test_a_partition_that_cannot_be_read_is_named_and_the_others_are_cleaned(lake: Lake, clock: Clock) -> None:
+def test_unreadable_partition_does_not_stop_others(lake: Lake, clock: Clock) -> None:
     config = {
         **AT_ONCE,
         "segment.bytes": 14,
@@ -97,9 +95,9 @@ def test_a_partition_that_cannot_be_read_is_named_and_the_others_are_cleaned(lak
     log = topic.read().filter("partition = 1").select("offset", "key").collect()
     assert [(row["offset"], bytes(row["key"])) for row in log] == [(1, b"a"), (3, b"e")]
     assert [row["_partition"] for row in topic.deleted().collect()] == [0], (
-        "its tombstone waits for the clean that can read the log"
+        "the unreadable partition keeps its tombstone"
     )
     clock.tick(DAY)
     again = topic.clean(force=True)
-    # Whether the log still holds a record of the key is asked of all partitions at once: what is due stays until that can be answered.
+    # The check for late records reads all partitions, so no version is dropped while one is unreadable.
     assert (again.forgotten, again.partitions[0].reason) == (0, "error")

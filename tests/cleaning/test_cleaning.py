@@ -1,4 +1,4 @@
-"""The log kept small: what a clean removes, that nobody can tell by the latest table, and what is refused."""
+"""Log compaction removes superseded records without changing the latest table."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def log_of(topic: Topic) -> list[Any]:
 
 
 def fold(rows: list[Any], *, versioned: bool) -> dict[bytes, tuple[int, int, bool]]:
-    """Key to partition, offset and tombstone of the latest record, by a loop over the log."""
+    """Compute each key's latest (partition, offset, tombstone) in plain Python."""
     best: dict[bytes, Any] = {}
     for row in rows:
         key, rank = bytes(row["key"]), (row["timestamp"] if versioned else 0, row["offset"])
@@ -42,26 +42,24 @@ def live(folded: dict[bytes, tuple[int, int, bool]]) -> dict[bytes, int]:
 
 
 def records(numbers: list[int], *, deletes: float, seed: int) -> list[dict[str, Any]]:
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     return [
         {
             "key": b"k%d" % number,
-            "value": None if dice.random() < deletes else b"v%d" % place,
-            "timestamp": NOON - dice.randrange(1, 1000),
+            "value": None if rng.random() < deletes else b"v%d" % place,
+            "timestamp": NOON - rng.randrange(1, 1000),
         }
         for place, number in enumerate(numbers)
     ]
 
 
 @pytest.mark.parametrize("strategy", ["timestamp", pytest.param("offset", marks=pytest.mark.long)])
-def test_a_cleaned_log_gives_the_same_table_and_shrinks_to_winners_and_the_active_segment(
-    lake: Lake, clock: Clock, strategy: str
-) -> None:
+def test_clean_keeps_only_winners_and_active_segment(lake: Lake, clock: Clock, strategy: str) -> None:
     versioned = strategy == "timestamp"
     topic = lake.create_topic("t", partitions=2, config={**AT_ONCE, "compaction.strategy": strategy})
-    dice = random.Random(3)
+    rng = random.Random(3)
     for seed in range(3):
-        topic.append(records([dice.randrange(30) for _ in range(60)], deletes=0.3, seed=seed))
+        topic.append(records([rng.randrange(30) for _ in range(60)], deletes=0.3, seed=seed))
         rolled = topic.roll()
     topic.append(records([1, 1, 2], deletes=0, seed=9))
     rows = log_of(topic)
@@ -71,7 +69,7 @@ def test_a_cleaned_log_gives_the_same_table_and_shrinks_to_winners_and_the_activ
     planned = topic.plan_cleaning()
     done = topic.clean()
 
-    assert {**planned.to_dict(), "dry_run": False} == done.to_dict(), "a dry run tells exactly what a run does"
+    assert {**planned.to_dict(), "dry_run": False} == done.to_dict(), "the dry run matches the real run"
     winners = {(partition, offset) for partition, offset, _ in before.values()}
     active = {(row["partition"], row["offset"]) for row in rows if row["offset"] >= rolled.segments[row["partition"]]}
     left = log_of(topic)
@@ -96,26 +94,29 @@ def test_a_cleaned_log_gives_the_same_table_and_shrinks_to_winners_and_the_activ
     assert topic.deleted().count() == 0
     assert topic.verify().problems == []
 
-    # What is older than a delete that is gone still loses where versions decide; by offset whatever comes later wins.
+    # A record older than an expired delete still loses under a versioned rule, but wins under offset ordering.
     dead = sorted(key for key, (_, _, tombstone) in before.items() if tombstone)[:2]
     late = topic.append([{"key": key, "value": b"late", "timestamp": 0, "partition": before[key][0]} for key in dead])
     merged = topic.merge()
-    told = (
+    reported = (
         [{"partition": before[key][0], "key": key.decode(), "lost_to": before[key][1]} for key in dead]
         if versioned
         else []
     )
-    named = [{name: one[name] for name in ("partition", "key", "lost_to")} for one in merged.late_after_delete_examples]
-    assert sorted(named, key=lambda one: one["key"]) == told
+    named = [
+        {name: example[name] for name in ("partition", "key", "lost_to")}
+        for example in merged.late_after_delete_examples
+    ]
+    assert sorted(named, key=lambda one: one["key"]) == reported
     held = {part: range(*span) for part, span in late.offsets.items()}
-    assert all(one["offset"] in held[one["partition"]] for one in merged.late_after_delete_examples)
+    assert all(example["offset"] in held[example["partition"]] for example in merged.late_after_delete_examples)
     assert merged.late_after_delete == (2 if versioned else 0)
     assert set(latest(topic)) == set(live(before)) | (set() if versioned else set(dead))
     assert topic.verify().problems == []
 
 
 @pytest.mark.long
-def test_a_snapshot_taken_before_a_clean_is_restored_after_it(lake: Lake) -> None:
+def test_restore_after_clean(lake: Lake) -> None:
     topic = lake.create_topic("t", config=AT_ONCE)
     topic.append([{"key": b"a", "value": b"1"}, {"key": b"b", "value": b"1"}])
     topic.merge()
@@ -135,10 +136,10 @@ def test_a_snapshot_taken_before_a_clean_is_restored_after_it(lake: Lake) -> Non
 
 
 @pytest.mark.long
-def test_the_command_and_the_job_close_idle_segments_and_tell_what_goes(
+def test_cli_and_job_roll_idle_segments(
     lake: Lake, cli: Callable[..., Answer], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Nobody has rolled: by the machine's clock the records are years old."""
+    """The segment is never rolled explicitly, but its records are years old by the system clock."""
     topic = lake.create_topic("t", config=AT_ONCE)
     topic.append([{"key": b"a", "value": b"1", "timestamp": NOON}, {"key": b"a", "value": b"2", "timestamp": NOON}])
     before = versions(lake.root, "t")
@@ -163,15 +164,13 @@ def test_the_command_and_the_job_close_idle_segments_and_tell_what_goes(
     assert main(["--root", lake.root, "--topic", "nope"]) == 5
 
 
-def test_an_idle_segment_that_is_old_is_closed_and_cleaned(lake: Lake, clock: Clock) -> None:
+def test_roll_idle_cleans_old_active_segment(lake: Lake, clock: Clock) -> None:
     topic = lake.create_topic("t", config={**AT_ONCE, "segment.ms": str(DAY)})
     topic.append([{"key": b"a", "value": b"1"}, {"key": b"a", "value": b"2"}])
     assert topic.clean().records == 0, "the active segment is never cleaned"
     clock.tick(DAY + 1)
 
-    assert topic.clean(force=True).records == 0, (
-        "nor, unasked, is one that is old: in Kafka it takes an append to close it"
-    )
+    assert topic.clean(force=True).records == 0, "as in Kafka, only an append closes an old segment by default"
     planned = topic.plan_cleaning(roll_idle=True)
     done = topic.clean(roll_idle=True)
 
@@ -180,9 +179,7 @@ def test_an_idle_segment_that_is_old_is_closed_and_cleaned(lake: Lake, clock: Cl
     assert [row["offset"] for row in topic.read().collect()] == [1]
 
 
-def test_what_is_appended_between_the_merge_and_the_clean_is_not_taken_for_superseded(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_unmerged_records_are_not_cleaned(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", config={"segment.bytes": 14, "min.cleanable.dirty.ratio": 0})
     for value in (b"1" * 20, b"2" * 20):
         topic.append([{"key": b"a", "value": value}])
@@ -204,8 +201,8 @@ def test_what_is_appended_between_the_merge_and_the_clean_is_not_taken_for_super
 
 
 @pytest.mark.soak
-def test_who_holds_what_a_superseded_barrier_deleted_begins_anew_once_the_barrier_has_left_the_log(lake: Lake) -> None:
-    """The record after the barrier has a lower version than the one before it: without the barrier, a reader would keep that one."""
+def test_removed_barrier_forces_bootstrap(lake: Lake) -> None:
+    """The record after the barrier has a lower version, so a reader that missed the barrier would ignore it."""
     config = {"compaction.strategy": "column", "compaction.strategy.column": "v", "min.cleanable.dirty.ratio": "0"}
     topic = lake.create_topic("t", key="STRING", value="v INT", config=config)
     topic.append([{"key": "a", "value": {"v": 5}}])
@@ -228,10 +225,10 @@ def test_who_holds_what_a_superseded_barrier_deleted_begins_anew_once_the_barrie
         topic.restore("s", log="keep")
     verified = topic.verify()
     assert (verified.problems, verified.share, verified.base) == ([], 0.0, None), (
-        "no snapshot stands for what is gone, and nothing is wrong"
+        "no snapshot covers the removed records, which is not an error"
     )
-    (told,) = topic.repair().done
-    assert "could not be recomputed. Take a snapshot of it" in told
+    (reported,) = topic.repair().done
+    assert "could not be recomputed. Take a snapshot of it" in reported
 
     topic.snapshot("later")
     verified = topic.verify()

@@ -1,4 +1,4 @@
-"""What a removal of records and a reader are told by the log's state alone: no Spark."""
+"""Retention and reader decisions that depend only on the log state, without Spark."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from lakelog.readers import validate
 
 
 def ending(*states: PartitionState) -> LogEnd:
-    """A log whose partitions all end at offset 9."""
+    """Build a log end with every partition at offset 9."""
     return LogEnd(1, {one.partition: replace(Tail.empty(one), end=9) for one in states}, {})
 
 
-def test_the_commit_that_moves_a_log_start_holds_the_intent_and_what_follows_is_a_truncation(
+def test_log_start_moves_with_truncation_intent(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     ends, done = [ending(PartitionState.first(0, "b"), PartitionState.first(1, "b"))], list[Any]()
@@ -50,7 +50,7 @@ def test_the_commit_that_moves_a_log_start_holds_the_intent_and_what_follows_is_
 
 
 @pytest.mark.parametrize(("versioned", "answer"), [(True, SNAPSHOT), (False, VALID)])
-def test_a_reader_at_the_very_beginning_is_judged_by_the_topics_rule(versioned: bool, answer: str) -> None:
+def test_validity_of_offset_zero_depends_on_rule(versioned: bool, answer: str) -> None:
     end = ending(replace(PartitionState.first(0, "b"), cleaned=5, deletes_from=5))
     log: Any = SimpleNamespace(name="t", uuid="u", partitions=1, rule=SimpleNamespace(versioned=versioned))
     assert validate.validate(log, end, Position({0: 0}, 0), list).answer == answer

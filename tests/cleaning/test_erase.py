@@ -1,4 +1,4 @@
-"""A key erased: from log, latest table, quarantine, snapshots and verdicts; its old records do not come back; a receipt says what still holds it."""
+"""Erase a key from the log, latest table, quarantine, snapshots and verdicts, and check the receipt."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def append(topic: Topic, **mails: str | None) -> None:
 
 
 @pytest.mark.long
-def test_an_erased_key_is_gone_and_its_old_records_do_not_come_back(lake: Lake, clock: Clock, tmp_path: Path) -> None:
+def test_erased_records_never_come_back(lake: Lake, clock: Clock, tmp_path: Path) -> None:
     topic = lake.create_topic("people", key="STRING", value="mail STRING", partitions=2)
     append(topic, ann="a1", bob="b1", eve="e1")
     first, early = topic.merge().version, topic.position()
@@ -58,14 +58,14 @@ def test_an_erased_key_is_gone_and_its_old_records_do_not_come_back(lake: Lake, 
 
     done = topic.erase("ann")
     assert (done.removed, done.snapshots, done.complete) == (planned.removed, ["before"], False)
-    assert {one.where.split(" of ")[0] for one in done.held} == {"old files", "commit files"}, (
-        "in silver's it is the least key of a file"
+    assert {holder.where.split(" of ")[0] for holder in done.held} == {"old files", "commit files"}, (
+        "the key is the minimum of a silver file"
     )
     assert "ann" in commit_files(topic, "silver") and "ann" not in commit_files(topic, "bronze")
-    assert all(one.files and one.until is not None for one in done.held)
+    assert all(holder.files and holder.until is not None for holder in done.held)
     assert "ann" not in str(done)
     assert people(topic) == {"bob": "b1", "eve": "e1", "kim": "k1"}
-    assert people(topic, at="before") == {"bob": "b1", "eve": "e1"}, "a kept snapshot is a table of its own, without it"
+    assert people(topic, at="before") == {"bob": "b1", "eve": "e1"}, "the snapshot is copied without the key"
     assert topic.describe_snapshot("before").form == "table"
     assert topic.ends() == ends
     topic.merge()
@@ -76,24 +76,24 @@ def test_an_erased_key_is_gone_and_its_old_records_do_not_come_back(lake: Lake, 
 
     again = topic.erase("ann")
     assert set(again.removed.values()) == {0}
-    assert not again.complete, "the files are there still"
+    assert not again.complete, "the old files still exist"
     append(topic, ann="new")
     topic.merge()
-    assert people(topic)["ann"] == "new", "a record that is appended later is a new one"
+    assert people(topic)["ann"] == "new", "new records of the key are accepted"
 
     topic.restore(first)
-    assert people(topic) == {"bob": "b1", "eve": "e1"}, "silver's old version held it"
+    assert people(topic) == {"bob": "b1", "eve": "e1"}, "a restore does not bring the key back"
     assert topic.verify().problems == []
     copy = lake.import_topic(tmp_path / "moved", name="copy")
-    assert people(copy) == {"bob": "b1", "eve": "e1"}, "so did the copy of an export, which the lake does not know of"
+    assert people(copy) == {"bob": "b1", "eve": "e1"}, "nor does an untracked copy of an export"
     assert copy.verify().problems == []
 
     aside = topic.erase("kim")
     assert aside.removed == {"log": 0, "silver": 0, "quarantine": 1, "verdicts": 0, "runs": 0, "exports": 0}, (
-        "the restore had put it there"
+        "the restore quarantined it"
     )
     assert topic.quarantined().filter("key = 'kim'").isEmpty()
-    assert "kim" not in commit_files(topic, "quarantine"), "its statistics are of places and times alone"
+    assert "kim" not in commit_files(topic, "quarantine"), "the quarantine has no key statistics"
     nobody = topic.erase("nobody")
     assert (set(nobody.removed.values()), nobody.complete) == ({0}, True)
     assert len(erased.entries(topic.spark, topic.root, topic.uuid)) == 3
@@ -108,8 +108,8 @@ def commit_files(topic: Topic, table: str) -> str:
 
 
 @pytest.mark.long
-def test_verdicts_and_reports_of_runs_quote_an_erased_key_no_more(lake: Lake, clock: Clock, tmp_path: Path) -> None:
-    """In lists of keys, and in what checks observed and errors said: there it cannot be searched, so these texts go as a whole."""
+def test_erase_redacts_verdicts_and_run_reports(lake: Lake, clock: Clock, tmp_path: Path) -> None:
+    """The key is removed from key lists. Observed values and error messages are removed entirely."""
     suites = write(
         tmp_path / "suites",
         "people",
@@ -140,17 +140,21 @@ def test_verdicts_and_reports_of_runs_quote_an_erased_key_no_more(lake: Lake, cl
         file.read_text(encoding="utf-8")
         for file in Path(lake.root, "_lakelog", "verdicts", "_delta_log").glob("*.json")
     )
-    assert {one.where for one in done.held} >= {"old files of the lake's verdicts", "old files of the lake's runs"}
-    failed = next(one for one in topic.verdicts() if one.door == "merge" and not one.ok)
-    assert any(one.failing == 1 and not one.observed for one in failed.findings), "its figures stay"
+    assert {holder.where for holder in done.held} >= {
+        "old files of the lake's verdicts",
+        "old files of the lake's runs",
+    }
+    failed = next(verdict for verdict in topic.verdicts() if verdict.door == "merge" and not verdict.ok)
+    assert any(finding.failing == 1 and not finding.observed for finding in failed.findings), "counts are kept"
     again = topic.erase("ann@example.org")
     assert set(again.removed.values()) == {0}
-    assert {one.where for one in again.held} >= {"old files of the lake's verdicts", "old files of the lake's runs"}, (
-        "they are there still"
-    )
+    assert {holder.where for holder in again.held} >= {
+        "old files of the lake's verdicts",
+        "old files of the lake's runs",
+    }, "the old files still exist"
 
 
-def test_of_a_report_only_texts_that_may_quote_a_record_go() -> None:
+def test_redaction_keeps_counts_and_retryable_errors() -> None:
     finding = {
         "type": "expect_groups_to_be_unique",
         "observed": '1 groups have several rows: {"key":"ann"}',
@@ -162,36 +166,38 @@ def test_of_a_report_only_texts_that_may_quote_a_record_go() -> None:
         "keys": [],
     }
     error = {"error": "GATE_FAILED", "message": "people: … Keys: ann.", "retry": False, "keys": ["ann"], "run": "r1"}
-    told = {"steps": [{"report": {"findings": [finding, counted]}}], "error": error, "counts": {"merged": 3}}
-    left = json.loads(quotes.without(json.dumps(told), lambda text: text == "ann") or "")
+    reported = {"steps": [{"report": {"findings": [finding, counted]}}], "error": error, "counts": {"merged": 3}}
+    left = json.loads(quotes.without(json.dumps(reported), lambda text: text == "ann") or "")
     assert left["steps"][0]["report"]["findings"] == [{**finding, "observed": "", "keys": ["bob"]}, counted]
     assert left["error"] == {**error, "message": quotes.REMOVED, "keys": []}
-    assert left["counts"] == told["counts"]
+    assert left["counts"] == reported["counts"]
     conflict = {"error": {"error": "CONFLICT", "message": "people: other writers were first.", "retry": True}}
     assert quotes.without(json.dumps(conflict), lambda text: True) is None
-    assert quotes.without(json.dumps(left), lambda text: text == "ann") is None, "again, and nothing changes"
+    assert quotes.without(json.dumps(left), lambda text: text == "ann") is None, "redaction is idempotent"
 
 
 @pytest.mark.long
-def test_a_file_that_a_writer_left_unfinished_is_told_and_does_no_harm(lake: Lake) -> None:
-    """As a merge leaves it that was refused while it wrote: nobody knows what it holds."""
+def test_receipt_lists_unreadable_file(lake: Lake) -> None:
+    """A failed merge can leave a partial file, which may contain any key."""
     topic = lake.create_topic("people", key="STRING", value="mail STRING")
     append(topic, ann="a1", bob="b1")
     topic.merge()
     Path(topic.silver.path or "", "bucket=0", "part-00000-cut-off.c000.zstd.parquet").write_bytes(b"PAR1")
     clean = topic.erase("nobody")
-    assert [(one.where.split(":")[0], one.files) for one in clean.held] == [(f"old files of {topic.silver}", 1)]
+    assert [(holder.where.split(":")[0], holder.files) for holder in clean.held] == [
+        (f"old files of {topic.silver}", 1)
+    ]
     done = topic.erase("ann")
     assert [
-        (one.where.split(":")[0], one.files)
-        for one in done.held
-        if one.where.startswith("old files of " + str(topic.silver))
+        (holder.where.split(":")[0], holder.files)
+        for holder in done.held
+        if holder.where.startswith("old files of " + str(topic.silver))
     ] == [(f"old files of {topic.silver}", 2)]
     assert people(topic) == {"bob": "b1"}
 
 
 @pytest.mark.long
-def test_keys_that_differ_by_a_microsecond_are_two(lake: Lake) -> None:
+def test_erase_distinguishes_microseconds(lake: Lake) -> None:
     topic = lake.create_topic("t", key="at TIMESTAMP, by STRING", value="n INT", config={"deletion.vectors": True})
     moment = datetime.datetime(2026, 5, 6, 10, 0, 0, 1, tzinfo=datetime.timezone.utc)
     one, other, nobody = (
@@ -205,12 +211,12 @@ def test_keys_that_differ_by_a_microsecond_are_two(lake: Lake) -> None:
     assert topic.verify().problems == []
     assert topic.snapshot("old", at=version, keep="9 days").created
     assert sorted(row["n"] for row in topic.latest("old").collect()) == [1, 2], (
-        "a name that is given later does not bring it back"
+        "a later snapshot of an old version excludes the key"
     )
 
 
-def test_a_key_is_erased_in_all_its_spellings_whatever_its_fields_are_called(lake: Lake) -> None:
-    """0.0 and -0.0 are one key to the fold, within a STRUCT too; keys without floating numbers keep the digests that they had."""
+def test_erase_matches_negative_zero_and_quoted_fields(lake: Lake) -> None:
+    """0.0 and -0.0 are the same key, also in a STRUCT. Digests of keys without floats are unchanged."""
     topic = lake.create_topic("t", key="`order-id` STRING, `größe` DOUBLE", value="n INT")
     keys = [{"order-id": "a", "größe": size} for size in (-0.0, 0.0, 1.5)]
     topic.append([{"key": key, "value": {"n": n}, "partition": 0} for n, key in enumerate(keys)])
@@ -218,13 +224,13 @@ def test_a_key_is_erased_in_all_its_spellings_whatever_its_fields_are_called(lak
     done = topic.erase(keys[1])
     assert (done.removed["log"], done.removed["silver"]) == (2, 1)
     assert [row["n"] for row in topic.latest().collect()] == [2]
-    assert not done.complete and {one.files for one in done.held if "bronze" in one.where} == {1}
+    assert not done.complete and {holder.files for holder in done.held if "bronze" in holder.where} == {1}
     assert erased.digest_sql("u", StringType()).startswith("sha2(concat('u ', to_json(struct(key AS key), map(")
 
 
 @pytest.mark.soak
-def test_a_key_is_not_erased_between_a_change_of_the_rule_and_the_rebuild(lake: Lake) -> None:
-    """The rebuild needs the whole log, and an erasure leaves none."""
+def test_erase_requires_rebuild_after_rule_change(lake: Lake) -> None:
+    """A rebuild needs the complete log, so it must come before the erasure."""
     topic = lake.create_topic("people", key="STRING", value="mail STRING")
     append(topic, ann="a1", bob="b1")
     topic.merge()
@@ -232,18 +238,16 @@ def test_a_key_is_not_erased_between_a_change_of_the_rule_and_the_rebuild(lake: 
     before = versions(lake.root, "people")
     with pytest.raises(
         Refused, match="under the rule offset, the topic now says timestamp.* merge with rebuild"
-    ) as refused:
+    ) as raised:
         topic.erase("bob")
-    assert (refused.value.name, versions(lake.root, "people")) == ("RULE_CHANGED", before)
+    assert (raised.value.name, versions(lake.root, "people")) == ("RULE_CHANGED", before)
     topic.merge(rebuild=True)
     topic.erase("bob")
     assert people(topic) == {"ann": "a1"}
 
 
 @pytest.mark.long
-def test_who_begins_anew_after_an_erasure_of_what_is_not_merged_yet_is_told_to_merge(
-    lake: Lake, tmp_path: Path
-) -> None:
+def test_bootstrap_requires_merge_after_erase(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("people", key="STRING", value="mail STRING")
     append(topic, ann="a1", bob="b1")
     topic.merge()
@@ -258,7 +262,7 @@ def test_who_begins_anew_after_an_erasure_of_what_is_not_merged_yet_is_told_to_m
 
 
 def files_with(lake: Lake, key: str) -> set[str]:
-    """The Parquet files of a lake that hold a record of a key, old ones too, by their table; read without Spark and Delta."""
+    """Return the tables with a current or old Parquet file that contains the key, using only pyarrow."""
     found = set()
     for file in Path(lake.root).rglob("*.parquet"):
         if "_delta_log" not in file.parts and "key" in pyarrow.parquet.read_schema(file).names:
@@ -268,8 +272,8 @@ def files_with(lake: Lake, key: str) -> set[str]:
 
 
 @pytest.mark.long
-def test_an_erasure_is_complete_once_the_retention_of_the_old_files_is_over(lake: Lake, clock: Clock) -> None:
-    """Of a key that is the edge of no file, so that commit files do not tell it."""
+def test_erasure_completes_after_file_retention(lake: Lake, clock: Clock) -> None:
+    """The key is never a file's minimum or maximum, so it does not appear in commit files."""
     topic = lake.create_topic("people", key="STRING", value="mail STRING", config={"snapshot.retention.ms": 20 * DAY})
     append(topic, ann="a1", bob="b1", eve="e1")
     older = topic.snapshot()
@@ -280,8 +284,8 @@ def test_an_erasure_is_complete_once_the_retention_of_the_old_files_is_over(lake
         days: datetime.datetime.fromtimestamp((clock.now + days * DAY) / 1000, datetime.timezone.utc)
         for days in (7, 20)
     }
-    told = [(one.where, one.files, one.until) for one in done.held]
-    assert told == [
+    reported = [(holder.where, holder.files, holder.until) for holder in done.held]
+    assert reported == [
         (f"old files of {topic.bronze}: time travel shows it", 1, times[7]),
         (f"old files of {topic.silver}: time travel shows it", 2, times[20]),
         (f"snapshot {older.id}, silver version {older.version}", None, None),

@@ -1,4 +1,4 @@
-"""An erased key leaves the exports that the lake lists; they stay exports of the topic without it. What cannot be done is named."""
+"""Erasure rewrites registered exports, and reports those that it cannot rewrite."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.interleaving import late
 
 
 def keys(export: Path) -> set[str]:
-    """The keys in all files of an export, those that its manifest does not name among them."""
+    """Read the keys of all files in an export, including those not in the manifest."""
     return {
         key
         for file in export.rglob("*.parquet")
@@ -26,7 +26,7 @@ def keys(export: Path) -> set[str]:
 
 
 def of_people(lake: Lake) -> Topic:
-    """ann is in the latest table at the snapshot, and in the log after it."""
+    """Create a topic that has ann both in a snapshot and in the log after it."""
     topic = lake.create_topic(
         "people", key="STRING", value="mail STRING", partitions=2, config={"compaction.strategy": "timestamp"}
     )
@@ -38,7 +38,7 @@ def of_people(lake: Lake) -> Topic:
 
 
 @pytest.mark.long
-def test_an_erased_key_leaves_the_exports_of_its_topic(lake: Lake, tmp_path: Path) -> None:
+def test_erase_rewrites_exports(lake: Lake, tmp_path: Path) -> None:
     topic = of_people(lake)
     topic.export(tmp_path / "whole", "s")
     version = topic.merge().version
@@ -51,11 +51,11 @@ def test_an_erased_key_leaves_the_exports_of_its_topic(lake: Lake, tmp_path: Pat
     done = topic.erase("ann")
     assert done.removed == planned.removed
     assert [keys(tmp_path / one) for one in ("whole", "latest")] == [{"bob", "eve", "kim"}] * 2
-    assert not any("export" in one.where for one in done.held)
+    assert not any("export" in holder.where for holder in done.held)
     assert topic.erase("ann").removed["exports"] == 0
 
     topic.export(tmp_path / "old", version)
-    assert keys(tmp_path / "old") == {"bob", "eve", "kim"}, "silver's version from before holds it still"
+    assert keys(tmp_path / "old") == {"bob", "eve", "kim"}, "an export of an old version excludes the key"
 
     other = Lake(lake.spark, str(tmp_path / "other"), clock=lake.clock)
     imported = other.import_topic(tmp_path / "whole")
@@ -69,14 +69,12 @@ def test_an_erased_key_leaves_the_exports_of_its_topic(lake: Lake, tmp_path: Pat
     imported.merge()
     assert people(imported) == {"ann": "new", "bob": "b2", "eve": "e1", "kim": "k1"}
     assert imported.verify().problems == []
-    said = json.loads((tmp_path / "latest" / manifest.NAME).read_text())
-    assert (said["rows"], said["records"]) == (3, 0)
+    metadata = json.loads((tmp_path / "latest" / manifest.NAME).read_text())
+    assert (metadata["rows"], metadata["records"]) == (3, 0)
 
 
 @pytest.mark.soak
-def test_an_export_that_an_erasure_overtakes_is_none(
-    lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_concurrent_erase_aborts_export(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = of_people(lake)
     late(monkeypatch, manifest, "files", lambda: lake.topic("people").erase("ann"))
     with pytest.raises(Conflict, match="erased while"):
@@ -88,10 +86,10 @@ def test_an_export_that_an_erasure_overtakes_is_none(
 
 
 @pytest.mark.soak
-def test_what_an_erasure_cannot_do_to_an_export_is_named_and_done_later(
+def test_failed_export_rewrite_is_reported_and_retried(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Cut off before its manifest is replaced; an export that was cut off; one that is damaged; one that is gone."""
+    """Covers an interrupted rewrite, and exports that are incomplete, corrupt, missing or replaced."""
     topic = of_people(lake)
     for name in ("cut", "half", "broken", "gone", "of_another"):
         topic.export(tmp_path / name)
@@ -110,9 +108,9 @@ def test_what_an_erasure_cannot_do_to_an_export_is_named_and_done_later(
         done = topic.erase("ann")
     assert manifest.write is write
     held = {
-        Path(one.where.split(",")[0].removeprefix("the export ")).name: one.where
-        for one in done.held
-        if "the export" in one.where
+        Path(holder.where.split(",")[0].removeprefix("the export ")).name: holder.where
+        for holder in done.held
+        if "the export" in holder.where
     }
     assert (
         sorted(held) == ["broken", "cut", "half"]
@@ -125,7 +123,7 @@ def test_what_an_erasure_cannot_do_to_an_export_is_named_and_done_later(
     shutil.rmtree(tmp_path / "broken")
     shutil.rmtree(tmp_path / "half")
     again = topic.erase("ann")
-    assert not any("the export" in one.where for one in again.held)
-    assert again.removed["exports"] == 2, "in the latest table and in the log of the one that was cut off"
+    assert not any("the export" in holder.where for holder in again.held)
+    assert again.removed["exports"] == 2, "one silver row and one log record in the interrupted rewrite"
     assert (keys(tmp_path / "cut"), keys(tmp_path / "of_another")) == ({"bob", "eve", "kim"}, {"ann"})
     assert people(lake.import_topic(tmp_path / "cut", name="copy")) == {"bob": "b1", "eve": "e1"}

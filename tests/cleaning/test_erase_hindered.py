@@ -1,4 +1,4 @@
-"""An erasure that others get in the way of: it comes late, or a kept snapshot cannot be read."""
+"""Erasure with concurrent writers or an unreadable snapshot."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from tests.quality.folders import rows, write
 
 
 @pytest.mark.long
-def test_a_late_erasure_removes_no_record_that_was_appended_since(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Another writer has finished it, and the key is appended anew."""
+def test_slow_erase_spares_new_records(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Another writer finishes the erasure and appends the key again."""
     topic = lake.create_topic("people", key="STRING", value="mail STRING")
     append(topic, ann="a1", bob="b1")
     topic.merge()
@@ -30,10 +30,10 @@ def test_a_late_erasure_removes_no_record_that_was_appended_since(lake: Lake, mo
 
 
 @pytest.mark.soak
-def test_a_late_erasure_removes_no_record_that_was_put_aside_since(
+def test_slow_erase_spares_newly_quarantined_records(
     lake: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """Another writer has finished it, and a record of the key is put aside anew: before the quarantine is looked at, and before the DELETE."""
+    """Another writer finishes the erasure and quarantines the key again, before the read or before the DELETE."""
     suites = write(tmp_path / "suites", "t", append=[rows("positive", "_tombstone OR value > 0")])
     topic = lake.create_topic(
         "t", key="STRING", value="INT", config={"quality.suites": suites, "quality.on.failure": "quarantine"}
@@ -53,10 +53,8 @@ def test_a_late_erasure_removes_no_record_that_was_put_aside_since(
 
 
 @pytest.mark.long
-def test_a_snapshot_that_cannot_be_copied_stops_an_erasure_before_it_begins(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Its file with the key is there, another one is not. Begun all the same, the erasure is finished once the snapshot is deleted."""
+def test_unreadable_snapshot_blocks_erase(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """One of the snapshot's files is missing. If the erasure has started, deleting the snapshot unblocks it."""
     topic = lake.create_topic("people", key="STRING", value="mail STRING")
     for key, mail in {"ann": "".join(map(str, range(9000))), "bob": "b1"}.items():
         append(topic, **{key: mail})
@@ -67,13 +65,13 @@ def test_a_snapshot_that_cannot_be_copied_stops_an_erasure_before_it_begins(
     topic.merge()
     Path(old["file_path"].removeprefix("file:")).unlink()
 
-    with pytest.raises(LakelogError) as refused:
+    with pytest.raises(LakelogError) as raised:
         topic.erase("ann")
     assert topic.status().intent is None
     append(topic, ann="a3")
-    assert "the snapshot s cannot be read as a whole" in str(refused.value) and "delete_snapshot" in str(refused.value)
+    assert "the snapshot s cannot be read as a whole" in str(raised.value) and "delete_snapshot" in str(raised.value)
 
-    # As where a look for the key stops before it comes to that file, and the file goes after the proof.
+    # Simulate the file disappearing after the initial check.
     monkeypatch.setattr(point, "holds", lambda log, entry, condition: True)
     monkeypatch.setattr(point, "require_whole", lambda log, entry: None)
     with pytest.raises(LakelogError, match="the snapshot s cannot be read"):

@@ -1,4 +1,4 @@
-"""Why a key has the row it has, and what another rule would make of it."""
+"""Tests of `Topic.explain` and `Topic.what_if`."""
 
 from __future__ import annotations
 
@@ -26,26 +26,26 @@ RULES = (
 
 
 @pytest.mark.parametrize("rule", RULES, ids=str)
-def test_of_random_histories_the_winner_and_the_late_are_those_of_a_plain_fold(rule: Rule) -> None:
-    dice, reasons = random.Random(7), set[str | None]()
+def test_ranking_matches_reference_model(rule: Rule) -> None:
+    rng, reasons = random.Random(7), set[str | None]()
     for _ in range(300):
-        log = [decoded(dice.randrange(CODES), struct=rule.strategy == "column") for _ in range(dice.randrange(1, 12))]
+        log = [decoded(rng.randrange(CODES), struct=rule.strategy == "column") for _ in range(rng.randrange(1, 12))]
         model = Model(rule)
         model.append({0: log})
         late = 0
         for (_, key), (offset, _) in model.latest().items():
-            mine = {place: rule.version(one) for place, one in enumerate(log) if one.key == key}
+            mine = {place: rule.version(record) for place, record in enumerate(log) if record.key == key}
             versions = sorted({version for version in mine.values() if version is not None})
             contenders = [
                 Contender(place, None if version is None else versions.index(version), log[place].deletes)
                 for place, version in mine.items()
             ]
-            dice.shuffle(contenders)
+            rng.shuffle(contenders)
             found = outcomes(contenders, versioned=rule.strategy != "offset", barriers=rule.barriers)
-            assert [place for place, one in found.items() if one.reason is None] == [offset]
-            assert {one.lost_to for one in found.values()} <= {None, offset}
-            late += sum(one.late_behind is not None for one in found.values())
-            reasons |= {one.reason for one in found.values()}
+            assert [place for place, outcome in found.items() if outcome.reason is None] == [offset]
+            assert {outcome.lost_to for outcome in found.values()} <= {None, offset}
+            late += sum(outcome.late_behind is not None for outcome in found.values())
+            reasons |= {outcome.reason for outcome in found.values()}
         counts = model.counts()
         assert late == counts["late"] + counts["ignored_deletes"]
     wanted = {"earlier-offset"} | ({"older-version"} if rule.strategy != "offset" else set())
@@ -55,7 +55,7 @@ def test_of_random_histories_the_winner_and_the_late_are_those_of_a_plain_fold(r
 
 
 @pytest.mark.long
-def test_every_record_of_a_key_is_told_with_what_becomes_of_it(lake: Lake, clock: Clock) -> None:
+def test_explain_reports_every_record(lake: Lake, clock: Clock) -> None:
     settings = {"compaction.strategy": "timestamp", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "1000"}
     topic = lake.create_topic("t", key="id BIGINT, region STRING", value="n INT", config=settings)
     key, other = {"id": 1, "region": "a'é"}, {"id": 1, "region": None}
@@ -69,9 +69,9 @@ def test_every_record_of_a_key_is_told_with_what_becomes_of_it(lake: Lake, clock
     topic.merge()
     topic.roll()
     append((key, 3, 10), (key, 4, 2), (other, None, 7))
-    told = topic.explain(key)
-    (partition,) = told.partitions
-    assert (told.key, told.rule, told.hypothetical, partition.merged_to, partition.latest_offset) == (
+    reported = topic.explain(key)
+    (partition,) = reported.partitions
+    assert (reported.key, reported.rule, reported.hypothetical, partition.merged_to, partition.latest_offset) == (
         key,
         "timestamp",
         False,
@@ -79,19 +79,27 @@ def test_every_record_of_a_key_is_told_with_what_becomes_of_it(lake: Lake, clock
         0,
     )
     assert [
-        (one.offset, one.reason, one.lost_to, one.late_behind, one.merged, one.segment, one.cleaner)
-        for one in partition.records
+        (
+            record.offset,
+            record.reason,
+            record.lost_to,
+            record.late_behind,
+            record.merged,
+            record.segment,
+            record.cleaner,
+        )
+        for record in partition.records
     ] == [
         (0, "earlier-offset", 3, None, True, 0, "goes-with-the-next-clean"),
         (2, "older-version", 3, 0, True, 0, "goes-with-the-next-clean"),
         (3, None, None, None, False, 3, "latest-stays"),
         (4, "older-version", 3, 3, False, 3, "active"),
     ]
-    assert [one.value for one in partition.records] == [{"n": 1}, {"n": 2}, {"n": 3}, {"n": 4}]
+    assert [record.value for record in partition.records] == [{"n": 1}, {"n": 2}, {"n": 3}, {"n": 4}]
     assert partition.records[1].version == "2023-11-14T22:13:20.005000Z"
 
     by_offset = topic.explain(key, config={"compaction.strategy": "offset"})
-    assert by_offset.hypothetical and [one.reason for one in by_offset.partitions[0].records] == [
+    assert by_offset.hypothetical and [record.reason for record in by_offset.partitions[0].records] == [
         *["earlier-offset"] * 3,
         None,
     ]
@@ -99,23 +107,29 @@ def test_every_record_of_a_key_is_told_with_what_becomes_of_it(lake: Lake, clock
 
     topic.roll()
     topic.clean()
-    (records,) = [one.records for one in topic.explain(other).partitions]
-    assert [(one.offset, one.tombstone, one.cleaner) for one in records] == [(5, True, "tombstone-goes-at")]
+    (records,) = [part.records for part in topic.explain(other).partitions]
+    assert [(record.offset, record.tombstone, record.cleaner) for record in records] == [(5, True, "tombstone-goes-at")]
     assert records[0].cleaner_at is not None and records[0].cleaner_at.timestamp() * 1000 == clock.now + 1000
     clock.now += 1000
     topic.clean()
     append((other, 6, 3))
     (gone,) = topic.explain(other).partitions
-    assert [(one.offset, one.in_log, one.reason, one.late_behind, one.cleaner) for one in gone.records] == [
+    assert [
+        (record.offset, record.in_log, record.reason, record.late_behind, record.cleaner) for record in gone.records
+    ] == [
         (5, False, None, None, "gone"),
         (6, True, "older-version", 5, "active"),
     ]
     assert (gone.latest_offset, gone.cleaned) == (5, 6)
     merged = topic.merge()
-    assert merged.late_after_delete == 1, "as it was told"
+    assert merged.late_after_delete == 1, "as explain predicted"
 
-    for wrong, says in ((7, "all of these fields"), ({"id": "x", "region": "a"}, "id"), (None, "all of these fields")):
-        with pytest.raises(InvalidRequest, match=says):
+    for wrong, message in (
+        (7, "all of these fields"),
+        ({"id": "x", "region": "a"}, "id"),
+        (None, "all of these fields"),
+    ):
+        with pytest.raises(InvalidRequest, match=message):
             topic.explain(wrong)
     with pytest.raises(InvalidRequest, match="cleanup.policy is no setting of the ordering rule"):
         topic.explain(key, config={"cleanup.policy": "delete"})
@@ -124,21 +138,21 @@ def test_every_record_of_a_key_is_told_with_what_becomes_of_it(lake: Lake, clock
 
 
 @pytest.mark.long
-def test_what_another_rule_would_change_is_what_it_changes(lake: Lake) -> None:
-    dice = random.Random(5)
+def test_what_if_matches_actual_rebuild(lake: Lake) -> None:
+    rng = random.Random(5)
     topic = lake.create_topic("t", key="BIGINT", value="STRING", partitions=2)
     records = [
         {
-            "key": dice.randrange(60),
-            "value": None if dice.random() < 0.3 else str(place),
-            "timestamp": NOON - dice.randrange(50),
+            "key": rng.randrange(60),
+            "value": None if rng.random() < 0.3 else str(place),
+            "timestamp": NOON - rng.randrange(50),
         }
         for place in range(300)
     ]
     topic.append(records[:200])
     topic.merge()
     topic.append(records[200:])
-    told = topic.what_if({"compaction.strategy": "timestamp"})
+    reported = topic.what_if({"compaction.strategy": "timestamp"})
     topic.merge()
 
     def table() -> dict[tuple[int, int], tuple[int, bool]]:
@@ -149,11 +163,11 @@ def test_what_another_rule_would_change_is_what_it_changes(lake: Lake) -> None:
     topic.merge(rebuild=True)
     after = table()
     changed = {place for place in before if before[place] != after[place]}
-    assert (told.keys, told.changed, told.incomplete) == (len(after), len(changed), [])
-    assert told.changed > 10
-    assert told.deleted == sum(after[place][1] and not before[place][1] for place in changed) > 0
-    assert told.live_again == sum(before[place][1] and not after[place][1] for place in changed) > 0
-    for one in told.examples:
+    assert (reported.keys, reported.changed, reported.incomplete) == (len(after), len(changed), [])
+    assert reported.changed > 10
+    assert reported.deleted == sum(after[place][1] and not before[place][1] for place in changed) > 0
+    assert reported.live_again == sum(before[place][1] and not after[place][1] for place in changed) > 0
+    for one in reported.examples:
         place = (one["partition"], one["key"])
         assert (one["from_offset"], one["to_offset"]) == (before[place][0], after[place][0])
     assert topic.what_if({"compaction.strategy": "offset"}).changed == len(changed)
@@ -161,10 +175,8 @@ def test_what_another_rule_would_change_is_what_it_changes(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_times_that_python_does_not_know_stop_no_merge(
-    lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The year 10000, and the first days of year 1 where the machine's zone is behind UTC."""
+def test_out_of_range_timestamps_do_not_block_merge(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Covers the year 10000, and the first days of year 1 in a time zone behind UTC."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0}
     topic = lake.create_topic("t", key="TIMESTAMP", value="z TIMESTAMP", config=config)
     beyond, struct = "timestamp_micros(253402300800000000)", "CAST(named_struct('z', {}) AS STRUCT<z: TIMESTAMP>)"
@@ -187,7 +199,7 @@ def test_times_that_python_does_not_know_stop_no_merge(
         clock.tick(86_400_000)
     append((beyond, beyond, 2))
     merged = topic.merge()
-    assert merged.late_after_delete == 1 and [one["key"] for one in merged.late_after_delete_examples] == [
+    assert merged.late_after_delete == 1 and [example["key"] for example in merged.late_after_delete_examples] == [
         "+10000-01-01 00:00:00"
     ]
     outside = "lies outside of the years 1 to 9999"
@@ -198,11 +210,11 @@ def test_times_that_python_does_not_know_stop_no_merge(
     try:
         monkeypatch.setenv("TZ", "America/Los_Angeles")
         time.tzset()
-        told = topic.explain("0001-01-02T00:00:00Z")
+        reported = topic.explain("0001-01-02T00:00:00Z")
     finally:
         monkeypatch.undo()
         time.tzset()
-    assert (told.key, [one.value for one in told.partitions[0].records]) == (
+    assert (reported.key, [record.value for record in reported.partitions[0].records]) == (
         "0001-01-02T00:00:00Z",
         [{"z": "2026-01-01T00:00:00Z"}],
     )

@@ -1,4 +1,4 @@
-"""When the version of a deleted key is forgotten, and when it stays although it is due."""
+"""Retention of the versions of deleted keys."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ DAY = 86_400_000
 
 
 @pytest.mark.soak
-def test_a_version_is_not_forgotten_beside_a_merge_that_found_a_late_record(
+def test_concurrent_merge_of_late_record_keeps_version(
     lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Such a merge changes silver's control rows alone, between the clean's look at the progress and its commit."""
+    """The merge changes only silver's control rows, after the clean has read them and before it commits."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0, "tombstone.version.retention.ms": DAY}
     topic = lake.create_topic("t", key="STRING", value="INT", config=config)
     topic.append([{"key": "ann", "tombstone": True, "timestamp": 3}, {"key": "bob", "value": 1, "timestamp": 1}])
@@ -46,8 +46,8 @@ def test_a_version_is_not_forgotten_beside_a_merge_that_found_a_late_record(
 
 
 @pytest.mark.long
-def test_a_version_is_not_forgotten_while_the_log_holds_a_record_behind_it(lake: Lake, clock: Clock) -> None:
-    """Or a fold of the log, and a repair, would bring the deleted key back; once the record has left the log the version is forgotten too."""
+def test_version_is_kept_while_log_has_late_record(lake: Lake, clock: Clock) -> None:
+    """Otherwise a rebuild would bring the key back. The version is dropped once the late record is cleaned."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0, "tombstone.version.retention.ms": DAY}
     topic = lake.create_topic("t", key="STRING", value="INT", config=config)
     topic.append(
@@ -68,9 +68,9 @@ def test_a_version_is_not_forgotten_while_the_log_holds_a_record_behind_it(lake:
         clock.tick(2 * DAY)
         planned, done = topic.clean(dry_run=True, force=True), topic.clean(force=True)
         assert planned.forgotten == done.forgotten
-        assert topic.verify().problems == [], "the late record of ann lies in the active segment"
+        assert topic.verify().problems == [], "the late record of ann is in the active segment"
     (explained,) = topic.explain("ann").partitions
-    assert [(one.offset, one.reason) for one in explained.records if one.in_log] == [(5, "older-version")]
+    assert [(record.offset, record.reason) for record in explained.records if record.in_log] == [(5, "older-version")]
     topic.roll()
     done = topic.clean(force=True)
     assert (done.records, done.forgotten) == (1, 1)
@@ -79,10 +79,8 @@ def test_a_version_is_not_forgotten_while_the_log_holds_a_record_behind_it(lake:
 
 
 @pytest.mark.long
-def test_of_a_delete_that_has_gone_silver_keeps_the_version_and_nothing_that_it_carried(
-    lake: Lake, clock: Clock
-) -> None:
-    """Under every rule with versions: a flagged delete carries a value and headers for as long as it is a tombstone."""
+def test_expired_tombstone_keeps_only_its_version(lake: Lake, clock: Clock) -> None:
+    """Under every versioned rule, a delete's value and headers are kept only until its tombstone expires."""
     rules = {
         "timestamp": {},
         "header": {"compaction.strategy.header": "seq"},
@@ -98,7 +96,7 @@ def test_of_a_delete_that_has_gone_silver_keeps_the_version_and_nothing_that_it_
         made[name].clean()
     (row,) = tables.read(lake.spark, made["column"].silver).filter("bucket >= 0").collect()
     carries = ([one["key"] for one in row["headers"]], row["value"].asDict())
-    assert carries == (["seq", "by"], {"n": 7, "why": "left"}), "a tombstone tells who and why"
+    assert carries == (["seq", "by"], {"n": 7, "why": "left"}), "the tombstone has its headers and value"
     clock.tick(1)
     for name, topic in made.items():
         assert topic.clean().expired == 1
@@ -110,8 +108,8 @@ def test_of_a_delete_that_has_gone_silver_keeps_the_version_and_nothing_that_it_
 
 
 @pytest.mark.long
-def test_a_remembered_version_is_no_tombstone_in_sql(lake: Lake, clock: Clock) -> None:
-    """Nor in a view of a catalog, once an upgrade has made that anew as this lakelog makes it."""
+def test_deleted_view_excludes_retained_versions(lake: Lake, clock: Clock) -> None:
+    """An upgrade also replaces an older catalog view that shows them."""
     schema = f"spark_catalog.{lake.root.split('/')[-2]}"
     lake.spark.sql(f"CREATE SCHEMA {schema}")
     mine = Lake(lake.spark, schema, clock=clock)
@@ -136,10 +134,8 @@ def test_a_remembered_version_is_no_tombstone_in_sql(lake: Lake, clock: Clock) -
 
 
 @pytest.mark.soak
-def test_a_version_that_is_not_to_be_remembered_stays_while_the_log_holds_a_record_behind_it(
-    lake: Lake, clock: Clock
-) -> None:
-    """With ``tombstone.version.retention.ms=0`` too: a late record in the active segment does not bring the deleted key back."""
+def test_zero_retention_keeps_version_for_late_record(lake: Lake, clock: Clock) -> None:
+    """Even with ``tombstone.version.retention.ms=0``, a late record in the log must not bring the key back."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0, "tombstone.version.retention.ms": 0}
     topic = lake.create_topic("t", key="STRING", value="INT", config=config)
     topic.append([{"key": "ann", "value": 1, "timestamp": 1}, {"key": "ann", "tombstone": True, "timestamp": 3}])

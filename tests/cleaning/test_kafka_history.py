@@ -19,9 +19,7 @@ DAY = 86_400_000
 
 
 @pytest.mark.long
-def test_the_cleaned_history_is_gits_tree_and_the_log_shrinks_to_the_winners(
-    lake: Lake, clock: Clock, tmp_path: Path
-) -> None:
+def test_cleaned_history_matches_git_tree(lake: Lake, clock: Clock, tmp_path: Path) -> None:
     history = _history("kafka")
     records, tree = history.records, history.points[-1][1]
     topic = lake.create_topic("history", **TYPES, config={"segment.bytes": 1000, "delete.retention.ms": DAY})
@@ -35,7 +33,7 @@ def test_the_cleaned_history_is_gits_tree_and_the_log_shrinks_to_the_winners(
 
     planned = topic.clean(dry_run=True)
     done = topic.clean()
-    assert done.partitions == planned.partitions, "a run does what its dry run says"
+    assert done.partitions == planned.partitions, "the dry run matches the real run"
     held = {row["offset"] for row in topic.read().select("offset").collect()}
     assert held == winners | set(range(active, len(records)))
     assert _trees(topic)[0] == tree
@@ -43,19 +41,19 @@ def test_the_cleaned_history_is_gits_tree_and_the_log_shrinks_to_the_winners(
     for row in topic.read().select("offset", "key", "value.blob").orderBy("offset").collect():
         fold[row["key"]] = row["blob"]
     assert {key: blob for key, blob in fold.items() if blob is not None} == tree, (
-        "an independent fold of the cleaned log"
+        "the cleaned log alone gives the same tree"
     )
     assert topic.ends() == {0: len(records)}
 
     before = versions(lake.root, topic.name)
     assert topic.clean().records == 0
-    assert versions(lake.root, topic.name) == before, "a second clean commits nothing, to neither table"
+    assert versions(lake.root, topic.name) == before, "a second clean commits nothing"
 
     clock.now += 2 * DAY
     topic.roll()
     topic.append([{"key": "new", "value": {"commit": "c", "blob": "b", "mode": "m"}}])
     gone = topic.clean(force=True)
-    assert gone.expired == sum(offset < active for offset in deleted), "those that the first clean gave a horizon"
+    assert gone.expired == sum(offset < active for offset in deleted), "the first clean set their delete horizon"
     clock.now += 2 * DAY
     assert topic.clean(force=True).expired == sum(offset >= active for offset in deleted)
     held = {row["offset"] for row in topic.read().select("offset").collect()}

@@ -1,4 +1,4 @@
-"""Whether a partition is cleaned, by the sizes and times of its segments. No Spark."""
+"""Partition selection from segment sizes and timestamps, without Spark."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ DAY = 86_400_000
 
 
 def log(*segments: tuple[int, int, int], checkpoint: int = 0) -> PartitionLog:
-    """A log of closed segments, (end, records, octets) each, all of time 1, and an empty active one."""
+    """Build a log of closed (end, records, bytes) segments with timestamp 1, and an empty active segment."""
     base, found = 0, []
-    for end, records, octets in segments:
-        found.append(Segment(base, end, records, octets, 1, 1))
+    for end, records, size in segments:
+        found.append(Segment(base, end, records, size, 1, 1))
         base = end
     return PartitionLog(0, 0, base, base, checkpoint, (*found, Segment(base, base, 0, 0, None, -1)))
 
 
-def test_records_without_octets_are_dirty() -> None:
-    """A delete of an empty key, say: in Kafka a record has always a size. Else it would stay in the log until another one comes."""
+def test_zero_byte_records_are_dirty() -> None:
+    """In Kafka every record has a size. A delete of an empty key must count too, or it might never be cleaned."""
     always = TopicConfig({"min.cleanable.dirty.ratio": "0"})
     empty = decide(log((3, 2, 20), (4, 1, 0), checkpoint=3), always, now=DAY)
     assert (empty.selected, empty.reason, empty.cleanable_octets, empty.clean_octets) == (True, "dirty-ratio", 1, 20)
@@ -33,7 +33,7 @@ def test_records_without_octets_are_dirty() -> None:
     assert (overdue.selected, overdue.reason) == (True, "max-compaction-lag")
 
 
-def test_the_ratio_is_one_of_octets() -> None:
+def test_dirty_ratio_counts_bytes() -> None:
     half = TopicConfig({"min.cleanable.dirty.ratio": "0.5"})
     assert not decide(log((2, 2, 30), (4, 2, 30), checkpoint=2), half, now=DAY).selected, "greater than, not at least"
     assert decide(log((2, 2, 30), (4, 2, 31), checkpoint=2), half, now=DAY).selected
@@ -45,49 +45,54 @@ def decided(*given: PartitionLog, most: int) -> list[Decision]:
     return list(bounded({index: decide(one, always, now=DAY) for index, one in logs.items()}, logs, most).values())
 
 
-def test_a_bounded_clean_goes_on_however_large_the_clean_part_is() -> None:
+def test_bounded_clean_always_makes_progress() -> None:
     sixties = [(end, 1, 60) for end in range(1, 9)]
     ends: list[int] = []
     while not ends or ends[-1] < 8:
         ends.append(decided(log(*sixties, checkpoint=ends[-1] if ends else 3), most=100)[0].to)
     assert ends == [4, 5, 6, 7, 8]
-    assert decided(log(*sixties, checkpoint=3), most=10)[0].to == 4, "a segment at least"
+    assert decided(log(*sixties, checkpoint=3), most=10)[0].to == 4, "at least one segment"
     assert decided(log(*sixties, checkpoint=3), most=120)[0].to == 5
 
 
-def test_what_one_commit_rewrites_is_bounded_in_octets_and_in_segments() -> None:
+def test_commits_are_bounded_by_bytes_and_segments() -> None:
     places = [
-        (partition, one)
-        for partition, octets in ((0, 30), (1, 60))
-        for one in log((2, 2, octets), (4, 2, octets), (6, 2, octets)).closed
+        (partition, segment)
+        for partition, size in ((0, 30), (1, 60))
+        for segment in log((2, 2, size), (4, 2, size), (6, 2, size)).closed
     ]
 
-    def runs(octets: int, count: int) -> list[list[tuple[int, int]]]:
-        return [[(partition, one.base) for partition, one in run] for run in groups(places, octets, count)]
+    def runs(size: int, count: int) -> list[list[tuple[int, int]]]:
+        return [[(partition, segment.base) for partition, segment in run] for run in groups(places, size, count)]
 
     assert runs(1000, 4) == [[(0, 0), (0, 2), (0, 4), (1, 0)], [(1, 2), (1, 4)]]
     assert runs(90, 4) == [[(0, 0), (0, 2), (0, 4)], [(1, 0)], [(1, 2)], [(1, 4)]]
-    assert runs(10, 4) == [[place] for place in ((0, 0), (0, 2), (0, 4), (1, 0), (1, 2), (1, 4))], "a segment at least"
+    assert runs(10, 4) == [[place] for place in ((0, 0), (0, 2), (0, 4), (1, 0), (1, 2), (1, 4))], (
+        "at least one segment"
+    )
 
 
-def test_of_the_winners_those_in_the_segments_alone_are_looked_at() -> None:
-    """Between the first and the last segment of a log may lie any number of them."""
+def test_offset_ranges_exclude_gaps() -> None:
+    """The gaps may contain any number of records, whose offsets must not be broadcast."""
     first, second, third, fourth = log((2, 2, 30), (5, 2, 30), (7, 2, 30), (9, 2, 30)).closed
     assert spans([first, second, third, fourth]) == [(0, 9)]
     assert spans([fourth, first, second]) == [(0, 5), (7, 9)]
 
 
-def test_of_a_bounded_clean_a_partition_that_has_no_share_is_left_alone() -> None:
-    """Else its clean segments would be written again, and it would be as dirty as before."""
+def test_partition_over_budget_is_skipped() -> None:
+    """Otherwise its clean segments would be rewritten without reducing its dirty ratio."""
     dirtiest, other = decided(log((1, 1, 60), (2, 1, 60)), log((1, 1, 60), (2, 1, 60), checkpoint=1), most=120)
     assert (dirtiest.selected, dirtiest.to) == (True, 2)
     assert (other.selected, other.reason) == (False, "max-bytes")
 
 
 def aged(log: PartitionLog, base: int, largest_ms: int) -> PartitionLog:
-    """The log with another largest time of one segment."""
+    """Return the log with one segment's largest timestamp changed."""
     return replace(
-        log, segments=tuple(replace(one, largest_ms=largest_ms) if one.base == base else one for one in log.segments)
+        log,
+        segments=tuple(
+            replace(segment, largest_ms=largest_ms) if segment.base == base else segment for segment in log.segments
+        ),
     )
 
 
@@ -167,14 +172,14 @@ ALWAYS, YOUNG = {"min.cleanable.dirty.ratio": "0"}, {"min.cleanable.dirty.ratio"
         ),
     ],
 )
-def test_what_is_cleaned_and_why_not(
+def test_selection_and_skip_reasons(
     config: dict[str, str],
     given: PartitionLog,
     force: bool,
     decided: tuple[bool, str, int, int],
     why: tuple[str | None, ...],
 ) -> None:
-    """The lags by exact times: young is later than now less the least lag, overdue earlier than now less the greatest."""
+    """Both lag comparisons are strict: newer than now - min lag, and older than now - max lag."""
     found = decide(given, TopicConfig(config), now=DAY, force=force)
     assert (found.selected, found.reason, found.first_dirty, found.to) == decided
-    assert tuple(found.why_not(one, given.active) for one in given.segments) == why
+    assert tuple(found.why_not(segment, given.active) for segment in given.segments) == why

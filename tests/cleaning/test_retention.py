@@ -1,4 +1,4 @@
-"""Old segments wait for whoever needs them; what was begun before a clean is finished first, and loses nothing by it."""
+"""Segment retention and `delete_records`, including blockers and pending operations."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.tables import versions
 DAY = 86_400_000
 
 
-def test_old_segments_go_by_retention_unless_somebody_needs_them(lake: Lake, clock: Clock) -> None:
+def test_retention_deletes_old_segments(lake: Lake, clock: Clock) -> None:
     topic = lake.create_topic("t", config={"cleanup.policy": "delete", "retention.ms": str(DAY)})
     topic.append([{"key": None, "value": b"1"}, {"key": b"b", "value": b"1"}])
     topic.roll()
@@ -31,7 +31,7 @@ def test_old_segments_go_by_retention_unless_somebody_needs_them(lake: Lake, clo
     topic.merge()
 
     dry = topic.clean(dry_run=True)
-    assert [(one.from_start, one.to_start) for one in dry.partitions] == [(0, 2)]
+    assert [(part.from_start, part.to_start) for part in dry.partitions] == [(0, 2)]
     status = topic.status()
     assert (status.partitions[0].log_start_offset, status.cleaning.past_retention_bytes) == (0, 3)
     assert status.cleaning.to_clean == "3 octets past retention"
@@ -44,13 +44,13 @@ def test_old_segments_go_by_retention_unless_somebody_needs_them(lake: Lake, clo
         ]
     assert topic.status().cleaning.past_retention_bytes == 0
     verified = topic.verify()
-    assert (verified.ok, verified.keys, verified.share) == (True, 0, 0.0), "nothing stands for what is gone"
+    assert (verified.ok, verified.keys, verified.share) == (True, 0, 0.0), "no snapshot covers the removed records"
     assert "was not recomputed. Take a snapshot" in verified.unproved
     assert "could not be recomputed" in topic.repair().done[0]
     topic.snapshot("base")
     topic.append([{"key": b"d", "value": b"1"}])
     topic.merge()
-    assert (topic.verify().keys, topic.verify().unproved) == (3, None), "from the snapshot on all is proved"
+    assert (topic.verify().keys, topic.verify().unproved) == (3, None), "verification starts from the snapshot"
     assert "no other snapshot holds" in topic.delete_snapshot("base", dry_run=True).warning
 
     assert [row["offset"] for row in topic.read().collect()] == [2, 3]
@@ -60,7 +60,7 @@ def test_old_segments_go_by_retention_unless_somebody_needs_them(lake: Lake, clo
         topic.read(offset=0).collect()
 
 
-def test_delete_records_moves_the_log_start_and_refuses_what_it_must(lake: Lake) -> None:
+def test_delete_records_validates_and_moves_log_start(lake: Lake) -> None:
     topic = lake.create_topic("t", config={"cleanup.policy": "compact,delete"})
     topic.append([{"key": b"%d" % number, "value": b"1"} for number in range(5)])
     topic.merge()
@@ -83,9 +83,9 @@ def test_delete_records_moves_the_log_start_and_refuses_what_it_must(lake: Lake)
 
     kept = topic.snapshot("monday", keep="90 days")
     topic.append([{"key": b"x", "value": b"1"}])
-    with pytest.raises(Refused) as refused:
+    with pytest.raises(Refused) as raised:
         topic.delete_records(0, -1)
-    assert refused.value.name == "LOG_HELD", kept
+    assert raised.value.name == "LOG_HELD", kept
     topic.configure({"cleanup.policy": "compact"})
     with pytest.raises(Refused) as policy:
         topic.delete_records(0, -1)
@@ -93,7 +93,7 @@ def test_delete_records_moves_the_log_start_and_refuses_what_it_must(lake: Lake)
 
 
 @pytest.mark.long
-def test_retention_waits_for_a_reader_and_a_kept_snapshot_and_names_both(lake: Lake, clock: Clock) -> None:
+def test_groups_and_snapshots_block_retention(lake: Lake, clock: Clock) -> None:
     topic = lake.create_topic(
         "t", config={"cleanup.policy": "compact,delete", "retention.ms": DAY, "min.cleanable.dirty.ratio": 1}
     )
@@ -120,7 +120,7 @@ def test_retention_waits_for_a_reader_and_a_kept_snapshot_and_names_both(lake: L
     assert (done.blocked, done.past_retention, done.partitions[0].to_start) == ([], 3, 3)
     assert [row["offset"] for row in topic.read().collect()] == [3]
 
-    # Who comes too late is told what to load: by each way of reading, with a session and without.
+    # Every kind of read names the snapshot to load, with and without Spark.
     topic.snapshot("later", keep="9 days")
     native = Lake(lake.root, clock=clock).topic("t")
     message = r"offset 0 is out of range: the log of partition 0 holds offsets \[3, 4\)\. Load the snapshot later \(epoch 0, end offsets 0: 4\)"
@@ -133,36 +133,32 @@ def test_retention_waits_for_a_reader_and_a_kept_snapshot_and_names_both(lake: L
         lambda: native.read(0, 0),
         lambda: native.read(offset=0),
     ):
-        with pytest.raises(OffsetOutOfRange, match=message) as refused:
+        with pytest.raises(OffsetOutOfRange, match=message) as raised:
             read()
-        assert (refused.value.details["snapshot"], refused.value.details["start"], refused.value.details["end"]) == (
+        assert (raised.value.details["snapshot"], raised.value.details["start"], raised.value.details["end"]) == (
             "later",
             3,
             4,
         )
     for beyond in (lambda: topic.read(0, 5), lambda: native.read(0, 5)):
-        with pytest.raises(OffsetOutOfRange, match=r"holds offsets \[3, 4\)\.$") as refused:
+        with pytest.raises(OffsetOutOfRange, match=r"holds offsets \[3, 4\)\.$") as raised:
             beyond()
-        assert "snapshot" not in refused.value.details
+        assert "snapshot" not in raised.value.details
 
 
 @pytest.mark.soak
-def test_a_clean_finishes_a_restore_first_and_retention_takes_nothing_that_it_needs(
-    lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_clean_finishes_pending_restore_first(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(table_properties, "PATIENCE", 0)
     named(lake)
     topic = lake.topic("t")
     topic.configure({"cleanup.policy": "compact,delete", "retention.ms": DAY})
     cut_off(lake, "truncate", 3, monkeypatch)
-    assert topic.status().intent is not None, "it has begun, and is not finished"
+    assert topic.status().intent is not None, "the restore is pending"
     clock.tick(3 * DAY)
     done = lake.topic("t").clean(roll_idle=True)
     topic = lake.topic("t")
     assert (topic.status().intent, topic.status().epoch, latest(topic)) == (None, 1, wanted(MERGED))
-    assert done.past_retention == sum(map(len, MERGED.values())), (
-        "what the restore left, which the snapshot holds as a whole"
-    )
+    assert done.past_retention == sum(map(len, MERGED.values())), "the snapshot covers all records left by the restore"
     assert topic.start().offsets == topic.ends() == {index: len(batch) for index, batch in MERGED.items()}
     aside = {(row["partition"], row["offset"]) for row in topic.quarantined().collect()}
     assert aside == {
@@ -174,9 +170,7 @@ def test_a_clean_finishes_a_restore_first_and_retention_takes_nothing_that_it_ne
 
 
 @pytest.mark.long
-def test_a_log_start_whose_removal_was_cut_off_is_finished_by_the_next_writer(
-    lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_next_write_finishes_interrupted_removal(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", config={"cleanup.policy": "delete", "retention.ms": DAY})
     topic.append([{"key": b"%d" % number, "value": b"1"} for number in range(4)])
     topic.roll()
@@ -184,7 +178,7 @@ def test_a_log_start_whose_removal_was_cut_off_is_finished_by_the_next_writer(
     topic.append([{"key": b"d", "value": b"1"}])
     topic.merge()
 
-    def gone(*given: object, **more: object) -> int:
+    def gone(*args: object, **kwargs: object) -> int:
         raise CutOff
 
     for start in (2, 4):
@@ -199,8 +193,8 @@ def test_a_log_start_whose_removal_was_cut_off_is_finished_by_the_next_writer(
 
 @pytest.mark.soak
 @pytest.mark.parametrize("verb", ["clean", "delete_records"])
-def test_what_an_older_lakelog_left_below_the_log_start_is_removed(lake: Lake, verb: str) -> None:
-    """It moved the log start without an intent, and was cut off before the records below it were removed."""
+def test_leftovers_below_log_start_are_removed(lake: Lake, verb: str) -> None:
+    """An older lakelog moved the log start without an intent, and was interrupted before removing the records."""
     topic = lake.create_topic("t", config={"cleanup.policy": "compact,delete"})
     topic.append([{"key": b"%d" % number, "value": b"1"} for number in range(4)])
     topic.merge()
@@ -220,7 +214,7 @@ def test_what_an_older_lakelog_left_below_the_log_start_is_removed(lake: Lake, v
 
 
 @pytest.mark.long
-def test_a_dry_run_finishes_nothing_that_was_begun(lake: Lake) -> None:
+def test_dry_run_leaves_operation_pending(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", config={"cleanup.policy": "compact,delete"})
     topic.append([{"key": "ann", "value": b"1"}, {"key": "bob", "value": b"1"}])
     topic.merge()

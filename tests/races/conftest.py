@@ -1,4 +1,4 @@
-"""What holds of every topic of the races: no append was blind. And what races need."""
+"""Fixtures for the concurrency tests."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.tables import append_notes
 
 @pytest.fixture(autouse=True)
 def never_blind(request: pytest.FixtureRequest) -> Iterator[None]:
-    """At the end of a test, a look at the commits of all appends of its lake's topics."""
+    """Check after each test that none of the lake's appends was a blind append."""
     if "lake" not in request.fixturenames:
         yield
         return
@@ -26,5 +26,5 @@ def never_blind(request: pytest.FixtureRequest) -> Iterator[None]:
 
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody is at it: what was cut off is not waited for."""
+    """Do not wait for an interrupted table creation to finish."""
     monkeypatch.setattr(table_properties, "PATIENCE", 0)

@@ -1,6 +1,7 @@
-"""What kills operations: kill -9 at every step, or somewhere in the middle of a commit; then another process goes on.
+"""Kill operations with SIGKILL, before a step or during a commit, and recover in another process.
 
-The victim (victim.py) stands before all steps of all operations at once, in as many lakes, so that one kill cuts all of them off.
+The victim (victim.py) pauses before every step of every operation, each in its own lake, so one kill interrupts them
+all.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 
 ARCHIVE = Path(__file__).parent.parent / "data" / "format-1.tar.gz"
 GOING_ON = 0
-# So many commits and removed folders at least, or the trace does not see them.
+# The minimum number of steps per operation. Fewer means that the trace misses commits or directory removals.
 LEAST: dict[str, int] = {
     "merge": 1,
     "bulk": 2,
@@ -53,7 +54,7 @@ LEAST: dict[str, int] = {
     "aside_without_token": 4,
     "requeue": 4,
 }
-# Every operation stands in one group; a group's are cut off by one kill.
+# Each operation belongs to one group, and each group takes one kill.
 GROUPS = {
     "appends": ["expected", "token", "plain", "bulk", "aside", "aside_without_token", "requeue"],
     "latest": ["merge", "rebuild", "types", "settings"],
@@ -65,7 +66,7 @@ GROUPS = {
 
 
 def templates(spark: SparkSession, folder: Path, names: set[str]) -> dict[str, str]:
-    """The lakes that operations begin with: one that is sound, one with a snapshot, one whose log was restored by hand, one of format 1."""
+    """Create the named template lakes that operations start from."""
     lake = Lake(spark, str(folder / "sound" / "lake"), clock=lambda: NOON)
     topic = create(lake)
     topic.append(records(MERGED))
@@ -106,7 +107,7 @@ def templates(spark: SparkSession, folder: Path, names: set[str]) -> dict[str, s
 
 
 def files(folder: Path, sign: str) -> set[str]:
-    """The files below a folder whose names end so."""
+    """List the files under a directory that have the given suffix."""
     return {f"{place}/{name}" for place, _, names in os.walk(folder) for name in names if name.endswith(sign)}
 
 
@@ -119,15 +120,13 @@ def killed(
     sign: str = "",
     share: float = 0.5,
 ) -> list[tuple[str, int, int]]:
-    """Let a process stand at the steps of operations, let one run of each go on, and kill it; gives operation, step and steps of each run.
+    """Pause a process at the steps of operations, resume one run of each, and kill the process.
 
-    Args:
-        spark: of this process, which makes the templates.
-        folder: for the lakes.
-        operations: their names.
-        steps: where to stop, ``every`` one, a ``sample`` (the last, and one of the others, another one for each operation), or in the ``middle``.
-        sign: the moment: files whose names end so have come, or gone, …
-        share: … in so large a share of the lakes in which a run goes on.
+    ``steps`` selects where to pause: at ``every`` step, in the ``middle``, or at a ``sample`` (the last step and one
+    that varies by operation). The kill happens once files with the suffix ``sign`` have appeared or disappeared in a
+    fraction ``share`` of the resumed lakes.
+
+    Return the (operation, step, total steps) of each run.
     """
     plan = {
         "folder": str(folder / "copies"),
@@ -142,12 +141,12 @@ def killed(
         line = victim.stdout.readline()
         assert line, victim.stderr.read()[-4000:]
         going = [folder / "copies" / f"{name}-{GOING_ON}" for name in operations]
-        before = [files(one, sign) for one in going]
+        before = [files(path, sign) for path in going]
         victim.stdin.write("go\n")
         victim.stdin.flush()
         until = time.monotonic() + 300
         while sum(files(one, sign) != seen for one, seen in zip(going, before, strict=True)) < share * len(going):
-            assert time.monotonic() < until and victim.poll() is None, "the moment did not come"
+            assert time.monotonic() < until and victim.poll() is None, "the expected files did not change"
             time.sleep(0.002)
     finally:
         kill(victim)
@@ -156,13 +155,13 @@ def killed(
 
 
 def gone_on(spark: SparkSession, folder: Path, run: tuple[str, int, int]) -> str | None:
-    """Let another process go on where one was killed, by the same call or by another verb first; what is wrong then."""
+    """Recover a killed run with the same call or another write, and return any failure."""
     name, step, steps = run
     operation, lake = (
         OPERATIONS[name],
         Lake(spark, str(folder / "copies" / f"{name}-{step}" / "lake"), clock=lambda: NOON),
     )
-    # Standing before its first step it had not begun; of the one that went on nobody knows, if the first is where it stood.
+    # A run paused before step 1 has not started. A run resumed from step 1 may or may not have.
     other_first = (step + len(name)) % 2 == 0 and not (step == GOING_ON and steps < 3)
     try:
         operation.afterwards(operation, lake, other_first, step != 1)
@@ -172,7 +171,7 @@ def gone_on(spark: SparkSession, folder: Path, run: tuple[str, int, int]) -> str
 
 
 def wrong_after(spark: SparkSession, folder: Path, group: str, *, sample: bool) -> list[str]:
-    """Kill the operations of a group at every step (``sample``: at three of each), let other processes go on; what is wrong then."""
+    """Kill a group's operations at every step, or at three with ``sample``. Recover and return the failures."""
     runs = killed(spark, folder, GROUPS[group], steps="sample" if sample else "every")
     steps = {name: count for name, _, count in runs}
     few = [f"{name}: {count} steps were seen" for name, count in steps.items() if count < LEAST.get(name, 1)]

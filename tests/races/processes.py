@@ -1,4 +1,4 @@
-"""Writers as processes: started together, read to their end, killed."""
+"""Start, race and kill writer processes."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from tests.conftest import QUICK_JAVA
 REPOSITORY = Path(__file__).parent.parent.parent
 
 
-def environment(**more: str) -> dict[str, str]:
-    """The variables of a process of this checkout that ends after a few verbs: Java's second compiler takes more than it saves there."""
-    return {**os.environ, "PYTHONPATH": str(REPOSITORY), "JDK_JAVA_OPTIONS": f"{QUICK_JAVA} {SHORT_LIVED}", **more}
+def environment(**kwargs: str) -> dict[str, str]:
+    """Return the environment for a short-lived process, in which the JVM's optimizing compiler does not pay off."""
+    return {**os.environ, "PYTHONPATH": str(REPOSITORY), "JDK_JAVA_OPTIONS": f"{QUICK_JAVA} {SHORT_LIVED}", **kwargs}
 
 
 def start(plan: dict[str, Any], *, module: str = "tests.races.worker", preload: str = "") -> subprocess.Popen[str]:
-    """A writer in a process group of its own (its Java with it), that waits for ``go``.
+    """Start a writer that waits for ``go``, in a new process group that includes its JVM.
 
-    ``preload`` is a library that stands before the system's, for it and its Java.
+    ``preload`` is passed as LD_PRELOAD.
     """
     variables = environment(**({"LD_PRELOAD": preload} if preload else {}))
     return subprocess.Popen(
@@ -44,7 +44,7 @@ def start(plan: dict[str, Any], *, module: str = "tests.races.worker", preload: 
 def race(
     plans: list[dict[str, Any]], *, module: str = "tests.races.worker", preload: str = ""
 ) -> dict[str, list[dict[str, Any]]]:
-    """Run the plans at once, from the same moment on; returns every writer's lines. A writer that breaks fails the test."""
+    """Start the plans simultaneously and return each writer's output. A crashed writer fails the test."""
     writers = [(plan["name"], start(plan, module=module, preload=preload)) for plan in plans]
     try:
         for name, writer in writers:
@@ -57,13 +57,13 @@ def race(
             assert writer.stdin is not None
             writer.stdin.write("go\n")
             writer.stdin.flush()
-        # All of them are read at once: a writer whose pipe is full waits.
+        # Read all pipes concurrently, because a writer blocks when its pipe is full.
         with ThreadPoolExecutor(len(writers)) as pool:
-            told = list(pool.map(lambda named: named[1].communicate(timeout=1500), writers))
+            reported = list(pool.map(lambda named: named[1].communicate(timeout=1500), writers))
         lines = {}
-        for (name, _), (out, err) in zip(writers, told, strict=True):
+        for (name, _), (out, err) in zip(writers, reported, strict=True):
             lines[name] = [json.loads(line) for line in out.splitlines()]
-            assert lines[name] and lines[name][-1] == {"end": name}, f"{name} broke: {err[-2000:]}"
+            assert lines[name] and lines[name][-1] == {"end": name}, f"{name} crashed: {err[-2000:]}"
         return lines
     finally:
         for _, writer in writers:
@@ -71,7 +71,7 @@ def race(
 
 
 def kill(writer: subprocess.Popen[str]) -> None:
-    """End a writer and its Java at once, as a crash would."""
+    """Kill a writer and its JVM, as a crash would."""
     with contextlib.suppress(ProcessLookupError, PermissionError):
         os.killpg(writer.pid, signal.SIGKILL)
     writer.wait(timeout=60)

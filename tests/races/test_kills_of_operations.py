@@ -1,4 +1,4 @@
-"""kill -9 at every step of what takes several tables, or none: snapshots, restores, cleaning, erasure, readers, exports."""
+"""Kill snapshots, restores, cleans, erasures, offset commits, exports and imports at every step."""
 
 from __future__ import annotations
 
@@ -19,5 +19,5 @@ if TYPE_CHECKING:
 @pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("group", ["snapshots", "readers", "cleaning"])
 def test_operations_killed_at_every_step(spark: SparkSession, tmp_path: Path, group: str, sample: bool) -> None:
-    """The next writing verb of anyone finishes what was begun, or it is as if nothing had been; an erased key is gone everywhere."""
+    """Either the operation has no effect, or the next write finishes it."""
     assert wrong_after(spark, tmp_path, group, sample=sample) == []

@@ -1,4 +1,4 @@
-"""Law 7 on local disks, where Delta looks for a commit file, finds none, and renames over whatever came there since."""
+"""Concurrent commits on a local disk, where Delta's check-then-rename can overwrite another process's commit."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.races.processes import race
 from tests.races.test_races import dense_and_once
 
 pytestmark = pytest.mark.long
-# What a disk could do as well: each rename of a commit file begins late, so that all who looked for it meanwhile have found none.
+# Simulate a slow disk: delay each rename of a commit file, so that other writers see the version as free.
 SLOW_RENAMES = """
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -32,7 +32,7 @@ int rename(const char *from, const char *to) {
 
 
 def slow_renames(folder: Path, seconds: float) -> str:
-    """A library under which a commit's rename takes its time."""
+    """Compile a library that delays the renaming of commit files."""
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
         pytest.skip("there is no C compiler to make renames slow")
@@ -55,26 +55,26 @@ def slow_renames(folder: Path, seconds: float) -> str:
 
 
 def attempts(lake: Lake, topic: Any) -> list[int]:
-    """How often each append was tried before it was written, by the notes of the commits."""
+    """Return the number of attempts that each append recorded in its commit metadata."""
     notes = [
         json.loads(row["userMetadata"]) for row in tables.history(lake.spark, topic.bronze, 1000) if row["userMetadata"]
     ]
     return [found["attempts"] for found in notes if found.get("lakelog") == "append"]
 
 
-def test_commits_whose_renames_meet_have_one_winner_each(lake: Lake, tmp_path: Path) -> None:
-    """Two processes append while every rename takes two seconds after Delta looked; without a lock the later one replaces the other's commit."""
+def test_overlapping_renames_lose_no_commit(lake: Lake, tmp_path: Path) -> None:
+    """Each rename is delayed by two seconds. Without the lock, one process would overwrite the other's commit."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     plans = [{"root": lake.root, "topic": "t", "name": f"w{index}", "mode": "plain", "count": 4} for index in range(2)]
     lines = race(plans, preload=slow_renames(tmp_path, 2.0))
-    told = [tuple(line["offsets"]) for answers in lines.values() for line in answers if "append" in line]
-    assert sorted(told) == [(start, start + 3) for start in range(0, 24, 3)]
+    reported = [tuple(line["offsets"]) for answers in lines.values() for line in answers if "append" in line]
+    assert sorted(reported) == [(start, start + 3) for start in range(0, 24, 3)]
     dense_and_once(topic, {0: 24})
     assert topic.verify().problems == []
 
 
-def test_appends_of_several_processes_to_one_partition_queue_up(lake: Lake) -> None:
-    """None fails at another's commit and starts over: each is written at its first try."""
+def test_processes_queue_on_table_lock(lake: Lake) -> None:
+    """Every append succeeds on its first attempt."""
     writers, appends = 3, 5
     topic = lake.create_topic("t", key="STRING", value="STRING")
     plans = [

@@ -1,12 +1,12 @@
-"""A process that stands at every step of many operations at once, to be killed: ``victim.py`` with a plan as JSON on the command line.
+"""A process that pauses many operations at each of their steps and waits to be killed.
 
-A step is a commit, a folder removed, or of an export: its data written, its manifest. An operation is run once to its end on a copy of its
-lake, which tells how many steps it has. Then it is run again for each of them, on a copy and in a thread of its own, and waits just before
-that step: also just after the one before.
-A last run of each waits in the middle until standard input says ``go``, and goes on while the process is killed.
+A step is a commit, a directory removal, or the writing of an export's data or manifest. Each operation first runs to
+completion to count its steps. It then runs once per step, in its own thread and copy of the lake, and pauses before
+that step. One more run pauses in the middle and resumes on ``go`` from stdin, so it is active during the kill.
 
-The plan: ``folder`` of the copies, ``templates`` (name to folder), ``operations`` (their names), and at which ``steps`` to stop (kills.py).
-The answer: one line with [operation, step, how many steps it has] of each run, step 0 for the one that goes on.
+The argument is a JSON plan: ``folder`` for the copies, ``templates`` (name to folder), ``operations``, and the
+``steps`` to pause at (see kills.py). The output is one line with [operation, step, total steps] for each run. Step 0
+marks the resumed run.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ here = threading.local()
 
 
 class Run:
-    """An operation on a copy of its lake, that stops before a step (None: it does not), until ``go``."""
+    """An operation on a copy of its lake that pauses before step ``stop``, if given, until ``go`` is set."""
 
     def __init__(self, spark: Any, plan: dict[str, Any], name: str, label: int, stop: int | None) -> None:
         self.operation, self.stop, self.steps, self.inside = OPERATIONS[name], stop, 0, 0
@@ -60,7 +60,7 @@ class Run:
             self.stands.set()
 
     def step(self) -> None:
-        """A step is about to be made."""
+        """Count the next step, and pause if it is the chosen one."""
         self.steps += 1
         if self.steps == self.stop:
             self.stands.set()
@@ -68,14 +68,14 @@ class Run:
 
 
 @contextlib.contextmanager
-def stepped(*given: Any, **more: Any) -> Iterator[None]:
-    """`lock.held`, before which a run may stop; where one commit is made within another's turn, after it."""
+def stepped(*args: Any, **kwargs: Any) -> Iterator[None]:
+    """Take the table lock, with a step before it. A nested acquisition has its step after the release."""
     run = here.run
     if not run.inside:
         run.step()
     run.inside += 1
     try:
-        with held(*given, **more):
+        with held(*args, **kwargs):
             yield
     finally:
         run.inside -= 1
@@ -84,15 +84,15 @@ def stepped(*given: Any, **more: Any) -> Iterator[None]:
 
 
 def _after_a_step(function: Any) -> Any:
-    def stepping(*given: Any) -> Any:
+    def stepping(*args: Any) -> Any:
         here.run.step()
-        return function(*given)
+        return function(*args)
 
     return stepping
 
 
 def _chosen(which: str, name: str, steps: int) -> list[int]:
-    """The steps to stop before, of so many."""
+    """Choose the steps to pause before."""
     if which == "every":
         return list(range(1, steps + 1))
     return [(steps + 1) // 2] if which == "middle" else sorted({1 + len(name) % max(1, steps - 1), steps})
@@ -105,7 +105,7 @@ def main() -> None:
     # An export commits to no table.
     for name in ("is_there", "files", "write"):
         setattr(manifest, name, _after_a_step(getattr(manifest, name)))
-    # So a clean of few segments writes them again in several commits.
+    # Make even a small clean take several commits.
     clean.GROUP_SEGMENTS = 2
     # Each run has a session of its own.
     statement._settings_in_use = contextlib.nullcontext()

@@ -1,9 +1,11 @@
-"""One writer in a process of its own: ``worker.py`` with a plan as JSON on the command line; answers line by line as JSON on stdout.
+"""A writer process. It takes a JSON plan as its argument and prints one JSON line per result.
 
-The plan: ``root``, ``topic``, ``name`` of the writer, ``mode`` (plain, conditional, merge, clean), ``count`` of verbs, and perhaps the ``partition``
-or a merge's ``max_records``; of merges and cleans that are ``moving`` those count that had something to do; appends wait ``pause`` seconds after
-each, with ``keys`` their keys come back after so many, and they go on until the writers named ``beside`` have ended.
-A line ``ready`` comes first; the work begins when standard input says ``go``, so that writers start together.
+The plan has ``root``, ``topic``, the writer's ``name``, ``mode`` (plain, conditional, merge or clean) and a ``count``
+of calls. Optional keys: ``partition``; ``max_records`` per merge; ``moving`` to count only merges and cleans that did
+work; ``pause`` in seconds after each append; ``keys`` to reuse keys after that many appends; ``beside`` to continue
+until the named writers have finished.
+
+The process prints ``ready`` and waits for ``go`` on stdin, so that writers start together.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ def say(content: dict) -> None:
 
 
 def append(topic, plan: dict, number: int) -> None:
-    """One append, plain or conditional; conditional ones go on from the true end that a refusal tells."""
+    """Append one batch. A rejected conditional append retries at the offset reported in the error."""
     partition, conditional = plan.get("partition", 0), plan["mode"] == "conditional"
     name = f"{plan['name']}-{number % plan.get('keys', number + 1)}"
     records = [{"key": f"{name}-{index}", "value": f"{number:010}", "partition": partition} for index in range(3)]
@@ -46,22 +48,22 @@ def append(topic, plan: dict, number: int) -> None:
             )
             expected = error.actual
         else:
-            told = {
+            reported = {
                 "append": number,
                 "partition": partition,
                 "offsets": appended.offsets[partition],
                 "expected": expected,
             }
-            return say({**told, "span": [began, time.monotonic()]})
+            return say({**reported, "span": [began, time.monotonic()]})
 
 
 def mark(plan: dict, name: str) -> Path:
-    """What tells that a writer of a lake has ended."""
+    """Return the marker file that a writer creates when it finishes."""
     return Path(f"{plan['root']}.{name}.ended")
 
 
 def merge(topic, plan: dict) -> None:
-    """One merge; a ``moving`` one has something to merge, or after two minutes it has not."""
+    """Merge once. With ``moving``, retry for up to two minutes until there are records to merge."""
     until = time.monotonic() + 120
     while time.monotonic() < until:
         done = topic.merge(max_records=plan.get("max_records"))
@@ -71,7 +73,7 @@ def merge(topic, plan: dict) -> None:
 
 
 def clean(topic, plan: dict) -> None:
-    """One clean of all there is; a ``moving`` one goes on until something went, or for two minutes. Whom others kept from it tells so."""
+    """Roll and clean, reporting conflicts. With ``moving``, retry for up to two minutes until records are removed."""
     until = time.monotonic() + 120
     while time.monotonic() < until:
         try:
@@ -80,7 +82,12 @@ def clean(topic, plan: dict) -> None:
         except Conflict as error:
             say({"stopped": [error.exit_code]})
             continue
-        say({"cleaned": done.records, "stopped": [one.error_code for one in done.partitions if one.error is not None]})
+        say(
+            {
+                "cleaned": done.records,
+                "stopped": [part.error_code for part in done.partitions if part.error is not None],
+            }
+        )
         if done.records or not plan.get("moving"):
             return
 

@@ -1,4 +1,4 @@
-"""A latest table or a snapshot made under another rule than the topic's is no beginning: the log from there on does not give the latest table."""
+"""A state built with a different ordering rule cannot be used to bootstrap or export."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.tables import versions
 
 
 @pytest.mark.long
-def test_readers_and_exports_begin_with_what_the_present_rule_made(lake: Lake, tmp_path: Path) -> None:
+def test_bootstrap_and_export_require_current_rule(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     for value, version in (("five", 5), ("three", 3)):
         topic.append([{"key": "a", "value": value, "headers": [["v", version]]}])
@@ -24,11 +24,11 @@ def test_readers_and_exports_begin_with_what_the_present_rule_made(lake: Lake, t
 
     def refused(remedy: str, *verbs: Callable[[], Any]) -> None:
         before = versions(lake.root, "t")
-        for verb in verbs:
+        for call in verbs:
             with pytest.raises(
                 Refused, match=rf"made under the rule offset, the topic now says header.*{remedy}"
             ) as error:
-                verb()
+                call()
             assert error.value.name == "RULE_CHANGED"
         assert (versions(lake.root, "t"), out.exists()) == (before, False)
 
@@ -45,7 +45,7 @@ def test_readers_and_exports_begin_with_what_the_present_rule_made(lake: Lake, t
     assert (imported.merge().version, [row["value"] for row in imported.latest().collect()]) == (None, ["five"])
 
 
-def test_a_topic_that_was_never_merged_is_of_any_rule(lake: Lake, tmp_path: Path) -> None:
+def test_unmerged_topic_accepts_any_rule(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
     topic.configure({"compaction.strategy": "timestamp"})

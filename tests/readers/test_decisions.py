@@ -1,4 +1,4 @@
-"""What holds a log, and what an export is: decisions over values and files, without Spark."""
+"""Truncation blockers and export manifests, without Spark."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def reader(group: str, *offsets: int) -> Registration:
     return Registration(group, Position(dict(enumerate(offsets)), 0), 0, 1000)
 
 
-def test_who_can_read_on_now_and_could_not_any_more_holds_the_log() -> None:
+def test_only_affected_readers_and_snapshots_block() -> None:
     states = {0: state(), 1: state(start=3)}
     target = SnapshotPlace(0, {0: 5, 1: 2})
     starts = new_starts(states, target)
@@ -46,7 +46,7 @@ def test_who_can_read_on_now_and_could_not_any_more_holds_the_log() -> None:
     ]
 
 
-def test_a_reader_that_a_restore_cut_off_holds_the_log_from_where_it_goes_back_to() -> None:
+def test_diverged_reader_blocks_from_rewind_offset() -> None:
     states = {0: state(epochs=((0, 0), (1, 5)))}
     readers = [reader(group, offset) for group, offset in (("ahead", 8), ("back before", 5), ("behind", 2))]
 
@@ -59,28 +59,28 @@ def test_a_reader_that_a_restore_cut_off_holds_the_log_from_where_it_goes_back_t
         "is at offset 2",
     )
     assert found(2) == []
-    assert [behind in one for one in found(3)] == [True]
+    assert [behind in message for message in found(3)] == [True]
     assert found(5) == found(3)
-    assert (found(6)[0], [before in one for one in found(6)], [behind in one for one in found(6)]) == (
+    assert (found(6)[0], [before in message for message in found(6)], [behind in message for message in found(6)]) == (
         ahead,
         [False, True, False],
         [False, False, True],
     )
     moved = {0: state(epochs=((0, 0), (1, 5)), start=6)}
     assert blockers(moved, {0: 9}, {0: 9}, Held([], [], readers), versioned=False) == [], (
-        "the log has left what it would go back to: it loads a snapshot anyway"
+        "the rewind offset is already gone, so the reader must load a snapshot anyway"
     )
 
 
-def test_a_kept_snapshot_of_a_history_that_was_cut_off_needs_nothing_of_the_log() -> None:
-    """The log does not go on from it: after a restore to 5 what lies behind its end are other records."""
+def test_diverged_snapshot_does_not_block() -> None:
+    """After a restore to offset 5, the log does not continue a snapshot that ends at 7."""
     states = {0: state(epochs=((0, 0), (1, 5)))}
     before, after = SnapshotPlace(0, {0: 4}, "before", 1, "0@4"), SnapshotPlace(0, {0: 7}, "after", 2, "0@7")
     found = blockers(states, {0: 9}, {0: 9}, Held([], [before, after], []), versioned=False)
     assert [one.split(" (")[0] for one in found] == ["the snapshot before"]
 
 
-def test_a_registration_holds_until_it_expires() -> None:
+def test_registration_expires() -> None:
     assert [reader("g", 0).holds(now) for now in (0, 999, 1000, 2000)] == [True, True, False, False]
 
 
@@ -88,40 +88,42 @@ def an_export(folder: Path) -> Manifest:
     for name in ("silver/a.parquet", "log/b.parquet", "log/_SUCCESS"):
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(name.encode())
-    said = Manifest("t", "id", "{}", 1, {}, "{}", 0, "s", {}, {}, 0, 0, 3, manifest.files(str(folder)))
-    manifest.write(str(folder), said)
-    return said
+    metadata = Manifest("t", "id", "{}", 1, {}, "{}", 0, "s", {}, {}, 0, 0, 3, manifest.files(str(folder)))
+    manifest.write(str(folder), metadata)
+    return metadata
 
 
-def test_a_manifest_names_every_data_file_with_its_checksum(tmp_path: Path) -> None:
+def test_manifest_lists_files_with_checksums(tmp_path: Path) -> None:
     assert not manifest.is_there(str(tmp_path / "none"))
-    said = an_export(tmp_path / "out")
+    metadata = an_export(tmp_path / "out")
 
-    assert [file.path for file in said.files] == ["log/b.parquet", "silver/a.parquet"]
-    assert said.files[0] == File("log/b.parquet", 13, said.files[0].sha256) and len(said.files[0].sha256) == 64
-    assert manifest.read(str(tmp_path / "out")) == said
+    assert [file.path for file in metadata.files] == ["log/b.parquet", "silver/a.parquet"]
+    assert (
+        metadata.files[0] == File("log/b.parquet", 13, metadata.files[0].sha256) and len(metadata.files[0].sha256) == 64
+    )
+    assert manifest.read(str(tmp_path / "out")) == metadata
     assert manifest.is_there(str(tmp_path / "out"))
-    manifest.check(str(tmp_path / "out"), said)
+    manifest.check(str(tmp_path / "out"), metadata)
 
 
-def test_files_that_are_not_the_exports_are_named(tmp_path: Path) -> None:
-    said = an_export(tmp_path)
+def test_manifest_mismatches_are_reported(tmp_path: Path) -> None:
+    metadata = an_export(tmp_path)
     (tmp_path / "log" / "b.parquet").write_bytes(b"LOG/b.parquet")
     (tmp_path / "log" / "c.parquet").write_bytes(b"")
     (tmp_path / "silver" / "a.parquet").unlink()
 
-    with pytest.raises(Damaged) as refused:
-        manifest.check(str(tmp_path), said)
-    for says in ("log/b.parquet was changed", "log/c.parquet is not the export's", "silver/a.parquet is missing"):
-        assert says in str(refused.value)
+    with pytest.raises(Damaged) as raised:
+        manifest.check(str(tmp_path), metadata)
+    for message in ("log/b.parquet was changed", "log/c.parquet is not the export's", "silver/a.parquet is missing"):
+        assert message in str(raised.value)
 
 
-def test_a_directory_that_is_no_export_is_refused(tmp_path: Path) -> None:
+def test_invalid_export_directory_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(NotFound, match="cut off"):
         manifest.read(str(tmp_path))
-    assert not manifest.is_there(str(tmp_path)), "an empty one can take an export"
+    assert not manifest.is_there(str(tmp_path)), "an empty directory is available"
     (tmp_path / "log").mkdir()
-    assert not manifest.is_there(str(tmp_path)), "so can one in which an export was cut off"
+    assert not manifest.is_there(str(tmp_path)), "so is one with an interrupted export"
     (tmp_path / "letter.txt").write_text("mine")
     assert manifest.is_there(str(tmp_path))
     for text, error in (("{}", Damaged), ("[]", Damaged), ("not json", Damaged), ('{"format": 2}', InvalidConfig)):

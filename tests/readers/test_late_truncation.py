@@ -1,4 +1,4 @@
-"""A truncation whose last step comes late: another writer has finished it, and the log has gone on since."""
+"""A slow truncation resumes after another writer has finished it and changed the log."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ if TYPE_CHECKING:
     from lakelog import Lake, Topic
 
 
-# As many octets as a segment has at least.
+# As long as the minimum segment size.
 LONG = "12345678901234"
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("segment_bytes", [14, 1_000_000], ids=["whole segments", "a part of the active segment"])
-def test_what_was_appended_to_a_log_begun_anew_stays(
+def test_slow_truncation_spares_records_of_new_epoch(
     lake: Lake, monkeypatch: pytest.MonkeyPatch, segment_bytes: int
 ) -> None:
-    """The restore begins the log anew below the truncation's start: at offsets, and in a segment, that the truncation was to remove."""
+    """A restore restarts the log at offsets, and in a segment, that the truncation is about to remove."""
     topic = orders(lake, 1, **{"segment.bytes": segment_bytes})
     put(topic, (0, "a", LONG))
     early = topic.merge().version
@@ -40,7 +40,7 @@ def test_what_was_appended_to_a_log_begun_anew_stays(
 
     late(monkeypatch, truncate.cut, "drop" if segment_bytes == 14 else "remove", goes_on)
     topic.truncate("s")
-    assert other, "the step is made"
+    assert other, "the concurrent writer ran"
     assert (topic.ends(), topic.start().offsets) == ({0: 3}, {0: 1})
     assert seen(topic.read()) == [(0, 1, "x", "1"), (0, 2, "y", "1")]
     topic.merge()

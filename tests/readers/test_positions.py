@@ -1,4 +1,4 @@
-"""Where a reader stands, as values: no Spark. The cases of FORMAT.md say the same of whole topics (tests/conformance)."""
+"""Position validation without Spark. tests/conformance covers the same rules on real topics."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def state(
     )
 
 
-def test_a_reader_below_what_a_repair_found_missing_loads_a_snapshot_wherever_it_is() -> None:
+def test_reader_below_missing_records_loads_snapshot() -> None:
     log, held = state(records_from=3), [SnapshotPlace(0, {0: 2}), SnapshotPlace(0, {0: 3}), SnapshotPlace(0, {0: 5})]
     assert usable({0: log}, {0: 7}, held) == covering({0: log}, {0: 7}, held) == held[1:]
     for offset in (0, 2):
@@ -46,7 +46,7 @@ def test_a_reader_below_what_a_repair_found_missing_loads_a_snapshot_wherever_it
     assert PartitionState.from_row(0, 0, "b", log.to_json("t")) == log
 
 
-def test_a_position_is_the_same_after_a_round_trip_through_json() -> None:
+def test_position_json_round_trip() -> None:
     position = Position({0: 120, 11: 7}, 3, "id")
 
     assert Position.from_json(position.to_json()) == position
@@ -64,26 +64,24 @@ def test_a_position_is_the_same_after_a_round_trip_through_json() -> None:
             Position.from_json(wrong)
 
 
-def test_an_epoch_ends_where_the_next_one_begins() -> None:
+def test_epoch_ends_where_next_begins() -> None:
     log = state(epochs=((0, 0), (2, 4), (3, 4)))
 
     assert [epoch_end(log, 9, epoch) for epoch in range(5)] == [4, None, 4, 9, None]
 
 
-def test_a_reader_that_read_what_was_cut_away_goes_back_and_no_further() -> None:
+def test_diverged_reader_rewinds_to_common_offset() -> None:
     log = state(epochs=((0, 0), (2, 4)))
 
     assert stands(log, 7, 6, 0) == Answer(DIVERGING, 4, 0)
-    assert stands(log, 7, 6, 1) == Answer(DIVERGING, 4, 0), "its epoch is gone as a whole"
-    assert stands(log, 7, 4, 1) == Answer(VALID), "it has read nothing of what is gone"
-    assert fetch(log, 7, 4, 1, lambda: []) == Answer(DIVERGING, 4, 0), "by the letter of KIP-630 the epoch is unknown"
+    assert stands(log, 7, 6, 1) == Answer(DIVERGING, 4, 0), "the entire epoch was truncated"
+    assert stands(log, 7, 4, 1) == Answer(VALID), "no truncated record was read"
+    assert fetch(log, 7, 4, 1, lambda: []) == Answer(DIVERGING, 4, 0), "KIP-630 treats the epoch as unknown"
     assert stands(log, 7, 7, 2) == stands(log, 7, 4, 0) == Answer(VALID)
     assert stands(state(epochs=((1, 0),)), 3, 2, 0) == Answer(DIVERGING, 0, 1), "the log was restored to nothing"
 
 
-def test_a_reader_below_the_start_or_an_expired_delete_loads_a_snapshot_and_one_at_the_very_beginning_does_not() -> (
-    None
-):
+def test_removed_records_and_deletes_require_snapshot() -> None:
     cut, expired = state(start=5), state(deletes_from=5)
 
     assert [stands(cut, 9, offset, 0).answer for offset in (0, 4, 5, 9)] == [SNAPSHOT, SNAPSHOT, VALID, VALID]
@@ -94,11 +92,11 @@ def test_a_reader_below_the_start_or_an_expired_delete_loads_a_snapshot_and_one_
         VALID,
         VALID,
     ]
-    assert fetch(expired, 9, 0, 0, lambda: []) == Answer(VALID), "by the letter of KIP-630"
+    assert fetch(expired, 9, 0, 0, lambda: []) == Answer(VALID), "as specified by KIP-630"
 
 
-def test_where_versions_are_compared_a_reader_at_the_very_beginning_is_not_told_of_an_expired_delete_either() -> None:
-    """A record that came later and is older than the delete is still there, as if it were the latest of its key."""
+def test_offset_zero_requires_snapshot_under_versioned_rule() -> None:
+    """A late record that lost to an expired delete would look like the latest record of its key."""
     expired, emptied = state(deletes_from=5), state(epochs=((1, 0),), deletes_from=5)
 
     assert [stands_under(expired, 9, offset, 0, versioned=True).answer for offset in (0, 4, 5)] == [
@@ -107,12 +105,12 @@ def test_where_versions_are_compared_a_reader_at_the_very_beginning_is_not_told_
         VALID,
     ]
     assert stands_under(emptied, 9, 2, 0, versioned=True) == Answer(SNAPSHOT), (
-        "where it would go back to does not tell it either"
+        "the rewind offset is also below the expired delete"
     )
     assert stands_under(state(), 9, 0, 0, versioned=True) == Answer(VALID)
 
 
-def test_a_snapshot_will_do_from_whose_end_the_log_tells_everything() -> None:
+def test_snapshot_is_usable_if_later_log_is_complete() -> None:
     states = {0: state(epochs=((0, 0), (1, 4)), start=2), 1: state(epochs=((0, 0), (1, 3)), deletes_from=2)}
     ends = {0: 8, 1: 6}
     good = [SnapshotPlace(0, {0: 2, 1: 2}), SnapshotPlace(0, {0: 4, 1: 3}), SnapshotPlace(1, {0: 8, 1: 3})]
@@ -126,8 +124,8 @@ def test_a_snapshot_will_do_from_whose_end_the_log_tells_everything() -> None:
     assert on_history(states, ends, below) and not on_history(states, ends, cut_away)
 
 
-def test_a_partition_that_got_nothing_in_an_epoch_is_still_on_the_history() -> None:
-    """Restored twice: the second time to before the first restore's end in partition 1, which got no records between."""
+def test_empty_epoch_does_not_diverge() -> None:
+    """Two restores, with no records appended to partition 1 in between."""
     states = {0: state(epochs=((0, 0), (1, 4), (2, 6))), 1: state(epochs=((0, 0), (2, 3)))}
 
     assert on_history(states, {0: 6, 1: 3}, SnapshotPlace(1, {0: 6, 1: 3}))
@@ -135,8 +133,8 @@ def test_a_partition_that_got_nothing_in_an_epoch_is_still_on_the_history() -> N
     assert stands(states[1], 5, 4, 1) == Answer(DIVERGING, 3, 0)
 
 
-def test_who_read_an_epoch_that_a_restore_forward_took_away_loads_a_snapshot() -> None:
-    """Snapshots at 1 and 2 of epoch 0; back to the first (epoch 1), then on to the second, whose record the log holds no more (epoch 2)."""
+def test_reader_of_abandoned_epoch_loads_snapshot() -> None:
+    """Snapshots end at offsets 1 and 2 of epoch 0. Restore the first (epoch 1), then the second (epoch 2)."""
     back = PartitionState.first(0, "b").next_epoch("b", 1, number=1, start=0)
     log = back.begun_anew("b", 2, number=2, last=0, taken=0)
 
@@ -145,17 +143,17 @@ def test_who_read_an_epoch_that_a_restore_forward_took_away_loads_a_snapshot() -
     assert not on_history({0: log}, {0: 3}, SnapshotPlace(1, {0: 2}))
     assert [stands(log, 3, offset, 0).answer for offset in (1, 2, 3)] == [SNAPSHOT, VALID, DIVERGING]
     assert [stands(log, 3, offset, 1).answer for offset in (1, 2, 3)] == [SNAPSHOT] * 3, (
-        "it has read another record than the snapshot's"
+        "the reader saw a different record than the snapshot contains"
     )
     assert [fetch(log, 3, offset, 1, lambda: []).answer for offset in (2, 3)] == [SNAPSHOT] * 2
     assert stands(log, 3, 3, 2) == Answer(VALID)
-    # The snapshot's last record is of epoch 1, which the log that is left never had; it was taken in epoch 3, which got no records here.
+    # The snapshot's last record is from epoch 1, unknown to this log. It was taken in epoch 3, which is empty here.
     branch = log.begun_anew("b", 5, number=4, last=1, taken=3)
     assert branch.epochs == ((0, 0), (1, 4), (3, 5), (4, 5))
     assert [stands(branch, 6, 5, epoch).answer for epoch in (1, 2, 3, 4)] == [VALID, SNAPSHOT, VALID, VALID]
 
 
-def test_batches_are_bounded_and_every_partition_has_its_turn() -> None:
+def test_batches_are_bounded_and_fair() -> None:
     assert next_ends({0: 0, 1: 5}, {0: 10, 1: 5}, None) == {0: 10, 1: 5}
     assert next_ends({0: 0, 1: 0, 2: 7}, {0: 100, 1: 3, 2: 7}, 10) == {0: 7, 1: 3, 2: 7}
     chance = random.Random(7)
@@ -169,5 +167,5 @@ def test_batches_are_bounded_and_every_partition_has_its_turn() -> None:
         assert all(0 <= size <= ends[index] - starts[index] for index, size in taken.items())
         cut = [taken[index] for index in taken if found[index] < ends[index]]
         assert max(taken.values()) <= (min(cut) + 1 if cut else max(taken.values())), (
-            "no partition gets less than another took"
+            "partitions with unread records get equal shares"
         )

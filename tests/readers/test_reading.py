@@ -1,4 +1,4 @@
-"""Reading on from a position: nothing is missed, nothing comes twice, whatever is done to the log between two reads."""
+"""Reading from a position returns every record exactly once, even if the log changes between reads."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ def orders(lake: Lake, partitions: int = 2, **config: Any) -> Topic:
     return lake.create_topic("orders", key="STRING", value="STRING", partitions=partitions, config=config)
 
 
-def put(topic: Topic, *pairs: tuple[int, str, str | None], **more: Any) -> None:
-    topic.append([{"partition": partition, "key": key, "value": value, **more} for partition, key, value in pairs])
+def put(topic: Topic, *pairs: tuple[int, str, str | None], **kwargs: Any) -> None:
+    topic.append([{"partition": partition, "key": key, "value": value, **kwargs} for partition, key, value in pairs])
 
 
 def seen(frame: Any) -> list[tuple[int, int, str, str | None]]:
@@ -30,7 +30,7 @@ def seen(frame: Any) -> list[tuple[int, int, str, str | None]]:
 
 
 def jobs(spark: SparkSession, run: Any) -> tuple[int, Any]:
-    """How many Spark jobs a call starts, and what it gives. Spark Connect has no status tracker: there none is counted."""
+    """Return a call's Spark job count and result. The count is 0 on Spark Connect, which has no status tracker."""
     if CONNECT:
         return 0, run()
     context, group = spark.sparkContext, f"g{id(run)}"
@@ -42,7 +42,7 @@ def jobs(spark: SparkSession, run: Any) -> tuple[int, Any]:
     return len(context.statusTracker().getJobIdsForGroup(group)), found
 
 
-def test_a_reader_reads_on_and_polls_an_unchanged_log_without_a_spark_job(lake: Lake, spark: SparkSession) -> None:
+def test_polling_unchanged_log_runs_no_spark_job(lake: Lake, spark: SparkSession) -> None:
     topic = orders(lake)
     begin = topic.position()
     assert (begin.offsets, begin.epoch, begin.uuid) == ({0: 0, 1: 0}, 0, topic.uuid)
@@ -64,12 +64,12 @@ def test_a_reader_reads_on_and_polls_an_unchanged_log_without_a_spark_job(lake: 
     assert jobs(spark, poll) == (0, (False, [], True))
     again = lake.topic("orders")
     assert CONNECT or jobs(spark, lambda: again.read(since=second.next).records.collect())[0] > 0, (
-        "the count sees jobs: a first look has some"
+        "a new handle runs jobs, so the counter works"
     )
 
 
-def test_a_read_from_an_offset_ends_where_the_log_ended(lake: Lake, spark: SparkSession) -> None:
-    """Whenever it is evaluated; and it costs no more than the look at the log's end, which a reader that keeps up has for nothing."""
+def test_read_from_offset_is_pinned_to_log_end(lake: Lake, spark: SparkSession) -> None:
+    """The result does not depend on when it is evaluated, and a cached log end needs no Spark job."""
     topic = orders(lake)
     put(topic, (0, "a", "1"), (0, "b", "1"), (1, "c", "1"))
     one, every = topic.read(0, 1), topic.read(offset=0)
@@ -78,12 +78,12 @@ def test_a_read_from_an_offset_ends_where_the_log_ended(lake: Lake, spark: Spark
     put(topic, (0, "d", "1"), (1, "e", "1"))
     assert (count, seen(one), seen(again)) == (0, [(0, 1, "b", "1")], [(0, 1, "b", "1")])
     assert seen(every) == [(0, 0, "a", "1"), (0, 1, "b", "1"), (1, 0, "c", "1")]
-    assert seen(nothing) == [], "from the log's end on there was nothing"
+    assert seen(nothing) == [], "the read started at the log end"
     assert [row[2] for row in seen(topic.read(0, 1))] == ["b", "d"]
-    assert [row[2] for row in seen(plain)] == ["a", "b", "d"], "without an offset nobody looks at the log's end"
+    assert [row[2] for row in seen(plain)] == ["a", "b", "d"], "a read without an offset is not pinned"
 
 
-def test_batches_are_bounded_and_come_to_an_end(lake: Lake) -> None:
+def test_follow_yields_bounded_batches(lake: Lake) -> None:
     topic = orders(lake)
     put(topic, *[(number % 2, f"k{number}", str(number)) for number in range(7)])
     found, sizes = [], []
@@ -101,7 +101,7 @@ def test_batches_are_bounded_and_come_to_an_end(lake: Lake) -> None:
     ]
 
 
-def test_offset_for_a_time_is_the_first_record_at_or_after_it(lake: Lake, clock: Clock) -> None:
+def test_offset_for_time(lake: Lake, clock: Clock) -> None:
     topic = orders(lake)
     put(topic, (0, "a", "1"), (1, "b", "1"), timestamp=NOON)
     put(topic, (0, "a", "2"), timestamp=NOON + 5000)
@@ -116,7 +116,7 @@ def test_offset_for_a_time_is_the_first_record_at_or_after_it(lake: Lake, clock:
         topic.offset_for("5")
 
 
-def test_the_latest_table_and_the_log_from_there_are_everything(lake: Lake) -> None:
+def test_bootstrap_and_log_cover_all_changes(lake: Lake) -> None:
     topic = orders(lake)
     put(topic, (0, "a", "1"), (1, "b", "1"), (0, "c", "1"))
     early = topic.merge().version
@@ -132,17 +132,17 @@ def test_the_latest_table_and_the_log_from_there_are_everything(lake: Lake) -> N
     assert topic.bootstrap().position.offsets == {0: 3, 1: 2} and topic.bootstrap(early).version == early
 
 
-def test_what_is_no_position_of_this_topic_is_refused(lake: Lake) -> None:
+def test_invalid_position_is_rejected(lake: Lake) -> None:
     topic = orders(lake)
     put(topic, (0, "a", "1"))
-    for wrong, says in (
+    for wrong, message in (
         (Position({0: 0}, 0), "every partition"),
         (Position({0: 0, 1: 0, 2: 0}, 0), "every partition"),
         (Position({0: 0, 1: 0}, 1), "epoch 1"),
         (Position({0: 0, 1: 0}, 0, "another"), "another topic"),
     ):
         for call in (lambda wrong=wrong: topic.read(since=wrong), lambda wrong=wrong: topic.commit("g", wrong)):
-            with pytest.raises(InvalidRequest, match=says):
+            with pytest.raises(InvalidRequest, match=message):
                 call()
     for beyond in (Position({0: 2, 1: 0}, 0), Position({0: 0, 1: -1}, 0)):
         with pytest.raises(OffsetOutOfRange, match="out of range"):
@@ -152,9 +152,7 @@ def test_what_is_no_position_of_this_topic_is_refused(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_a_log_changed_by_hand_and_repaired_sends_readers_back_to_where_it_parted(
-    lake: Lake, spark: SparkSession
-) -> None:
+def test_readers_rewind_after_repair(lake: Lake, spark: SparkSession) -> None:
     topic = orders(lake, 1)
     put(topic, (0, "a", "1"))
     before = topic.position()
@@ -165,13 +163,13 @@ def test_a_log_changed_by_hand_and_repaired_sends_readers_back_to_where_it_parte
     topic.repair()
     put(topic, (0, "d", "1"), (0, "e", "1"), (0, "f", "1"))
 
-    with pytest.raises(FencedEpoch) as refused:
+    with pytest.raises(FencedEpoch) as raised:
         topic.read(since=beyond)
-    back = Position.from_dict(refused.value.expected)
+    back = Position.from_dict(raised.value.expected)
     assert back.offsets == {0: 1}
     assert topic.validate(beyond).answer == "DIVERGING" and topic.validate(beyond).position == back
     assert [row[2] for row in seen(topic.read(since=back).records)] == ["d", "e", "f"]
-    assert [row[2] for row in seen(topic.read(since=before).records)] == ["d", "e", "f"], "who had read no more goes on"
+    assert [row[2] for row in seen(topic.read(since=before).records)] == ["d", "e", "f"], "this reader did not diverge"
     assert topic.fetch(0, 3, 0).to_dict() == {
         **topic.fetch(0, 3, 0).to_dict(),
         "answer": "DIVERGING",
@@ -181,10 +179,8 @@ def test_a_log_changed_by_hand_and_repaired_sends_readers_back_to_where_it_parte
 
 
 @pytest.mark.long
-def test_a_reader_from_the_start_is_told_to_bootstrap_where_a_late_record_lies_behind_an_expired_delete(
-    lake: Lake, clock: Clock
-) -> None:
-    """Alone in the log it looks like the latest of its key: that it lost, only the latest table tells."""
+def test_expired_delete_forces_bootstrap_from_start(lake: Lake, clock: Clock) -> None:
+    """In the log, the late record looks like the latest of its key. Only the latest table shows that it lost."""
     topic = orders(lake, 1, **{"compaction.strategy": "timestamp", "delete.retention.ms": 0})
     put(topic, (0, "a", None), timestamp=20)
     put(topic, (0, "b", "1"), timestamp=20)

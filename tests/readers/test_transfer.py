@@ -1,4 +1,4 @@
-"""A topic exported at a snapshot and imported under another root is the same topic: rows, log, offsets, epochs, settings."""
+"""Export and import preserve a topic's rows, log, offsets, epochs and settings."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.snapshots.test_snapshots import live, put
 
 
 def as_it_is(topic: Topic) -> tuple[object, ...]:
-    """All that an import must have of the original."""
+    """Return everything that an import must preserve."""
     settings = [(one["name"], one["value"]) for one in topic.describe().config]
     start = topic.bootstrap("s").position
     tail = topics.log(topic.read(since=start).records)
@@ -37,7 +37,7 @@ def as_it_is(topic: Topic) -> tuple[object, ...]:
 
 
 @pytest.mark.long
-def test_an_import_is_the_original_under_another_root(spark: SparkSession, tmp_path: Path) -> None:
+def test_import_matches_original(spark: SparkSession, tmp_path: Path) -> None:
     topic = create(Lake(spark, str(tmp_path / "one"), clock=lambda: NOON))
     topic.append(records(MERGED))
     topic.append(records(WAITING))
@@ -70,8 +70,8 @@ def test_an_import_is_the_original_under_another_root(spark: SparkSession, tmp_p
 
 
 @pytest.mark.long
-def test_a_later_epoch_and_log_start_are_the_same_in_an_import(lake: Lake, tmp_path: Path) -> None:
-    """Offsets 0 to 2 are of epoch 0, as were 3 and 4, which a restore cut away; from 3 on they are of epoch 1. The log begins at 1."""
+def test_import_preserves_epochs(lake: Lake, tmp_path: Path) -> None:
+    """Offsets 0 to 2 are in epoch 0. A restore truncated 3 and 4 and started epoch 1. The log starts at 1."""
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     put(topic, a="1")
     topic.snapshot("begin")
@@ -87,11 +87,11 @@ def test_a_later_epoch_and_log_start_are_the_same_in_an_import(lake: Lake, tmp_p
     assert (exported.starts, exported.ends, exported.records) == ({0: 3, 1: 0}, {0: 5, 1: 0}, 2)
     imported = Lake(lake.spark, str(tmp_path / "two"), clock=lake.clock).import_topic(tmp_path / "out")
 
-    states = [{index: tail.state for index, tail in log_end(one.log).tails.items()} for one in (topic, imported)]
+    states = [{index: tail.state for index, tail in log_end(handle.log).tails.items()} for handle in (topic, imported)]
     assert [{index: state.epochs for index, state in one.items()} for one in states] == [
         {0: ((0, 0), (1, 3)), 1: ((1, 0),)}
     ] * 2
-    assert [(one.status().epoch, one.start().offsets[0]) for one in (topic, imported)] == [(1, 1), (1, 3)]
+    assert [(handle.status().epoch, handle.start().offsets[0]) for handle in (topic, imported)] == [(1, 1), (1, 3)]
     for offset, epoch, answer, back in (
         (3, 0, "VALID", None),
         (4, 0, "DIVERGING", 3),
@@ -117,27 +117,27 @@ def test_a_later_epoch_and_log_start_are_the_same_in_an_import(lake: Lake, tmp_p
     assert imported.verify().problems == []
 
 
-def test_an_export_that_is_not_whole_is_not_imported(spark: SparkSession, tmp_path: Path) -> None:
+def test_damaged_export_is_rejected(spark: SparkSession, tmp_path: Path) -> None:
     lake = Lake(spark, str(tmp_path / "one"), clock=lambda: NOON)
     topic = create(lake)
     topic.append(records(MERGED))
     topic.merge()
     topic.export(tmp_path / "out")
-    said = (tmp_path / "out" / manifest.NAME).read_text()
-    file = tmp_path / "out" / json.loads(said)["files"][0]["path"]
-    octets = file.read_bytes()
+    metadata = (tmp_path / "out" / manifest.NAME).read_text()
+    file = tmp_path / "out" / json.loads(metadata)["files"][0]["path"]
+    content = file.read_bytes()
 
-    for wrong, says in (
-        (lambda: file.write_bytes(octets[:-9] + b"x" + octets[-8:]), "was changed"),
+    for wrong, message in (
+        (lambda: file.write_bytes(content[:-9] + b"x" + content[-8:]), "was changed"),
         (file.unlink, "is missing"),
-        (lambda: file.with_name("more.parquet").write_bytes(octets), "is not the export's"),
+        (lambda: file.with_name("more.parquet").write_bytes(content), "is not the export's"),
     ):
         wrong()
-        with pytest.raises(Damaged, match=says):
+        with pytest.raises(Damaged, match=message):
             lake.import_topic(tmp_path / "out", name="again")
-        file.write_bytes(octets)
+        file.write_bytes(content)
     file.with_name("more.parquet").unlink()
-    (tmp_path / "out" / manifest.NAME).write_text(said[:-50])
+    (tmp_path / "out" / manifest.NAME).write_text(metadata[:-50])
     with pytest.raises(Damaged, match="not as lakelog writes it"):
         lake.import_topic(tmp_path / "out", name="again")
     (tmp_path / "out" / manifest.NAME).unlink()
@@ -149,8 +149,8 @@ def test_an_export_that_is_not_whole_is_not_imported(spark: SparkSession, tmp_pa
 
 
 @pytest.mark.soak
-def test_a_log_that_was_cleaned_beyond_the_exported_snapshot_is_whole_in_an_import(lake: Lake, tmp_path: Path) -> None:
-    """The clean took records above the snapshot's end, which batches of the exported log still tell of."""
+def test_import_of_cleaned_log_verifies(lake: Lake, tmp_path: Path) -> None:
+    """The clean removed records after the snapshot, which the exported batch rows still count."""
     topic = lake.create_topic("t", key="STRING", value="STRING", config={"min.cleanable.dirty.ratio": 0})
     put(topic, a="1")
     topic.snapshot("s", keep="90 days")
@@ -165,22 +165,20 @@ def test_a_log_that_was_cleaned_beyond_the_exported_snapshot_is_whole_in_an_impo
     assert imported.verify().problems == []
     imported.merge()
     assert live(imported) == {"a": "4"} and imported.verify().problems == []
-    states = [log_end(one.log).tails[0].state for one in (topic, imported)]
+    states = [log_end(handle.log).tails[0].state for handle in (topic, imported)]
     assert [state.cleaned for state in states] == [states[0].cleaned] * 2
 
-    # An export of before does not say how far it was cleaned.
-    said = json.loads((tmp_path / "out" / manifest.NAME).read_text())
+    # Older exports have no cleaned offset.
+    metadata = json.loads((tmp_path / "out" / manifest.NAME).read_text())
     for name in ("cleaned", "forgotten"):
-        del said["states"]["0"][name]
-    (tmp_path / "out" / manifest.NAME).write_text(json.dumps(said))
+        del metadata["states"]["0"][name]
+    (tmp_path / "out" / manifest.NAME).write_text(json.dumps(metadata))
     assert lake.import_topic(tmp_path / "out", name="older").verify().problems == []
 
 
 @pytest.mark.long
-def test_a_deleted_key_whose_tombstone_is_gone_stays_deleted_in_an_import(
-    lake: Lake, clock: Clock, tmp_path: Path
-) -> None:
-    """What silver remembers of it is in the export; one of before that has no such column, and can be imported too."""
+def test_import_keeps_versions_of_deleted_keys(lake: Lake, clock: Clock, tmp_path: Path) -> None:
+    """Older exports lack the column for these versions, and can still be imported."""
     topic = without_tombstone(lake)
     exported = topic.export(tmp_path / "out")
     assert exported.rows == 2
@@ -194,17 +192,15 @@ def test_a_deleted_key_whose_tombstone_is_gone_stays_deleted_in_an_import(
     rows = lake.spark.read.parquet(str(silver)).filter("control IS NULL").drop("control").toPandas()
     schema = lake.spark.read.parquet(str(silver)).drop("control").schema
     lake.spark.createDataFrame(rows, schema).write.mode("overwrite").parquet(str(silver))
-    said = json.loads((tmp_path / "out" / manifest.NAME).read_text())
-    said["files"] = [one.__dict__ for one in manifest.files(str(tmp_path / "out"))]
-    (tmp_path / "out" / manifest.NAME).write_text(json.dumps(said))
+    metadata = json.loads((tmp_path / "out" / manifest.NAME).read_text())
+    metadata["files"] = [one.__dict__ for one in manifest.files(str(tmp_path / "out"))]
+    (tmp_path / "out" / manifest.NAME).write_text(json.dumps(metadata))
     assert live(lake.import_topic(tmp_path / "out", name="older")) == {"a": "old", "b": "1"}
 
 
 @pytest.mark.soak
-def test_an_import_that_was_cut_off_and_made_again_has_its_own_snapshot(
-    lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The latest table of the attempt that was cut off is replaced, so the one that stands does not begin at version 0."""
+def test_retried_import_has_its_own_snapshot(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The retry replaces the first attempt's latest table, so its snapshot is not version 0."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     put(topic, a="1", b="1")
     topic.merge()
@@ -222,7 +218,7 @@ def test_an_import_that_was_cut_off_and_made_again_has_its_own_snapshot(
             patch.setattr(load.bronze, "create", cut)
             lake.import_topic(tmp_path / first, name=name)
         imported = lake.import_topic(tmp_path / "out", name=name)
-        assert [(one.id, one.version) for one in imported.snapshots()] == [("0@2", 1)]
+        assert [(snapshot.id, snapshot.version) for snapshot in imported.snapshots()] == [("0@2", 1)]
         with pytest.raises(Damaged, match="another log"):
             imported.snapshot("wrong", at=0)
         put(imported, c="1")

@@ -1,4 +1,4 @@
-"""A log that begins later: cut off below a snapshot, never below what somebody still needs, and as good as before for everybody else."""
+"""Truncate the log below a snapshot, unless a consumer group or another snapshot still needs it."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ def live(topic: Topic) -> set[tuple[int, str, str]]:
 
 
 def files(topic: Topic) -> set[tuple[int, int]]:
-    """(partition, segment) of the live files of bronze that hold log segments."""
+    """Return the (partition, segment) pairs that have rows in bronze."""
     rows = topic.spark.read.format("delta").load(str(topic.bronze)).filter("segment >= 0 AND partition >= 0")
     return {(row["partition"], row["segment"]) for row in rows.select("partition", "segment").distinct().collect()}
 
 
-def test_the_log_is_cut_off_below_a_snapshot_and_everything_goes_on(lake: Lake, spark: SparkSession) -> None:
+def test_truncate_to_snapshot(lake: Lake, spark: SparkSession) -> None:
     topic = orders(lake, **{"segment.bytes": 14})
     for number in range(3):
         put(topic, (0, f"a{number}", "12345678"), (0, "same", str(number)), (1, "b", str(number)))
@@ -55,7 +55,7 @@ def test_the_log_is_cut_off_below_a_snapshot_and_everything_goes_on(lake: Lake, 
     assert seen(topic.read()) == [(0, 6, "c", "1"), (1, 3, "b", None)]
     assert files(topic) == {(0, 6), (1, max(segment for index, segment in files(topic) if index == 1))}
     operations = [row["operation"] for row in spark.sql(f"DESCRIBE HISTORY {topic.bronze.sql()} LIMIT 5").collect()]
-    assert "WRITE" in operations, "whole segments are overwritten by none"
+    assert "WRITE" in operations, "entire segments are dropped with an empty overwrite"
     assert before <= live(topic) | {(1, "b", "2")}
     verified = topic.verify()
     assert (verified.problems, verified.keys) == ([], 6) and verified.base is not None and "good" in verified.base
@@ -72,14 +72,14 @@ def test_the_log_is_cut_off_below_a_snapshot_and_everything_goes_on(lake: Lake, 
     assert topic.verify().problems == []
     again = versions(lake.root, topic.name)
     assert topic.truncate("good").records == 0
-    assert versions(lake.root, topic.name) == again, "again, and nothing changes"
+    assert versions(lake.root, topic.name) == again, "truncation is idempotent"
     status = topic.status()
     assert (status.records, [part.log_start_offset for part in status.partitions], status.intent) == (3, [6, 3], None)
 
 
 @pytest.mark.long
-def test_a_log_is_not_cut_off_below_a_snapshot_of_another_rule(lake: Lake) -> None:
-    """What it holds cannot stand for records that the present rule would have kept."""
+def test_truncate_rejects_snapshot_of_another_rule(lake: Lake) -> None:
+    """The snapshot may lack records that would win under the current rule."""
     topic = orders(lake, 1)
     put(topic, (0, "a", "1"))
     topic.snapshot("s")
@@ -88,9 +88,9 @@ def test_a_log_is_not_cut_off_below_a_snapshot_of_another_rule(lake: Lake) -> No
     put(topic, (0, "b", "1"))
     before = versions(lake.root, topic.name)
     for dry_run in (True, False):
-        with pytest.raises(Refused, match="under the rule offset, the topic now says timestamp") as refused:
+        with pytest.raises(Refused, match="under the rule offset, the topic now says timestamp") as raised:
             topic.truncate("s", dry_run=dry_run)
-        assert refused.value.name == "RULE_CHANGED"
+        assert raised.value.name == "RULE_CHANGED"
     assert versions(lake.root, topic.name) == before
     topic.delete_snapshot("s")
     topic.snapshot("t")
@@ -98,7 +98,7 @@ def test_a_log_is_not_cut_off_below_a_snapshot_of_another_rule(lake: Lake) -> No
 
 
 @pytest.mark.long
-def test_a_log_emptied_by_truncation_still_knows_its_end(lake: Lake) -> None:
+def test_emptied_log_keeps_its_end_offset(lake: Lake) -> None:
     topic = orders(lake, 1)
     put(topic, (0, "a", "1"), (0, "b", "1"))
     topic.snapshot("all")
@@ -114,7 +114,7 @@ def test_a_log_emptied_by_truncation_still_knows_its_end(lake: Lake) -> None:
     assert begin.position.offsets == {0: 3} and fresh.validate(begin.position).answer == "VALID"
 
 
-def test_a_registered_reader_holds_the_log_until_it_moves_on_or_expires(lake: Lake, clock: Clock) -> None:
+def test_consumer_group_blocks_truncation(lake: Lake, clock: Clock) -> None:
     topic = orders(lake, 1, **{"offsets.retention.ms": 1000})
     put(topic, (0, "a", "1"), (0, "b", "1"))
     topic.commit("slow", Position({0: 1}, 0))
@@ -124,31 +124,31 @@ def test_a_registered_reader_holds_the_log_until_it_moves_on_or_expires(lake: La
 
     planned = topic.truncate("s", dry_run=True)
     assert planned.blockers == ["the group slow is at offset 1 of partition 0"]
-    with pytest.raises(Refused) as refused:
+    with pytest.raises(Refused) as raised:
         topic.truncate("s")
-    assert refused.value.name == "LOG_HELD" and "the group slow" in str(refused.value)
-    assert str(refused.value) == f"{topic.name}: {planned.refusal}"
+    assert raised.value.name == "LOG_HELD" and "the group slow" in str(raised.value)
+    assert str(raised.value) == f"{topic.name}: {planned.refusal}"
     assert versions(lake.root, topic.name) == before
 
-    assert [(one.group, one.records, one.offsets, one.expired) for one in topic.lag().groups] == [
+    assert [(group.group, group.records, group.offsets, group.expired) for group in topic.lag().groups] == [
         ("slow", 1, {0: 1}, False),
         ("fast", 0, {0: 0}, False),
     ]
     clock.tick(1000)
-    assert [one.expired for one in topic.lag().groups] == [True, True]
+    assert [group.expired for group in topic.lag().groups] == [True, True]
     topic.commit("slow", Position({0: 1}, 0))
-    assert topic.truncate("s", dry_run=True).blockers, "a new commit holds it anew"
+    assert topic.truncate("s", dry_run=True).blockers, "a new commit blocks again"
     assert topic.forget("slow") and not topic.forget("slow")
     assert topic.truncate("s").records == 2
     assert topic.committed("slow") is None and topic.committed("fast") == topic.position()
     with pytest.raises(OffsetOutOfRange):
         topic.commit("late", Position({0: 0}, 0))
-    assert [one.group for one in topic.lag().groups] == ["fast"]
+    assert [group.group for group in topic.lag().groups] == ["fast"]
     assert topic.lag().cleaning is None and topic.lag(cleaning=True).cleaning == topic.status().cleaning
 
 
 @pytest.mark.long
-def test_a_kept_snapshot_holds_the_log_until_its_keep_ends(lake: Lake, clock: Clock) -> None:
+def test_named_snapshot_blocks_truncation_until_expiry(lake: Lake, clock: Clock) -> None:
     topic = orders(lake, 1)
     put(topic, (0, "a", "1"))
     topic.snapshot("old", keep="1 day")
@@ -161,21 +161,21 @@ def test_a_kept_snapshot_holds_the_log_until_its_keep_ends(lake: Lake, clock: Cl
         "the snapshot old (epoch 0, end offsets 0: 1) is kept, and needs the log from offset 1 of partition 0 on"
     ]
     assert (planned.records, planned.to_offsets) == (2, {0: 2})
-    with pytest.raises(Refused, match="the snapshot old ") as refused:
+    with pytest.raises(Refused, match="the snapshot old ") as raised:
         topic.truncate("new")
-    assert (refused.value.name, str(refused.value)) == ("LOG_HELD", f"{topic.name}: {planned.refusal}")
+    assert (raised.value.name, str(raised.value)) == ("LOG_HELD", f"{topic.name}: {planned.refusal}")
     assert versions(lake.root, topic.name) == before
     clock.tick(DAY - 1)
     assert topic.truncate("new", dry_run=True).blockers == planned.blockers
     clock.tick(1)
-    assert [one.name for one in topic.snapshots()] == ["old", "new"], "not expired yet, and no longer kept"
+    assert [snapshot.name for snapshot in topic.snapshots()] == ["old", "new"], "expired but not yet deleted"
     assert (topic.truncate("new", dry_run=True).blockers, topic.truncate("new").records) == ([], 2)
     assert topic.start().offsets == {0: 2}
 
 
 @pytest.mark.soak
-def test_a_log_that_no_snapshot_covers_is_not_cut_off_further(lake: Lake) -> None:
-    """What went cannot be made up for, unless the policy has `delete`; a new snapshot of a latest table that is sound heals it."""
+def test_uncovered_log_is_not_truncated_further(lake: Lake) -> None:
+    """Truncation is allowed again under the delete policy, or after a new snapshot."""
     topic = orders(lake, 1)
     for name in ("low", "high"):
         put(topic, (0, name, "1"))
@@ -205,7 +205,7 @@ def test_a_log_that_no_snapshot_covers_is_not_cut_off_further(lake: Lake) -> Non
         and found.unproved is not None
         and "starts at offset 2" in found.unproved
     )
-    assert topic.truncate("low").records == 0, "it has nothing below that snapshot"
+    assert topic.truncate("low").records == 0, "there are no records below that snapshot"
     topic.configure({"cleanup.policy": None})
     topic.snapshot("healed")
     found = topic.verify()
@@ -216,7 +216,7 @@ def test_a_log_that_no_snapshot_covers_is_not_cut_off_further(lake: Lake) -> Non
 
 
 @pytest.mark.long
-def test_groups_of_all_topics_share_a_table_and_do_not_mix(lake: Lake) -> None:
+def test_groups_are_isolated_by_topic(lake: Lake) -> None:
     one, two = orders(lake, 1), lake.create_topic("payments", key="STRING", value="STRING")
     put(one, (0, "a", "1"))
     one.commit("g", one.position())
@@ -228,13 +228,13 @@ def test_groups_of_all_topics_share_a_table_and_do_not_mix(lake: Lake) -> None:
     assert Path(lake.root, "_lakelog", "positions", "_delta_log").is_dir()
     lake.delete_topic("payments")
     again = lake.create_topic("payments", key="STRING", value="STRING")
-    assert (again.committed("g"), again.lag().groups) == (None, []), "a topic made anew has no readers yet"
+    assert (again.committed("g"), again.lag().groups) == (None, []), "a recreated topic inherits no groups"
     again.commit("g", again.position())
     assert again.committed("g") == again.position()
 
 
 @pytest.mark.long
-def test_what_is_wrong_with_the_latest_table_is_named(lake: Lake, spark: SparkSession) -> None:
+def test_verify_reports_differing_keys(lake: Lake, spark: SparkSession) -> None:
     topic = orders(lake, 1)
     put(topic, *[(0, f"k{number}", "1") for number in range(40)])
     topic.merge()

@@ -1,4 +1,4 @@
-"""Two imports of one export under one name: the log says which of them made the topic, and the latest table is that one's."""
+"""Two concurrent imports under one name: the one that creates the log also owns the latest table."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ ROWS = {"a": "1", "b": "1"}
 
 @pytest.fixture
 def exported(lake: Lake, tmp_path: Path) -> Path:
-    """An export of two keys, all of them in the latest table, none in the log."""
+    """Create an export with two keys in the latest table and an empty log."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     put(topic, **ROWS)
     topic.merge()
@@ -35,7 +35,7 @@ def exported(lake: Lake, tmp_path: Path) -> Path:
 
 
 def another(lake: Lake) -> Lake:
-    """Another writer of the same lake."""
+    """Open a second handle on the lake."""
     return Lake(lake.spark, lake.root, clock=lake.clock)
 
 
@@ -44,17 +44,17 @@ def cut_off(*_: object, **__: object) -> None:
 
 
 def goes_on(topic: Topic, rows: dict[str, str]) -> None:
-    """The topic is as it was imported, and takes more."""
+    """Assert that the topic has the given rows and accepts more."""
     assert (live(topic), topic.verify().problems) == (rows, [])
-    assert not progress(topic.log).by_hand, "nobody takes what brought the latest table back for a RESTORE by hand"
+    assert not progress(topic.log).by_hand, "the recovery must not look like a manual RESTORE"
     put(topic, z="1")
     topic.merge()
     assert (live(topic), topic.verify().problems, topic.repair().done) == ({**rows, "z": "1"}, [], [])
 
 
 @pytest.mark.long
-def test_the_second_import_waits_for_the_first(lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """On a disk of this machine: it finds the topic then, and has changed nothing."""
+def test_second_import_waits_for_first(lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a local disk, the second import waits for the lock, finds the topic and changes nothing."""
     answers: list[BaseException] = []
 
     def second() -> None:
@@ -67,7 +67,7 @@ def test_the_second_import_waits_for_the_first(lake: Lake, exported: Path, monke
     def begin() -> None:
         thread.start()
         thread.join(5)
-        assert thread.is_alive(), f"it waits: {answers}"
+        assert thread.is_alive(), f"the second import did not wait: {answers}"
 
     late(monkeypatch, load.bronze, "create", begin)
     topic = lake.import_topic(exported, name="i")
@@ -78,33 +78,31 @@ def test_the_second_import_waits_for_the_first(lake: Lake, exported: Path, monke
 
 
 @pytest.mark.soak
-def test_whoever_makes_the_log_brings_its_latest_table_back(
-    lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The other one has replaced it and is cut off. (A thread may hold a lock repeatedly: here nothing keeps the two apart.)"""
+def test_winner_recovers_its_latest_table(lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The other import overwrites the table and is interrupted. Both run in one thread, and the lock is reentrant."""
     create, calls = load.bronze.create, []
 
-    def create_log(*given: Any, **more: Any) -> None:
-        calls.append(more["properties"][IDENTITY])
+    def create_log(*args: Any, **kwargs: Any) -> None:
+        calls.append(kwargs["properties"][IDENTITY])
         if len(calls) > 1:
             raise KeyboardInterrupt
         with pytest.raises(KeyboardInterrupt):
             another(lake).import_topic(exported, name="i")
-        create(*given, **more)
+        create(*args, **kwargs)
 
     monkeypatch.setattr(load.bronze, "create", create_log)
     topic = lake.import_topic(exported, name="i")
     assert topic.uuid == calls[0] != calls[1]
-    assert [one.version for one in topic.snapshots()] == [0]
+    assert [snapshot.version for snapshot in topic.snapshots()] == [0]
     goes_on(topic, ROWS)
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("end", ["it brings the topic's back", "it is cut off"])
-def test_a_late_import_does_not_keep_the_latest_table(
+def test_late_import_cannot_take_over_latest_table(
     lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch, end: str
 ) -> None:
-    """It has looked before there was a log, and replaces the latest table when the topic was made, and has gone on."""
+    """The slow import finds no log, and overwrites the latest table after the topic is already in use."""
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
         patch.setattr(load.bronze, "create", cut_off)
         lake.import_topic(exported, name="i")
@@ -128,9 +126,7 @@ def test_a_late_import_does_not_keep_the_latest_table(
 
 
 @pytest.mark.soak
-def test_the_one_that_loses_leaves_the_other_one_as_it_is(
-    lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_loser_leaves_winner_unchanged(lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     late(monkeypatch, load.bronze, "create", lambda: another(lake).import_topic(exported, name="i"))
     with pytest.raises(Conflict):
         lake.import_topic(exported, name="i")
@@ -141,10 +137,10 @@ def test_the_one_that_loses_leaves_the_other_one_as_it_is(
 
 @pytest.mark.soak
 @pytest.mark.parametrize("lost", ["gone", "another's"])
-def test_an_imported_latest_table_that_is_lost_is_never_made_anew_empty(
+def test_lost_imported_table_is_not_recreated_empty(
     lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch, lost: str
 ) -> None:
-    """The import was cut off behind its log, and the latest table, which alone holds the rows, was lost before it was completed."""
+    """The import is interrupted after creating the log. Then the latest table, which has the only rows, is lost."""
     monkeypatch.setattr(table_properties, "PATIENCE", 0.1)
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
         patch.setattr(lake, "_complete", cut_off)
@@ -153,22 +149,20 @@ def test_an_imported_latest_table_that_is_lost_is_never_made_anew_empty(
     shutil.rmtree(silver)
     if lost == "another's":
         shutil.copytree(Path(lake.root, "t", "silver"), silver)
-    for verb in (
+    for call in (
         lambda: lake.import_topic(exported, name="i"),
         lambda: lake.create_topic("i", key="STRING", value="STRING"),
     ):
         with pytest.raises(Damaged, match="Delete the topic .*, then import the export again"):
-            verb()
+            call()
         assert silver.exists() == (lost == "another's")
     lake.delete_topic("i")
     goes_on(lake.import_topic(exported, name="i"), ROWS)
 
 
 @pytest.mark.soak
-def test_a_topic_off_the_list_whose_latest_table_is_gone_can_be_repaired(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Also where the log's records were removed: that it held them, its end says."""
+def test_unlisted_topic_without_latest_table_is_repairable(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The log end offset shows that the topic has had records, even if they were removed."""
     monkeypatch.setattr(table_properties, "PATIENCE", 0.1)
     topic = lake.create_topic("t", key="STRING", value="STRING")
     put(topic, **ROWS)

@@ -1,4 +1,4 @@
-"""Tables brought back or lost by hand, beside snapshots and epochs: nothing is lost, shown or numbered again without a word."""
+"""Snapshots and epochs after a table was restored or deleted manually."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 
 
 @pytest.mark.soak
-def test_a_latest_table_from_before_the_log_begins_is_damaged(lake: Lake) -> None:
-    """What was merged into it since, and left the log, is in no record that a merge could read."""
+def test_silver_rewound_below_log_start_is_damaged(lake: Lake) -> None:
+    """A merge cannot catch up, because the records merged since were truncated from the log."""
     orders = topic(lake)
     put(orders, a="1")
     early = orders.merge().version
@@ -43,8 +43,8 @@ def test_a_latest_table_from_before_the_log_begins_is_damaged(lake: Lake) -> Non
 
 
 @pytest.mark.long
-def test_a_snapshot_whose_table_was_lost_is_not_taken_for_another_state(lake: Lake) -> None:
-    """A latest table computed anew counts its versions from 0 again, so that the snapshot's number is another state's."""
+def test_lost_snapshot_is_not_confused_with_reused_version(lake: Lake) -> None:
+    """A recreated latest table restarts at version 0, so the snapshot's version holds different data."""
     orders = topic(lake)
     put(orders, a="1")
     orders.snapshot("good", keep="90 days")
@@ -58,26 +58,26 @@ def test_a_snapshot_whose_table_was_lost_is_not_taken_for_another_state(lake: La
         orders.merge()
     before = versions(lake.root, "t")
     shown = lambda: lake.sql("SELECT * FROM t", at="good").collect()  # noqa: E731
-    for verb in (
+    for call in (
         lambda: orders.latest("good").collect(),
         shown,
         lambda: orders.restore("good"),
         lambda: orders.truncate("good"),
     ):
         with pytest.raises(NotFound, match="the snapshot good is lost") as error:
-            verb()
+            call()
         assert error.value.name == "SNAPSHOT_NOT_FOUND"
     assert (versions(lake.root, "t"), len(live(orders))) == (before, 4)
     assert orders.maintain().promoted == []
-    assert orders.erase("d").removed["log"] == 1, "nothing of the lost state is read, and nothing stops the erasure"
+    assert orders.erase("d").removed["log"] == 1, "a lost snapshot does not block an erasure"
     assert len(live(orders)) == 3
     orders.delete_snapshot("good")
     assert orders.snapshot("good").created
 
 
 @pytest.mark.soak
-def test_a_latest_table_computed_anew_after_it_was_lost_is_a_new_snapshot(lake: Lake) -> None:
-    """How often it was computed anew before is lost with it: that must not come to the same number."""
+def test_recreated_silver_gives_new_snapshot(lake: Lake) -> None:
+    """The rebuild count is lost with the table, and the new generation must not repeat an old one."""
     orders = topic(lake)
     put(orders, a="1")
     orders.merge()
@@ -98,8 +98,8 @@ def test_a_latest_table_computed_anew_after_it_was_lost_is_a_new_snapshot(lake: 
 
 @pytest.mark.long
 @pytest.mark.parametrize("how", ["repair", "restore"])
-def test_an_epoch_is_never_given_a_second_time(lake: Lake, how: str) -> None:
-    """The log is brought back by hand to before the restore that began an epoch; a reader and a writer know that epoch."""
+def test_epoch_is_never_reused(lake: Lake, how: str) -> None:
+    """A manual RESTORE removes an epoch that a reader and a writer have already seen."""
     orders = topic(lake)
     put(orders, a="1")
     orders.snapshot("s")
@@ -113,19 +113,17 @@ def test_an_epoch_is_never_given_a_second_time(lake: Lake, how: str) -> None:
     lake.spark.sql(f"RESTORE TABLE {orders.bronze.sql()} TO VERSION AS OF {version}").collect()
     assert (orders.repair() if how == "repair" else orders.restore("later")).epoch == 2
     put(orders, y="of epoch 2")
-    assert orders.validate(there).answer == "SNAPSHOT", (
-        "what it read at offset 1 is another record than the log has there"
-    )
+    assert orders.validate(there).answer == "SNAPSHOT", "offset 1 now holds a different record"
     with pytest.raises(FencedEpoch):
         orders.append([{"key": "z", "value": "1"}], epoch=1)
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("when", ["before", "meanwhile"])
-def test_an_erasure_does_not_hide_that_the_latest_table_was_brought_back(
+def test_erase_does_not_hide_manual_restore(
     lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch, when: str
 ) -> None:
-    """k was deleted, and no delete of it is in the log any more: a latest table from before would show it for ever."""
+    """The tombstone of k has expired, so an older latest table would show k forever."""
     orders = topic(lake, min_cleanable_dirty_ratio="0", delete_retention_ms=str(DAY))
     put(orders, k="old", a="1")
     early = orders.merge().version

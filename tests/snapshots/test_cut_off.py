@@ -1,6 +1,6 @@
-"""Operations cut off before any of their commits, in this process; `tests/races` does it with kill -9.
+"""Interrupt operations in-process before each of their commits. `tests/races` does the same with kill -9.
 
-The steps are taken from a traced run: every commit takes the lock of its table once.
+The steps are counted in a traced run: every commit takes its table's lock once.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ NAMES = ("snapshot", "truncate", "keep", "maintain", "aside", "aside_without_tok
 
 
 class CutOff(BaseException):
-    """The process is gone."""
+    """Simulates a crash."""
 
 
 def run(lake: Lake, name: str, stop: int | None, patch: pytest.MonkeyPatch) -> int:
-    """Run an operation up to a step (None: all). Returns how many steps it made or began."""
+    """Run an operation until step ``stop``, or to the end. Return the number of steps started."""
     steps, inside = 0, 0
 
     @contextlib.contextmanager
-    def stepped(*given: Any, **more: Any) -> Iterator[None]:
+    def stepped(*args: Any, **kwargs: Any) -> Iterator[None]:
         nonlocal steps, inside
         if not inside:
             steps += 1
@@ -46,7 +46,7 @@ def run(lake: Lake, name: str, stop: int | None, patch: pytest.MonkeyPatch) -> i
                 raise CutOff
         inside += 1
         try:
-            with held(*given, **more):
+            with held(*args, **kwargs):
                 yield
         finally:
             inside -= 1
@@ -59,7 +59,7 @@ def run(lake: Lake, name: str, stop: int | None, patch: pytest.MonkeyPatch) -> i
 
 
 def template(spark: SparkSession, folder: Path, name: str) -> Path:
-    """The lake that an operation begins with."""
+    """Create the lake that an operation starts from."""
     made = Lake(spark, str(folder / "template"), clock=lambda: NOON)
     if OPERATIONS[name].template == "named":
         named(made)
@@ -79,7 +79,7 @@ def template(spark: SparkSession, folder: Path, name: str) -> Path:
 def gone_on(
     spark: SparkSession, folder: Path, name: str, step: int, other_first: bool, patch: pytest.MonkeyPatch
 ) -> str | None:
-    """Cut an operation off before a step, go on by the same call or by another verb first, and tell what is wrong then."""
+    """Interrupt an operation, recover with the same call or another write, and return any failure."""
     copy = shutil.copytree(folder / "template", folder / str(step))
     run(Lake(spark, str(copy), clock=lambda: NOON), name, step, patch)
     operation = OPERATIONS[name]
@@ -91,19 +91,21 @@ def gone_on(
 
 
 @pytest.mark.long
-def test_a_restore_cut_off_between_bronze_and_silver_is_finished_by_the_next_append(
+def test_next_append_finishes_interrupted_restore(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The log is cut, the latest table is still the old one."""
+    """The log has been truncated, but the latest table has not been restored yet."""
     template(spark, tmp_path, "truncate")
-    # The intent, the quarantine made, its records, bronze cut; then silver.
+    # Steps 1 to 4: write the intent, create the quarantine, fill it, truncate bronze.
     assert gone_on(spark, tmp_path, "truncate", 5, True, monkeypatch) is None
 
 
 # In the long suite real processes are killed at the same steps (tests/races), in half the time.
 @pytest.mark.soak
 @pytest.mark.parametrize("name", NAMES)
-def test_every_step(name: str, spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recovery_at_every_step(
+    name: str, spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     folder = template(spark, tmp_path, name)
     traced = shutil.copytree(folder, tmp_path / "traced")
     steps = run(Lake(spark, str(traced), clock=lambda: NOON), name, None, monkeypatch)

@@ -1,4 +1,4 @@
-"""A snapshot at each point of a real history: each is git's tree, a restore and the rest again end in the same tree, and so does a replay."""
+"""Snapshot, restore and replay a real repository history, and compare the results with git's trees."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 @pytest.mark.parametrize(
     "repository", [pytest.param("kafka", marks=pytest.mark.long), pytest.param("requests", marks=pytest.mark.soak)]
 )
-def test_a_snapshot_at_each_point_of_a_history_is_gits_tree(repository: str, lake: Lake, tmp_path: Path) -> None:
+def test_snapshots_match_git_trees(repository: str, lake: Lake, tmp_path: Path) -> None:
     history = _history(repository)
     topic = lake.create_topic("history", **TYPES)
 
@@ -48,7 +48,7 @@ def test_a_snapshot_at_each_point_of_a_history_is_gits_tree(repository: str, lak
     wanted |= {key: ("changed", blob, last[key]) for key, blob in first.items() if last.get(key, blob) != blob}
     assert blobs == wanted
     assert {both[0] for key, both in shown.items() if key not in blobs} <= {"changed"}, (
-        "another commit or mode, the same content"
+        "only the commit or mode differs"
     )
 
     topic.restore("point-1", log="keep")

@@ -1,6 +1,6 @@
-"""Kept means kept: time passes, old files are removed, and what has a name that is kept can still be read and restored.
+"""Named snapshots stay readable and restorable while time passes and old files are vacuumed.
 
-Delta goes by the times of files and commits, so these are set back; lakelog goes by its clock.
+The tests advance lakelog's clock, and backdate the files and commits that Delta takes its times from.
 """
 
 from __future__ import annotations
@@ -33,23 +33,24 @@ if TYPE_CHECKING:
 
 
 def data_files(topic: Topic) -> set[str]:
-    """Silver's data files, live and old."""
+    """List silver's current and old data files."""
     return {
         str(path.name) for path in Path(topic.silver.path or "").rglob("*.parquet") if "_delta_log" not in path.parts
     }
 
 
 def aged(lake: Lake, clock: Clock, days: int, *, checkpoints: bool = False) -> Lake:
-    """So many days pass: a copy of the lake in which every file, commit and removal is that much older (Delta remembers what it read by path).
+    """Advance the clock and return a copy of the lake with every file, commit and removal backdated.
 
-    ``checkpoints``: there may be some; the times of the removals in them stay.
+    A copy is needed because Delta caches by path. ``checkpoints`` allows checkpoint files, whose removal times are not
+    backdated.
     """
     clock.tick(days * DAY)
     later = shutil.copytree(lake.root, f"{lake.root}-later")
     for folder, _, names in os.walk(later):
         for path in (Path(folder, name) for name in names):
             if path.match(".*.json.crc"):
-                path.unlink()  # of a text that is changed
+                path.unlink()  # The commit file is about to change.
                 continue
             seen = path.stat().st_mtime - days * 86_400
             if path.suffix == ".json" and path.parent.name == "_delta_log":
@@ -61,13 +62,13 @@ def aged(lake: Lake, clock: Clock, days: int, *, checkpoints: bool = False) -> L
                 path.write_text(text)
             os.utime(path, (seen, seen))
         assert checkpoints or not any(name.endswith(".checkpoint.parquet") for name in names), (
-            "removals stand in checkpoints too"
+            "checkpoints also contain removal times"
         )
     return Lake(lake.spark, str(later), clock=clock)
 
 
 def live_files(topic: Topic, first: int) -> set[str]:
-    """The data files that silver's versions from ``first`` on are made of."""
+    """List the data files of silver's versions from ``first`` onward."""
     last = version_of(Path(topic.silver.path or ""))
     return {
         Path(uri).name
@@ -77,17 +78,17 @@ def live_files(topic: Topic, first: int) -> set[str]:
 
 
 def operations(topic: Topic) -> list[str]:
-    """What was done to silver, as Delta names it, oldest first."""
+    """List silver's Delta operations, oldest first."""
     return [commit["operation"] for commit in commits(Path(topic.silver.path or ""))]
 
 
 def retentions(topic: Topic) -> list[str]:
-    """How long silver keeps its commits, and the files that were removed from it."""
+    """Return silver's log retention and deleted-file retention."""
     stored = table_properties.read(topic.spark, topic.silver) or {}
     return [stored[name] for name in ("delta.logRetentionDuration", "delta.deletedFileRetentionDuration")]
 
 
-def test_removed_files_are_needed_for_as_long_as_a_version_is_old_and_is_kept_on() -> None:
+def test_required_retention_is_age_plus_remaining_lifetime() -> None:
     now = 1000 * DAY
 
     def entry(version: int, kept_until: int | None, copy: str | None = None) -> Entry:
@@ -97,12 +98,10 @@ def test_removed_files_are_needed_for_as_long_as_a_version_is_old_and_is_kept_on
         return needed_ms({3: 30 * DAY, 4: 5 * DAY}, held, now=now)
 
     assert needed() == needed(entry(3, now + 60 * DAY, copy="snapshot_1")) == 0
-    assert needed(entry(3, now + 60 * DAY - SLACK_MS)) == 90 * DAY, "in whole days, and time for a restore to end"
+    assert needed(entry(3, now + 60 * DAY - SLACK_MS)) == 90 * DAY, "includes slack, rounded up to days"
     assert needed(entry(3, now + 60 * DAY - SLACK_MS + 1)) == needed(entry(3, now + 60 * DAY)) == 91 * DAY
-    assert needed(entry(3, now - 20 * DAY)) == needed(entry(3, None)) == 31 * DAY, (
-        "its time is over, and nobody has removed it"
-    )
-    assert needed(entry(9, now + 60 * DAY)) == 61 * DAY, "a version that is made just now has no age"
+    assert needed(entry(3, now - 20 * DAY)) == needed(entry(3, None)) == 31 * DAY, "expired but not yet deleted"
+    assert needed(entry(9, now + 60 * DAY)) == 61 * DAY, "a new version has age 0"
     assert (
         needed(entry(4, now + 60 * DAY), entry(3, now + 9 * DAY))
         == 66 * DAY
@@ -112,7 +111,7 @@ def test_removed_files_are_needed_for_as_long_as_a_version_is_old_and_is_kept_on
 
 
 @pytest.mark.long
-def test_a_version_that_is_kept_outlives_a_retention_lowered_by_hand(lake: Lake, clock: Clock) -> None:
+def test_snapshot_survives_manually_lowered_retention(lake: Lake, clock: Clock) -> None:
     orders = topic(lake, **{"snapshot.retention.ms": 40 * DAY})
     put(orders, a="1")
     orders.snapshot("kept", keep="45 days")
@@ -124,25 +123,28 @@ def test_a_version_that_is_kept_outlives_a_retention_lowered_by_hand(lake: Lake,
     lake = aged(lake, clock, 30)
     orders = lake.topic("t")
     assert orders.snapshot("old", at=version, keep="60 days").version == version
-    assert retentions(orders) == [f"interval {91 * 86_400} seconds"] * 2, "30 days of age, and 60 to come"
+    assert retentions(orders) == [f"interval {91 * 86_400} seconds"] * 2, "30 days old, 60 remaining"
 
     short = "'delta.logRetentionDuration' = 'interval 1 days', 'delta.deletedFileRetentionDuration' = 'interval 1 days'"
     lake.spark.sql(f"ALTER TABLE {orders.silver.sql()} SET TBLPROPERTIES ({short})")
-    assert (live(orders, "kept"), live(orders, "old")) == ({"a": "1"}, {"a": "2"}), "whatever Delta's retention is"
+    assert (live(orders, "kept"), live(orders, "old")) == ({"a": "1"}, {"a": "2"}), "regardless of Delta's retention"
     before = data_files(orders)
     done = orders.maintain()
     assert (done.promoted, done.expired) == ([], [])
     assert retentions(orders) == [f"interval {91 * 86_400} seconds"] * 2, "raised before anything is vacuumed"
     lake.spark.sql(f"VACUUM {orders.silver.sql()}")
     assert data_files(orders) >= before
-    assert [(one.name, one.form) for one in orders.snapshots()] == [("kept", "version"), ("old", "version")]
+    assert [(snapshot.name, snapshot.form) for snapshot in orders.snapshots()] == [
+        ("kept", "version"),
+        ("old", "version"),
+    ]
     back = orders.restore("kept")
     assert (back.epoch, live(orders), live(orders, "old")) == (1, {"a": "1"}, {"a": "2"})
     assert orders.verify().problems == []
 
 
 @pytest.mark.long
-def test_what_is_kept_outlives_vacuum_and_what_is_not_is_gone(lake: Lake, clock: Clock) -> None:
+def test_vacuum_removes_only_expired_snapshots(lake: Lake, clock: Clock) -> None:
     orders = topic(lake, **{"snapshot.retention.ms": DAY})
     put(orders, a="1")
     orders.snapshot("kept", keep="90 days")
@@ -156,7 +158,7 @@ def test_what_is_kept_outlives_vacuum_and_what_is_not_is_gone(lake: Lake, clock:
     orders.merge()
     lake = aged(lake, clock, 30)
     orders = lake.topic("t")
-    # Whoever runs a VACUUM of their own: the table's retention covers the name that is kept longest.
+    # An external VACUUM is safe, because the table's retention covers the longest-lived snapshot.
     lake.spark.sql(f"VACUUM {orders.silver.sql()}")
     assert live(orders, "kept") == {"a": "1"}
 
@@ -164,14 +166,14 @@ def test_what_is_kept_outlives_vacuum_and_what_is_not_is_gone(lake: Lake, clock:
     done = orders.maintain()
     assert sorted(done.expired) == ["0@2,0", "brief"]
     assert sorted(done.promoted) == ["0@4,0", "kept"], (
-        "what outlives the retention gets a table of its own; the newest stays in any case"
+        "snapshots that outlive the retention are copied, and the newest never expires"
     )
-    assert data_files(orders) == live_files(orders, newest), "of silver itself nothing older than its retention is left"
+    assert data_files(orders) == live_files(orders, newest), "files past the retention are vacuumed"
     assert not before <= data_files(orders)
     assert retentions(orders) == ["interval 86400 seconds"] * 2
     shown = orders.describe_snapshot("kept")
     assert (shown.form, shown.table is not None) == ("table", True)
-    assert [one.id for one in orders.snapshots()] == ["0@1,0", "0@4,0"]
+    assert [snapshot.id for snapshot in orders.snapshots()] == ["0@1,0", "0@4,0"]
     assert (live(orders, "kept"), live(orders, "0@4,0"), live(orders)) == ({"a": "1"}, {"a": "4"}, {"a": "5"})
     assert {row["value"] for row in lake.sql("SELECT value FROM t", at="kept").collect()} == {"1"}
     assert [row["change"] for row in orders.diff("kept").collect()] == ["changed"]
@@ -195,15 +197,13 @@ def test_what_is_kept_outlives_vacuum_and_what_is_not_is_gone(lake: Lake, clock:
     assert len(copies()) == 2
     done = orders.maintain()
     assert (done.expired, len(done.dropped), copies()) == (["0@4,0"], 2, []), (
-        "that one is old, and not on the history since the restore"
+        "it is old, and the log diverged from it in the restore"
     )
 
 
 @pytest.mark.long
-def test_a_restore_to_a_state_of_a_shorter_retention_loses_no_commit_that_a_kept_snapshot_needs(
-    lake: Lake, clock: Clock
-) -> None:
-    """Delta removes the commits before an old checkpoint when it writes another one, by the retention that the table has then."""
+def test_restore_to_shorter_retention_keeps_needed_commits(lake: Lake, clock: Clock) -> None:
+    """When Delta writes a checkpoint, it expires old commits using the table's retention at that moment."""
     orders = topic(lake, **{"snapshot.retention.ms": DAY})
     put(orders, a="1")
     early = orders.merge().version
@@ -218,14 +218,14 @@ def test_a_restore_to_a_state_of_a_shorter_retention_loses_no_commit_that_a_kept
     assert (Path(orders.silver.path or "") / "_delta_log" / f"{kept:020}.json").exists()
     assert (live(orders), live(orders, "kept")) == ({"a": "1"}, {"a": "2"})
     assert retentions(orders) == [f"interval {91 * 86_400} seconds"] * 2
-    # The state that is named is itself of before it was kept for longer.
+    # The snapshot's own version also predates the longer retention.
     orders.restore("kept")
     assert (live(orders), live(orders, "kept"), orders.verify().problems) == ({"a": "2"}, {"a": "2"}, [])
     assert "RESTORE" not in operations(orders)
 
 
 @pytest.mark.soak
-def test_where_rows_are_written_anew_columns_and_types_are_those_that_the_topic_has_now(lake: Lake) -> None:
+def test_rewriting_restore_keeps_current_schema(lake: Lake) -> None:
     config = {"snapshot.retention.ms": 1, "deletion.vectors": True}
     orders = lake.create_topic("t", key="STRING", value="n INT", partitions=1, config=config)
     orders.append([{"key": "a", "value": {"n": 1}}, {"key": "b", "value": {"n": 1}}])
@@ -247,7 +247,7 @@ def test_where_rows_are_written_anew_columns_and_types_are_those_that_the_topic_
 
 
 @pytest.mark.soak
-def test_a_restore_rewrites_no_rows_where_nothing_that_is_kept_is_older_than_the_retention_of_the_state(
+def test_restore_copies_no_rows_when_retention_suffices(
     lake: Lake,
 ) -> None:
     orders = topic(lake)
@@ -263,17 +263,15 @@ def test_a_restore_rewrites_no_rows_where_nothing_that_is_kept_is_older_than_the
 
 
 @pytest.mark.soak
-def test_where_a_restore_was_cut_off_after_a_restore_of_delta_the_retention_is_raised_before_rows_are_written_anew(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """As lakelog did it before it looked at the retention of the state."""
+def test_resumed_restore_extends_retention_before_rewrite(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Simulate an older lakelog, which ran RESTORE regardless of the target's retention."""
     orders = topic(lake, **{"snapshot.retention.ms": 1})
     put(orders, a="1")
     early = orders.merge().version
     put(orders, a="2")
     orders.snapshot("kept", keep="90 days")
 
-    def cut_off(*given: Any, **more: Any) -> None:
+    def cut_off(*args: Any, **kwargs: Any) -> None:
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
@@ -288,11 +286,11 @@ def test_where_a_restore_was_cut_off_after_a_restore_of_delta_the_retention_is_r
     assert (live(orders), live(orders, "kept"), orders.verify().problems) == ({"a": "1", "b": "1"}, {"a": "2"}, [])
 
 
-def test_the_retention_that_a_version_had_is_what_the_history_says_or_none() -> None:
+def test_past_retention_is_derived_from_history() -> None:
     def stated(days: int, names: tuple[str, ...] = silver.RETENTIONS) -> dict[str, str]:
         return {"properties": json.dumps(dict.fromkeys(names, f"interval {days * 86_400} seconds"))}
 
-    told: list[tuple[str, dict[str, str]]] = [
+    reported: list[tuple[str, dict[str, str]]] = [
         ("CREATE TABLE AS SELECT", stated(1)),
         ("MERGE", {}),
         ("SET TBLPROPERTIES", stated(91)),
@@ -307,14 +305,15 @@ def test_the_retention_that_a_version_had_is_what_the_history_says_or_none() -> 
         ("OPTIMIZE", {}),
     ]
     history = [
-        Row(version=version, operation=one, operationParameters=said) for version, (one, said) in enumerate(told)
+        Row(version=version, operation=one, operationParameters=metadata)
+        for version, (one, metadata) in enumerate(reported)
     ][::-1]
     now = json.loads(stated(7)["properties"])
-    days = [silver.retention_at(history, version, now) // DAY for version in range(len(told))]
-    assert days == [1, 1, 91, 91, 1, 2, 0, 3, 0, 5, 7, 7], "of what nobody knows only the present is known"
+    days = [silver.retention_at(history, version, now) // DAY for version in range(len(reported))]
+    assert days == [1, 1, 91, 91, 1, 2, 0, 3, 0, 5, 7, 7], "after an unknown operation, use the current properties"
     later = history[:-5]
     assert [silver.retention_at(later, version, now) // DAY for version in (4, 5, 11)] == [0, 2, 7], (
-        "what is before is not told any more"
+        "earlier history has expired"
     )
     restored = [Row(version=12, operation="RESTORE", operationParameters={"version": "4"}), *later]
     assert (

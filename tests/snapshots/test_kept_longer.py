@@ -1,4 +1,4 @@
-"""A keep that is extended beside the verbs that write the registry: what was answered is so, whoever comes late."""
+"""An acknowledged extension of a snapshot's lifetime survives concurrent writes to the registry."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 
 
 def extended(lake: Lake, version: int | None, keep: str = "90 days") -> datetime.datetime | None:
-    """What another caller is answered who wants the snapshot kept longer."""
+    """Extend the snapshot from another handle, and return the new expiry time."""
     return lake.topic("t").snapshot("good", at=version, keep=keep).kept_until
 
 
 @pytest.mark.long
-def test_a_snapshot_that_was_kept_longer_meanwhile_does_not_expire(
+def test_concurrently_extended_snapshot_does_not_expire(
     lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     orders = topic(lake)
@@ -31,13 +31,15 @@ def test_a_snapshot_that_was_kept_longer_meanwhile_does_not_expire(
     put(orders, b="1")
     orders.snapshot("later", keep="90 days")
     clock.tick(120_000)
-    told: list[datetime.datetime | None] = []
+    reported: list[datetime.datetime | None] = []
     with monkeypatch.context() as patch:
-        late(patch, registry, "remove", lambda: told.append(extended(lake, good.version)))
-        assert orders.expire_snapshots() == [], "what stays is not told as expired"
-    assert [one.kept_until for one in orders.snapshots() if one.name == "good"] == told and told[0] is not None
+        late(patch, registry, "remove", lambda: reported.append(extended(lake, good.version)))
+        assert orders.expire_snapshots() == [], "an extended snapshot is not reported as expired"
+    assert [snapshot.kept_until for snapshot in orders.snapshots() if snapshot.name == "good"] == reported and reported[
+        0
+    ] is not None
 
-    # The other order: it expires between the look at it and the extension.
+    # Reverse order: the snapshot expires between the registry read and the extension.
     clock.tick(91 * DAY)
     with monkeypatch.context() as patch:
         late(patch, registry, "change", lambda: lake.topic("t").expire_snapshots())
@@ -46,18 +48,18 @@ def test_a_snapshot_that_was_kept_longer_meanwhile_does_not_expire(
 
 
 @pytest.mark.soak
-def test_a_keep_and_a_copy_made_at_once_both_stand(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_concurrent_extension_and_copy_both_apply(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     orders = topic(lake, **{"snapshot.retention.ms": 1})
     put(orders, a="1")
     good = orders.snapshot("good", keep="2 days")
-    told: list[datetime.datetime | None] = []
+    reported: list[datetime.datetime | None] = []
     with monkeypatch.context() as patch:
-        late(patch, maintain, "own_table", lambda: told.append(extended(lake, good.version)))
+        late(patch, maintain, "own_table", lambda: reported.append(extended(lake, good.version)))
         assert orders.maintain().promoted == ["good"]
     shown = orders.describe_snapshot("good")
-    assert (shown.form, shown.kept_until) == ("table", told[0])
+    assert (shown.form, shown.kept_until) == ("table", reported[0])
 
-    # The other order: the copy is made between the look at the snapshot and the extension.
+    # Reverse order: the copy is made between the registry read and the extension.
     put(orders, b="1")
     orders.delete_snapshot("good")
     good = orders.snapshot("good", keep="2 days")
@@ -69,7 +71,7 @@ def test_a_keep_and_a_copy_made_at_once_both_stand(lake: Lake, monkeypatch: pyte
 
     # An erasure makes another copy, without the key.
     with monkeypatch.context() as patch:
-        late(patch, maintain, "own_table", lambda: told.append(extended(lake, None, "180 days")))
+        late(patch, maintain, "own_table", lambda: reported.append(extended(lake, None, "180 days")))
         orders.erase("b")
     shown = orders.describe_snapshot("good")
-    assert (live(orders, "good"), shown.kept_until) == ({"a": "1"}, told[1])
+    assert (live(orders, "good"), shown.kept_until) == ({"a": "1"}, reported[1])

@@ -1,4 +1,4 @@
-"""A restore carried out by two: the one that comes late finds it finished, and the topic gone on, before each of its steps."""
+"""Two processes run the same restore. The slower one resumes after the other has finished and written more."""
 
 from __future__ import annotations
 
@@ -17,9 +17,7 @@ if TYPE_CHECKING:
 
 
 @pytest.mark.soak
-def test_records_appended_after_the_restore_are_not_copied_into_the_quarantine(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_later_appends_are_not_quarantined(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     orders = topic(lake)
     put(orders, a="1")
     orders.snapshot("s")
@@ -27,14 +25,14 @@ def test_records_appended_after_the_restore_are_not_copied_into_the_quarantine(
     late(monkeypatch, restore.quarantine, "put", lambda: put(lake.topic("t"), x="1"))
     orders.restore("s")
     rows = tables.read(lake.spark, orders.log.quarantine).collect()
-    assert [(row["key"], row["epoch"]) for row in rows] == [("b", 0)], "x is in the log: a requeue would double it"
+    assert [(row["key"], row["epoch"]) for row in rows] == [("b", 0)], "x is in the log; a requeue would duplicate it"
     orders.merge()
     assert live(orders) == {"a": "1", "x": "1"}
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("kept", ["as a version", "as a copy"])
-def test_merges_after_the_restore_are_not_taken_back(lake: Lake, monkeypatch: pytest.MonkeyPatch, kept: str) -> None:
+def test_later_merges_are_not_reverted(lake: Lake, monkeypatch: pytest.MonkeyPatch, kept: str) -> None:
     orders = topic(lake, **{"snapshot.retention.ms": 1 if kept == "as a copy" else 86_400_000})
     put(orders, a="1")
     orders.snapshot("s", keep="90 days")
@@ -54,15 +52,15 @@ def test_merges_after_the_restore_are_not_taken_back(lake: Lake, monkeypatch: py
     late(monkeypatch, restore, "_overwrite", goes_on)
     orders.restore("s")
     assert live(orders) == {"a": "1", "x": "1"}
-    assert not progress(orders.log).by_hand, "nobody takes the commit taken back for a RESTORE by hand"
+    assert not progress(orders.log).by_hand, "the rollback must not look like a manual RESTORE"
     put(orders, y="1")
     orders.merge()
     assert (live(orders), orders.verify().problems) == ({"a": "1", "x": "1", "y": "1"}, [])
 
 
 @pytest.mark.soak
-def test_a_merge_between_the_look_and_the_restore_is_taken_back(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The intent is open: a merge that began before it has no place in the state that is restored."""
+def test_merge_during_pending_restore_is_reverted(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A merge that started before the intent must not be part of the restored state."""
     orders = topic(lake)
     put(orders, a="1")
     orders.snapshot("s")

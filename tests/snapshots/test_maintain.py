@@ -1,4 +1,4 @@
-"""What grows with every run is kept small: the lake's own tables, written together by the maintenance of any topic."""
+"""Maintenance of the lake's system tables and of snapshot copies."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ RUNS = 40
 
 
 @pytest.mark.long
-def test_runs_of_many_nights_are_written_together_and_tell_the_same(lake: Lake) -> None:
+def test_maintain_compacts_runs_table(lake: Lake) -> None:
     assert RUNS > MANY_FILES
     orders = topic(lake)
     put(orders, a="1")
@@ -59,15 +59,15 @@ def test_runs_of_many_nights_are_written_together_and_tell_the_same(lake: Lake) 
 
     assert lake.topics() == ["t"], "the table's properties list the topics"
     assert "_lakelog/runs" not in orders.maintain().files
-    assert [one.name for one in orders.snapshots()] == ["kept"]
+    assert [snapshot.name for snapshot in orders.snapshots()] == ["kept"]
     put(orders, a="2")
     orders.merge()
     assert orders.verify().problems == []
 
 
 @pytest.mark.long
-def test_a_copy_that_somebody_is_about_to_enter_is_not_lost(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Another maintenance removes copies that nothing needs while one makes the copy: before it is entered, and between its look and the removal."""
+def test_copy_survives_concurrent_cleanup(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Another process drops unused copies while a new copy is being registered, in either order."""
     orders = topic(lake, **{"snapshot.retention.ms": 1})
     put(orders, a="1")
     orders.snapshot("kept", keep="90 days")
@@ -77,14 +77,14 @@ def test_a_copy_that_somebody_is_about_to_enter_is_not_lost(lake: Lake, monkeypa
     with monkeypatch.context() as patch:
         late(patch, registry, "copied", lambda: removed.extend(maintain.drop_unneeded(orders.log)))
         assert orders.maintain().promoted == ["kept"]
-    assert len(removed) == 1, "it was made, and nobody had entered it"
+    assert len(removed) == 1, "the copy existed but was not registered yet"
     assert (live(orders, "kept"), orders.describe_snapshot("kept").form) == ({"a": "1"}, "table")
 
     put(orders, b="1")
     orders.snapshot("second", keep="90 days")
-    # A copy that was cut off before it was entered; it is entered when the other has looked at the registry.
+    # Leave an unregistered copy, and register it after the cleanup has read the registry.
     with monkeypatch.context() as patch:
-        patch.setattr(registry, "copied", lambda *given: False)
+        patch.setattr(registry, "copied", lambda *args: False)
         assert maintain.promote(orders.log, now=0) == []
     promoted: list[str] = []
     with monkeypatch.context() as patch:

@@ -1,4 +1,4 @@
-"""Records deleted from the log by hand, of a topic that has snapshots: what holds them, what is lost, and where readers go back to."""
+"""Repair and reader validation after records were manually deleted from the log of a topic with snapshots."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 @made_once
 def with_later(lake: Lake) -> Topic:
-    """A topic whose log begins at offset 2, with the snapshots s, which ends there, and later, which ends at 4 and holds d."""
+    """Create a topic truncated to snapshot s at offset 2. The snapshot "later" ends at 4 and contains d."""
     orders = truncated(lake)
     put(orders, d="1")
     orders.merge()
@@ -28,7 +28,7 @@ def with_later(lake: Lake) -> Topic:
 
 
 @pytest.mark.long
-def test_readers_go_back_to_a_hole_unless_a_snapshot_holds_what_is_missing(lake: Lake) -> None:
+def test_readers_rewind_to_gap_unless_snapshot_covers_it(lake: Lake) -> None:
     orders = with_later(lake)
     behind = replace(orders.position(), offsets={0: 3, 1: 0})
     for offset, more, keys, answer in (
@@ -46,12 +46,12 @@ def test_readers_go_back_to_a_hole_unless_a_snapshot_holds_what_is_missing(lake:
             dict.fromkeys(keys, "1"),
             *answer,
         )
-        assert orders.validate(behind).snapshot == "later", "the log does not give it d any more"
+        assert orders.validate(behind).snapshot == "later", "d is no longer in the log"
         assert (orders.verify().problems, orders.repair().done) == ([], [])
 
 
 @pytest.mark.soak
-def test_an_operation_that_is_open_is_finished_on_a_log_that_lacks_what_a_snapshot_holds(lake: Lake) -> None:
+def test_pending_operation_finishes_when_snapshot_covers_gap(lake: Lake) -> None:
     orders = with_later(lake)
     put(orders, e="1", f="1")
     orders.merge()
@@ -64,7 +64,7 @@ def test_an_operation_that_is_open_is_finished_on_a_log_that_lacks_what_a_snapsh
 
 
 @pytest.mark.soak
-def test_readers_at_the_beginning_of_a_partition_that_was_never_cut_load_the_snapshot_that_holds_what_is_missing(
+def test_reader_at_offset_zero_loads_covering_snapshot(
     lake: Lake,
 ) -> None:
     orders = truncated(lake)
@@ -81,7 +81,7 @@ def test_readers_at_the_beginning_of_a_partition_that_was_never_cut_load_the_sna
     assert (orders.validate(reader).answer, orders.validate(reader).snapshot) == ("SNAPSHOT", "later")
     with pytest.raises(OffsetOutOfRange, match="records below 2 are missing from it"):
         orders.read(since=reader)
-    # The partition alone: the log is cut nowhere else after this, and a latest table that is damaged is computed from the snapshot, too.
+    # A later repair of the latest table must also start from the snapshot that covers the gap.
     lake.spark.sql(f"DELETE FROM {orders.silver.sql()} WHERE key = 'p'").collect()
     assert "brought back to the snapshot later" in orders.repair().done[0]
     assert (live(orders), orders.verify().problems) == (dict.fromkeys("abcdpq", "1"), [])
@@ -90,8 +90,8 @@ def test_readers_at_the_beginning_of_a_partition_that_was_never_cut_load_the_sna
 
 
 @pytest.mark.soak
-def test_a_snapshot_whose_last_append_is_gone_from_the_log_holds_it(lake: Lake) -> None:
-    """Its batch row went with its records: it is written again, so that merges go on behind it."""
+def test_repair_uses_snapshot_whose_last_append_is_missing(lake: Lake) -> None:
+    """The append's batch row was deleted too. Repair rewrites it so that merges can resume."""
     orders = with_later(lake)
     put(orders, e="1")
     orders.merge()
@@ -103,14 +103,16 @@ def test_a_snapshot_whose_last_append_is_gone_from_the_log_holds_it(lake: Lake) 
 
 
 @pytest.mark.soak
-def test_a_token_of_what_is_missing_is_named(lake: Lake) -> None:
+def test_repair_reports_tokens_of_missing_records(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     for name in "abcd":
         topic.append([{"key": name, "value": "1"}], token=f"load-{name}")
     topic.merge()
     delete(topic, "segment >= 0 AND offset = 2")
-    told = topic.repair().done[-1]
-    assert "what was written under the token load-c is missing in part or whole, and still taken for written" in told
+    reported = topic.repair().done[-1]
+    assert (
+        "what was written under the token load-c is missing in part or whole, and still taken for written" in reported
+    )
     assert topic.append([{"key": "c", "value": "1"}], token="load-c").repeated
     topic.append([{"key": "c", "value": "1"}], token="again-c")
     topic.merge()
@@ -127,8 +129,8 @@ def test_a_token_of_what_is_missing_is_named(lake: Lake) -> None:
         ("segment >= 0 AND offset = 5", 0, "abc", 2),
     ],
 )
-def test_a_restore_ends_what_was_deleted_by_hand(lake: Lake, where: str, to: int, keys: str, start: int) -> None:
-    """A log that was cut and lacks records, and no snapshot: nothing but an earlier version of the latest table gives it again."""
+def test_restore_recovers_from_manual_delete(lake: Lake, where: str, to: int, keys: str, start: int) -> None:
+    """The log is truncated and there is no snapshot, so only a version of the latest table can be used."""
     orders = truncated(lake)
     orders.delete_snapshot("s")
     found = [newest_version(lake.spark, orders.silver)]
@@ -154,7 +156,7 @@ def test_a_restore_ends_what_was_deleted_by_hand(lake: Lake, where: str, to: int
 
 
 @pytest.mark.soak
-def test_what_was_deleted_at_the_end_of_the_log_is_named(lake: Lake) -> None:
+def test_repair_reports_records_missing_at_log_end(lake: Lake) -> None:
     orders = with_later(lake)
     orders.append([{"key": "e", "value": "1", "partition": 0}], token="load-e")
     orders.snapshot("third")
@@ -172,8 +174,8 @@ def test_what_was_deleted_at_the_end_of_the_log_is_named(lake: Lake) -> None:
 
 
 @pytest.mark.soak
-def test_what_is_missing_below_what_was_cleaned_is_known_by_the_latest_table(lake: Lake) -> None:
-    """A repair says itself that records may have been removed up to the log's end: the counts of appends tell nothing below that."""
+def test_silver_reveals_gaps_below_cleaned_offset(lake: Lake) -> None:
+    """A repair marks the entire log as cleaned, so batch counts cannot reveal later deletions."""
     orders = with_later(lake)
     put(orders, e="1")
     orders.merge()
@@ -198,7 +200,7 @@ def test_what_is_missing_below_what_was_cleaned_is_known_by_the_latest_table(lak
 
 
 @pytest.mark.soak
-def test_an_operation_that_is_open_is_finished_on_a_log_that_lacks_what_only_the_latest_table_holds(lake: Lake) -> None:
+def test_pending_operation_finishes_when_only_silver_covers_gap(lake: Lake) -> None:
     orders = truncated(lake)
     orders.delete_snapshot("s")
     put(orders, d="1", e="1", f="1")
@@ -217,19 +219,19 @@ def test_an_operation_that_is_open_is_finished_on_a_log_that_lacks_what_only_the
 
 
 @pytest.mark.long
-def test_a_log_whose_state_was_deleted_by_hand_is_brought_back_by_a_restore_of_it(lake: Lake) -> None:
+def test_delta_restore_recovers_deleted_state_rows(lake: Lake) -> None:
     orders = truncated(lake)
     version = version_of(orders)
     delete(orders, "offset < 1")
-    for verb in (orders.repair, lambda: orders.restore("s"), lambda: put(orders, z="1")):
+    for call in (orders.repair, lambda: orders.restore("s"), lambda: put(orders, z="1")):
         with pytest.raises(
             Damaged, match=f"another writer changed the log: version {version + 1} .*RESTORE to version {version}"
         ):
-            verb()
+            call()
     back(orders, version)
     assert (orders.repair().problems, live(orders)) == ([], dict.fromkeys("abc", "1"))
 
 
 def delete(topic: Topic, where: str) -> None:
-    """Records deleted from partition 0 of the log by hand."""
+    """Delete rows from partition 0 of the log, bypassing lakelog."""
     topic.spark.sql(f"DELETE FROM {topic.bronze.sql()} WHERE partition = 0 AND {where}").collect()

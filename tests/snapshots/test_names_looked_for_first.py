@@ -1,4 +1,4 @@
-"""A name that is taken is refused before the merge whose result it is for; one that is not is given."""
+"""A snapshot name that is in use is rejected before anything is merged."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from tests.snapshots.test_snapshots import put, topic
 from tests.tables import versions
 
 
-def test_a_name_is_looked_for_in_the_topic_as_it_is_now(lake: Lake) -> None:
-    """A handle from before may know of another log of that name, or of none."""
+def test_name_is_checked_against_recreated_topic(lake: Lake) -> None:
+    """The handle was opened on an earlier topic with the same name."""
     old = topic(lake)
     put(old, a="1")
     lake.delete_topic("t")
@@ -28,7 +28,7 @@ def test_a_name_is_looked_for_in_the_topic_as_it_is_now(lake: Lake) -> None:
     assert versions(lake.root, "t") == before
 
 
-def test_a_name_of_as_many_records_of_another_epoch_is_taken(lake: Lake) -> None:
+def test_same_offsets_in_another_epoch_conflict(lake: Lake) -> None:
     orders = topic(lake)
     put(orders, a="1")
     orders.snapshot("one")
@@ -43,12 +43,12 @@ def test_a_name_of_as_many_records_of_another_epoch_is_taken(lake: Lake) -> None
             orders.snapshot("two")
         assert (taken.value.expected, taken.value.actual) == ids
         assert versions(lake.root, "t") == before
-        # What the name would have been of, once and again, though a partition without records was in no epoch's merge.
+        # The id in the error is the real one, even though the empty partition was never merged.
         assert [orders.snapshot(f"free{value}").id for _ in range(2)] == [ids[0]] * 2
 
 
-def test_who_comes_second_to_one_state_is_answered(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Another one appends, merges and takes the name between two looks: the state that it names is the one that was asked for."""
+def test_concurrent_snapshot_of_same_state_is_returned(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Between two reads, another process appends, merges and gives the same name to the requested state."""
     orders = topic(lake)
     put(orders, a="1")
     orders.merge()

@@ -1,4 +1,4 @@
-"""A topic brought back into order whose log alone does not give the latest table: it was cleaned, or truncated, or a restore cannot be finished."""
+"""Repair topics whose log was cleaned or truncated, or whose pending restore cannot finish."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ LATE = [{"key": "k", "value": "late", "timestamp": NOON - 500, "partition": 0}]
 
 @made_once
 def without_tombstone(lake: Lake, name: str = "t") -> Topic:
-    """A topic whose key k was deleted; the tombstone has left the log, silver remembers its version."""
+    """Create a topic in which the tombstone of k has expired and silver retains only its version."""
     config = {"compaction.strategy": "timestamp", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": str(DAY)}
     orders = lake.create_topic(name, key="STRING", value="STRING", config=config)
     orders.append([{"key": key, "value": "old", "timestamp": NOON - 1000} for key in ("k", "a")])
@@ -42,7 +42,7 @@ def without_tombstone(lake: Lake, name: str = "t") -> Topic:
 
 
 def back(orders: Topic, version: int) -> None:
-    """Bronze RESTOREd by hand."""
+    """RESTORE bronze, bypassing lakelog."""
     orders.spark.sql(f"RESTORE TABLE {orders.bronze.sql()} TO VERSION AS OF {version}").collect()
 
 
@@ -51,7 +51,7 @@ def version_of(orders: Topic) -> int:
 
 
 def intent_of(orders: Topic, kind: str = "intent") -> int:
-    """The version of the newest commit that began an operation."""
+    """Return the version of the newest commit that started an operation."""
     return next(
         int(row["version"])
         for row in tables.history(orders.spark, orders.bronze, 1000)
@@ -61,7 +61,7 @@ def intent_of(orders: Topic, kind: str = "intent") -> int:
 
 @made_once
 def truncated(lake: Lake) -> Topic:
-    """A topic whose log begins at the snapshot s, offset 2 of partition 0, and has one record more."""
+    """Create a topic truncated to snapshot s (offset 2 of partition 0), with one later record."""
     orders = topic(lake)
     put(orders, a="1", b="1")
     orders.snapshot("s")
@@ -72,8 +72,8 @@ def truncated(lake: Lake) -> Topic:
 
 
 @pytest.mark.long
-def test_a_repair_of_a_cleaned_log_keeps_deleted_keys_deleted(lake: Lake, clock: Clock) -> None:
-    """The log has neither the key nor its tombstone any more: what silver remembers is all there is against a late older record."""
+def test_repair_of_cleaned_log_keeps_keys_deleted(lake: Lake, clock: Clock) -> None:
+    """The key and its tombstone are gone from the log, so only silver's version can reject a late record."""
     orders = without_tombstone(lake)
     version = version_of(orders)
     put(orders, x="1")
@@ -86,8 +86,8 @@ def test_a_repair_of_a_cleaned_log_keeps_deleted_keys_deleted(lake: Lake, clock:
 
 
 @pytest.mark.soak
-def test_a_repair_of_a_log_without_records_keeps_deleted_keys_deleted(lake: Lake, clock: Clock) -> None:
-    """All that silver holds is what it remembers: that is not a silver into which nothing was merged."""
+def test_repair_of_empty_log_keeps_keys_deleted(lake: Lake, clock: Clock) -> None:
+    """A silver table that contains only versions of deleted keys must not be treated as empty."""
     config = {"compaction.strategy": "timestamp", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": str(DAY)}
     orders = lake.create_topic("t", key="STRING", value="STRING", config=config)
     orders.append([{"key": "k", "value": "old", "timestamp": NOON - 1000}])
@@ -109,14 +109,14 @@ def test_a_repair_of_a_log_without_records_keeps_deleted_keys_deleted(lake: Lake
 
 
 @pytest.mark.soak
-def test_a_repair_says_what_it_cannot_keep(lake: Lake, clock: Clock) -> None:
+def test_repair_warns_about_lost_versions(lake: Lake, clock: Clock) -> None:
     orders = without_tombstone(lake)
     lake.spark.sql(f"DELETE FROM {orders.silver.sql()}").collect()
     repaired = orders.repair()
     assert "versions of deleted keys whose tombstones had expired may be forgotten" in repaired.done[-1]
     assert (live(orders), orders.verify().problems) == ({"a": "old", "b": "1"}, [])
 
-    # Where a snapshot remembers them, it is begun with.
+    # If a snapshot has the versions, repair starts from it.
     other = without_tombstone(lake, name="other")
     other.snapshot("s")
     lake.spark.sql(f"DELETE FROM {other.silver.sql()}").collect()
@@ -129,9 +129,7 @@ def test_a_repair_says_what_it_cannot_keep(lake: Lake, clock: Clock) -> None:
 
 
 @pytest.mark.long
-def test_a_truncated_log_that_was_restored_by_hand_is_repaired_from_a_snapshot(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_truncated_log_is_repaired_from_snapshot(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     orders = truncated(lake)
     put(orders, d="1")
     version = version_of(orders)
@@ -149,7 +147,7 @@ def test_a_truncated_log_that_was_restored_by_hand_is_repaired_from_a_snapshot(
     assert (live(orders), orders.verify().problems) == (dict.fromkeys("abcd", "1"), [])
     assert (put(orders, f="1"), orders.merge().inserted, orders.repair().done) == (None, 1, [])
 
-    # Cut off before the latest table is brought back, the next writing verb finishes it.
+    # If the repair is interrupted before silver is restored, the next write finishes it.
     back(orders, version_of(orders) - 1)
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
         patch.setattr(restore.past, "restore", cut)
@@ -161,18 +159,18 @@ def test_a_truncated_log_that_was_restored_by_hand_is_repaired_from_a_snapshot(
 
 
 @pytest.mark.long
-def test_a_latest_table_of_a_truncated_log_is_repaired_from_a_snapshot_or_the_remedy_is_named(lake: Lake) -> None:
+def test_silver_of_truncated_log_needs_snapshot_for_repair(lake: Lake) -> None:
     orders = truncated(lake)
     lake.spark.sql(f"DELETE FROM {orders.silver.sql()}").collect()
-    for verb in (lambda: live(orders), orders.merge):
+    for call in (lambda: live(orders), orders.merge):
         with pytest.raises(Damaged, match="Run verify with repair"):
-            verb()
+            call()
     with pytest.raises(LogIncomplete, match="run verify with repair"):
         orders.merge(rebuild=True)
     assert (orders.repair().epoch, live(orders)) == (0, dict.fromkeys("abc", "1"))
     assert (orders.verify().problems, orders.repair().done) == ([], [])
 
-    # The whole table is gone, and its versions with it: what cannot be done is refused by name, nothing else is raised.
+    # With the table and all its versions gone, repair and restore raise specific errors.
     assert orders.silver.path is not None
     shutil.rmtree(orders.silver.path)
     before = versions(lake.root, "t")
@@ -184,7 +182,7 @@ def test_a_latest_table_of_a_truncated_log_is_repaired_from_a_snapshot_or_the_re
 
 
 @pytest.mark.soak
-def test_a_log_that_was_restored_into_a_truncation_begins_a_new_epoch_before_that_is_finished(lake: Lake) -> None:
+def test_new_epoch_starts_before_pending_truncation_finishes(lake: Lake) -> None:
     orders = truncated(lake)
     put(orders, d="1")
     reader = orders.position()
@@ -199,9 +197,7 @@ def test_a_log_that_was_restored_into_a_truncation_begins_a_new_epoch_before_tha
         "the operation truncate, which was begun, was finished",
     ]
     put(orders, e="1")
-    assert orders.validate(reader).answer == "DIVERGING", (
-        "what it read at offset 3 is another record than the log has there"
-    )
+    assert orders.validate(reader).answer == "DIVERGING", "offset 3 now holds a different record"
     orders.merge()
     assert (live(orders), orders.status().intent, orders.verify().problems) == (dict.fromkeys("abce", "1"), None, [])
     assert orders.repair().done == []
@@ -209,7 +205,7 @@ def test_a_log_that_was_restored_into_a_truncation_begins_a_new_epoch_before_tha
 
 @pytest.mark.soak
 @pytest.mark.parametrize("operation", ["configure", "erase", "repair"])
-def test_a_log_that_was_restored_into_an_operation_is_repaired(lake: Lake, operation: str) -> None:
+def test_repair_after_manual_restore_into_pending_operation(lake: Lake, operation: str) -> None:
     orders = lake.create_topic("t", key="STRING", value="n INT")
     orders.append([{"key": key, "value": {"n": 1}} for key in "abc"])
     orders.merge()
@@ -235,12 +231,12 @@ def test_a_log_that_was_restored_into_an_operation_is_repaired(lake: Lake, opera
     assert ("m:int" in orders.describe().value) == (operation == "configure")
 
 
-def test_a_truncated_log_without_a_snapshot_is_not_damage(lake: Lake) -> None:
-    """Nothing stands for what is gone, so nothing is proved; what is merged stays as it is."""
+def test_repair_leaves_uncovered_log_unchanged(lake: Lake) -> None:
+    """No snapshot covers the removed records, so silver can be neither verified nor rebuilt."""
     orders = truncated(lake)
     orders.delete_snapshot("s")
-    (told,) = orders.repair().done
-    assert "no snapshot stands for what is gone: the latest table could not be recomputed" in told
+    (reported,) = orders.repair().done
+    assert "no snapshot stands for what is gone: the latest table could not be recomputed" in reported
     assert live(orders) == dict.fromkeys("abc", "1")
 
 
@@ -248,8 +244,8 @@ def cut(*_: Any) -> None:
     raise KeyboardInterrupt
 
 
-def restore_cut_off(orders: Topic, monkeypatch: pytest.MonkeyPatch, to: str, **how: Any) -> None:
-    """Begin a restore that stops before silver, and remove the files of the snapshot that no earlier one has."""
+def restore_cut_off(orders: Topic, monkeypatch: pytest.MonkeyPatch, to: str, **kwargs: Any) -> None:
+    """Interrupt a restore before it reaches silver, and delete the files that only its target uses."""
 
     def files(name: str) -> set[str]:
         version = orders.describe_snapshot(name).version
@@ -262,7 +258,7 @@ def restore_cut_off(orders: Topic, monkeypatch: pytest.MonkeyPatch, to: str, **h
     gone = files(to) - (files("s") if to != "s" else set())
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
         patch.setattr(restore.past, "restore", cut)
-        orders.restore(to, **how)
+        orders.restore(to, **kwargs)
     assert gone
     for address in gone:
         os.remove(Path(address.removeprefix("file:").replace("///", "/")))
@@ -270,7 +266,7 @@ def restore_cut_off(orders: Topic, monkeypatch: pytest.MonkeyPatch, to: str, **h
 
 @pytest.mark.long
 @pytest.mark.parametrize(("how", "keys"), [("truncate", "ab"), ("keep", "abc")])
-def test_a_restore_whose_snapshot_is_gone_is_given_up(
+def test_repair_abandons_restore_of_lost_snapshot(
     lake: Lake, monkeypatch: pytest.MonkeyPatch, how: str, keys: str
 ) -> None:
     orders = topic(lake)
@@ -279,9 +275,9 @@ def test_a_restore_whose_snapshot_is_gone_is_given_up(
     put(orders, c="1", a="2")
     orders.merge()
     restore_cut_off(orders, monkeypatch, "s", log=how)
-    for verb in (orders.merge, lambda: put(orders, x="1")):
+    for call in (orders.merge, lambda: put(orders, x="1")):
         with pytest.raises(Damaged, match="cannot be brought back.*Run verify with repair"):
-            verb()
+            call()
     repaired = orders.repair()
     assert repaired.epoch == (1 if how == "truncate" else 0)
     assert repaired.done == [
@@ -294,8 +290,8 @@ def test_a_restore_whose_snapshot_is_gone_is_given_up(
 
 
 @pytest.mark.soak
-def test_a_restore_whose_snapshot_is_gone_gives_way_to_another(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The log was truncated, and nothing but another state of silver stands for what is gone."""
+def test_new_restore_replaces_restore_of_lost_snapshot(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The log is truncated, so recovery needs another snapshot."""
     orders = truncated(lake)
     put(orders, d="1")
     orders.snapshot("later")

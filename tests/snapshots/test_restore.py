@@ -1,4 +1,4 @@
-"""Restore: the latest table as it was, the log cut or replayed, what leaves it kept aside; and what is refused."""
+"""Restore with a truncated or a replayed log, and its errors."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def aside(topic: Topic) -> list[tuple[Any, ...]]:
-    """What the quarantine holds: (partition, offset, epoch, key, value, tombstone, reason)."""
+    """List the quarantine as (partition, offset, epoch, key, value, tombstone, reason)."""
     rows = topic.quarantined().orderBy("epoch", "partition", "offset").collect()
     return [
         tuple(row[name] for name in ("partition", "offset", "epoch", "key", "value", "tombstone", "reason"))
@@ -28,7 +28,7 @@ def aside(topic: Topic) -> list[tuple[Any, ...]]:
     ]
 
 
-def test_a_restore_cuts_the_log_and_keeps_what_leaves_it(lake: Lake) -> None:
+def test_restore_truncates_log_and_quarantines_records(lake: Lake) -> None:
     orders = topic(lake)
     orders.append(
         [{"key": "a", "value": "1", "partition": 0}, {"key": "b", "value": "1", "partition": 1}], token="first"
@@ -60,15 +60,15 @@ def test_a_restore_cuts_the_log_and_keeps_what_leaves_it(lake: Lake) -> None:
     ]
     assert orders.verify().problems == []
     assert live(orders, silver) == {"a": "2"}, "other versions stay readable"
-    assert [one.id for one in orders.snapshots()] == ["0@1,1", "0@2,2"]
+    assert [snapshot.id for snapshot in orders.snapshots()] == ["0@1,1", "0@2,2"]
     stored = table_properties.read(lake.spark, orders.silver) or {}
     assert stored["delta.deletedFileRetentionDuration"] == f"interval {91 * DAY // 1000} seconds", (
-        "RESTORE had set it back"
+        "the retention is reapplied after RESTORE"
     )
 
     with pytest.raises(FencedEpoch):
         orders.append([{"key": "x", "value": "1"}], epoch=0)
-    # A token of records that are in the log is known, one of records that left it is not.
+    # Only the tokens of records that are still in the log are deduplicated.
     assert orders.append(
         [{"key": "a", "value": "1", "partition": 0}, {"key": "b", "value": "1", "partition": 1}], token="first"
     ).repeated
@@ -83,7 +83,7 @@ def test_a_restore_cuts_the_log_and_keeps_what_leaves_it(lake: Lake) -> None:
     assert orders.snapshot().id == "1@2,2"
     assert orders.verify().problems == []
 
-    # What left the log comes back by hand, in its order, once.
+    # Truncated records can be requeued, in order and only once.
     assert orders.requeue(partition=1, first=2, dry_run=True).records == 1
     assert (orders.requeue(partition=1, first=2).offsets, len(aside(orders))) == ({1: (2, 3)}, 2)
     assert orders.requeue(partition=1, first=2).records == 0
@@ -92,8 +92,8 @@ def test_a_restore_cuts_the_log_and_keeps_what_leaves_it(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_restored_back_and_then_forward_the_topic_can_be_read_on_from_its_snapshot(lake: Lake) -> None:
-    """The wrong one was restored first: the log holds nothing of the other any more, and who read in between is told so."""
+def test_bootstrap_after_restoring_back_and_forward(lake: Lake) -> None:
+    """The first restore truncates the second snapshot's records. A consumer that read in between must reload."""
     orders = topic(lake)
     put(orders, a="1")
     orders.snapshot("first")
@@ -115,7 +115,7 @@ def test_restored_back_and_then_forward_the_topic_can_be_read_on_from_its_snapsh
 
 
 @pytest.mark.long
-def test_keep_rewinds_the_table_and_the_next_merge_replays_the_log(lake: Lake) -> None:
+def test_keep_rewinds_silver_and_merge_replays(lake: Lake) -> None:
     orders = topic(lake)
     put(orders, a="1", b="1")
     orders.snapshot("s")
@@ -129,7 +129,7 @@ def test_keep_rewinds_the_table_and_the_next_merge_replays_the_log(lake: Lake) -
     assert (orders.status().unmerged_records, orders.status().epoch) == (3, 0)
     assert orders.merge().records == 3
     assert (live(orders), orders.verify().problems) == ({"b": "2", "c": "1"}, [])
-    # To a state whose records an earlier restore took away: its log is no more, the table may come back, and the log starts anew there.
+    # If an earlier restore truncated the target's records, the log restarts at the target's end.
     late = orders.snapshot("late")
     orders.restore("s")
     put(orders, d="1")
@@ -150,7 +150,7 @@ def test_keep_rewinds_the_table_and_the_next_merge_replays_the_log(lake: Lake) -
 
 
 @pytest.mark.long
-def test_what_cannot_be_restored_is_refused_and_nothing_is_written(lake: Lake) -> None:
+def test_invalid_restore_writes_nothing(lake: Lake) -> None:
     orders = topic(lake, **{"compaction.strategy": "timestamp"})
     put(orders, a="1")
     orders.snapshot("s")
@@ -194,7 +194,7 @@ def test_types_and_settings_are_not_rewound(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_a_log_restored_by_hand_is_damaged_until_a_restore_begins_a_new_epoch(lake: Lake) -> None:
+def test_restore_recovers_from_manual_bronze_restore(lake: Lake) -> None:
     orders = topic(lake)
     put(orders, a="1")
     orders.snapshot("s")
@@ -214,15 +214,13 @@ def test_a_log_restored_by_hand_is_damaged_until_a_restore_begins_a_new_epoch(la
     assert (live(orders), orders.verify().problems) == ({"a": "1", "b": "1"}, [])
 
 
-def test_whoever_writes_next_finishes_a_restore_and_a_merge_that_knew_the_table_before_cannot_commit(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_next_write_finishes_restore_and_fences_stale_merge(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     orders = topic(lake)
     put(orders, a="1")
     orders.snapshot("s")
     put(orders, a="2")
 
-    def cut_off(*given: Any, **more: Any) -> None:
+    def cut_off(*args: Any, **kwargs: Any) -> None:
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch, contextlib.suppress(KeyboardInterrupt):
@@ -232,7 +230,7 @@ def test_whoever_writes_next_finishes_a_restore_and_a_merge_that_knew_the_table_
     assert other.status().intent == "restore"
     with pytest.raises(Conflict, match="the operation restore is under way, or was cut off"):
         other.restore("s", dry_run=True)
-    # A merge that had read the state of the table before: the table is at the snapshot, so that RESTORE alone would change nothing.
+    # Simulate a stale merge. Silver is already at the snapshot, so only the fence can stop it.
     from lakelog.latest import upsert
     from lakelog.latest.progress import LogPlace, progress
 
@@ -242,7 +240,7 @@ def test_whoever_writes_next_finishes_a_restore_and_a_merge_that_knew_the_table_
     late, _ = upsert.merge(
         orders.log, known, {0: LogPlace(2, 0, "x"), 1: LogPlace(0, 0, None)}, bronze_version=version, now=0
     )
-    assert late is None, "its gate does not find the control rows that it read"
+    assert late is None, "the control rows changed after the merge read them"
     other.merge()
     assert (live(other), other.status().epoch, other.ends()) == ({"a": "1", "b": "1"}, 1, {0: 2, 1: 0})
     assert [row[:5] for row in aside(other)] == [(0, 1, 0, "a", "2")]
@@ -250,8 +248,8 @@ def test_whoever_writes_next_finishes_a_restore_and_a_merge_that_knew_the_table_
 
 
 @pytest.mark.long
-def test_every_topic_that_has_the_snapshot(lake: Lake) -> None:
-    """Cut off, the same call goes on: topics that are restored are passed over."""
+def test_lake_restore_covers_topics_with_snapshot(lake: Lake) -> None:
+    """Topics that are already restored are skipped, so an interrupted call can be repeated."""
     orders, other = topic(lake), lake.create_topic("u", key="STRING", value="STRING")
     lake.create_topic("v", key="STRING", value="STRING")
     put(orders, a="1")
@@ -270,8 +268,8 @@ def test_every_topic_that_has_the_snapshot(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_neither_a_snapshot_nor_a_restore_reads_the_rows_of_the_latest_table(lake: Lake) -> None:
-    """What they cost does not grow with the number of keys: they work on files that nobody could read."""
+def test_snapshot_and_restore_read_no_data_rows(lake: Lake) -> None:
+    """Both succeed with corrupt data files, so their cost cannot depend on the number of keys."""
     orders = topic(lake)
     put(orders, a="1", b="1")
     orders.merge()
@@ -284,10 +282,10 @@ def test_neither_a_snapshot_nor_a_restore_reads_the_rows_of_the_latest_table(lak
         path.write_bytes(b"nothing to be read" * 100)
     early = orders.snapshot("early", at=version)
     orders.snapshot("late")
-    assert [one.name for one in orders.snapshots()] == ["early", "late"]
+    assert [snapshot.name for snapshot in orders.snapshots()] == ["early", "late"]
     assert orders.describe_snapshot("early").id == early.id
     orders.restore("early")
-    for path, octets in files.items():
-        path.write_bytes(octets)
+    for path, content in files.items():
+        path.write_bytes(content)
     assert live(orders) == {"a": "1", "b": "1", "c": "1"}
     assert orders.verify().problems == []

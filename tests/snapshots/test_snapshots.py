@@ -1,4 +1,4 @@
-"""Snapshots: named, listed, read, compared and deleted, on tables that go on."""
+"""Create, list, read, compare and delete snapshots."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ DAY = 86_400_000
 
 @made_once
 def topic(lake: Lake, **config: Any) -> Topic:
-    """A topic of two partitions with texts as keys and values."""
+    """Create a topic with two partitions and string keys and values."""
     return lake.create_topic(
         "t",
         key="STRING",
@@ -43,11 +43,11 @@ def put(topic: Topic, **values: str | None) -> None:
 
 
 def live(topic: Topic, at: Any = None) -> dict[str, str]:
-    """Key to value of the live rows."""
+    """Return the live rows as a dict."""
     return {row["key"]: row["value"] for row in topic.latest(at).collect()}
 
 
-def test_a_snapshot_is_a_state_that_can_be_named_read_compared_and_deleted(lake: Lake, clock: Clock) -> None:
+def test_snapshot_lifecycle(lake: Lake, clock: Clock) -> None:
     orders = topic(lake)
     put(orders, a="1", b="1")
     first = orders.snapshot("first", keep="90 days", note="before the migration")
@@ -58,7 +58,7 @@ def test_a_snapshot_is_a_state_that_can_be_named_read_compared_and_deleted(lake:
     put(orders, d="1")
     second = orders.snapshot()
     assert (second.id, second.name, second.kept_until) == ("0@6,0", None, None), "a snapshot merges first"
-    assert [one.id for one in orders.snapshots()] == [first.id, second.id]
+    assert [snapshot.id for snapshot in orders.snapshots()] == [first.id, second.id]
     assert (
         live(orders, "first")
         == live(orders, first)
@@ -79,9 +79,9 @@ def test_a_snapshot_is_a_state_that_can_be_named_read_compared_and_deleted(lake:
     }
     put(orders, d="1")
     orders.merge()
-    assert orders.diff(second).collect() == [], "the same value again is no change"
+    assert orders.diff(second).collect() == [], "an equal value is not a change"
     assert versions(lake.root, "t")["silver"] > before["silver"]
-    # Again, and nothing is created; a second name is one more name of the same state.
+    # Repeating the call creates nothing, and a second name refers to the same state.
     before = versions(lake.root, "t")
     assert (
         orders.snapshot("third").id
@@ -90,7 +90,7 @@ def test_a_snapshot_is_a_state_that_can_be_named_read_compared_and_deleted(lake:
         == orders.snapshot().id
         == "0@7,0"
     )
-    assert [(one.id, one.name) for one in orders.snapshots()] == [
+    assert [(snapshot.id, snapshot.name) for snapshot in orders.snapshots()] == [
         ("0@2,0", "first"),
         ("0@6,0", None),
         ("0@7,0", "fourth"),
@@ -116,11 +116,11 @@ def test_a_snapshot_is_a_state_that_can_be_named_read_compared_and_deleted(lake:
 
 
 @pytest.mark.long
-def test_what_cannot_be_a_snapshot_is_refused_and_nothing_is_written(lake: Lake) -> None:
+def test_invalid_snapshot_writes_nothing(lake: Lake) -> None:
     orders = topic(lake)
     put(orders, a="1")
     orders.snapshot("taken", keep="90 days")
-    # Not merged: what is refused merges nothing.
+    # Leave a record unmerged to check that a rejected call does not merge.
     put(orders, a="2")
     before = versions(lake.root, "t")
     for name in ("2026", "2026-05-06", "0@1", "", "a b", "now", "Latest", "x" * 201, "a@1"):
@@ -136,13 +136,13 @@ def test_what_cannot_be_a_snapshot_is_refused_and_nothing_is_written(lake: Lake)
     with pytest.raises(InvalidConfig, match=r"the snapshot taken is kept until"):
         orders.configure({"snapshot.retention.ms": DAY})
     assert versions(lake.root, "t") == before
-    assert [one.name for one in orders.snapshots()] == ["taken"]
+    assert [snapshot.name for snapshot in orders.snapshots()] == ["taken"]
     orders.delete_snapshot("taken")
     orders.configure({"snapshot.retention.ms": DAY})
 
 
 @pytest.mark.long
-def test_earlier_states_can_be_named_later(lake: Lake) -> None:
+def test_snapshot_of_earlier_version(lake: Lake) -> None:
     orders = topic(lake)
     put(orders, a="1")
     version = orders.merge().version
@@ -158,8 +158,8 @@ def test_earlier_states_can_be_named_later(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_points_in_time_are_versions_and_times(lake: Lake) -> None:
-    """The versions in order: a alone; a changed and b; b deleted and c."""
+def test_points_can_be_versions_or_times(lake: Lake) -> None:
+    """The three versions: add a; change a and add b; delete b and add c."""
     orders = topic(lake)
     seen = []
     for values in ({"a": "1"}, {"a": "2", "b": "1"}, {"b": None, "c": "1"}):
@@ -178,13 +178,13 @@ def test_points_in_time_are_versions_and_times(lake: Lake) -> None:
     assert changes(first, second) == {"a": ("changed", "1", "2", 0, 1), "b": ("added", None, "1", None, 2)}
     assert changes(later, at) == {"a": ("changed", "2", "1", 1, 0), "b": ("removed", "1", None, 2, None)}
     assert changes(at, "now") == {"a": ("changed", "1", "2", 0, 1), "c": ("added", None, "1", None, 4)}
-    for verb in (
+    for call in (
         lambda: orders.snapshot("never", at="2020-01-01"),
         lambda: orders.diff("2020-01-01"),
         lambda: orders.restore("2020-01-01"),
     ):
         with pytest.raises(NotFound) as missing:
-            verb()
+            call()
         assert missing.value.name == "SNAPSHOT_NOT_FOUND"
     early = orders.snapshot("early", at=at)
     assert (early.id, early.version, early.created, live(orders, "early")) == ("0@1,0", first, True, {"a": "1"})
@@ -200,8 +200,8 @@ def test_points_in_time_are_versions_and_times(lake: Lake) -> None:
 
 
 @pytest.mark.long
-def test_silvers_retention_is_as_long_as_the_longest_keep(lake: Lake, clock: Clock) -> None:
-    """Delta refuses what is older than its retention: it is raised before a longer keep is registered, never below one."""
+def test_retention_covers_longest_keep(lake: Lake, clock: Clock) -> None:
+    """Delta cannot time travel past its retention, so that must cover every named snapshot."""
     orders = topic(lake)
 
     def days() -> int:
@@ -221,13 +221,13 @@ def test_silvers_retention_is_as_long_as_the_longest_keep(lake: Lake, clock: Clo
     assert days() == 91, "a lake's default does not go below a kept snapshot"
     clock.tick(91 * DAY)
     orders.configure({"snapshot.retention.ms": 10 * DAY})
-    assert days() == 10, "no name is kept any more"
+    assert days() == 10, "all named snapshots have expired"
     put(orders, a="2")
     orders.snapshot("ever", keep="forever")
     assert days() == 36_500
 
 
-def test_of_writers_of_one_name_one_wins(lake: Lake) -> None:
+def test_one_concurrent_writer_gets_the_name(lake: Lake) -> None:
     orders = topic(lake)
     put(orders, a="1")
     orders.merge()
@@ -247,13 +247,13 @@ def test_of_writers_of_one_name_one_wins(lake: Lake) -> None:
     for thread in threads:
         thread.join()
     assert sorted(answers) == [False, False, False, True]
-    assert [one.name for one in orders.snapshots()] == ["race", "zero"]
+    assert [snapshot.name for snapshot in orders.snapshots()] == ["race", "zero"]
     assert first.id == orders.describe_snapshot("race").id
 
 
 @pytest.mark.long
-def test_every_topic_under_one_name(lake: Lake) -> None:
-    """Cut off, the same call goes on with the topics that lack it."""
+def test_lake_snapshot_covers_all_topics(lake: Lake) -> None:
+    """Topics that already have the snapshot are skipped, so an interrupted call can be repeated."""
     orders = topic(lake)
     other = lake.create_topic("u", key="STRING", value="STRING")
     put(orders, a="1")
@@ -261,37 +261,40 @@ def test_every_topic_under_one_name(lake: Lake) -> None:
     put(orders, a="2")
     put(other, b="1")
     taken = lake.snapshot("nightly", keep="7 days")
-    assert [(one.topic, one.id, one.created) for one in taken] == [("t", "0@1,0", False), ("u", "0@1", True)]
-    assert [(one.topic, one.name) for one in lake.snapshots()] == [("t", "nightly"), ("u", "nightly")]
-    with pytest.raises(Refused) as refused:
+    assert [(snapshot.topic, snapshot.id, snapshot.created) for snapshot in taken] == [
+        ("t", "0@1,0", False),
+        ("u", "0@1", True),
+    ]
+    assert [(snapshot.topic, snapshot.name) for snapshot in lake.snapshots()] == [("t", "nightly"), ("u", "nightly")]
+    with pytest.raises(Refused) as raised:
         lake.snapshot("nightly")
-    assert refused.value.name == "SNAPSHOT_EXISTS"
+    assert raised.value.name == "SNAPSHOT_EXISTS"
     lake.delete_topic("u")
-    assert [(one.topic, one.name) for one in lake.snapshots()] == [("t", "nightly")]
+    assert [(snapshot.topic, snapshot.name) for snapshot in lake.snapshots()] == [("t", "nightly")]
     lake.create_topic("u", key="STRING", value="STRING")
-    assert lake.topic("u").snapshots() == [], "another topic of that name has none of its snapshots"
+    assert lake.topic("u").snapshots() == [], "a recreated topic inherits no snapshots"
 
 
 @pytest.mark.long
-def test_merges_take_snapshots_by_octets_and_by_time(lake: Lake, clock: Clock) -> None:
+def test_automatic_snapshots_by_bytes_and_time(lake: Lake, clock: Clock) -> None:
     orders = topic(
         lake, **{"max.record.bytes.between.snapshots": 20, "max.snapshot.interval.ms": 1000, "segment.bytes": 14}
     )
-    put(orders, aa="12345678")  # 10 octets, and each append begins a segment
+    put(orders, aa="12345678")  # 10 bytes; each append starts a segment.
     assert orders.merge().snapshot is None
     put(orders, ab="12345678")
     assert orders.merge().snapshot == "0@2,0"
     put(orders, ac="12345678")
-    assert orders.merge().snapshot is None, "counted from the last snapshot on"
+    assert orders.merge().snapshot is None, "bytes are counted since the last snapshot"
     clock.tick(1000)
     assert orders.merge().snapshot is None, "nothing was merged"
     put(orders, ad="1")
     assert orders.merge().snapshot == "0@4,0"
-    assert [one.automatic for one in orders.snapshots()] == [True, True]
+    assert [snapshot.automatic for snapshot in orders.snapshots()] == [True, True]
 
 
 @pytest.mark.long
-def test_after_a_rebuild_the_same_end_offsets_are_a_new_snapshot(lake: Lake) -> None:
+def test_rebuild_replaces_snapshot_at_same_offsets(lake: Lake) -> None:
     orders = topic(lake, **{"compaction.strategy": "timestamp"})
     orders.append(
         [
@@ -305,12 +308,15 @@ def test_after_a_rebuild_the_same_end_offsets_are_a_new_snapshot(lake: Lake) -> 
     orders.merge(rebuild=True)
     again = orders.snapshot("other")
     assert (again.id, again.created, again.rule) == ("0@2,0", True, "offset")
-    assert [(one.name, one.rule) for one in orders.snapshots()] == [("kept", "offset"), ("other", "offset")]
+    assert [(snapshot.name, snapshot.rule) for snapshot in orders.snapshots()] == [
+        ("kept", "offset"),
+        ("other", "offset"),
+    ]
     assert live(orders, "kept") == live(orders, "other") == {"a": "old"}
 
 
 @pytest.mark.soak
-def test_after_a_restore_took_a_change_of_the_rule_back_the_same_end_offsets_are_a_new_snapshot(lake: Lake) -> None:
+def test_restore_across_rule_change_replaces_snapshot(lake: Lake) -> None:
     orders = topic(lake, **{"compaction.strategy": "timestamp"})
     orders.append(
         [
@@ -330,25 +336,25 @@ def test_after_a_restore_took_a_change_of_the_rule_back_the_same_end_offsets_are
     again = orders.snapshot()
     assert (again.id, again.created, again.rule) == (between.id, True, "timestamp")
     assert live(orders, again) == live(orders, "between") == {"a": "new", "b": "1"}, (
-        "of the same end offsets there is one state"
+        "equal end offsets refer to one state"
     )
     assert not orders.snapshot().created
     old = orders.snapshot("by-version", at=between.version)
     assert (old.id, old.created) == (again.id, False)
     assert live(orders, again) == live(orders, "between") == {"a": "new", "b": "1"}, (
-        "an older one takes no newer one's place"
+        "an older state does not replace a newer one"
     )
 
 
 @pytest.mark.long
-def test_a_version_whose_files_are_gone_cannot_be_named(lake: Lake) -> None:
+def test_vacuumed_version_cannot_be_snapshotted(lake: Lake) -> None:
     orders = topic(lake)
     put(orders, a="1")
     version = orders.merge().version
     before = {path for path in Path(orders.silver.path or "").rglob("*.parquet") if "bucket=-1" not in str(path)}
     put(orders, a="2", b="1")
     orders.merge()
-    # As OPTIMIZE and a VACUUM with another retention leave it: the control rows are there still, in files of their own.
+    # Simulate OPTIMIZE and a VACUUM with a shorter retention. The control rows are in separate files and survive.
     for path in before:
         path.unlink()
     tables = versions(lake.root, "t")
