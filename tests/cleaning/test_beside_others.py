@@ -56,7 +56,7 @@ def test_stale_log_start_is_rejected_after_restore(
     topic.roll()
     clock.tick(2 * DAY)
     late(monkeypatch, retention, "move", lambda: restored(lake, early, "x", "y"))
-    with pytest.raises(Conflict, match="changed meanwhile"):
+    with pytest.raises(Conflict, match="another writer changed the log state"):
         topic.delete_records(0, -1) if verb == "delete_records" else topic.clean()
     topic = lake.topic("t")
     assert (topic.start().offsets, topic.ends()) == ({0: 0}, {0: 4})
@@ -111,7 +111,7 @@ def test_state_change_aborts_rewrite(lake: Lake, monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr(state, "change_state", overtaken)
     done = topic.clean(force=True)
-    assert "state was changed" in str(done.partitions[0].error)
+    assert "changed the log state during the clean" in str(done.partitions[0].error)
     topic = lake.topic("t")
     assert log_of(topic) == [("a", 0), ("x", 1)]
     topic.merge()

@@ -49,13 +49,13 @@ def test_clean_resumes_after_failed_commit(
     def counted(log: Any, rows: Any, end: Any, run: Any, to: Any, **kwargs: Any) -> int:
         runs.append([segment.base for _, segment in run])
         if len(runs) == 2:
-            raise Conflict("Another writer was first.")
+            raise Conflict("Commit conflict.")
         return rewrite(log, rows, end, run, to, **kwargs)
 
     monkeypatch.setattr(dropping, "rewrite", counted)
     planned, done = topic.plan_cleaning(), topic.clean()
     (failed,) = done.partitions
-    assert (planned.records, done.records, failed.error, failed.to_dirty) == (4, 2, "Another writer was first.", 0)
+    assert (planned.records, done.records, failed.error, failed.to_dirty) == (4, 2, "Commit conflict.", 0)
     assert [offset for _, offset, _ in log(topic)] == [2, 3, 4, 5, 6], "the first commit is kept"
     reported = [
         (segment.base, segment.superseded, segment.superseded_octets, segment.dropped_octets)
@@ -63,7 +63,7 @@ def test_clean_resumes_after_failed_commit(
         if segment.dropped
     ]
     assert reported == [(0, 1, 21, 21), (1, 1, 21, 21), (2, 1, 21, 21), (3, 1, 21, 21)]
-    overdue = "t: compaction of partition 0 is overdue for 7 s (max.compaction.lag.ms), and was not done: Another writer was first."
+    overdue = "t: compaction of partition 0 is overdue by 7 s (max.compaction.lag.ms) and did not run: Commit conflict."
     assert caplog.messages.count(overdue) == 1
     assert topic.verify().problems == []
     again = topic.clean()

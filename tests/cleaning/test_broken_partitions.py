@@ -33,7 +33,7 @@ def test_failed_partition_is_excluded_from_counts(lake: Lake, clock: Clock, monk
     def stopped(log: Any, rows: Any, end: Any, run: Any, *args: Any, **kwargs: Any) -> int:
         asked.append(sorted({index for index, _ in run}))
         if 1 in asked[-1]:
-            raise Conflict("Another writer was first.")
+            raise Conflict("Commit conflict.")
         return rewrite(log, rows, end, run, *args, **kwargs)
 
     monkeypatch.setattr(dropping, "rewrite", stopped)
@@ -41,7 +41,7 @@ def test_failed_partition_is_excluded_from_counts(lake: Lake, clock: Clock, monk
     assert asked == [[0, 1], [0], [1]], "together first, then separately"
     failed = done.partitions[1]
     assert (failed.error, failed.to_dirty, failed.total("dropped")) == (
-        "Another writer was first.",
+        "Commit conflict.",
         failed.from_dirty,
         0,
     )

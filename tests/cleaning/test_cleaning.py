@@ -147,9 +147,9 @@ def test_cli_and_job_roll_idle_segments(
     assert (answer.code, answer.out.splitlines()) == (
         0,
         [
-            "t: would clean: 1 record would go; log 4 -> 2 B",
-            "  partition 0: cleaned (dirty-ratio), dirty 100% of 4 octets",
-            "    segment [0, 2): 1 superseded, 1 stay",
+            "t: would clean: 1 record to remove; log 4 bytes -> 2 bytes",
+            "  partition 0: cleaned (dirty-ratio), dirty ratio 100% of 4 bytes",
+            "    segment [0, 2): 1 superseded, 1 kept",
         ],
     )
     assert versions(lake.root, "t") == before
@@ -219,7 +219,7 @@ def test_removed_barrier_forces_bootstrap(lake: Lake) -> None:
     assert [row["v"] for row in topic.latest().collect()] == [3]
 
     assert topic.validate(position).answer == "SNAPSHOT"
-    with pytest.raises(OffsetOutOfRange, match="deletes below 2 have left it"):
+    with pytest.raises(OffsetOutOfRange, match="deletes below 2 were removed"):
         topic.read(since=position)
     with pytest.raises(LogIncomplete):
         topic.restore("s", log="keep")
@@ -228,7 +228,7 @@ def test_removed_barrier_forces_bootstrap(lake: Lake) -> None:
         "no snapshot covers the removed records, which is not an error"
     )
     (reported,) = topic.repair().done
-    assert "could not be recomputed. Take a snapshot of it" in reported
+    assert "could not be recomputed" in reported and "take a snapshot" in reported
 
     topic.snapshot("later")
     verified = topic.verify()

@@ -171,7 +171,7 @@ def test_redaction_keeps_counts_and_retryable_errors() -> None:
     assert left["steps"][0]["report"]["findings"] == [{**finding, "observed": "", "keys": ["bob"]}, counted]
     assert left["error"] == {**error, "message": quotes.REMOVED, "keys": []}
     assert left["counts"] == reported["counts"]
-    conflict = {"error": {"error": "CONFLICT", "message": "people: other writers were first.", "retry": True}}
+    conflict = {"error": {"error": "CONFLICT", "message": "people: commit conflict.", "retry": True}}
     assert quotes.without(json.dumps(conflict), lambda text: True) is None
     assert quotes.without(json.dumps(left), lambda text: text == "ann") is None, "redaction is idempotent"
 
@@ -237,7 +237,7 @@ def test_erase_requires_rebuild_after_rule_change(lake: Lake) -> None:
     topic.configure({"compaction.strategy": "timestamp"})
     before = versions(lake.root, "people")
     with pytest.raises(
-        Refused, match="under the rule offset, the topic now says timestamp.* merge with rebuild"
+        Refused, match=r"rule offset, but the topic now uses timestamp.* merge\(rebuild=True\)"
     ) as raised:
         topic.erase("bob")
     assert (raised.value.name, versions(lake.root, "people")) == ("RULE_CHANGED", before)
@@ -286,8 +286,8 @@ def test_erasure_completes_after_file_retention(lake: Lake, clock: Clock) -> Non
     }
     reported = [(holder.where, holder.files, holder.until) for holder in done.held]
     assert reported == [
-        (f"old files of {topic.bronze}: time travel shows it", 1, times[7]),
-        (f"old files of {topic.silver}: time travel shows it", 2, times[20]),
+        (f"old files of {topic.bronze}: readable by time travel", 1, times[7]),
+        (f"old files of {topic.silver}: readable by time travel", 2, times[20]),
         (f"snapshot {older.id}, silver version {older.version}", None, None),
     ]
     assert (done.complete, done.snapshots, files_with(lake, "bob")) == (False, [newer.id], {"bronze", "silver"})

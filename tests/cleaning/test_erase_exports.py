@@ -77,7 +77,7 @@ def test_erase_rewrites_exports(lake: Lake, tmp_path: Path) -> None:
 def test_concurrent_erase_aborts_export(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = of_people(lake)
     late(monkeypatch, manifest, "files", lambda: lake.topic("people").erase("ann"))
-    with pytest.raises(Conflict, match="erased while"):
+    with pytest.raises(Conflict, match="erased during the export"):
         topic.export(tmp_path / "out")
     assert keys(tmp_path / "out") == set()
     topic.merge()
@@ -104,7 +104,7 @@ def test_failed_export_rewrite_is_reported_and_retried(
 
     write = manifest.write
     with monkeypatch.context() as patched:
-        patched.setattr(exports.manifest, "write", lambda *_: (_ for _ in ()).throw(OSError("cut off")))
+        patched.setattr(exports.manifest, "write", lambda *_: (_ for _ in ()).throw(OSError("interrupted")))
         done = topic.erase("ann")
     assert manifest.write is write
     held = {
@@ -114,10 +114,10 @@ def test_failed_export_rewrite_is_reported_and_retried(
     }
     assert (
         sorted(held) == ["broken", "cut", "half"]
-        and "cut off: not searched" in held["half"]
-        and "cut off" in held["cut"]
+        and "incomplete: not searched" in held["half"]
+        and "interrupted" in held["cut"]
     )
-    with pytest.raises(Damaged, match="is not the export's"):
+    with pytest.raises(Damaged, match="is not in the manifest"):
         lake.import_topic(tmp_path / "cut", name="copy")
 
     shutil.rmtree(tmp_path / "broken")

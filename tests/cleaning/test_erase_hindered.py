@@ -69,12 +69,12 @@ def test_unreadable_snapshot_blocks_erase(lake: Lake, monkeypatch: pytest.Monkey
         topic.erase("ann")
     assert topic.status().intent is None
     append(topic, ann="a3")
-    assert "the snapshot s cannot be read as a whole" in str(raised.value) and "delete_snapshot" in str(raised.value)
+    assert "snapshot s has missing or corrupt files" in str(raised.value) and "delete_snapshot" in str(raised.value)
 
     # Simulate the file disappearing after the initial check.
     monkeypatch.setattr(point, "holds", lambda log, entry, condition: True)
     monkeypatch.setattr(point, "require_whole", lambda log, entry: None)
-    with pytest.raises(LakelogError, match="the snapshot s cannot be read"):
+    with pytest.raises(LakelogError, match="snapshot s has missing or corrupt files"):
         topic.erase("ann")
     assert topic.status().intent == "erase"
     topic.delete_snapshot("s")

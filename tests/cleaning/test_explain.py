@@ -125,13 +125,13 @@ def test_explain_reports_every_record(lake: Lake, clock: Clock) -> None:
     assert merged.late_after_delete == 1, "as explain predicted"
 
     for wrong, message in (
-        (7, "all of these fields"),
+        (7, "exactly these fields"),
         ({"id": "x", "region": "a"}, "id"),
-        (None, "all of these fields"),
+        (None, "exactly these fields"),
     ):
         with pytest.raises(InvalidRequest, match=message):
             topic.explain(wrong)
-    with pytest.raises(InvalidRequest, match="cleanup.policy is no setting of the ordering rule"):
+    with pytest.raises(InvalidRequest, match="cleanup.policy is not an ordering setting"):
         topic.explain(key, config={"cleanup.policy": "delete"})
     with pytest.raises(InvalidConfig, match="there is no field|has no field"):
         topic.what_if({"compaction.strategy": "column", "compaction.strategy.column": "m"})
@@ -183,7 +183,8 @@ def test_out_of_range_timestamps_do_not_block_merge(lake: Lake, clock: Clock, mo
 
     def append(*records: tuple[str, str, int]) -> None:
         rows = [
-            f"SELECT {key} AS key, {struct.format(value)} AS value, {value == 'NULL'} AS tombstone, timestamp_millis({at}) AS timestamp"
+            f"SELECT {key} AS key, {struct.format(value)} AS value, {value == 'NULL'} AS tombstone,"
+            f" timestamp_millis({at}) AS timestamp"
             for key, value, at in records
         ]
         topic.append(lake.spark.sql(" UNION ALL ".join(rows)))
@@ -202,7 +203,7 @@ def test_out_of_range_timestamps_do_not_block_merge(lake: Lake, clock: Clock, mo
     assert merged.late_after_delete == 1 and [example["key"] for example in merged.late_after_delete_examples] == [
         "+10000-01-01 00:00:00"
     ]
-    outside = "lies outside of the years 1 to 9999"
+    outside = "is outside the years 1 to 9999"
     with pytest.raises(InvalidRequest, match=outside):
         topic.what_if({"compaction.strategy": "offset"})
     with pytest.raises(InvalidRequest, match=outside):

@@ -126,7 +126,8 @@ def test_deleted_view_excludes_retained_versions(lake: Lake, clock: Clock) -> No
     assert lake.spark.sql(f"SELECT key FROM {schema}.t_deleted").collect() == []
 
     lake.spark.sql(
-        f"CREATE OR REPLACE VIEW {schema}.t_deleted AS SELECT key FROM {topic.silver.sql()} WHERE bucket > -1 AND tombstone"
+        f"CREATE OR REPLACE VIEW {schema}.t_deleted AS"
+        f" SELECT key FROM {topic.silver.sql()} WHERE bucket > -1 AND tombstone"
     )
     mine.upgrade()
     assert lake.spark.sql(f"SELECT key FROM {schema}.t_deleted").collect() == []

@@ -34,7 +34,7 @@ def test_retention_deletes_old_segments(lake: Lake, clock: Clock) -> None:
     assert [(part.from_start, part.to_start) for part in dry.partitions] == [(0, 2)]
     status = topic.status()
     assert (status.partitions[0].log_start_offset, status.cleaning.past_retention_bytes) == (0, 3)
-    assert status.cleaning.to_clean == "3 octets past retention"
+    assert status.cleaning.to_clean == "3 bytes past retention"
     done = topic.clean()
     for one in (dry, done):
         assert (one.records, one.past_retention, one.octets_before, one.octets_after) == (0, 2, 5, 2)
@@ -107,7 +107,7 @@ def test_groups_and_snapshots_block_retention(lake: Lake, clock: Clock) -> None:
     topic.append([{"key": b"d", "value": b"1"}])
     topic.merge()
     reader = "the group slow is at offset 0 of partition 0"
-    snapshot = f"the snapshot kept (epoch 0, end offsets 0: {kept.ends[0]}) is kept, and needs the log from offset 1 of partition 0 on"
+    snapshot = f"the snapshot kept (epoch 0, end offsets 0: {kept.ends[0]}) needs the log from offset 1 of partition 0"
 
     for blocked in ([reader, snapshot], [snapshot]):
         planned, done = topic.clean(dry_run=True), topic.clean()
@@ -123,7 +123,10 @@ def test_groups_and_snapshots_block_retention(lake: Lake, clock: Clock) -> None:
     # Every kind of read names the snapshot to load, with and without Spark.
     topic.snapshot("later", keep="9 days")
     native = Lake(lake.root, clock=clock).topic("t")
-    message = r"offset 0 is out of range: the log of partition 0 holds offsets \[3, 4\)\. Load the snapshot later \(epoch 0, end offsets 0: 4\)"
+    message = (
+        r"offset 0 is out of range: the log of partition 0 holds offsets \[3, 4\)\."
+        r" Load the snapshot later \(epoch 0, end offsets 0: 4\)"
+    )
     early = topic.start()
     early = type(early)({0: 0}, early.epoch, early.uuid)
     for read in (
@@ -202,7 +205,7 @@ def test_leftovers_below_log_start_are_removed(lake: Lake, verb: str) -> None:
     assert state.change_state(
         topic.log, end, {0: end.tails[0].state.next("b", start=3, cleaned=3, deletes_from=3)}, "retention", now=0
     )
-    assert topic.verify().problems == ["partition 0: holds offset 0 below the log start 3"]
+    assert topic.verify().problems == ["partition 0: offset 0 is below the log start offset 3"]
     if verb == "clean":
         topic.clean()
     else:

@@ -166,7 +166,7 @@ def gone_on(spark: SparkSession, folder: Path, run: tuple[str, int, int]) -> str
     try:
         operation.afterwards(operation, lake, other_first, step != 1)
     except Exception as error:
-        return f"{name}, step {step} of {steps}, {'another verb' if other_first else 'the same'} first: {type(error).__name__}: {error}"
+        return f"{name}, step {step} of {steps}, {other_first=}: {type(error).__name__}: {error}"
     return None
 
 

@@ -86,7 +86,8 @@ def test_processes_queue_on_table_lock(lake: Lake) -> None:
     seconds = time.monotonic() - began
     waits = [line["span"][1] - line["span"][0] for answers in lines.values() for line in answers if "append" in line]
     print(
-        f"{len(waits)} appends in {seconds:.0f} s with the start of Spark; {len(waits) / (sum(waits) / writers):.2f} commits/s"
+        f"{len(waits)} appends in {seconds:.0f} s including Spark startup;"
+        f" {len(waits) / (sum(waits) / writers):.2f} commits/s"
     )
     assert len(waits) == writers * appends
     dense_and_once(topic, {0: writers * appends * 3})

@@ -305,7 +305,7 @@ def test_manual_restore_during_writes_requires_repair(lake: Lake) -> None:
     assert set(errors.values()) == {"DAMAGED"} and {"w0", "w1"} <= set(errors), (
         "the RESTORE went unnoticed, or ran after the writers finished"
     )
-    with pytest.raises(Damaged, match="restored by hand"):
+    with pytest.raises(Damaged, match="restored manually"):
         topic.append([{"key": "late", "value": "x"}])
     repaired = topic.repair()
     assert repaired.epoch == 1

@@ -26,7 +26,7 @@ def test_bootstrap_and_export_require_current_rule(lake: Lake, tmp_path: Path) -
         before = versions(lake.root, "t")
         for call in verbs:
             with pytest.raises(
-                Refused, match=rf"made under the rule offset, the topic now says header.*{remedy}"
+                Refused, match=rf"built with the (ordering )?rule offset, but the topic now uses header.*{remedy}"
             ) as error:
                 call()
             assert error.value.name == "RULE_CHANGED"
@@ -35,10 +35,10 @@ def test_bootstrap_and_export_require_current_rule(lake: Lake, tmp_path: Path) -
     of_snapshots = [lambda at=at: topic.bootstrap(at) for at in ("s", early)] + [
         lambda at=at: topic.export(out, at) for at in ("s", early)
     ]
-    refused("merge with rebuild", topic.bootstrap, lambda: topic.export(out))
-    refused("under the present rule", *of_snapshots)
+    refused(r"merge\(rebuild=True\)", topic.bootstrap, lambda: topic.export(out))
+    refused("under the current rule", *of_snapshots)
     topic.merge(rebuild=True)
-    refused("under the present rule", *of_snapshots)
+    refused("under the current rule", *of_snapshots)
     assert [row["value"] for row in topic.bootstrap().latest.collect()] == ["five"]
     topic.export(out)
     imported = lake.import_topic(out, name="u")

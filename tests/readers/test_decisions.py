@@ -39,10 +39,10 @@ def test_only_affected_readers_and_snapshots_block() -> None:
     ]
     found = blockers(states, {0: 9, 1: 9}, starts, Held([], kept, readers), versioned=False)
 
-    assert [text.split(" is ")[0] for text in found] == [
-        "the group behind",
-        "the group at the start",
-        "the snapshot old (epoch 0, end offsets 0: 4, 1: 3)",
+    assert found == [
+        "the group behind is at offset 4 of partition 0",
+        "the group at the start is at offset 0 of partition 0",
+        "the snapshot old (epoch 0, end offsets 0: 4, 1: 3) needs the log from offset 4 of partition 0",
     ]
 
 
@@ -54,7 +54,7 @@ def test_diverged_reader_blocks_from_rewind_offset() -> None:
         return blockers(states, {0: 9}, {0: start}, Held([], [], readers), versioned=False)
 
     ahead, before, behind = (
-        "the group ahead is at offset 8 of partition 0, and has to go back to 5",
+        "the group ahead is at offset 8 of partition 0 and must rewind to 5",
         "back before is at offset 5",
         "is at offset 2",
     )
@@ -114,12 +114,12 @@ def test_manifest_mismatches_are_reported(tmp_path: Path) -> None:
 
     with pytest.raises(Damaged) as raised:
         manifest.check(str(tmp_path), metadata)
-    for message in ("log/b.parquet was changed", "log/c.parquet is not the export's", "silver/a.parquet is missing"):
+    for message in ("log/b.parquet was changed", "log/c.parquet is not in the manifest", "silver/a.parquet is missing"):
         assert message in str(raised.value)
 
 
 def test_invalid_export_directory_is_rejected(tmp_path: Path) -> None:
-    with pytest.raises(NotFound, match="cut off"):
+    with pytest.raises(NotFound, match="interrupted"):
         manifest.read(str(tmp_path))
     assert not manifest.is_there(str(tmp_path)), "an empty directory is available"
     (tmp_path / "log").mkdir()

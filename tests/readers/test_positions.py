@@ -60,7 +60,7 @@ def test_position_json_round_trip() -> None:
         '{"offsets": [1], "epoch": 0}',
         '{"offsets": {"0": null}, "epoch": 0}',
     ):
-        with pytest.raises(InvalidRequest, match="is no position"):
+        with pytest.raises(InvalidRequest, match="is not a position"):
             Position.from_json(wrong)
 
 

@@ -147,7 +147,7 @@ def test_invalid_position_is_rejected(lake: Lake) -> None:
     for beyond in (Position({0: 2, 1: 0}, 0), Position({0: 0, 1: -1}, 0)):
         with pytest.raises(OffsetOutOfRange, match="out of range"):
             topic.read(since=beyond)
-    with pytest.raises(InvalidRequest, match="max_records goes with"):
+    with pytest.raises(InvalidRequest, match="max_records requires since"):
         topic.read(max_records=5)  # type: ignore[call-overload]
 
 
@@ -198,7 +198,7 @@ def test_expired_delete_forces_bootstrap_from_start(lake: Lake, clock: Clock) ->
         lambda: topic.commit("g", start),
     ):
         with pytest.raises(
-            OffsetOutOfRange, match=r"deletes below 1 have left it: one may have been missed\. Bootstrap"
+            OffsetOutOfRange, match=r"deletes below 1 were removed, so the read could miss one\. Bootstrap"
         ):
             call()
     begin = topic.bootstrap()

@@ -52,7 +52,7 @@ def test_import_matches_original(spark: SparkSession, tmp_path: Path) -> None:
     imported = other.import_topic(tmp_path / "out")
     assert imported.uuid != topic.uuid and other.topics() == ["t"]
     assert imported.start().offsets == {0: 6, 1: 3} and imported.snapshots()
-    with pytest.raises(InvalidRequest, match="exists already"):
+    with pytest.raises(InvalidRequest, match="already exists"):
         other.import_topic(tmp_path / "out")
 
     imported.snapshot("s", at=0)
@@ -130,7 +130,7 @@ def test_damaged_export_is_rejected(spark: SparkSession, tmp_path: Path) -> None
     for wrong, message in (
         (lambda: file.write_bytes(content[:-9] + b"x" + content[-8:]), "was changed"),
         (file.unlink, "is missing"),
-        (lambda: file.with_name("more.parquet").write_bytes(content), "is not the export's"),
+        (lambda: file.with_name("more.parquet").write_bytes(content), "is not in the manifest"),
     ):
         wrong()
         with pytest.raises(Damaged, match=message):
@@ -138,10 +138,10 @@ def test_damaged_export_is_rejected(spark: SparkSession, tmp_path: Path) -> None
         file.write_bytes(content)
     file.with_name("more.parquet").unlink()
     (tmp_path / "out" / manifest.NAME).write_text(metadata[:-50])
-    with pytest.raises(Damaged, match="not as lakelog writes it"):
+    with pytest.raises(Damaged, match="not a valid manifest"):
         lake.import_topic(tmp_path / "out", name="again")
     (tmp_path / "out" / manifest.NAME).unlink()
-    with pytest.raises(NotFound, match="cut off"):
+    with pytest.raises(NotFound, match="interrupted"):
         lake.import_topic(tmp_path / "out", name="again")
     topic.export(tmp_path / "out")
     assert topics.silver(lake.import_topic(tmp_path / "out", name="again")) == topics.silver(topic)

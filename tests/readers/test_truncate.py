@@ -88,7 +88,7 @@ def test_truncate_rejects_snapshot_of_another_rule(lake: Lake) -> None:
     put(topic, (0, "b", "1"))
     before = versions(lake.root, topic.name)
     for dry_run in (True, False):
-        with pytest.raises(Refused, match="under the rule offset, the topic now says timestamp") as raised:
+        with pytest.raises(Refused, match="rule offset, but the topic now uses timestamp") as raised:
             topic.truncate("s", dry_run=dry_run)
         assert raised.value.name == "RULE_CHANGED"
     assert versions(lake.root, topic.name) == before
@@ -158,7 +158,7 @@ def test_named_snapshot_blocks_truncation_until_expiry(lake: Lake, clock: Clock)
 
     planned = topic.truncate("new", dry_run=True)
     assert planned.blockers == [
-        "the snapshot old (epoch 0, end offsets 0: 1) is kept, and needs the log from offset 1 of partition 0 on"
+        "the snapshot old (epoch 0, end offsets 0: 1) needs the log from offset 1 of partition 0"
     ]
     assert (planned.records, planned.to_offsets) == (2, {0: 2})
     with pytest.raises(Refused, match="the snapshot old ") as raised:
@@ -186,14 +186,16 @@ def test_uncovered_log_is_not_truncated_further(lake: Lake) -> None:
     before = versions(lake.root, topic.name)
     for dry_run in (True, False):
         with pytest.raises(
-            Damaged, match="partition 0 starts at offset 2, its records from 0 on are gone, and no snapshot holds them"
+            Damaged,
+            match=r"partition 0 starts at offset 2 \(.* from offset 0, were deleted\), and no snapshot holds them",
         ) as damaged:
             topic.truncate("low", dry_run=dry_run)
         assert damaged.value.details == {"expected": 0, "actual": 2}
     assert versions(lake.root, topic.name) == before
     gone = (
-        "the log of partition 0 starts at offset 2, its records from 0 on are gone, and no snapshot holds them: silver cannot be proved. Take a"
-        " snapshot of it, if it is sound: what is merged from then on can be proved again"
+        "the log of partition 0 starts at offset 2 (earlier records, from offset 0, were deleted), and no snapshot"
+        " covers the missing records, so the latest table cannot be verified. If you trust it, take a snapshot so that"
+        " later merges can be verified"
     )
     found = topic.verify()
     assert (found.problems, found.keys, found.unproved) == ([gone], 0, None)
@@ -244,7 +246,10 @@ def test_verify_reports_differing_keys(lake: Lake, spark: SparkSession) -> None:
     spark.sql(f"DELETE FROM {silver} WHERE key = 'k8'")
 
     found = topic.verify()
-    assert found.problems == ["1 keys are missing in silver", "1 rows of silver differ from their record in the log"]
+    assert found.problems == [
+        "1 key missing from the latest table",
+        "1 key whose content differs between the latest table and the log",
+    ]
     named: list[dict[str, Any]] = sorted(found.differences, key=lambda one: one["key"])
     assert named == [
         {"partition": 0, "key": "k7", "difference": "changed", "expected": 7, "found": 7},

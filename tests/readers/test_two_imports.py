@@ -98,7 +98,7 @@ def test_winner_recovers_its_latest_table(lake: Lake, exported: Path, monkeypatc
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("end", ["it brings the topic's back", "it is cut off"])
+@pytest.mark.parametrize("end", ["recovers", "interrupted"])
 def test_late_import_cannot_take_over_latest_table(
     lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch, end: str
 ) -> None:
@@ -111,15 +111,15 @@ def test_late_import_cannot_take_over_latest_table(
         topic = another(lake).import_topic(exported, name="i")
         put(topic, c="1")
         topic.merge()
-        if end == "it is cut off":
+        if end == "interrupted":
             monkeypatch.setattr(load.bronze, "create", cut_off)
 
     late(monkeypatch, load.tables, "create", first)
-    with pytest.raises(Conflict if end == "it brings the topic's back" else KeyboardInterrupt):
+    with pytest.raises(Conflict if end == "recovers" else KeyboardInterrupt):
         lake.import_topic(exported, name="i")
     topic = lake.topic("i")
-    if end == "it is cut off":
-        with pytest.raises(Damaged, match="another log.*verify with repair"):
+    if end == "interrupted":
+        with pytest.raises(Damaged, match=r"another log.*run repair\(\)"):
             topic.merge()
         assert topic.repair().problems != []
     goes_on(topic, {**ROWS, "c": "1"})
@@ -169,9 +169,9 @@ def test_unlisted_topic_without_latest_table_is_repairable(lake: Lake, monkeypat
     topic.merge()
     shutil.rmtree(topic.silver.path or "")
     lake._own.list_topic("t", None)
-    with pytest.raises(Damaged, match="Run verify with repair"):
+    with pytest.raises(Damaged, match=r"Run repair\(\)"):
         lake.create_topic("t", key="STRING", value="STRING")
     assert not Path(topic.silver.path or "").exists()
     topic = lake.topic("t")
-    assert topic.repair().done == ["the latest table was computed anew"]
+    assert topic.repair().done == ["the latest table was rebuilt"]
     goes_on(topic, ROWS)

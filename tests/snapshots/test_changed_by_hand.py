@@ -33,7 +33,7 @@ def test_silver_rewound_below_log_start_is_damaged(lake: Lake) -> None:
     before = versions(lake.root, "t")
     with pytest.raises(
         Damaged,
-        match=r"silver holds partition 0 up to offset 1, but the log begins from offset 3 on.*Restore the topic",
+        match=r"rolled back to offset 1 of partition 0, but the log starts at offset 3.*Restore the topic",
     ):
         orders.merge()
     assert versions(lake.root, "t") == before
@@ -142,14 +142,14 @@ def test_erase_does_not_hide_manual_restore(
     if when == "before":
         brought_back()
         before = versions(lake.root, "t")
-        with pytest.raises(Damaged, match="holds every delete from offset"):
+        with pytest.raises(Damaged, match="has all deletes only from offset"):
             orders.erase("a")
         assert versions(lake.root, "t") == before
     else:
         snapshots = erase._snapshots
         monkeypatch.setattr(erase, "_snapshots", lambda *more: (snapshots(*more), brought_back()))
         orders.erase("a")
-    with pytest.raises(Damaged, match="holds every delete from offset"):
+    with pytest.raises(Damaged, match="has all deletes only from offset"):
         orders.merge()
     orders.restore(kept.name)
     orders.merge()

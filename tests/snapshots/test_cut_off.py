@@ -86,7 +86,7 @@ def gone_on(
     try:
         operation.afterwards(operation, Lake(spark, str(copy), clock=lambda: NOON), other_first, step != 1)
     except Exception as error:
-        return f"{name}, step {step}, {'another verb' if other_first else 'the same'} first: {type(error).__name__}: {error}"
+        return f"{name}, step {step}, {other_first=}: {type(error).__name__}: {error}"
     return None
 
 

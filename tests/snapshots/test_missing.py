@@ -59,7 +59,7 @@ def test_pending_operation_finishes_when_snapshot_covers_gap(lake: Lake) -> None
     back(orders, intent_of(orders))
     delete(orders, "offset = 3 AND control IS NULL")
     repaired = orders.repair()
-    assert "the operation erase, which was begun, was finished" in repaired.done
+    assert "the pending operation erase was finished" in repaired.done
     assert (live(orders), orders.verify().problems) == (dict.fromkeys("abcde", "1"), [])
 
 
@@ -83,9 +83,9 @@ def test_reader_at_offset_zero_loads_covering_snapshot(
         orders.read(since=reader)
     # A later repair of the latest table must also start from the snapshot that covers the gap.
     lake.spark.sql(f"DELETE FROM {orders.silver.sql()} WHERE key = 'p'").collect()
-    assert "brought back to the snapshot later" in orders.repair().done[0]
+    assert "restored the latest table to the snapshot later" in orders.repair().done[0]
     assert (live(orders), orders.verify().problems) == (dict.fromkeys("abcdpq", "1"), [])
-    with pytest.raises(LogIncomplete, match="lacks records below offset 2, as a repair found"):
+    with pytest.raises(LogIncomplete, match=r"lacks records below offset 2 \(found by repair\)"):
         orders.restore("s", log="keep")
 
 
@@ -110,9 +110,7 @@ def test_repair_reports_tokens_of_missing_records(lake: Lake) -> None:
     topic.merge()
     delete(topic, "segment >= 0 AND offset = 2")
     reported = topic.repair().done[-1]
-    assert (
-        "what was written under the token load-c is missing in part or whole, and still taken for written" in reported
-    )
+    assert "written under the token load-c are missing, but repeating those appends would be skipped" in reported
     assert topic.append([{"key": "c", "value": "1"}], token="load-c").repeated
     topic.append([{"key": "c", "value": "1"}], token="again-c")
     topic.merge()
@@ -140,7 +138,7 @@ def test_restore_recovers_from_manual_delete(lake: Lake, where: str, to: int, ke
     found.append(newest_version(lake.spark, orders.silver))
     delete(orders, where)
     with pytest.raises(
-        LogIncomplete, match="Restore the topic to a snapshot or an earlier version of silver, with the log truncated"
+        LogIncomplete, match="Restore the topic to a snapshot or an earlier version, truncating the log"
     ):
         orders.repair()
     with pytest.raises(Damaged, match="another writer changed the log"):
@@ -149,7 +147,7 @@ def test_restore_recovers_from_manual_delete(lake: Lake, where: str, to: int, ke
     assert (done.epoch, live(orders), orders.start().offsets) == (1, dict.fromkeys(keys, "1"), {0: start, 1: 0})
     put(orders, z="1")
     assert (orders.merge().inserted, orders.repair().problems) == (1, [])
-    assert [text for text in orders.verify().problems if "no snapshot holds" not in text] == []
+    assert [text for text in orders.verify().problems if "no snapshot covers" not in text] == []
     lake.spark.sql(f"UPDATE {orders.bronze.sql()} SET value = 'x' WHERE partition = 0 AND control IS NULL").collect()
     with pytest.raises(Damaged, match="another writer changed the log"):
         orders.restore(found[to])
@@ -162,9 +160,9 @@ def test_repair_reports_records_missing_at_log_end(lake: Lake) -> None:
     orders.snapshot("third")
     delete(orders, "segment >= 0 AND offset = 4")
     assert orders.repair().done[-2:] == [
-        "what came behind the end of partition 0, offset 4, is in the snapshots third",
-        "what was written under the token load-e is missing in part or whole, and still taken for written: the same again writes nothing. Append"
-        " what is missing under another token",
+        "records past the end of partition 0 (offset 4) are in the snapshots third",
+        "records written under the token load-e are missing, but repeating those appends would be skipped as a"
+        " duplicate. Append the missing records under a new token",
     ]
     assert live(orders) == dict.fromkeys("abcd", "1")
     for token, repeated in (("load-e", True), ("again-e", False)):
@@ -193,8 +191,8 @@ def test_silver_reveals_gaps_below_cleaned_offset(lake: Lake) -> None:
     for offset in (1, 2):
         delete(whole, f"offset = {offset} AND control IS NULL")
         assert (
-            f"records are missing from offset {offset} of partition 0 on: the latest table is without them"
-            in whole.repair().done
+            f"records are missing from offset {offset} of partition 0 onward, and the latest table does not"
+            " include them" in whole.repair().done
         )
     assert (live(whole), whole.verify().problems) == (dict.fromkeys("ad", "1"), [])
 
@@ -209,7 +207,7 @@ def test_pending_operation_finishes_when_only_silver_covers_gap(lake: Lake) -> N
     orders.erase("f")
     back(orders, intent_of(orders))
     delete(orders, "offset = 3 AND control IS NULL")
-    assert "records are missing from partition 0; the latest table was left as it is" in orders.repair().done
+    assert "records are missing from partition 0; the latest table was left unchanged" in orders.repair().done
     assert (live(orders), [orders.validate(reader).answer for reader in readers]) == (
         dict.fromkeys("abcde", "1"),
         ["VALID", "SNAPSHOT"],

@@ -23,6 +23,6 @@ def test_unknown_name_lists_alternatives() -> None:
     with pytest.raises(NotFound) as missing:
         named("orders", [], "yesterday", any_point=True)
     assert str(missing.value) == (
-        "orders: there is no snapshot yesterday. Snapshots: none. A version of the latest table is possible too, or a time like"
-        " 2026-05-06T12:00:00."
+        "orders: there is no snapshot yesterday. Snapshots: none. You can also specify a version of the latest"
+        " table, or a time like 2026-05-06T12:00:00."
     )

@@ -79,7 +79,7 @@ def test_repair_of_cleaned_log_keeps_keys_deleted(lake: Lake, clock: Clock) -> N
     put(orders, x="1")
     back(orders, version)
     repaired = orders.repair()
-    assert (repaired.ends, repaired.done[-1]) == ({0: 4}, "the latest table was computed anew")
+    assert (repaired.ends, repaired.done[-1]) == ({0: 4}, "the latest table was rebuilt")
     orders.append(LATE)
     assert orders.merge().late_after_delete == 1
     assert (live(orders), orders.verify().problems) == ({"a": "old", "b": "1"}, [])
@@ -100,7 +100,7 @@ def test_repair_of_empty_log_keeps_keys_deleted(lake: Lake, clock: Clock) -> Non
     version = version_of(orders)
     put(orders, x="1")
     back(orders, version)
-    assert orders.repair().done[-1] == "the latest table was computed anew"
+    assert orders.repair().done[-1] == "the latest table was rebuilt"
     for _ in range(2):
         orders.append(LATE)
         merged = orders.merge()
@@ -113,16 +113,14 @@ def test_repair_warns_about_lost_versions(lake: Lake, clock: Clock) -> None:
     orders = without_tombstone(lake)
     lake.spark.sql(f"DELETE FROM {orders.silver.sql()}").collect()
     repaired = orders.repair()
-    assert "versions of deleted keys whose tombstones had expired may be forgotten" in repaired.done[-1]
+    assert "versions of deleted keys with expired tombstones may have been lost" in repaired.done[-1]
     assert (live(orders), orders.verify().problems) == ({"a": "old", "b": "1"}, [])
 
     # If a snapshot has the versions, repair starts from it.
     other = without_tombstone(lake, name="other")
     other.snapshot("s")
     lake.spark.sql(f"DELETE FROM {other.silver.sql()}").collect()
-    assert other.repair().done == [
-        "the latest table was brought back to the snapshot s, and the 0 offsets of the log behind it were merged again"
-    ]
+    assert other.repair().done == ["restored the latest table to the snapshot s and replayed 0 log offsets"]
     other.append(LATE)
     assert other.merge().late_after_delete == 1
     assert live(other) == {"a": "old", "b": "1"}
@@ -136,14 +134,11 @@ def test_truncated_log_is_repaired_from_snapshot(lake: Lake, monkeypatch: pytest
     put(orders, e="1")
     orders.merge()
     back(orders, version)
-    with pytest.raises(Damaged, match="Run verify with repair"):
+    with pytest.raises(Damaged, match=r"Run repair\(\)"):
         orders.merge()
     repaired = orders.repair()
     assert (repaired.epoch, repaired.ends) == (1, {0: 4, 1: 0})
-    assert (
-        repaired.done[-1]
-        == "the latest table was brought back to the snapshot s, and the 2 offsets of the log behind it were merged again"
-    )
+    assert repaired.done[-1] == "restored the latest table to the snapshot s and replayed 2 log offsets"
     assert (live(orders), orders.verify().problems) == (dict.fromkeys("abcd", "1"), [])
     assert (put(orders, f="1"), orders.merge().inserted, orders.repair().done) == (None, 1, [])
 
@@ -163,9 +158,9 @@ def test_silver_of_truncated_log_needs_snapshot_for_repair(lake: Lake) -> None:
     orders = truncated(lake)
     lake.spark.sql(f"DELETE FROM {orders.silver.sql()}").collect()
     for call in (lambda: live(orders), orders.merge):
-        with pytest.raises(Damaged, match="Run verify with repair"):
+        with pytest.raises(Damaged, match=r"Run repair\(\)"):
             call()
-    with pytest.raises(LogIncomplete, match="run verify with repair"):
+    with pytest.raises(LogIncomplete, match=r"run repair\(\)"):
         orders.merge(rebuild=True)
     assert (orders.repair().epoch, live(orders)) == (0, dict.fromkeys("abc", "1"))
     assert (orders.verify().problems, orders.repair().done) == ([], [])
@@ -174,7 +169,7 @@ def test_silver_of_truncated_log_needs_snapshot_for_repair(lake: Lake) -> None:
     assert orders.silver.path is not None
     shutil.rmtree(orders.silver.path)
     before = versions(lake.root, "t")
-    with pytest.raises(LogIncomplete, match="no snapshot to begin with.*import an export"):
+    with pytest.raises(LogIncomplete, match="no usable snapshot to start from.*import an export"):
         orders.repair()
     with pytest.raises(NotFound) as error:
         orders.restore("s")
@@ -187,14 +182,14 @@ def test_new_epoch_starts_before_pending_truncation_finishes(lake: Lake) -> None
     put(orders, d="1")
     reader = orders.position()
     back(orders, intent_of(orders))
-    with pytest.raises(Damaged, match="Run verify with repair"):
+    with pytest.raises(Damaged, match=r"Run repair\(\)"):
         put(orders, e="1")
     repaired = orders.repair()
-    assert (repaired.epoch, repaired.ends, "restored by hand" in repaired.problems[0]) == (1, {0: 3, 1: 0}, True)
+    assert (repaired.epoch, repaired.ends, "restored manually" in repaired.problems[0]) == (1, {0: 3, 1: 0}, True)
     assert repaired.done == [
         "epoch 1 begins at offset 3 of partition 0",
         "epoch 1 begins at offset 0 of partition 1",
-        "the operation truncate, which was begun, was finished",
+        "the pending operation truncate was finished",
     ]
     put(orders, e="1")
     assert orders.validate(reader).answer == "DIVERGING", "offset 3 now holds a different record"
@@ -236,7 +231,7 @@ def test_repair_leaves_uncovered_log_unchanged(lake: Lake) -> None:
     orders = truncated(lake)
     orders.delete_snapshot("s")
     (reported,) = orders.repair().done
-    assert "no snapshot stands for what is gone: the latest table could not be recomputed" in reported
+    assert "could not be recomputed, because records were removed from the log and no snapshot covers them" in reported
     assert live(orders) == dict.fromkeys("abc", "1")
 
 
@@ -276,13 +271,13 @@ def test_repair_abandons_restore_of_lost_snapshot(
     orders.merge()
     restore_cut_off(orders, monkeypatch, "s", log=how)
     for call in (orders.merge, lambda: put(orders, x="1")):
-        with pytest.raises(Damaged, match="cannot be brought back.*Run verify with repair"):
+        with pytest.raises(Damaged, match=r"cannot finish the pending restore.*Run repair\(\)"):
             call()
     repaired = orders.repair()
     assert repaired.epoch == (1 if how == "truncate" else 0)
     assert repaired.done == [
-        "the restore that was begun was given up: the log stays as it is",
-        "the latest table was computed anew",
+        "the pending restore was abandoned, and the log was left unchanged",
+        "the latest table was rebuilt",
     ]
     assert (sorted(live(orders)), orders.status().intent, orders.verify().problems) == (sorted(keys), None, [])
     put(orders, x="1")
@@ -298,7 +293,7 @@ def test_new_restore_replaces_restore_of_lost_snapshot(lake: Lake, monkeypatch: 
     put(orders, c="2", d="2", e="1")
     orders.merge()
     restore_cut_off(orders, monkeypatch, "later")
-    with pytest.raises(Damaged, match="cannot be brought back"):
+    with pytest.raises(Damaged, match="cannot finish the pending restore"):
         orders.merge()
     assert orders.restore("s").ends == {0: 2, 1: 0}
     assert (live(orders), orders.status().intent, orders.verify().problems) == (dict.fromkeys("ab", "1"), None, [])

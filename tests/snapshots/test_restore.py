@@ -134,7 +134,7 @@ def test_keep_rewinds_silver_and_merge_replays(lake: Lake) -> None:
     orders.restore("s")
     put(orders, d="1")
     orders.merge()
-    with pytest.raises(LogIncomplete, match="other records than the snapshot from offset 2 on, or none"):
+    with pytest.raises(LogIncomplete, match="diverges from the snapshot at offset 2 because"):
         orders.restore(late, log="keep")
     back = orders.restore("late")
     assert (back.replay, back.replay_records) == ({}, 0)
@@ -159,7 +159,7 @@ def test_invalid_restore_writes_nothing(lake: Lake) -> None:
     orders.configure({"compaction.strategy": "offset"})
     before = versions(lake.root, "t")
     with pytest.raises(
-        Refused, match=r"made under the rule timestamp, the topic now says offset: .* Configure the topic"
+        Refused, match=r"built with the ordering rule timestamp, but the topic now uses offset\. .* configure the topic"
     ) as changed:
         orders.restore("s")
     assert changed.value.name == "RULE_CHANGED"
@@ -228,7 +228,7 @@ def test_next_write_finishes_restore_and_fences_stale_merge(lake: Lake, monkeypa
         orders.restore("s")
     other = Lake(lake.spark, lake.root, clock=lake.clock).topic("t")
     assert other.status().intent == "restore"
-    with pytest.raises(Conflict, match="the operation restore is under way, or was cut off"):
+    with pytest.raises(Conflict, match="the operation restore is in progress or was interrupted"):
         other.restore("s", dry_run=True)
     # Simulate a stale merge. Silver is already at the snapshot, so only the fence can stop it.
     from lakelog.latest import upsert

@@ -104,7 +104,7 @@ def test_snapshot_lifecycle(lake: Lake, clock: Clock) -> None:
     assert live(orders, "first") == {"a": "1", "b": "1"}
     orders.delete_snapshot("first")
     with pytest.raises(
-        NotFound, match=r"no snapshot first\. Snapshots: 0@6,0, fourth, third\. A version .* a time like 2026-"
+        NotFound, match=r"no snapshot first\. Snapshots: 0@6,0, fourth, third\. You .* a version .* a time like 2026-"
     ) as missing:
         orders.latest("first")
     assert missing.value.name == "SNAPSHOT_NOT_FOUND"
@@ -133,7 +133,7 @@ def test_invalid_snapshot_writes_nothing(lake: Lake) -> None:
     with pytest.raises(Refused, match=r"the name taken is taken by the snapshot 0@1,0") as taken:
         orders.snapshot("taken")
     assert (taken.value.name, taken.value.expected, taken.value.actual) == ("SNAPSHOT_EXISTS", "0@2,0", "0@1,0")
-    with pytest.raises(InvalidConfig, match=r"the snapshot taken is kept until"):
+    with pytest.raises(InvalidConfig, match=r"snapshot taken is kept until"):
         orders.configure({"snapshot.retention.ms": DAY})
     assert versions(lake.root, "t") == before
     assert [snapshot.name for snapshot in orders.snapshots()] == ["taken"]

@@ -1,6 +1,6 @@
-"""The operations that are cut off: how each is called, what another process does after that, and what must be so in the end.
+"""The operations to interrupt, each with its call and its recovery check.
 
-state.py has the batches and what must hold; the other files have, for the operations of a wing, the check that comes after.
+state.py has the test data and shared assertions. The other modules have the recovery checks.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Appends that are cut off, with and without a gate: what must be so after their repeat."""
+"""Recovery checks for interrupted appends, with and without a quality gate."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.races.operations.state import (
 
 
 def is_appended_once(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """The producer repeats its append: the records are in the log once, whatever became of the first call."""
+    """After the producer retries, the records are in the log exactly once."""
     del begun
     topic = lake.topic("t")
     if other_first:
@@ -35,20 +35,20 @@ def is_appended_once(operation: Operation, lake: Lake, other_first: bool, begun:
         try:
             operation.call(lake)
         except ExpectedOffsetMismatch as error:
-            assert f"from offset {ENDS[0]} on" in str(error)
+            assert f"starting at offset {ENDS[0]}." in str(error)
         else:
             raise AssertionError("an expected offset held twice")
     elif operation.name == "token":
         assert operation.call(lake).repeated == written
     elif operation.name == "bulk" or not written:
-        # A plain append makes no promise for its repeat: the writer looks at the log's end, and repeats what is not there.
+        # A plain append is not idempotent, so the producer checks the log end before retrying.
         operation.call(lake)
     topic.merge()
     holds(topic, MERGED, WAITING, MORE)
 
 
 def kept_aside(topic: Topic) -> list[tuple[Any, ...]]:
-    """(partition, key, v, rules) of what is in quarantine."""
+    """List the quarantine as (partition, key, v, rules)."""
     return sorted(
         (row["partition"], bytes(row["key"]), row["value"]["v"], row["rules"][0])
         for row in topic.quarantined().collect()
@@ -56,7 +56,7 @@ def kept_aside(topic: Topic) -> list[tuple[Any, ...]]:
 
 
 def is_put_aside_once(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """The producer repeats its append: what flows is in the log once, what was put aside in quarantine once."""
+    """After a retry, valid records are in the log once and invalid ones are in quarantine once."""
     del begun
     topic = lake.topic("t")
     if other_first:
@@ -73,7 +73,7 @@ def is_put_aside_once(operation: Operation, lake: Lake, other_first: bool, begun
 
 
 def is_requeued_once(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """Whoever requeues next goes on: the records are in the log once, and no longer in quarantine."""
+    """After the next requeue, the records are in the log once and no longer in quarantine."""
     del begun
     topic, ends = lake.topic("t"), {0: 8, 1: 4}
     before = topic.ends() != ends
@@ -88,7 +88,7 @@ def is_requeued_once(operation: Operation, lake: Lake, other_first: bool, begun:
 
 
 def gated(lake: Lake) -> Topic:
-    """The topic of the templates with a gate that puts aside."""
+    """Create the template topic with a gate that quarantines invalid records."""
     folder = Path(lake.root).parent / "suites"
     (folder / "t").mkdir(parents=True)
     (folder / "t" / "append.json").write_text(json.dumps({"name": "t.append", "expectations": [LOW]}))
@@ -101,7 +101,7 @@ def gated(lake: Lake) -> Topic:
 
 
 def split(lake: Lake, token: str | None = None) -> Any:
-    """The append of a batch of which a part is put aside."""
+    """Append a batch that is partly quarantined."""
     both = {index: [*FLOWS[index][:1], *ASIDE[index], *FLOWS[index][1:]] for index in FLOWS}
     return lake.topic("t").append(records(both), token=token)
 

@@ -1,4 +1,4 @@
-"""Cleans and erasures that are cut off: what must be so after the same call again."""
+"""Recovery checks for interrupted cleans and erasures."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.strategies import Kind
 
 DAY, PLAIN = 86_400_000, Kind("timestamp", Rule("timestamp"), {"compaction.strategy": "timestamp"})
 EARLIER, FULL = NOON - 10 * DAY, b"full" * 5
-# By time: what is too old when the clean comes, what was cleaned before it with its deletes, and what was not.
+# Batches by age: past retention, already cleaned (with deletes), and not yet cleaned.
 OLD = {index: [Record(b"old", FULL, EARLIER - 5 * DAY)] for index in (0, 1)}
 DONE = [
     {0: [Record(b"a", FULL, EARLIER + 3)], 1: [Record(b"a", FULL, EARLIER + 3)]},
@@ -38,7 +38,7 @@ LATE = {0: [Record(b"a", b"late", EARLIER + 4)], 1: [Record(b"a", b"late", EARLI
 
 
 def expiring(lake: Lake) -> None:
-    """The template ``expiring``, made ten days earlier: its deletes have their horizon, its first segments are too old, its last ones idle."""
+    """Create the ``expiring`` template, ten days old, with expired tombstones and old and idle segments."""
     times = {"segment.ms": DAY, "retention.ms": 12 * DAY, "delete.retention.ms": 0}
     config = {
         **PLAIN.config,
@@ -56,7 +56,7 @@ def expiring(lake: Lake) -> None:
 
 
 def is_expired(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """The deletes are gone and their versions remembered, the old segments too; the log has the winners alone, and the next clean finds nothing."""
+    """Old segments and tombstones are gone, versions and winners remain, and another clean does nothing."""
     del begun
     topic, model = lake.topic("t"), Model(Rule("timestamp"))
     for batch in (OLD, *DONE, OPEN, *([NEW] if other_first else [])):
@@ -84,14 +84,14 @@ def is_expired(operation: Operation, lake: Lake, other_first: bool, begun: bool)
 
 
 def segmented(lake: Lake) -> None:
-    """The template ``segments``: a topic whose appends each fill a segment, with records to be cleaned away in most."""
+    """Create the ``segments`` template: one segment per append, most with superseded records."""
     topic = lake.create_topic("t", value=KIND.value, partitions=2, config={**KIND.config, "segment.bytes": 14})
     for batch in (MERGED, WAITING, MORE):
         topic.append(records(batch))
 
 
 def is_cleaned(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """The latest table is as it was; the same call again leaves the winners and the active segments, and a third finds nothing."""
+    """The latest table is unchanged. A retry leaves the winners and active segments, and a third run does nothing."""
     del begun
     topic, batches = lake.topic("t"), [MERGED, WAITING, MORE]
     if other_first:
@@ -108,13 +108,13 @@ def is_cleaned(operation: Operation, lake: Lake, other_first: bool, begun: bool)
 
 
 def is_erased(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """The key is nowhere, whoever finished it; nothing else changed, and a restore does not bring it back."""
+    """The key is gone everywhere, nothing else has changed, and a restore does not bring it back."""
     topic, batches = lake.topic("t"), [MERGED, WAITING]
     if other_first:
         appended(topic, LATER)
         batches.append(LATER)
         if begun:
-            assert not topic.read().filter("key = binary('a')").count(), "whoever writes next finishes it first"
+            assert not topic.read().filter("key = binary('a')").count(), "the next write finishes the erasure"
     operation.call(lake)
     topic.merge()
     assert latest(topic) == {place: row for place, row in wanted(*batches).items() if place[1] != b"a"}

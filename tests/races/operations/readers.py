@@ -1,4 +1,4 @@
-"""What readers need and is cut off: registrations, the log's start, exports; what must be so after the same call again."""
+"""Recovery checks for interrupted offset commits, truncations, exports and imports."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.races.operations.state import (
 
 
 def is_committed(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """A group is registered or it is not; another one can be, and so can it again."""
+    """The commit is atomic, and this group and others can commit afterwards."""
     del begun
     topic = lake.topic("t")
     assert topic.committed("g") in (None, Position(ENDS, 0, topic.uuid))
@@ -36,7 +36,7 @@ def is_committed(operation: Operation, lake: Lake, other_first: bool, begun: boo
 
 
 def is_cut(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """The log begins at the snapshot's end or where it began, never between; whoever writes next finishes what was begun."""
+    """The log starts at its old offset or at the snapshot's end, and the next write finishes the truncation."""
     for verb in ("append", "again") if other_first else ("again", "append"):
         if verb == "append":
             appended(lake.topic("t"), LATER)
@@ -53,17 +53,17 @@ def is_cut(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> 
 
 
 def exported(lake: Lake) -> Any:
-    """The template's topic, written to a directory beside its lake."""
+    """Export the template topic to a directory next to its lake."""
     return lake.topic("t").export(Path(lake.root).parent / "out")
 
 
 def imported(lake: Lake) -> Any:
-    """What `exported` wrote, as another topic of the same lake."""
+    """Import the result of `exported` as another topic of the same lake."""
     return lake.import_topic(Path(lake.root).parent / "out", name="copy")
 
 
 def is_exported(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """The directory is whole or it is no export; the same call again makes it whole, and it is the topic."""
+    """The export is complete or not recognized as one, and a retry completes it."""
     del begun
     topic = lake.topic("t")
     if other_first:
@@ -71,7 +71,7 @@ def is_exported(operation: Operation, lake: Lake, other_first: bool, begun: bool
     try:
         operation.call(lake)
     except InvalidRequest as error:
-        assert error.name == "NOT_EMPTY", "it was whole"
+        assert error.name == "NOT_EMPTY", "only a complete export blocks a retry"
     copy = imported(lake)
     assert copy.verify().problems == []
     first = {0: 6, 1: 3} if copy.ends() == ENDS else {0: 8, 1: 4}
@@ -84,14 +84,14 @@ def is_exported(operation: Operation, lake: Lake, other_first: bool, begun: bool
 
 
 def is_imported(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """There is no topic of that name until all of it is there; the same call again makes it."""
+    """The topic is not visible until it is complete, and a retry completes it."""
     del begun
     if other_first:
         appended(lake.topic("t"), LATER)
     try:
         operation.call(lake)
     except InvalidRequest as error:
-        assert error.name == "TOPIC_ALREADY_EXISTS", "it was whole"
+        assert error.name == "TOPIC_ALREADY_EXISTS", "only a complete import blocks a retry"
     assert lake.topics() == ["copy", "t"]
     copy = lake.topic("copy")
     appended(copy, LATER)

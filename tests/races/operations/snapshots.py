@@ -1,4 +1,4 @@
-"""Snapshots, restores and maintenance that are cut off: what must be so after the same call again."""
+"""Recovery checks for interrupted snapshots, restores and maintenance."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.races.operations.state import (
 
 
 def named(lake: Lake) -> None:
-    """The topic of the templates with a snapshot ``s`` at its first batch, older than silver's retention."""
+    """Create the template topic with a snapshot ``s`` of its first batch, older than silver's retention."""
     topic = lake.create_topic(
         "t", value=KIND.value, partitions=2, config={**KIND.config, "snapshot.retention.ms": 1000}
     )
@@ -38,7 +38,7 @@ def named(lake: Lake) -> None:
 
 
 def at_snapshot(topic: Topic) -> None:
-    """The snapshot ``s`` holds what the first batch makes."""
+    """Assert that the snapshot ``s`` contains the result of the first batch."""
     rows = topic.latest("s").collect()
     wanted = {
         (key[0], key[1], *record.value) for key, (_, record) in model((MERGED,)).latest().items() if not record.deletes
@@ -47,7 +47,7 @@ def at_snapshot(topic: Topic) -> None:
 
 
 def kept_snapshots(topic: Topic, *batches: Batch) -> list[str | None]:
-    """Names of the snapshots that can be seen: each is whole, and silver's retention covers its keep, which was raised before."""
+    """Assert that every visible snapshot is complete and covered by silver's retention. Return their names."""
     seen = topic.snapshots()
     held = table_properties.read(topic.spark, topic.silver) or {}
     days = {
@@ -62,7 +62,7 @@ def kept_snapshots(topic: Topic, *batches: Batch) -> list[str | None]:
 
 
 def is_kept(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """It is there as a whole, or not at all; the same call ends with it, unless the name was given to a state before."""
+    """The snapshot is atomic, and a retry succeeds unless the name now refers to an earlier state."""
     del begun
     topic = lake.topic("t")
     there = kept_snapshots(topic, MERGED, WAITING)
@@ -84,7 +84,7 @@ def is_kept(operation: Operation, lake: Lake, other_first: bool, begun: bool) ->
 
 
 def is_truncated(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """Whoever writes next finishes it first; what left the log is in quarantine once."""
+    """The next write finishes the restore, and the truncated records are quarantined once."""
     topic = lake.topic("t")
     if other_first:
         appended(topic, LATER)
@@ -109,7 +109,7 @@ def is_truncated(operation: Operation, lake: Lake, other_first: bool, begun: boo
 
 
 def is_rewound(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """Whoever writes next finishes it first; the log stays, and the next merge replays it."""
+    """The next write finishes the restore, and the next merge replays the log."""
     topic, batches = lake.topic("t"), [MERGED, WAITING]
     if other_first:
         topic.append(records(LATER))
@@ -129,7 +129,7 @@ def is_rewound(operation: Operation, lake: Lake, other_first: bool, begun: bool)
 
 
 def is_maintained(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """Nothing that is kept is lost, whatever was cut off; the same call ends with a table of its own for what outlives the retention."""
+    """No snapshot is lost, and a retry copies those that outlive the retention to separate tables."""
     del begun
     topic = lake.topic("t")
     at_snapshot(topic)

@@ -1,4 +1,4 @@
-"""What the operations work on: a topic's batches, and what must hold of it in the end."""
+"""Test data and shared assertions for the interrupted operations."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ KIND = Kind(
 )
 WIDER = "v BIGINT, w STRING, x INT"
 SETTINGS = {"segment.bytes": 1000, "snapshot.retention.ms": 3_600_000, "segment.ms": None}
-# Of the snapshot that is cut off; longer than silver's retention.
+# The lifetime of the interrupted snapshot, which exceeds silver's retention.
 KEEP_DAYS = 60
 Batch = dict[int, list[Record]]
 
@@ -35,7 +35,7 @@ WAITING = _batch([(b"a", (0, "late")), (b"b", None), (b"e", (3, "z"))], [(b"a", 
 MORE = _batch([(b"b", (0, "back")), (b"c", (0, "late"))], [(b"d", (2, "s")), (b"f", (1, "f"))])
 LATER = _batch([(b"e", None), (b"g", (1, "g"))], [(b"d", (3, "t"))])
 ENDS = {0: 6, 1: 3}
-# For a gate that keeps out what is 100 or more: records that flow, records that are put aside, and those mended.
+# For a gate that rejects values of 100 or more: valid, quarantined and corrected records.
 FLOWS = _batch([(b"h", (7, "a")), (b"a", (8, "b"))], [(b"i", (9, "c"))])
 ASIDE = _batch([(b"y", (100, "d")), (b"z", (101, "e"))], [(b"z", (102, "f"))])
 MENDED = _batch([(b"y", (0, "d")), (b"z", (1, "e"))], [(b"z", (2, "f"))])
@@ -47,12 +47,12 @@ LOW = {
 
 
 def records(batch: Batch) -> list[dict[str, Any]]:
-    """A batch as a request."""
+    """Convert a batch to records for `Topic.append`."""
     return topics.batch(batch, KIND)
 
 
 def latest(topic: Topic) -> dict[Any, Any]:
-    """(partition, key) to (offset, value, tombstone) of silver; fields that were added later hold NULL and are left out."""
+    """Map silver's (partition, key) to (offset, value, tombstone), omitting fields that were added later."""
     found = {}
     for key, (offset, value, _, _, tombstone) in topics.silver(topic).items():
         assert value is None or set(value[2:]) <= {None}
@@ -68,21 +68,21 @@ def model(batches: tuple[Batch, ...]) -> Model:
 
 
 def wanted(*batches: Batch) -> dict[Any, Any]:
-    """What `latest` is to give after these batches."""
+    """Return the expected result of `latest` after these batches."""
     return {key: (offset, record.value, record.deletes) for key, (offset, record) in model(batches).latest().items()}
 
 
 def holds(topic: Topic, *batches: Batch) -> None:
-    """The log holds these batches once and nothing else, silver what the rule makes of them, and nothing is wrong with either."""
+    """Assert that the log contains exactly these batches, silver matches them, and the topic verifies."""
     assert topic.verify().problems == []
     assert topic.ends() == {index: len(log) for index, log in model(batches).log.items()}
     assert latest(topic) == wanted(*batches)
 
 
 def reads_on(topic: Topic, snapshot: str | None, *batches: Batch) -> None:
-    """Law 9: a reader that loads a snapshot (None: the latest table) and applies the log from its end has what these batches make.
+    """Assert that a snapshot (None for the latest table) plus the log after it gives the result of these batches.
 
-    The log goes on behind the snapshot, or this would be a look at the snapshot alone.
+    The log must have records after the snapshot, or only the snapshot would be checked.
     """
     begin = topic.bootstrap(snapshot)
     held, tail = loaded(begin.rows, KIND.rule), topics.log(topic.read(since=begin.position).records)
@@ -99,9 +99,9 @@ def appended(topic: Topic, batch: Batch) -> None:
 
 @dataclass(frozen=True)
 class Operation:
-    """What is cut off: its name, the lake it works on (a template's name), the call, and what comes after it.
+    """An operation to interrupt: its name, template lake, call and recovery check.
 
-    ``afterwards`` is given the lake, whether another verb comes before the same call is made again, and whether the operation had begun.
+    ``afterwards`` receives the lake, whether another write precedes the retry, and whether the operation had started.
     """
 
     name: str
@@ -111,5 +111,5 @@ class Operation:
 
 
 def create(lake: Lake) -> Topic:
-    """The topic of the templates."""
+    """Create the template topic."""
     return lake.create_topic("t", value=KIND.value, partitions=2, config={**KIND.config, "segment.ms": 1_000_000})

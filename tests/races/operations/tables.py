@@ -1,4 +1,4 @@
-"""What makes, changes and removes a topic's tables, cut off: what must be so after the same call again."""
+"""Recovery checks for interrupted operations that create, change or drop a topic's tables."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.races.operations.state import LATER, MERGED, SETTINGS, WAITING, Opera
 
 
 def goes_on_beside(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """Operations that stop no writer: an append and a merge before or after the same call again."""
+    """The operation blocks no writer: appends and merges work before and after its retry."""
     del begun
     for verb in ("append", "again") if other_first else ("again", "append"):
         if verb == "append":
@@ -28,7 +28,7 @@ def goes_on_beside(operation: Operation, lake: Lake, other_first: bool, begun: b
 
 
 def is_created(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """What was half made is completed, or taken away by a deletion and made anew."""
+    """A partially created topic can be completed, or deleted and recreated."""
     del begun
     if other_first:
         with contextlib.suppress(NotFound):
@@ -43,11 +43,11 @@ def is_created(operation: Operation, lake: Lake, other_first: bool, begun: bool)
 
 
 def is_deleted(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """Whoever comes next finishes it, and nothing of the topic comes back."""
+    """The next write finishes the deletion, and no data of the topic comes back."""
     if other_first:
         try:
             lake.topic("t").append(records(LATER))
-            assert not begun, "nobody writes into a topic whose deletion was begun"
+            assert not begun, "a topic that is being deleted must reject writes"
         except TopicNotFound:
             assert begun
     with contextlib.suppress(TopicNotFound):
@@ -60,13 +60,13 @@ def is_deleted(operation: Operation, lake: Lake, other_first: bool, begun: bool)
 
 
 def is_repaired(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """The log was changed by hand: nobody writes it before its repair was begun, the next writer finishes it."""
+    """The damaged log rejects writes until the repair has started. The next write then finishes it."""
     topic, done = lake.topic("t"), False
     if other_first:
         try:
             appended(topic, LATER)
             done = True
-            assert begun, "a log changed by hand is not written"
+            assert begun, "a damaged log must reject writes"
         except Damaged:
             assert not begun
     operation.call(lake)
@@ -77,7 +77,7 @@ def is_repaired(operation: Operation, lake: Lake, other_first: bool, begun: bool
 
 
 def is_upgraded(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
-    """It can be read all the time, and written after the next upgrade at the latest."""
+    """The topic stays readable, and is writable after the next upgrade at the latest."""
     del begun
     topic = lake.topic("orders")
     before = sorted(topic.latest().collect())
@@ -97,7 +97,7 @@ def is_upgraded(operation: Operation, lake: Lake, other_first: bool, begun: bool
     assert operation.call(lake).done == []
     assert (sorted(topic.latest().collect()), topic.verify().problems) == (before, [])
     topic.append([order])
-    assert topic.merge().records == 2 + written, "with the one that had waited"
+    assert topic.merge().records == 2 + written, "including the record that was unmerged"
     live = {(row["order_id"], row["region"]) for row in topic.latest().collect()}
     assert live >= {(row["order_id"], row["region"]) for row in before} | {(99, "eu")}
     assert topic.verify().problems == []
