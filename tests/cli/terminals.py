@@ -1,4 +1,4 @@
-"""A command line at a terminal of its own (a pty), as somebody types at it and reads it."""
+"""Drive the CLI through a pseudo-terminal."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from pathlib import Path
 from lakelog.delta.prerequisites import cache_folder
 from tests.races import processes
 
-# What moves the cursor and colours: a terminal shows none of it.
+# Cursor movement and colour sequences, which a terminal does not display.
 ESCAPES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|\x1b[()][A-Z0-9]|\x1b[=>]|\r")
 CTRL_C, CTRL_D, UP = "\x03", "\x04", "\x1b[A"
 
 
 def own_cache(folder: Path) -> Path:
-    """A cache folder with what this machine's has (jars), and a history of its own."""
+    """Create a cache directory that shares this machine's jars but has its own shell history."""
     folder.mkdir()
     for one in cache_folder().iterdir():
         if one.name != "shell_history":
@@ -33,12 +33,12 @@ def own_cache(folder: Path) -> Path:
 
 
 def environment(cache: Path) -> dict[str, str]:
-    """The variables of a command at a terminal."""
+    """Return the environment for a command on a terminal."""
     return processes.environment(LAKELOG_CACHE=str(cache), TERM="xterm", PROMPT_TOOLKIT_NO_CPR="1")
 
 
 class Terminal:
-    """A running command; ``seen`` is what it has shown since the last `type`."""
+    """A running command. ``seen`` is its output since the last call to `type`."""
 
     def __init__(self, *arguments: str, cache: Path) -> None:
         self._terminal, inside = os.openpty()
@@ -60,13 +60,13 @@ class Terminal:
         self.seen = ""
 
     def type(self, text: str) -> None:
-        """Type; what was shown before is forgotten."""
+        """Discard the earlier output and type text."""
         self._read(0.2)
         self.seen = ""
         os.write(self._terminal, text.encode())
 
     def wait_for(self, pattern: str, *, seconds: float = 300) -> str:
-        """Read until something is shown; gives what was shown since the last `type`."""
+        """Read until a pattern appears, and return the output since the last call to `type`."""
         until = time.monotonic() + seconds
         while not re.search(pattern, self.seen):
             assert time.monotonic() < until, f"no {pattern!r} in {self.seen[-3000:]!r}"
@@ -76,26 +76,26 @@ class Terminal:
         return self.seen
 
     def ended(self, *, seconds: float = 120) -> int:
-        """Wait for the end; gives the exit code."""
+        """Wait for the process to exit, and return its exit code."""
         until = time.monotonic() + seconds
         while self.process.poll() is None and time.monotonic() < until:
             self._read(0.2)
         return self.process.wait(1)
 
     def _read(self, seconds: float) -> bool:
-        """Read what is there within a while. Returns whether there was anything."""
-        found = False
+        """Read the available output, waiting up to ``seconds``. Return whether there was any."""
+        received = False
         with contextlib.suppress(OSError):
-            while select.select([self._terminal], [], [], 0 if found else seconds)[0]:
-                octets = os.read(self._terminal, 65536)
-                if not octets:
+            while select.select([self._terminal], [], [], 0 if received else seconds)[0]:
+                data = os.read(self._terminal, 65536)
+                if not data:
                     break
-                self.seen = ESCAPES.sub("", self.seen + octets.decode(errors="replace"))
-                found = True
-        return found
+                self.seen = ESCAPES.sub("", self.seen + data.decode(errors="replace"))
+                received = True
+        return received
 
     def close(self) -> None:
-        """End it and its Java at once."""
+        """Kill the process and its JVM."""
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self.process.pid, signal.SIGKILL)
         self.process.wait(60)
@@ -104,7 +104,7 @@ class Terminal:
 
 @contextlib.contextmanager
 def terminal(*arguments: str, cache: Path) -> Iterator[Terminal]:
-    """A command at a terminal for the length of a block."""
+    """Run a command on a terminal for the duration of the block."""
     running = Terminal(*arguments, cache=cache)
     try:
         yield running

@@ -1,4 +1,4 @@
-"""What an error advises works, in the state in which it is advised, in the words of the place where it is read."""
+"""The advice in error messages works, and is spelled for the interface that shows it."""
 
 from __future__ import annotations
 
@@ -12,23 +12,25 @@ import pytest
 from pyspark.sql import SparkSession
 
 from lakelog import Lake
-from lakelog.terminal.words import WORDS, spoken
+from lakelog.terminal.words import spoken
 from tests.conftest import Answer
 from tests.house.test_house import modules, place
 
 Cli = Callable[..., Answer]
-# How errors speak of Python, which nobody types at a command line: calls, and arguments by name.
+# Python calls and keyword arguments, which mean nothing on the command line.
 PYTHON = re.compile(
-    r"\b(merge|append|read|latest|verify|topic|configure|create_topic|delete_topic|rebuild)\(|\w_topic\b"
+    r"\b(merge|append|read|latest|verify|repair|topic|configure|create_topic|delete_topic|rebuild)\(|\w_topic\b"
     r"|\b(rebuild|format|at|encoding|delimiter|null|key_columns|decode|wait_ms|report|metrics)="
 )
-# What only Python can meet.
-ONLY_PYTHON = ("commit_log", "lake.lake_table")
 NAMED = {"create": " extra"}
 
 
+def is_hint(node: ast.AST) -> bool:
+    return isinstance(node, ast.Call) and getattr(node.func, "id", "") == "choose_hint"
+
+
 def messages() -> Iterator[tuple[str, str]]:
-    """Every text that an error is made of, and the sentences that are constants: (where, the text with x for what is put in)."""
+    """Yield the location and CLI text of every error message and constant sentence, with x for other values."""
     for path, tree in modules():
         for node in tree.body:
             if isinstance(node, ast.Assign) and _text(node.value).endswith("."):
@@ -46,58 +48,49 @@ def messages() -> Iterator[tuple[str, str]]:
 
 
 def _text(node: ast.expr) -> str:
+    if is_hint(node):
+        return _text(node.args[1])
     if isinstance(node, ast.Constant):
         return node.value if isinstance(node.value, str) else ""
     if isinstance(node, ast.JoinedStr):
-        return "".join(_text(part) if isinstance(part, ast.Constant) else "x" for part in node.values)
+        return "".join(_text(part) or _text(part.value) or "x" for part in node.values)
     return ""
 
 
-def test_no_error_speaks_python_at_the_command_line() -> None:
-    told = list(messages())
-    assert len(told) > 60
-    wrong = [
-        (where, text)
-        for where, text in told
-        if not where.startswith(ONLY_PYTHON[0]) and PYTHON.search(spoken(text, "orders"))
-    ]
-    assert not wrong, "say it in lakelog/terminal/words.py: WORDS"
+def test_cli_errors_have_no_python_syntax() -> None:
+    texts = list(messages())
+    assert len(texts) > 60
+    # CommitLog is reachable only from Python.
+    wrong = [(where, text) for where, text in texts if "commit_log" not in where and PYTHON.search(text)]
+    assert not wrong, "give both spellings with lakelog.text.choose_hint"
 
 
-def test_no_error_of_python_speaks_of_options() -> None:
+def test_python_errors_have_no_cli_options() -> None:
     shells = ("cli.", "job.", "terminal.", "page.", "delta.prerequisites")
     wrong = []
     for path, tree in modules():
-        docs = {id(node.value) for node in ast.walk(tree) if isinstance(node, ast.Expr)}
-        said = [
-            node
+        if place(path).startswith(shells):
+            continue
+        docstrings = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
+        allowed = docstrings | {part for node in ast.walk(tree) if is_hint(node) for part in ast.walk(node.args[1])}
+        wrong += [
+            (place(path), node.lineno, node.value)
             for node in ast.walk(tree)
-            if isinstance(node, ast.Constant) and isinstance(node.value, str) and id(node) not in docs
+            if isinstance(node, ast.Constant) and node not in allowed and re.search(r"(?<![\w-])--[a-z]", _text(node))
         ]
-        if not place(path).startswith(shells):
-            wrong += [
-                (place(path), node.lineno, node.value) for node in said if re.search(r"(?<![\w-])--[a-z]", node.value)
-            ]
-    assert not wrong, "say it as Python does, and for the command line in lakelog/terminal/words.py: WORDS"
+    assert not wrong, "give both spellings with lakelog.text.choose_hint"
 
 
-def test_the_dictionary_holds_nothing_that_is_not_said() -> None:
-    source = " ".join(
-        re.sub(r'"\n\s+f?"', "", path.read_text(encoding="utf-8"))
-        for path, _ in modules()
-        if place(path) != "terminal.words"
-    )
-    source += " partitions=0 at='x' expected_offset names partition 0 expected_offset=-2 for partition 0"
-    source += (
-        " Name it: delimiter=';' say how they are decoded, for example decode={'value': 'json'} delimiter=x encoding=x"
-    )
-    source += " Open it with topic('x'), or choose another name merge(accept='4f2a', reason=…)"
-    for python, _ in WORDS:
-        assert re.search(python.lstrip("^"), source), python
+def test_topic_placeholder_is_filled_only_in_commands() -> None:
+    text = "Run `lakelog merge TOPIC --rebuild` or `lakelog snapshot delete TOPIC NAME`."
+    assert spoken(text, "orders") == text.replace("TOPIC", "orders")
+    assert spoken(text, None) == text
+    unrelated = "kafka://HOST:PORT/TOPIC, UNKNOWN_TOPIC, key 'TOPIC', value 'run verify'"
+    assert spoken(unrelated, "orders") == unrelated
 
 
 def follow(cli: Cli, call: str) -> None:
-    """A call is refused; what the refusal advises is done, and then the call works."""
+    """Check that a command fails, run the commands its error suggests, and check that it then succeeds."""
     refused = cli(call)
     assert refused.code != 0
     advised = re.findall(r"`lakelog ([^`]+)`", refused.err)
@@ -132,14 +125,14 @@ def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
 
     assert cli("topic configure orders --config compaction.strategy=timestamp").err == ""
 
-    # The latest table of another topic in the place of this one's.
+    # Replace the latest table with another topic's.
     shutil.rmtree(here / "lake" / "orders" / "silver")
     shutil.copytree(here / "lake" / "prices" / "silver", here / "lake" / "orders" / "silver")
     follow(cli, "merge orders")
 
     assert cli("verify orders").code == 0
 
-    # A creation that was cut off: the log is there, and the lake does not know of it.
+    # An interrupted creation: the log exists, but the topic is not registered.
     lake._own.list_topic("prices", None)
     cut_off = cli("read prices")
     assert (cut_off.code, "`lakelog topic create` completes it, `lakelog topic delete` removes it" in cut_off.err) == (
@@ -151,7 +144,8 @@ def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
 
     # Another writer's commit in the log.
     spark.sql(
-        f"INSERT INTO delta.`{here}/lake/prices/bronze` SELECT * FROM delta.`{here}/lake/prices/bronze` WHERE segment >= 0 AND control IS NULL"
+        f"INSERT INTO delta.`{here}/lake/prices/bronze` SELECT * FROM delta.`{here}/lake/prices/bronze`"
+        " WHERE segment >= 0 AND control IS NULL"
     )
     foreign = cli("append prices -", '{"key": "b"}\n')
     assert foreign.code == 70
@@ -162,7 +156,7 @@ def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
     assert cli("verify prices").code == 0
     assert cli("append prices -", '{"key": "b"}\n').code == 0
 
-    # The other way that is named: what the log holds now is kept.
+    # The other suggested fix keeps the log's current content.
     spark.sql(f"DELETE FROM delta.`{here}/lake/prices/bronze` WHERE key = 'b'")
     assert cli("append prices -", '{"key": "c"}\n').code == 70
     assert cli("verify prices").code == 70
@@ -171,7 +165,7 @@ def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
     assert cli("verify prices").code == 0
 
 
-def test_a_latest_table_without_control_rows_is_rebuilt(here: Path, cli: Cli, spark: SparkSession) -> None:
+def test_advice_for_missing_control_rows(here: Path, cli: Cli, spark: SparkSession) -> None:
     topic = Lake(spark, str(here / "lake")).create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
     topic.merge()
@@ -180,7 +174,7 @@ def test_a_latest_table_without_control_rows_is_rebuilt(here: Path, cli: Cli, sp
 
 
 @pytest.mark.long
-def test_what_is_advised_works_where_the_log_was_truncated(here: Path, cli: Cli, spark: SparkSession) -> None:
+def test_advice_for_truncated_log(here: Path, cli: Cli, spark: SparkSession) -> None:
     topic = Lake(spark, str(here / "lake")).create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
     topic.snapshot("s")
@@ -199,7 +193,7 @@ def test_what_is_advised_works_where_the_log_was_truncated(here: Path, cli: Cli,
     assert {row["key"] for row in topic.latest().collect()} == {"a", "b"}
 
 
-def test_a_log_taken_back_by_hand_is_repaired(here: Path, cli: Cli, spark: SparkSession) -> None:
+def test_advice_for_manually_restored_log(here: Path, cli: Cli, spark: SparkSession) -> None:
     topic = Lake(spark, str(here / "lake")).create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
     topic.append([{"key": "b", "value": "1"}])

@@ -1,4 +1,4 @@
-"""How answers look: a damaged topic among sound ones, offsets, decimals, what is piped, what a terminal shows, what the logger tells."""
+"""CLI output: damaged topics, offsets, decimals, CSV round trips, progress and logging."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def here(spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.long
-def test_an_import_is_told_with_its_rows_its_log_and_what_waits(here: Path, cli: Cli, spark: SparkSession) -> None:
+def test_import_output(here: Path, cli: Cli, spark: SparkSession) -> None:
     topic = Lake(spark, str(here / "lake")).create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}, {"key": "b", "value": "1"}])
     topic.snapshot("s")
@@ -40,12 +40,12 @@ def test_an_import_is_told_with_its_rows_its_log_and_what_waits(here: Path, cli:
         0,
         [
             "  2 live rows, 0 tombstones; the log has offsets [2, 4) of partition 0",
-            "  2 records not merged yet: the next merge folds them",
+            "  2 records waiting for the next merge",
         ],
     )
 
 
-def test_a_damaged_topic_is_shown_among_the_sound_ones(here: Path, cli: Cli, spark: SparkSession) -> None:
+def test_status_lists_damaged_topic_with_others(here: Path, cli: Cli, spark: SparkSession) -> None:
     lake = Lake(spark, str(here / "lake"))
     for name in ("a", "b", "c"):
         topic = lake.create_topic(name, key="STRING", value="STRING", partitions=2 if name == "c" else 1)
@@ -73,7 +73,7 @@ def test_a_damaged_topic_is_shown_among_the_sound_ones(here: Path, cli: Cli, spa
     assert cli("latest b --at 1 --format csv").out.count("\n") == 2
 
 
-def test_what_is_read_says_where_it_stands(here: Path, cli: Cli) -> None:
+def test_read_includes_offsets(here: Path, cli: Cli) -> None:
     cli("topic create orders --key STRING --value 'DECIMAL(20,2)' --partitions 2")
     answer = cli(
         "append orders -",
@@ -85,14 +85,14 @@ def test_what_is_read_says_where_it_stands(here: Path, cli: Cli) -> None:
         (1, 0, 0, "1.50"),
         (1, 1, 0, "123456789012345678.25"),
     ]
-    # As append takes them: without what append gives.
+    # --format json omits the fields that append assigns.
     records = cli("read orders --format json").out
     assert "offset" not in records
     assert cli("append orders -", records).out == "orders: appended 2 records: offsets [2, 4) of partition 1\n"
     assert cli("sql 'SELECT 1 AS a, 2 AS a' --format csv").out == "a,a\n1,2\n"
 
 
-def test_what_is_described_fits_a_page(here: Path, cli: Cli) -> None:
+def test_describe_fits_100_columns(here: Path, cli: Cli) -> None:
     fields = ", ".join(f"a_long_field_{number} STRING" for number in range(30))
     cli(["topic", "create", "wide", "--key", "BIGINT", "--value", fields])
     for command in ("topic describe wide", "lake describe"):
@@ -103,14 +103,14 @@ def test_what_is_described_fits_a_page(here: Path, cli: Cli) -> None:
 
 
 class Terminal(io.StringIO):
-    """A standard error that says it is a terminal."""
+    """A stream that claims to be a terminal."""
 
     def isatty(self) -> bool:
         return True
 
 
-@pytest.mark.classic("a client of Spark Connect is not told of tasks")
-def test_progress_is_shown_on_a_terminal_only(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.classic("Spark Connect clients cannot see task progress")
+def test_progress_only_on_terminal(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
     from pyspark.sql import functions as F
 
     shown, piped = Terminal(), io.StringIO()
@@ -131,7 +131,7 @@ def test_progress_is_shown_on_a_terminal_only(spark: SparkSession, monkeypatch: 
     assert piped.getvalue() == ""
 
 
-def test_the_logger_tells_what_verbs_do_and_when_they_try_again(
+def test_operations_and_retries_are_logged(
     lake: Lake, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     caplog.set_level(logging.INFO, logger="lakelog")
@@ -156,20 +156,20 @@ def test_the_logger_tells_what_verbs_do_and_when_they_try_again(
     assert told[3] == ("INFO", "orders: configured {'segment.ms': 5000}")
 
 
-def test_lakes_and_topics_show_themselves(lake: Lake) -> None:
+def test_lake_and_topic_repr(lake: Lake) -> None:
     assert repr(lake) == f"<Lake {lake.root}>"
     assert "<table>" in lake._repr_html_()
     topic = lake.create_topic("orders", key="id BIGINT", value="status STRING", partitions=2)
 
     assert (
-        repr(topic)
-        == f"<Topic orders: root {lake.root}, key struct<id:bigint>, value struct<status:string>, partitions 2, rule offset>"
+        repr(topic) == f"<Topic orders: root {lake.root}, key struct<id:bigint>, value struct<status:string>,"
+        " partitions 2, rule offset>"
     )
     assert "<td>orders</td>" in lake._repr_html_()
     assert "<td>struct&lt;id:bigint&gt;</td>" in topic._repr_html_()
 
 
-def test_a_topic_like_a_file_shows_its_types_before_they_are_kept(here: Path, cli: Cli) -> None:
+def test_create_like_previews_types(here: Path, cli: Cli) -> None:
     (here / "orders.csv").write_text("order_id;status\n1;new\n2;shipped\n")
     shown = '--key "order_id BIGINT" --value "status STRING"\n'
     create = "topic create orders --like orders.csv --key-columns order_id --delimiter ';'"
@@ -179,7 +179,7 @@ def test_a_topic_like_a_file_shows_its_types_before_they_are_kept(here: Path, cl
     assert json.loads(cli(f"{create} --dry-run --json").out) == {"key": "order_id BIGINT", "value": "status STRING"}
     refused = cli(create)
     assert (refused.code, refused.out) == (2, "")
-    assert refused.err.startswith(shown) and "no terminal to ask at" in refused.err
+    assert refused.err.startswith(shown) and "cannot ask for confirmation without a terminal" in refused.err
     assert not (here / "lake").exists()
     made = cli(f"{create} --value 'status STRING, note STRING' --yes")
     assert (made.code, made.err) == (0, '--key "order_id BIGINT" --value "status STRING, note STRING"\n')
@@ -191,8 +191,8 @@ def test_a_topic_like_a_file_shows_its_types_before_they_are_kept(here: Path, cl
 
 
 @pytest.mark.long
-def test_what_is_printed_as_csv_can_be_appended_as_it_was(here: Path, cli: Cli) -> None:
-    """Empty text is quoted, NULL is not: otherwise a record's way out and in would delete."""
+def test_csv_output_round_trips(here: Path, cli: Cli) -> None:
+    """Empty strings are quoted and NULL is not. Otherwise a round trip would turn a value into a delete."""
     cli("topic create t --key 'id STRING' --value 'a STRING, b STRING, n DECIMAL(5,2), f BOOLEAN, l ARRAY<INT>'")
     first = {"a": "", "b": None, "n": "1.50", "f": True, "l": [1, 2]}
     values = [
@@ -216,16 +216,18 @@ def test_what_is_printed_as_csv_can_be_appended_as_it_was(here: Path, cli: Cli) 
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "fragment"),
     [
-        (",id\n0,1\n", "column 1 has no name. pandas writes its index so: write the file with to_csv(…, index=False)"),
+        (",id\n0,1\n", "column 1 has no name. If it is a pandas index, write the file with to_csv(…, index=False)"),
         ("id,\n0,1\n", "column 2 has no name."),
-        ('"id";"name"\n1;2\n', "It looks like one of 2 columns with another delimiter. Name it: --delimiter ';'."),
+        ('"id";"name"\n1;2\n', "It looks like 2 columns with another delimiter. Use --delimiter ';'."),
     ],
 )
-def test_a_first_line_that_is_none_says_what_it_looks_like(here: Path, cli: Cli, text: str, says: str) -> None:
+def test_bad_csv_header_hints(here: Path, cli: Cli, text: str, fragment: str) -> None:
     (here / "a.csv").write_text(text)
     found = cli("topic create t --like a.csv --key-columns id --yes")
-    assert (found.code, f"Error (INVALID_REQUEST): {here}/a.csv" in found.err, says in found.err) == (2, True, True), (
-        found.err
-    )
+    assert (found.code, f"Error (INVALID_REQUEST): {here}/a.csv" in found.err, fragment in found.err) == (
+        2,
+        True,
+        True,
+    ), found.err

@@ -1,4 +1,4 @@
-"""Bad inputs, all of them by one table: the exit code, the error's name, one line on stderr, nothing on stdout, the tables as they were."""
+"""Every bad input gives the right exit code and error name on one stderr line, and leaves the tables unchanged."""
 
 from __future__ import annotations
 
@@ -22,22 +22,22 @@ Cli = Callable[..., Answer]
 
 @dataclass(frozen=True)
 class Case:
-    """A call, where it is made (the folder has a lake, and files), what it is to answer."""
+    """A command line with its expected error name, exit code and message fragment."""
 
     call: str
     name: str
     code: int
-    says: str = ""
+    fragment: str = ""
     stdin: str = ""
 
 
 def bad(name: str, code: int, *calls: str | tuple[str, str]) -> list[Case]:
-    """Cases with the same answer: calls, or calls with what they say."""
+    """Build cases that expect the same error. Each is a command line, optionally paired with a message fragment."""
     return [Case(one, name, code) if isinstance(one, str) else Case(one[0], name, code, one[1]) for one in calls]
 
 
 IN = "--root ./lake"
-# Every command that opens a lake, with what it needs.
+# Every command that opens a lake, with its required arguments.
 OPENING = [
     "append orders good.ndjson",
     "append orders -",
@@ -113,7 +113,7 @@ OF_A_TOPIC = [
     "truncate {} --to-snapshot a --yes",
 ]
 
-# ---- told without Spark ----
+# ---- detected without Spark ----
 
 ROOTS: list[Case] = [
     *[case for one in OPENING for case in bad("NOT_A_LAKE", 5, (f"{one} --root ./nowhere", "is not a lake"))],
@@ -131,7 +131,7 @@ ROOTS: list[Case] = [
     *[
         case
         for one in ["status", CREATING]
-        for case in bad("INVALID_REQUEST", 2, (f"{one} --root 'a lake'", "is no root"), (one, "Which lake?"))
+        for case in bad("INVALID_REQUEST", 2, (f"{one} --root 'a lake'", "is no root"), (one, "No lake root is set"))
     ],
 ]
 TOPICS = [
@@ -246,7 +246,7 @@ FLAGS = [
         (f"topic create x --config segment.ms {IN}", "NAME=VALUE"),
         (f"lake configure --config x {IN}", "NAME=VALUE"),
         ("topic list --config nowhere.toml", "cannot be read"),
-        ("status --config good.csv", "is not TOML"),
+        ("status --config good.csv", "is not valid TOML"),
     ),
 ]
 FILES = [
@@ -309,7 +309,7 @@ SQL = bad(
 
 
 def illegal(name: str) -> str:
-    """A value that a setting cannot have."""
+    """Return an invalid value for a setting, or an empty string if it accepts any text."""
     return {"compaction.strategy.header": "", "compaction.strategy.column": "", "quality.suites": ""}.get(
         name, "no such value"
     )
@@ -353,7 +353,7 @@ CONFIG = [
 ]
 WITHOUT_SPARK = [*ROOTS, *TOPICS, *FLAGS, *FILES, *SQL, *CONFIG]
 
-# ---- told by Spark, on a lake that stays as it is ----
+# ---- detected with Spark ----
 
 RECORDS = [
     ("{broken", "INVALID_RECORD"),
@@ -398,7 +398,7 @@ BY_SPARK = [
         (f"append orders good.ndjson --epoch 9 {IN}", "beyond the topic's epoch"),
         (f"append orders good.ndjson --token '' {IN}", "A token is"),
         (f"read orders --partition 9 {IN}", "partitions are 0 to 0"),
-        (f"sql 'SELECT 1' --at 0 {IN}", "every topic counts its own versions"),
+        (f"sql 'SELECT 1' --at 0 {IN}", "each topic has its own version numbers"),
     ),
     *bad("EXPECTED_OFFSET_MISMATCH", 4, (f"append orders good.ndjson --expected-offset 0:9 {IN}", "the log ends at 1")),
     *bad("VERSION_MISMATCH", 4, f"merge orders --expected-version 9 {IN}"),
@@ -459,8 +459,8 @@ BY_SPARK = [
         f"sql 'SELECT nope FROM orders' {IN}",
         f"sql 'SELECT 1/0' {IN}",
         f"sql 'SELECT FROM' {IN}",
-        (f"sql 'SELECT 1 AS a, 2 AS a' --format json {IN}", "called a"),
-        (f"sql 'SELECT 1 AS a, 2 AS a' --json {IN}", "called a"),
+        (f"sql 'SELECT 1 AS a, 2 AS a' --format json {IN}", "named a"),
+        (f"sql 'SELECT 1 AS a, 2 AS a' --json {IN}", "named a"),
         f"sql \"SELECT named_struct('a', 1, 'a', 2) AS s\" --format json {IN}",
         f"sql \"SELECT CAST('x' AS INT)\" {IN}",
     ),
@@ -516,7 +516,7 @@ BY_SPARK = [
 
 @pytest.fixture(scope="module")
 def place(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with a lake (orders with one record, prices, a topic whose rule was changed, a damaged one) and files of all sorts."""
+    """A directory with input files and a lake: one record, an empty topic, a changed rule and a damaged topic."""
     folder = tmp_path_factory.mktemp("bad")
     lake = Lake(spark, str(folder / "lake"))
     for name in ("orders", "prices", "changed", "hurt"):
@@ -538,7 +538,7 @@ def place(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> Path
 
 @pytest.fixture
 def inside(place: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """In the folder; afterwards the lake's tables, and what else is there, must be as they were."""
+    """Run in that directory, and check afterwards that nothing in it has changed."""
     monkeypatch.chdir(place)
     state = tables(place)
     yield place
@@ -547,7 +547,7 @@ def inside(place: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 
 def tables(place: Path) -> tuple[object, ...]:
-    """Every table's version, and what lies beside."""
+    """Return every table's version and the names of the files next to the lake."""
     lake = place / "lake"
     return (
         [(topic.name, versions(str(lake), topic.name)) for topic in sorted(lake.iterdir())],
@@ -566,21 +566,21 @@ def check(case: Case, cli: Cli) -> None:
         or "--json" in case.call
     ), answer
     assert [line.startswith(f"Error ({case.name}): ") for line in lines] == [True], answer
-    assert case.says in answer.err
+    assert case.fragment in answer.err
     assert "Traceback" not in answer.err and "\tat " not in answer.err
     assert len(answer.err) < 1200
     if "--json" in case.call:
         assert json.loads(answer.out)["error"] == case.name
 
 
-def test_the_table_is_long_and_has_no_case_twice() -> None:
+def test_cases_are_unique() -> None:
     calls = [(case.call, case.stdin) for case in [*WITHOUT_SPARK, *BY_SPARK]]
     assert len(calls) == len(set(calls))
     assert len(calls) > 300
 
 
 @pytest.mark.parametrize("group", ["ROOTS", "TOPICS", "FLAGS", "FILES", "SQL", "CONFIG"])
-def test_what_needs_no_spark(group: str, inside: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rejected_without_spark(group: str, inside: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
     from lakelog.terminal import settings
 
     monkeypatch.setattr(settings, "local_session", lambda **_: pytest.fail("Spark was asked for"))
@@ -591,19 +591,17 @@ def test_what_needs_no_spark(group: str, inside: Path, cli: Cli, monkeypatch: py
 @pytest.mark.parametrize(
     "case", BY_SPARK, ids=[f"{case.name} {case.call} {case.stdin.strip()}".strip() for case in BY_SPARK]
 )
-def test_what_spark_finds(case: Case, inside: Path, cli: Cli) -> None:
+def test_rejected_with_spark(case: Case, inside: Path, cli: Cli) -> None:
     check(case, cli)
 
 
-def test_verify_reports_what_is_wrong_with_a_damaged_topic(inside: Path, cli: Cli) -> None:
+def test_verify_reports_damaged_topic(inside: Path, cli: Cli) -> None:
     answer = cli(f"verify hurt {IN}")
     assert answer.code == 70
     assert "1 problem" in answer.out and "the control rows of silver are not as lakelog left them" in answer.out
 
 
-def test_every_bad_record_is_listed_in_a_file_with_its_place(
-    place: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_problems_file_lists_every_bad_record(place: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(place)
     write(place / "worse.ndjson", *['{"key": "b", "value": "2"}', "{}"] * 30)
     answer = cli(f"append orders worse.ndjson --problems all.txt --json {IN}")
@@ -618,10 +616,10 @@ def test_every_bad_record_is_listed_in_a_file_with_its_place(
     told = json.loads(cli(f"append orders - --json {IN}", "{}\n").out)
     assert (told["problems"][0]["file"], told["problems"][0]["line"]) == ("standard input", 1)
 
-    # A hint within the problem of a record speaks the command line's words, wherever it is read.
+    # A hint in a record's problem uses the CLI spelling in the message, the JSON and the problems file.
     (place / "latin.csv").write_bytes("key,value\na,1\nb,é\n".encode("cp1252"))
     hinted = cli(f"append orders latin.csv --problems all.txt --json {IN}")
-    reason = "is not utf-8 text: name the encoding (--encoding cp1252, for example)"
+    reason = "is not utf-8 text: specify the encoding, for example --encoding cp1252"
     told = json.loads(hinted.out)
     assert (told["problems"][0]["reason"], reason in told["message"]) == (reason, True)
     assert (place / "all.txt").read_text() == f"{place}/latin.csv, line 3: {reason}\n"

@@ -1,4 +1,4 @@
-"""The command line: the same words as in Python, data on stdout, talk on stderr, exit codes by the kind of error."""
+"""CLI basics: settings, output streams, exit codes and the main commands."""
 
 from __future__ import annotations
 
@@ -44,14 +44,14 @@ sys.exit(code or (f"--help imports {{loaded}}" if loaded else 0))
 
 @pytest.fixture
 def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spark: SparkSession) -> Path:
-    """An empty folder to work in, with a lakelog.toml that puts the lake beside it."""
+    """A working directory whose lakelog.toml sets the root to ./lake."""
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n')
     monkeypatch.chdir(tmp_path)
     return tmp_path
 
 
 def job(name: str) -> ModuleType:
-    """A job's module."""
+    """Import a job script."""
     spec = importlib.util.spec_from_file_location(f"job_{name}", ROOT / "jobs" / f"{name}.py")
     assert spec is not None and spec.loader is not None
     module = importlib.util.module_from_spec(spec)
@@ -62,8 +62,8 @@ def job(name: str) -> ModuleType:
 # ---- without Spark ----
 
 
-def test_help_answers_at_once_and_imports_nothing_heavy() -> None:
-    """Tab completion and scripts call it often. The least CPU of a few, beside that of importing the library that prints it: 0.3 s beside 0.1."""
+def test_help_is_fast_and_imports_nothing_heavy() -> None:
+    """Completion calls it often. Compare its lowest CPU time (about 0.3 s) with that of importing Typer (0.1 s)."""
     seconds: dict[str, list[float]] = {HELP: [], "import typer": []}
     for _ in range(5):
         for code, measured in seconds.items():
@@ -81,7 +81,7 @@ def test_help_answers_at_once_and_imports_nothing_heavy() -> None:
 
 
 @pytest.mark.parametrize(
-    ("command", "says"),
+    ("command", "fragment"),
     [
         ("appendd", "Did you mean 'append'?"),
         ("append", "Missing argument"),
@@ -89,12 +89,12 @@ def test_help_answers_at_once_and_imports_nothing_heavy() -> None:
         ("sql 'SELECT 1' --format tabel", "Did you mean table?"),
         ("topic configure orders", "Nothing to configure"),
         ("topic configure orders --config strategy", "write NAME=VALUE"),
-        ("topic list", "Which lake?"),
+        ("topic list", "No lake root is set"),
         ("topic list --config nowhere.toml", "cannot be read"),
     ],
 )
-def test_wrong_call_is_one_line_and_exit_code_2(
-    command: str, says: str, cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_usage_error_exits_with_2(
+    command: str, fragment: str, cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
 
@@ -102,11 +102,11 @@ def test_wrong_call_is_one_line_and_exit_code_2(
 
     assert (answer.code, answer.out) == (2, "")
     assert re.fullmatch(r"Error \(\w+\): .*\n", answer.err)
-    assert says in answer.err
+    assert fragment in answer.err
     assert json.loads(cli(f"{command} --json").out)["message"] in answer.err
 
 
-def test_defect_is_exit_code_1_and_shows_its_traceback_on_demand(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unexpected_error_exits_with_1(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
     def broken(*_: Any, **__: Any) -> None:
         raise RuntimeError("on fire")
 
@@ -117,7 +117,7 @@ def test_defect_is_exit_code_1_and_shows_its_traceback_on_demand(cli: Cli, monke
     assert "Traceback" in cli("--debug doctor").err
 
 
-def test_settings_come_from_the_call_then_the_environment_then_the_nearest_file(tmp_path: Path) -> None:
+def test_settings_precedence(tmp_path: Path) -> None:
     deep = tmp_path / "a" / "b"
     deep.mkdir(parents=True)
     (tmp_path / "lakelog.toml").write_text(
@@ -135,22 +135,22 @@ def test_settings_come_from_the_call_then_the_environment_then_the_nearest_file(
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "fragment"),
     [
         ('root = "./lake"\nsesion = 1', "Did you mean session?"),
         ('[session]\nmemori = "2g"', "Did you mean memory?"),
-        ("root = 3", "root must be text"),
-        ("root = ", "is not TOML"),
+        ("root = 3", "root must be a string"),
+        ("root = ", "is not valid TOML"),
     ],
 )
-def test_wrong_settings_file_says_what_is_wrong_in_which_file(text: str, says: str, tmp_path: Path) -> None:
+def test_invalid_settings_file(text: str, fragment: str, tmp_path: Path) -> None:
     (tmp_path / "lakelog.toml").write_text(text, encoding="utf-8")
-    with pytest.raises(InvalidConfig, match=re.escape(says)) as caught:
+    with pytest.raises(InvalidConfig, match=re.escape(fragment)) as caught:
         load(folder=tmp_path, environment={})
     assert str(tmp_path / "lakelog.toml") in str(caught.value)
 
 
-def test_table_cells_are_safe_and_exact() -> None:
+def test_cell_and_duration_formatting() -> None:
     assert [output.cell(value) for value in (None, True, 3, {"a": [1]}, "a\x1b[31m\nb", "[red]é")] == [
         "NULL",
         "true",
@@ -169,7 +169,7 @@ def test_table_cells_are_safe_and_exact() -> None:
     ]
 
 
-def test_job_without_a_lake_reports_and_ends_with_the_code(tmp_path: Path) -> None:
+def test_job_without_root(tmp_path: Path) -> None:
     environment = {name: value for name, value in os.environ.items() if not name.startswith("LAKELOG_")} | {
         "PYTHONPATH": str(ROOT)
     }
@@ -183,7 +183,7 @@ def test_job_without_a_lake_reports_and_ends_with_the_code(tmp_path: Path) -> No
 # ---- with Spark ----
 
 
-def test_topics_are_created_listed_described_configured_and_deleted(here: Path, cli: Cli) -> None:
+def test_topic_lifecycle(here: Path, cli: Cli) -> None:
     made = cli("topic create orders --key STRING --value STRING --config compaction.strategy=header --json")
     assert (made.code, made.err) == (0, "")
     assert json.loads(made.out)["warnings"].keys() == {"compaction.strategy.header"}
@@ -210,13 +210,13 @@ def test_topics_are_created_listed_described_configured_and_deleted(here: Path, 
     assert cli("topic delete order --yes").code == 5
     assert cli("topic delete orders --yes") == Answer(0, f"deleted topic orders: {', '.join(planned['tables'])}\n", "")
     assert cli("topic list").out == "odd\n"
-    # A deletion that was cut off: listed still, without its log.
+    # An interrupted deletion: the topic is still registered, but its log is gone.
     shutil.rmtree(here / "lake" / "odd" / "bronze")
     assert cli("topic delete odd --yes").out.endswith("/odd/silver\n")
     assert cli("topic list").out == ""
 
 
-def test_records_go_in_and_out_in_every_form(here: Path, cli: Cli) -> None:
+def test_input_and_output_formats(here: Path, cli: Cli) -> None:
     (here / "in.ndjson").write_text(LINES)
     cli("topic create orders --key STRING --value STRING")
     appended = json.loads(cli("append orders in.ndjson --json").out)
@@ -262,9 +262,7 @@ def test_records_go_in_and_out_in_every_form(here: Path, cli: Cli) -> None:
     assert (state["records"], state["live"], state["unmerged_records"], state["silver_version"]) == (4, 2, 2, 1)
 
 
-def test_jobs_report_one_line_and_the_code_of_the_error(
-    here: Path, cli: Cli, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_jobs_print_json_and_exit_code(here: Path, cli: Cli, capsys: pytest.CaptureFixture[str]) -> None:
     (here / "in.ndjson").write_text(LINES)
     (here / "bad.ndjson").write_text(LINES + "{}\n")
     cli("topic create orders --key STRING --value STRING")
@@ -284,9 +282,7 @@ def test_jobs_report_one_line_and_the_code_of_the_error(
     assert report("merge", "--root", str(here / "elsewhere"))[0] == 5
 
 
-def test_demo_shows_what_it_says_and_its_next_commands_work(
-    spark: SparkSession, cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_demo_and_next_commands(spark: SparkSession, cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     answer = cli(["demo", "--into", str(tmp_path / "demo")])
 
     assert (answer.code, answer.err) == (0, "")

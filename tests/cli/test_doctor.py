@@ -1,4 +1,4 @@
-"""The doctor names what is wrong and what to do, with nothing but the core wheel installed."""
+"""``lakelog doctor`` reports problems and fixes, even without optional dependencies."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ sys.exit(main(["doctor"]))
 
 
 def java_home(folder: Path, answer: str) -> str:
-    """A JAVA_HOME whose java says which version it is."""
+    """Create a JAVA_HOME whose java only prints a version line."""
     (folder / "bin").mkdir(parents=True)
     (folder / "bin" / "java").write_text(f"#!/bin/sh\necho '{answer}' >&2\n")
     (folder / "bin" / "java").chmod(0o755)
@@ -56,7 +56,7 @@ def test_java_must_be_17_or_21(
     assert ("JDK 17 or 21" in check.todo) == (state == "fail")
 
 
-def test_missing_java_is_told_apart_from_a_wrong_java_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_java_and_wrong_java_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("JAVA_HOME", str(tmp_path / "nowhere"))
     assert "holds no bin/java" in doctor.java().found
 
@@ -76,19 +76,20 @@ def test_missing_package_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.setattr(metadata, "version", version)
     found = {check.name: check for check in doctor.packages()}
 
-    assert (found["delta-spark"].state, found["delta-spark"].todo) == ("fail", "pip install 'lakelog[local]'")
+    assert found["delta-spark"].state == "fail"
+    assert found["delta-spark"].todo == "Run `pip install '.[local]'` in a lakelog checkout."
     assert found["pyspark"].state == "warn"
     assert doctor.jars().state == "fail"
 
 
-def test_jars_that_are_not_fetched_yet_are_no_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_jars_only_warn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LAKELOG_CACHE", str(tmp_path))
 
-    assert (doctor.jars().state, "once" in doctor.jars().todo) == ("warn", True)
+    assert (doctor.jars().state, "when Spark first starts" in doctor.jars().todo) == ("warn", True)
 
 
 @pytest.mark.parametrize("root", ["s3a://bucket/lake", "s3://bucket/lake"])
-def test_plain_s3_cannot_arbitrate_two_writers(root: str) -> None:
+def test_plain_s3_warns_about_two_writers(root: str) -> None:
     scheme = root.partition(":")[0]
     plain = {check.name: check for check in doctor.lake(Settings(root=root))}
     store = {f"spark.delta.logStore.{scheme}.impl": "io.delta.storage.S3DynamoDBLogStore"}
@@ -99,7 +100,7 @@ def test_plain_s3_cannot_arbitrate_two_writers(root: str) -> None:
     assert configured["two writers"].state == "ok"
 
 
-def test_root_is_a_lake_or_could_become_one_or_is_neither(tmp_path: Path) -> None:
+def test_root_states(tmp_path: Path) -> None:
     def found(root: Path | None) -> tuple[str, str]:
         check = next(check for check in doctor.lake(Settings(root=str(root) if root else None)) if check.name == "root")
         return check.state, check.found
@@ -116,7 +117,7 @@ def test_root_is_a_lake_or_could_become_one_or_is_neither(tmp_path: Path) -> Non
     assert found(None)[0] == "warn"
 
 
-def test_doctor_needs_nothing_but_the_core_wheel(tmp_path: Path) -> None:
+def test_runs_without_optional_dependencies(tmp_path: Path) -> None:
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parent.parent.parent)}
     answer = subprocess.run(
         [sys.executable, "-c", CORE_ONLY], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
@@ -126,7 +127,7 @@ def test_doctor_needs_nothing_but_the_core_wheel(tmp_path: Path) -> None:
     assert "java" in answer.stdout
 
 
-def test_broken_settings_are_a_finding(
+def test_invalid_settings_are_reported(
     cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "lakelog.toml").write_text('roto = "./lake"\n')
@@ -142,8 +143,8 @@ def test_broken_settings_are_a_finding(
 @pytest.mark.parametrize(
     "inherited", [(), ("SPARK_CONNECT_MODE_ENABLED", "SPARK_LOCAL_REMOTE"), ("SPARK_API_MODE", "SPARK_REMOTE")]
 )
-def test_why_java_did_not_start_is_told(inherited: Sequence[str]) -> None:
-    """Java is started whatever a parent with a session of Spark Connect leaves in the environment."""
+def test_java_start_failure_is_explained(inherited: Sequence[str]) -> None:
+    """Java is started even if a Spark Connect parent process left its variables in the environment."""
     script = "from lakelog import local_session; local_session(memory='lots')"
     environment = {**os.environ, **dict.fromkeys(inherited, "connect")}
     answer = subprocess.run(
@@ -155,9 +156,12 @@ def test_why_java_did_not_start_is_told(inherited: Sequence[str]) -> None:
 
 
 @pytest.mark.long
-def test_a_mode_of_connect_in_the_environment_starts_java_all_the_same() -> None:
-    """``bin/pyspark`` hands it to its children; an installed pyspark-connect package has the same effect."""
-    script = "from lakelog import local_session; spark = local_session(); print(spark.range(3).count(), spark.sparkContext.master)"
+def test_connect_mode_variable_is_ignored() -> None:
+    """``bin/pyspark`` passes the variable to its children. Installing pyspark-connect has the same effect."""
+    script = (
+        "from lakelog import local_session; spark = local_session();"
+        " print(spark.range(3).count(), spark.sparkContext.master)"
+    )
     environment = {**os.environ, "SPARK_CONNECT_MODE": "1"}
     answer = subprocess.run(
         [sys.executable, "-c", script], capture_output=True, text=True, env=environment, check=False
@@ -167,9 +171,7 @@ def test_a_mode_of_connect_in_the_environment_starts_java_all_the_same() -> None
 
 
 @pytest.mark.usefixtures("spark")
-def test_spark_writes_and_reads_a_delta_table(
-    cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_spark_check(cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
     answer = cli("doctor --spark --root ./lake")

@@ -8,8 +8,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+import typer
 from pyspark.sql import SparkSession
 
+from lakelog.cli.main import app
+from lakelog.terminal.help import SECTIONS
 from tests.conftest import Answer
 
 Cli = Callable[..., Answer]
@@ -18,7 +21,7 @@ ORDERS = (
     '{"key": {"order_id": 1002}, "value": {"status": "new", "updated_at": "2026-05-06T10:01:00Z"}}\n'
 )
 GROUPS = ("topic", "lake", "snapshot", "quarantine")
-# What changes the lake, in the order in which one would do it; the rest is asked in between.
+# Commands that change the lake, in a workable order. The others run between the two lists.
 FIRST = ["topic create", "append", "merge", "snapshot create", "restore"]
 LAST = [
     "quarantine list",
@@ -32,8 +35,8 @@ LAST = [
 
 
 def commands(cli: Cli) -> list[str]:
-    """Every command there is, by the help itself."""
-    names = re.findall(r"^  ([\w-]+)  ", cli("--help").out.partition("Commands:")[2], re.MULTILINE)
+    """List every command by parsing the help."""
+    names = re.findall(r"^  ([\w-]+)  ", cli("--help").out.partition("Get started:")[2], re.MULTILINE)
     inside = {
         group: re.findall(r"^  ([\w-]+)  ", cli(f"{group} --help").out.partition("Commands:")[2], re.MULTILINE)
         for group in GROUPS
@@ -42,7 +45,7 @@ def commands(cli: Cli) -> list[str]:
 
 
 @pytest.mark.parametrize("group", ["", *GROUPS])
-def test_without_a_command_the_help_is_shown(group: str, cli: Cli) -> None:
+def test_no_command_shows_help(group: str, cli: Cli) -> None:
     answer = cli(group)
 
     assert (answer.code, answer.out) == (2, "")
@@ -51,10 +54,24 @@ def test_without_a_command_the_help_is_shown(group: str, cli: Cli) -> None:
     assert max(map(len, answer.err.splitlines())) <= 100
 
 
+def test_every_command_is_in_one_section(cli: Cli) -> None:
+    registered = typer.main.get_group(app).commands
+    assert sorted(name for names in SECTIONS.values() for name in names) == sorted(registered)
+    assert {command.split()[0] for command in commands(cli)} == set(registered)
+    assert re.search(r"^Load data:\n  append ", cli("--help").out, re.MULTILINE)
+
+
+@pytest.mark.parametrize("group", ["", *GROUPS])
+def test_summaries_are_not_truncated(group: str, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "50")
+    top = typer.main.get_group(app)
+    printed = "".join(cli(f"{group} --help").out.split())
+    for name, command in (top.commands[group] if group else top).commands.items():
+        assert name + "".join(command.help.partition("\n\n")[0].split()) in printed
+
+
 @pytest.mark.long
-def test_examples_of_every_help_work(
-    cli: Cli, spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n')
     (tmp_path / "orders.ndjson").write_text(ORDERS)
     monkeypatch.chdir(tmp_path)

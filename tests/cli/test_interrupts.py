@@ -1,4 +1,4 @@
-"""Ctrl-C and SIGTERM end a command with one line and their code; the tables hold the whole commit or nothing, and no temporary file stays."""
+"""Ctrl-C and SIGTERM end a command with one line and their exit code, without partial commits or temporary files."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ COUNT = 150_000
 
 
 def start(folder: Path, *arguments: str, stdin: str = "") -> subprocess.Popen[str]:
-    """The command line as a process in a group of its own, as a shell starts it, with a folder of its own for temporary files."""
+    """Start the CLI in its own process group, as a shell does, with its own temporary directory."""
     (folder / "tmp").mkdir(exist_ok=True)
     with open(stdin or os.devnull) as given:
         return subprocess.Popen(
@@ -37,7 +37,7 @@ def start(folder: Path, *arguments: str, stdin: str = "") -> subprocess.Popen[st
 
 
 def ended_by(process: subprocess.Popen[str], number: int, happened: Callable[[], bool]) -> tuple[int, str, str]:
-    """Send a signal once something is seen on disk; gives code, stdout and stderr. Ctrl-C goes to the whole group, as a terminal sends it."""
+    """Send a signal once ``happened`` is true; return the exit code, stdout and stderr. Ctrl-C goes to the group."""
     try:
         until = time.monotonic() + 300
         while not happened() and process.poll() is None and time.monotonic() < until:
@@ -51,7 +51,7 @@ def ended_by(process: subprocess.Popen[str], number: int, happened: Callable[[],
 
 
 def copies(folder: Path) -> list[Path]:
-    """The command's temporary folders; not that of the process in the background which makes the archive of classes on a new machine."""
+    """List the command's temporary directories, except that of the background class archive build."""
     return [one for one in (folder / "tmp").glob("lakelog-*") if not one.name.startswith("lakelog-doctor-")]
 
 
@@ -71,7 +71,7 @@ def records(tmp_path: Path) -> str:
         pytest.param(signal.SIGTERM, 143, "merge", marks=pytest.mark.long),
     ],
 )
-def test_a_signal_ends_a_command_in_good_order(
+def test_signal_stops_command_cleanly(
     lake: Lake, tmp_path: Path, records: str, number: int, code: int, verb: str
 ) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
@@ -95,7 +95,7 @@ def test_a_signal_ends_a_command_in_good_order(
 
 
 @pytest.mark.parametrize("module", ["typer", "lakelog.cli.records", "lakelog.terminal.output"])
-def test_ctrl_c_while_the_command_is_imported(module: str) -> None:
+def test_ctrl_c_during_imports(module: str) -> None:
     script = (
         "import os, signal, sys, time\n"
         "class Finder:\n"
@@ -117,7 +117,7 @@ def test_ctrl_c_while_the_command_is_imported(module: str) -> None:
     assert json.loads(ended.stdout)["error"] == "INTERRUPTED"
 
 
-def test_a_signal_while_standard_input_is_read(tmp_path: Path, spark: object) -> None:
+def test_signal_while_reading_stdin(tmp_path: Path, spark: object) -> None:
     lake = Lake(spark, str(tmp_path / "lake"))  # type: ignore[arg-type]
     lake.create_topic("orders", key="STRING", value="STRING")
     fifo = tmp_path / "slow"
@@ -133,8 +133,8 @@ def test_a_signal_while_standard_input_is_read(tmp_path: Path, spark: object) ->
     assert lake.topic("orders").ends() == {0: 0}
 
 
-def test_a_signal_that_finds_a_finalizer_ends_the_command_nevertheless(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What a signal's handler raises within a finalizer Python reports and forgets."""
+def test_signal_in_finalizer_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Python swallows an exception that a signal handler raises inside a finalizer."""
     from lakelog.running import interrupt
 
     monkeypatch.setattr(interrupt, "AGAIN", 0.2)
@@ -149,13 +149,13 @@ def test_a_signal_that_finds_a_finalizer_ends_the_command_nevertheless(monkeypat
     with signals.guarding():
         Finalized()
         time.sleep(30)
-        pytest.fail("it went on")
+        pytest.fail("the command kept running")
     assert signals.received == signal.SIGTERM and ended == [], "the signal was handled within the finalizer"
     assert signal.getitimer(signal.ITIMER_REAL) == (0.0, 0.0)
 
 
-def test_a_signal_cuts_off_neither_the_end_of_spark_nor_the_report(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Both may take longer than a command that goes on nevertheless is given."""
+def test_shutdown_and_report_are_not_interrupted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Both may take longer than the interval at which a running command is interrupted again."""
     from lakelog.delta import stopping
     from lakelog.running import interrupt
 

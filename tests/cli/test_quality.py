@@ -1,4 +1,4 @@
-"""Expectations on the command line: exit codes, what `--json` answers, a merge that is accepted, the page and the status of verdicts."""
+"""Data quality in the CLI: exit codes, JSON output, accepting a merge, the report page and status."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ POSITIVE = rows("positive", "_tombstone OR value > 0")
 
 @pytest.fixture
 def orders(spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Topic:
-    """A gated topic of two rows, in the lake that the current folder's lakelog.toml names."""
+    """A topic with two rows and a suite at each stage, in the working directory's lake."""
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n')
     monkeypatch.chdir(tmp_path)
     doors: dict[str, Any] = {
@@ -40,7 +40,7 @@ def orders(spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.long
-def test_what_a_gate_refuses_exits_with_3_and_is_told_as_json(orders: Topic, cli: Cli, tmp_path: Path) -> None:
+def test_gate_failure_exits_with_3(orders: Topic, cli: Cli, tmp_path: Path) -> None:
     before = versions(orders.log.root, "orders")
     bad = lines(tmp_path / "bad.ndjson", '{"key": "c", "value": 3}', '{"key": "d", "value": -4}')
     refused = cli(f"append orders {bad} --json")
@@ -65,7 +65,7 @@ def test_what_a_gate_refuses_exits_with_3_and_is_told_as_json(orders: Topic, cli
 
 
 @pytest.mark.long
-def test_a_merge_that_was_refused_is_accepted_by_its_run(orders: Topic, cli: Cli) -> None:
+def test_accept_rejected_merge(orders: Topic, cli: Cli) -> None:
     orders.append([{"key": key, "tombstone": True} for key in "ab"])
     before = versions(orders.log.root, "orders")
     refused = cli("merge orders --json")
@@ -88,9 +88,7 @@ def test_a_merge_that_was_refused_is_accepted_by_its_run(orders: Topic, cli: Cli
 
 
 @pytest.mark.long
-def test_an_audit_answers_with_its_verdict_and_leaves_a_page_and_a_line_of_status(
-    orders: Topic, cli: Cli, tmp_path: Path
-) -> None:
+def test_audit_output_page_and_status(orders: Topic, cli: Cli, tmp_path: Path) -> None:
     page = tmp_path / "verdicts.html"
     good = cli(f"check orders --page {page} --json")
     assert (good.code, json.loads(good.out)["outcome"]) == (0, "passed"), good.err
@@ -110,7 +108,7 @@ def test_an_audit_answers_with_its_verdict_and_leaves_a_page_and_a_line_of_statu
     nowhere = cli(f"check orders --page {tmp_path}/nowhere/v.html")
     assert (nowhere.code, "cannot be written" in nowhere.err) == (2, True)
     status = cli("status orders")
-    line = "orders: the last verdict, at the door table (version 2), is failed; the latest table was last good at version 1."
+    line = "orders: last quality check: failed at stage table (version 2); the last good version is 1."
     assert (status.code, line in status.out.splitlines()) == (0, True), status.out
     said = json.loads(cli("status orders --json").out)["topics"][0]
     assert (said["last_verdict"]["outcome"], said["last_verdict"]["door"], said["good_version"]) == (

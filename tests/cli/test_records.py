@@ -1,4 +1,4 @@
-"""Expected offsets as the command line takes them."""
+"""Parsing of ``--expected-offset``."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from lakelog import InvalidRequest
 from lakelog.cli.records import _offsets
 
 
-def test_a_partition_is_expected_to_end_at_one_offset() -> None:
+def test_duplicate_partition_is_rejected() -> None:
     assert _offsets(["0:5", "1:7"]) == {0: 5, 1: 7}
     for second in ("0:7", "0:5", "00:7"):
         with pytest.raises(InvalidRequest, match="partition 0 twice"):

@@ -1,4 +1,4 @@
-"""What is wrong with a root, or with a call, is told in one sentence with the remedy, and before Spark starts where Spark is not needed."""
+"""Invalid roots and arguments give a one-line error with a fix, before Spark starts where possible."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from lakelog.cli.main import main
 if sys.argv[1] == "nobody":
     import os
     del sys.argv[1]
-    # What is imported late, or looked for, is not everybody's to read: a checkout in a folder of its owner's alone.
+    # Import everything before dropping privileges: the checkout may be readable only by its owner.
     import deltalake
     import duckdb
     import pyarrow
@@ -50,7 +50,7 @@ sys.exit("pyspark was imported" if "pyspark" in sys.modules else code)
 
 @pytest.fixture
 def place(tmp_path: Path) -> Path:
-    """A folder with a lake, as far as files tell: a topic orders."""
+    """A directory with the file layout of a lake that has the topic orders."""
     for table in ("_lakelog/runs", "orders/bronze", "orders/silver"):
         (tmp_path / "lake" / table / "_delta_log").mkdir(parents=True)
     (tmp_path / "afile").write_text("x")
@@ -58,7 +58,7 @@ def place(tmp_path: Path) -> Path:
     return tmp_path
 
 
-# A call, its exit code, and what its one line says.
+# The command line, the exit code and a fragment of the error.
 EARLY = [
     ("append orders nope.ndjson --root ./lake", 5, "nope.ndjson: there is no such file"),
     (
@@ -73,7 +73,7 @@ EARLY = [
     (
         "append orders orders.ndjson --root ./nowhere",
         5,
-        "is not a lake: there is no such folder. `lakelog topic create` makes it one.",
+        "is not a lake: the directory does not exist. Run `lakelog topic create` to create a lake there.",
     ),
     ("append orders orders.ndjson --root ./lake --problems nowhere/bad.txt", 2, "Name a file that can be written"),
     ("merge orders2 --root ./lake", 5, "There is no topic orders2"),
@@ -101,13 +101,13 @@ EARLY = [
     ("sql 'DROP TABLE orders' --root ./lake", 2, "DROP begins no query"),
     ("topic list --root ./afile", 2, "afile is a file"),
     ("topic create x --root ./afile", 2, "afile is a file"),
-    ("topic create x --root ./afile/inside", 2, "nothing can be written in"),
-    ("topic create x --root /proc/lakelog", 2, "nothing can be written in /proc"),
+    ("topic create x --root ./afile/inside", 2, "cannot write to"),
+    ("topic create x --root /proc/lakelog", 2, "cannot write to /proc"),
     ("topic create x --root s3a://bucket/lake", 2, '"spark.jars.packages" = "org.apache.hadoop:hadoop-aws:3.'),
     ("topic create x --root s3://bucket/lake", 2, "write s3a:// in place of s3://"),
     ("status --root abfss://c@a.dfs.core.windows.net/lake", 2, "org.apache.hadoop:hadoop-azure:3."),
     ("status --root gs://bucket/lake", 2, "gcs-connector"),
-    ("topic create x --root default", 2, "For a folder write ./default. For a catalog write into lakelog.toml"),
+    ("topic create x --root default", 2, "For a directory, use ./default. For a catalog, add this to lakelog.toml"),
     ("topic create x --root spark_catalog.sales", 2, '"spark.sql.catalogImplementation" = "hive"'),
     ("topic list --root main.sales", 2, '"spark.sql.catalog.main" = '),
     ("topic list --root 'my lake'", 2, "is no root"),
@@ -124,9 +124,9 @@ EARLY = [
 ]
 
 
-@pytest.mark.parametrize(("call", "code", "says"), EARLY)
-def test_what_needs_no_spark_is_told_without_it(
-    call: str, code: int, says: str, place: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("call", "code", "fragment"), EARLY)
+def test_early_errors_do_not_start_spark(
+    call: str, code: int, fragment: str, place: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from lakelog.terminal import settings
 
@@ -137,14 +137,14 @@ def test_what_needs_no_spark_is_told_without_it(
 
     assert (answer.code, answer.out) == (code, "")
     assert answer.err.count("\n") == 1
-    assert says in answer.err
+    assert fragment in answer.err
     assert len(answer.err) < 500
     assert sorted(place.rglob("*")) == before
     document = json.loads(cli(f"{call} --json").out)
-    assert says.removeprefix("Error (NOT_FOUND): ") in document["message"]
+    assert fragment.removeprefix("Error (NOT_FOUND): ") in document["message"]
 
 
-def test_it_is_told_without_an_import_of_pyspark(place: Path) -> None:
+def test_early_errors_do_not_import_pyspark(place: Path) -> None:
     for call in (["append", "orders", "nope.ndjson"], ["merge", "order"], ["sql", "DELETE FROM x"]):
         answer = subprocess.run(
             [sys.executable, "-c", NO_SPARK, *call, "--root", "./lake"],
@@ -160,7 +160,7 @@ def test_it_is_told_without_an_import_of_pyspark(place: Path) -> None:
 
 @pytest.fixture
 def read_only() -> Iterator[Path]:
-    """A lake in which nobody may write, and which everybody may read."""
+    """A world-readable lake without write permissions."""
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:
         for table in ("_lakelog/runs", "orders/bronze", "orders/silver"):
             Path(folder, "lake", table, "_delta_log").mkdir(parents=True)
@@ -177,7 +177,7 @@ def read_only() -> Iterator[Path]:
     "call",
     ["append orders orders.ndjson", "merge orders", "topic create other", "topic configure orders --unset segment.ms"],
 )
-def test_a_read_only_root_is_told_before_anything_is_tried(call: str, read_only: Path) -> None:
+def test_read_only_root_fails_early(call: str, read_only: Path) -> None:
     other = ["nobody"] if os.geteuid() == 0 else []
     answer = subprocess.run(
         [sys.executable, "-c", NO_SPARK, *other, *call.split(), "--root", "./lake"],
@@ -190,7 +190,7 @@ def test_a_read_only_root_is_told_before_anything_is_tried(call: str, read_only:
 
     assert answer.returncode == 2, answer.stderr
     assert answer.stderr.startswith("Error (NOT_READY): ")
-    assert "(Permission denied). Make it writable for the user who runs this, or name another root." in answer.stderr
+    assert "(Permission denied). Make it writable for the current user, or use another root." in answer.stderr
     assert answer.stderr.count("\n") == 1
 
 
@@ -198,12 +198,12 @@ def test_a_read_only_root_is_told_before_anything_is_tried(call: str, read_only:
     ("named", "found"),
     [
         ("afile", "is a file"),
-        ("/proc/lakelog", "nothing can be written"),
+        ("/proc/lakelog", "cannot write to"),
         ("s3a://bucket/lake", "no connector"),
-        ("default", "outlasts"),
+        ("default", "no persistent catalog"),
     ],
 )
-def test_the_doctor_finds_it(named: str, found: str, place: Path) -> None:
+def test_doctor_reports_unusable_root(named: str, found: str, place: Path) -> None:
     where = f"{place}/{named}" if named == "afile" else named
     wrong = [check for check in doctor.lake(Settings(root=where)) if check.state == "fail"]
 
@@ -211,7 +211,7 @@ def test_the_doctor_finds_it(named: str, found: str, place: Path) -> None:
     assert wrong[0].todo
 
 
-def test_a_configured_catalog_or_connector_is_fine() -> None:
+def test_configured_catalog_or_connector_passes() -> None:
     for named, settings in (
         ("default", {"spark.sql.catalogImplementation": "hive"}),
         ("main.sales", {"spark.sql.catalog.main": "io.unitycatalog.spark.UCSingleCatalog"}),
@@ -222,21 +222,21 @@ def test_a_configured_catalog_or_connector_is_fine() -> None:
         ] == []
 
 
-def test_python_gets_a_sentence_too(spark: SparkSession, place: Path) -> None:
-    for named, kind, says in (
+def test_unusable_root_in_python(spark: SparkSession, place: Path) -> None:
+    for named, kind, fragment in (
         (f"{place}/afile", InvalidRequest, "is a file. The root of a lake is a folder"),
         ("/proc/lakelog", Invalid, "Writers of this lake need the right to write there|nothing can be written there"),
         ("s3a://bucket/lake", NotReady, "org.apache.hadoop:hadoop-aws:3."),
         ("nfs://host/lake", NotReady, "Spark cannot open nfs://"),
         ("hdfs://no-such-host.invalid/lake", NotReady, "there is no host"),
     ):
-        with pytest.raises(kind, match=says) as refused:
+        with pytest.raises(kind, match=fragment) as refused:
             Lake(spark, named).create_topic("orders")
         assert len(str(refused.value)) < 400
         assert "\n" not in str(refused.value)
 
 
-def test_a_path_of_another_default_file_system_is_not_looked_for_here(tmp_path: Path) -> None:
+def test_remote_default_file_system_skips_local_checks(tmp_path: Path) -> None:
     elsewhere = {"spark.hadoop.fs.defaultFS": "hdfs://names:8020"}
     assert root.local(Settings(root=str(tmp_path))) == tmp_path
     assert root.local(Settings(root=str(tmp_path), spark=elsewhere)) is None

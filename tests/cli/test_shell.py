@@ -1,4 +1,4 @@
-"""The shell: where a statement ends, what completes, and a script on standard input."""
+"""The shell: statement splitting, completion and scripts."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ VERBS = {"append": [], "sql": [], "erase": [], "explain": [], "status": [], "lat
         ("Status", True),
     ],
 )
-def test_where_a_statement_ends(text: str, whole: bool) -> None:
+def test_statement_completeness(text: str, whole: bool) -> None:
     assert (first_statement(f"{text}\n", VERBS, "duckdb") is not None) is whole
     assert (first_statement(f"{text}\n", VERBS, "spark") is not None) is whole
 
@@ -79,21 +79,19 @@ def test_where_a_statement_ends(text: str, whole: bool) -> None:
         ("SELECT x LIKE'a';;; -- two\nSELECT 2", ["SELECT x LIKE'a';", "SELECT 2"], None),
     ],
 )
-def test_a_line_may_hold_several_statements_each_in_its_dialect(
-    text: str, duckdb: list[str], spark: list[str] | None
-) -> None:
+def test_splitting_follows_dialect(text: str, duckdb: list[str], spark: list[str] | None) -> None:
     for engine, wanted in (("duckdb", duckdb), ("spark", spark or duckdb)):
         assert [one.strip() for _, one in statements(text.splitlines(), VERBS, lambda engine=engine: engine)] == wanted
 
 
-def test_a_script_is_cut_into_statements() -> None:
+def test_script_line_numbers() -> None:
     script = "topic list\n\n-- a comment; with a sign\nSELECT 1,\n  ';'\n;\nstatus orders\nSELECT 2"
     found = [(number, one.strip()) for number, one in statements(script.splitlines(), VERBS, lambda: "duckdb")]
     assert found == [(1, "topic list"), (4, "SELECT 1,\n  ';'\n;"), (7, "status orders"), (8, "SELECT 2")]
 
 
 class Calls(list[list[str]]):
-    """A command line that does nothing but remember what it was called with."""
+    """A fake CLI that records its calls."""
 
     def __call__(self, argv: Sequence[str], signals: Signals) -> int:
         self.append(list(argv))
@@ -113,21 +111,21 @@ class Calls(list[list[str]]):
         ("help topic list", ["topic", "list", "--help"]),
     ],
 )
-def test_verbs_and_queries_are_told_apart(line: str, called: list[str]) -> None:
+def test_command_and_query_dispatch(line: str, called: list[str]) -> None:
     calls = Calls()
     assert (Shell(calls, [], VERBS).run(line), calls) == (0, [called])
 
 
-def test_standard_input_is_the_shells(cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_commands_cannot_read_stdin(cli: Callable[..., Answer], tmp_path: Path) -> None:
     for line in ("append orders -", "append orders --null - -", "topic create t --like - --format csv"):
         answer = cli(f"--root {tmp_path}/lake shell", stdin=f"{line}\nhelp\n")
         assert (answer.code, answer.out) == (2, "")
-        assert "(INVALID_REQUEST): Standard input is the shell's: name a file." in answer.err
+        assert "(INVALID_REQUEST): Commands in the shell cannot read standard input (-). Specify a file." in answer.err
     answer = cli(f"--root {tmp_path}/lake shell", stdin=f"append orders {tmp_path}/none.csv --null -\n")
     assert (answer.code, "none.csv" in answer.err) == (5, True)
 
 
-def test_options_before_the_shell_are_those_of_its_statements(
+def test_shell_options_apply_to_statements(
     cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     seen: list[Sequence[str]] = []
@@ -147,20 +145,18 @@ def test_options_before_the_shell_are_those_of_its_statements(
         ("hepl", "Did you mean help?"),
     ],
 )
-def test_a_line_that_begins_neither_a_verb_nor_a_query_is_refused(
-    line: str, hint: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_unknown_word_is_rejected(line: str, hint: str, capsys: pytest.CaptureFixture[str]) -> None:
     calls = Calls()
     assert Shell(calls, [], VERBS).run(line) == 2
     told = capsys.readouterr().err
     assert told.startswith(
-        f"Error (NOT_A_QUERY): {line.split()[0]} is neither a verb nor the beginning of a query.{hint and ' ' + hint} A query"
+        f"Error (NOT_A_QUERY): {line.split()[0]} is not a command or the start of a query.{hint and ' ' + hint} A query"
     )
-    assert "help tells more" in told and ("Did you mean" in told) == bool(hint)
+    assert "Type help to list the commands" in told and ("Did you mean" in told) == bool(hint)
     assert calls == []
 
 
-def test_at_a_terminal_such_a_line_swallows_none_of_the_next(
+def test_interactive_input_and_paste(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     toolkit = pytest.importorskip("prompt_toolkit")
@@ -173,20 +169,22 @@ def test_at_a_terminal_such_a_line_swallows_none_of_the_next(
         typed.send_text("people\nstatus\n-- only a comment\n-- how many\nSELECT 1,\npeople\n;\nexit\n")
         assert shells.converse(Shell(calls, [], VERBS)) == 0
     assert calls == [["status"], ["sql", "--engine", "duckdb", "--", "SELECT 1,\npeople"]]
-    assert capsys.readouterr().err.count("is neither a verb nor") == 1
+    assert capsys.readouterr().err.count("is not a command or") == 1
     calls.clear()
     with create_pipe_input() as typed, toolkit.application.create_app_session(input=typed, output=DummyOutput()):
         typed.send_text("\x1b[200~status\nlatest people\nSELECT 1;\nSELECT 2; SELECT\x1b[201~\r3;\rexit\r")
         assert shells.converse(Shell(calls, [], VERBS)) == 0
     queries = [["sql", "--engine", "duckdb", "--", query] for query in ("SELECT 1", "SELECT 2", "SELECT\n3")]
-    assert calls == [["status"], ["latest", "people"], *queries], "what is pasted is one input of many lines"
+    assert calls == [["status"], ["latest", "people"], *queries], "pasted text is one multi-line input"
 
 
-def test_a_script_that_fails_names_the_line(cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_failing_script_names_the_line(cli: Callable[..., Answer], tmp_path: Path) -> None:
     (tmp_path / "lake").mkdir()
     answer = cli(f"--root {tmp_path}/lake shell", stdin="help\n\n-- two topics\nselct *\n  FROM orders;\nhelp\n")
-    assert (answer.code, answer.out.count("A verb of the command line")) == (2, 1)
-    assert "Did you mean select?" in answer.err and answer.err.splitlines()[-1] == "The script ended at line 4: selct *"
+    assert (answer.code, answer.out.count("Run a lakelog command")) == (2, 1)
+    assert (
+        "Did you mean select?" in answer.err and answer.err.splitlines()[-1] == "The script stopped at line 4: selct *"
+    )
     answer = cli(
         f"--root {tmp_path}/lake shell --engine duckdb",
         stdin=f"help\nSELECT 1,\n  2\nFROM {'orders, ' * 20} orders;\nhelp\n",
@@ -194,23 +192,21 @@ def test_a_script_that_fails_names_the_line(cli: Callable[..., Answer], tmp_path
     assert answer.code == 5
     assert (
         answer.err.splitlines()[-1]
-        == "The script ended at line 2: SELECT 1, 2 FROM orders, orders, orders, orders, orders, orders, orders, …"
+        == "The script stopped at line 2: SELECT 1, 2 FROM orders, orders, orders, orders, orders, orders, orders, …"
     )
 
 
-def test_a_script_may_begin_with_a_byte_order_mark_and_help_is_no_comment(
-    cli: Callable[..., Answer], tmp_path: Path
-) -> None:
+def test_help_variants_and_byte_order_mark(cli: Callable[..., Answer], tmp_path: Path) -> None:
     (tmp_path / "lake").mkdir()
     for line in ("\ufeffhelp", "--help", "  -h", "help;", "-h;", "--help ;"):
         answer = cli(f"--root {tmp_path}/lake shell", stdin=f"{line}\n")
-        assert (answer.code, answer.out.count("A verb of the command line")) == (0, 1), line
-        assert "Verbs: append check clean commit " in answer.out
+        assert (answer.code, answer.out.count("Run a lakelog command")) == (0, 1), line
+        assert "Commands: append check clean commit " in answer.out
     assert "Usage: lakelog latest" in cli(f"--root {tmp_path}/lake shell", stdin="help LATEST\n").out
     assert cli("help latest").out == cli("latest --help").out != ""
 
 
-def test_the_shells_own_errors_are_json_where_it_was_asked_for(cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_shell_errors_as_json(cli: Callable[..., Answer], tmp_path: Path) -> None:
     (tmp_path / "lake").mkdir()
     lines = {
         "selct 1;": "NOT_A_QUERY",
@@ -224,7 +220,7 @@ def test_the_shells_own_errors_are_json_where_it_was_asked_for(cli: Callable[...
             cli(f"--root {tmp_path}/lake {options} shell", stdin=f"help\n{line}\n") for options in ("", "--json")
         )
         assert (plain.code, told.code, told.err) == (2, 2, plain.err), line
-        assert told.err.startswith(f"Error ({name}): ") and told.err.endswith(f"The script ended at line 2: {line}\n")
+        assert told.err.startswith(f"Error ({name}): ") and told.err.endswith(f"The script stopped at line 2: {line}\n")
         error = json.loads(told.out.removeprefix(plain.out))
         assert (error["error"], f"Error ({name}): {error['message']}") == (name, plain.err.splitlines()[0]), line
     assert json.loads(cli(f"--root {tmp_path}/lake shell", stdin="lates orders --json\n").out)["error"] == "NOT_A_QUERY"
@@ -238,14 +234,14 @@ def test_the_shells_own_errors_are_json_where_it_was_asked_for(cli: Callable[...
         ("--yes --config=a Latest x;", "--yes", "latest"),
     ],
 )
-def test_options_of_the_command_line_before_a_verb_are_no_comment(
+def test_options_before_command_are_rejected(
     line: str, option: str, verb: str, cli: Callable[..., Answer], tmp_path: Path
 ) -> None:
     (tmp_path / "lake").mkdir()
     answer = cli(f"--root {tmp_path}/lake shell", stdin=f"help\n{line}\nhelp\n")
-    assert (answer.code, answer.out.count("A verb of the command line")) == (2, 1), answer
-    assert f"Error (INVALID_REQUEST): {option} before a verb begins a comment of SQL here" in answer.err
-    assert f"begin the line with {verb}," in answer.err and "The script ended at line 2: " in answer.err
+    assert (answer.code, answer.out.count("Run a lakelog command")) == (2, 1), answer
+    assert f"Error (INVALID_REQUEST): A line that starts with {option} is an SQL comment" in answer.err
+    assert f"Start the line with {verb} " in answer.err and "The script stopped at line 2: " in answer.err
 
 
 def test_comments_stay_comments(cli: Callable[..., Answer], tmp_path: Path) -> None:
@@ -265,7 +261,7 @@ def test_comments_stay_comments(cli: Callable[..., Answer], tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("before", ["-- one\n", "--one\n", "--limit 5\n", "--\n", "/* one */ ", "\n -- one\n"])
-def test_a_query_may_begin_with_a_comment(before: str, cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_query_may_start_with_comment(before: str, cli: Callable[..., Answer], tmp_path: Path) -> None:
     empty(tmp_path / "lake")
     options = ["--engine", "duckdb", "--format", "csv"]
     for words in (
@@ -277,14 +273,14 @@ def test_a_query_may_begin_with_a_comment(before: str, cli: Callable[..., Answer
         assert (answer.code, answer.out) == (0, "a\n1\n"), (words, answer)
 
 
-def test_what_is_no_comment_is_an_option(cli: Callable[..., Answer]) -> None:
+def test_misspelled_option_is_not_a_comment(cli: Callable[..., Answer]) -> None:
     for word in ("--lmit", "--lmit=5", "--lmit=a\nb"):
         answer = cli(["sql", word, "SELECT 1"])
         assert (answer.code, "No such option: --lmit" in answer.err) == (2, True), answer
     assert "(NOT_A_QUERY)" in cli(["sql", "-- nothing"]).err
 
 
-def test_what_completes_without_a_lake() -> None:
+def test_completion_without_lake() -> None:
     shell = Shell(lambda argv, signals: main(argv, signals), [], VERBS)
     assert shell.candidates("st") == ["status"]
     assert shell.candidates("topic ") == ["list", "describe"]
@@ -293,12 +289,12 @@ def test_what_completes_without_a_lake() -> None:
     assert "SELECT" in shell.candidates("")
 
 
-def test_a_script_ends_at_the_first_statement_that_fails(cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_script_stops_at_first_failure(cli: Callable[..., Answer], tmp_path: Path) -> None:
     (tmp_path / "lake").mkdir()
     answer = cli(f"--root {tmp_path}/lake shell", stdin="help\nengine spark\nengine duckdb\ntopic list\nhelp\n")
     assert answer.code == 5
     assert "NOT_A_LAKE" in answer.err
-    assert answer.out.count("A verb of the command line") == 1
+    assert answer.out.count("Run a lakelog command") == 1
     assert cli(f"--root {tmp_path}/lake shell", stdin="help\nexit\ntopic list\n").code == 0
     assert cli(f"--root {tmp_path}/lake shell", stdin="engine mysql\n").code == 2
     assert cli(f"--root {tmp_path}/lake shell", stdin="topic 'list\n").code == 2
@@ -317,10 +313,11 @@ def root(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> str:
 
 
 @pytest.mark.parametrize("engine", ["duckdb", "spark"])
-def test_a_script_answers_what_the_commands_do(cli: Callable[..., Answer], root: str, engine: str) -> None:
+def test_script_output_matches_commands(cli: Callable[..., Answer], root: str, engine: str) -> None:
     queries = [
         "SELECT order_id,\n  state, price\nFROM orders -- those there are\nORDER BY order_id",
-        "SELECT (SELECT count(*) FROM orders) + 10 * (SELECT count(*) FROM orders_deleted) + 100 * (SELECT count(*) FROM orders_log) AS n",
+        "SELECT (SELECT count(*) FROM orders) + 10 * (SELECT count(*) FROM orders_deleted)"
+        " + 100 * (SELECT count(*) FROM orders_log) AS n",
         "SELECT ';' AS sign",
     ]
     single = [
@@ -340,7 +337,7 @@ def test_a_script_answers_what_the_commands_do(cli: Callable[..., Answer], root:
     assert (ended.code, ended.out, ended.err.splitlines()[0]) == (2, "orders\npeople\n", wrong.err.strip())
 
 
-def test_topics_and_columns_complete(root: str) -> None:
+def test_topic_and_column_completion(root: str) -> None:
     shell = Shell(Calls(), [], VERBS, lambda: Lake(root))
     assert shell.candidates("status ") == ["orders", "people"]
     assert shell.candidates("latest orders pe") == ["people"]

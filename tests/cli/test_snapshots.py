@@ -1,4 +1,4 @@
-"""Snapshots of every topic, and a log that is followed, as typed at the command line."""
+"""Lake-wide snapshots, confirmation prompts and ``read --follow`` in the CLI."""
 
 from __future__ import annotations
 
@@ -23,16 +23,14 @@ Cli = Callable[..., Answer]
 
 @pytest.fixture
 def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spark: SparkSession) -> Path:
-    """An empty folder to work in, with a lakelog.toml that puts the lake beside it."""
+    """A working directory whose lakelog.toml sets the root to ./lake."""
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n')
     monkeypatch.chdir(tmp_path)
     return tmp_path
 
 
-def test_a_log_that_is_followed_is_shown_up_to_the_limit(
-    here: Path, spark: SparkSession, cli: Cli, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """It waits for the third record, which comes with a fourth; the next position lies between them."""
+def test_follow_stops_at_limit(here: Path, spark: SparkSession, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The third record arrives together with a fourth, so the next position is between them."""
     topic = Lake(spark, str(here / "lake")).create_topic("t", key="STRING", value="INT")
     topic.append([{"key": "a", "value": 1}, {"key": "b", "value": 2}])
     waited: list[float] = []
@@ -58,10 +56,10 @@ def test_a_log_that_is_followed_is_shown_up_to_the_limit(
 
 
 @pytest.mark.long
-def test_what_was_confirmed_is_done_whatever_is_the_latest_snapshot_by_then(
+def test_confirmation_pins_the_snapshot(
     here: Path, spark: SparkSession, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """While each question waits for its answer, records are merged and a snapshot of somebody else becomes the latest."""
+    """During each prompt, another writer merges records and takes a newer snapshot."""
     topic = Lake(spark, str(here / "lake")).create_topic("t", key="STRING", value="INT")
 
     def later(name: str) -> None:
@@ -84,7 +82,7 @@ def test_what_was_confirmed_is_done_whatever_is_the_latest_snapshot_by_then(
     assert {one.name for one in topic.snapshots()} == {"one", "beside2"}
     assert cli("restore t --to latest").code == 0
     assert topic.ends() == {0: 3}
-    # Of a snapshot without a name, which somebody names meanwhile: the name stays.
+    # If another writer names an unnamed snapshot during the prompt, the named one is kept.
     topic.append([{"key": "last", "value": 1}])
     unnamed = topic.snapshot()
     monkeypatch.setattr(Call, "confirm", lambda call, what: topic.snapshot("kept"))
@@ -95,7 +93,7 @@ def test_what_was_confirmed_is_done_whatever_is_the_latest_snapshot_by_then(
 
 
 @pytest.mark.long
-def test_every_topic_is_taken_and_brought_back_under_one_name(here: Path, spark: SparkSession, cli: Cli) -> None:
+def test_snapshot_and_restore_all_topics(here: Path, spark: SparkSession, cli: Cli) -> None:
     lake, names = Lake(spark, str(here / "lake")), ("orders", "payments")
     for name in names:
         lake.create_topic(name, key="STRING", value="STRING").append([{"key": "a", "value": "1"}])
@@ -109,31 +107,27 @@ def test_every_topic_is_taken_and_brought_back_under_one_name(here: Path, spark:
     before = [versions(lake.root, name) for name in names]
 
     planned = "".join(
-        f"{name}: would restore to friday (0@1), silver version 1; log cut, epoch 1\n"
-        "  keys: 0 will come back, 1 will change, 1 will go\n"
-        "  2 records would leave the log for quarantine: offsets [1, 3) of partition 0\n"
+        f"{name}: would restore to friday (0@1), silver version 1; log truncated, epoch 1\n"
+        "  keys: 0 to add, 1 to change, 1 to remove\n"
+        "  2 records would move from the log to quarantine: offsets [1, 3) of partition 0\n"
         for name in names
     )
     assert cli("restore --all --to friday --dry-run") == Answer(0, planned, "")
     refused = cli("restore --all --to friday")
-    assert (refused.code, refused.out, refused.err.startswith(planned), "Give --yes" in refused.err) == (
-        2,
-        "",
-        True,
-        True,
-    )
+    assert (refused.code, refused.out) == (2, "")
+    assert refused.err.startswith(planned) and "Pass --yes" in refused.err
     assert [versions(lake.root, name) for name in names] == before
 
     done = "".join(
-        f"{name}: restored to friday (0@1), silver version 1; log cut, epoch 1\n"
-        "  left the log for quarantine: offsets [1, 3) of partition 0\n"
+        f"{name}: restored to friday (0@1), silver version 1; log truncated, epoch 1\n"
+        "  moved from the log to quarantine: offsets [1, 3) of partition 0\n"
         for name in names
     )
     assert cli("restore --all --to friday --yes") == Answer(0, done, "")
     for name in names:
         assert [tuple(row)[:2] for row in lake.topic(name).latest().collect()] == [("a", "1")]
     before = [versions(lake.root, name) for name in names]
-    again = "".join(f"{name}: is at friday (0@1) already, nothing was done\n" for name in names)
+    again = "".join(f"{name}: already at friday (0@1), nothing was changed\n" for name in names)
     assert cli("restore --all --to friday --yes") == Answer(0, again, "")
     taken = cli("snapshot create --all --name friday")
     assert (taken.code, taken.out) == (4, "") and taken.err.startswith("Error (SNAPSHOT_EXISTS): ")

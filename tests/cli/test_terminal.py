@@ -1,4 +1,4 @@
-"""The shell at a terminal: Ctrl-C ends a statement and not the shell, what was typed is kept."""
+"""The interactive shell: Ctrl-C cancels only the statement, and history persists."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.long
 
 PROMPT = r"lakelog> ?\Z"
-# Each takes minutes, and would answer 1000000000000. A task of Spark looks whether it was cancelled after a thousand rows of the first.
+# Each query takes minutes and returns 1000000000000. Spark checks for cancellation every 1,000 rows of the left side.
 LONG = {
     "duckdb": "SELECT count(*) AS n FROM range(1000000) a, range(1000000) b;",
     "spark": "SELECT count(*) AS n FROM range(100000000) a, range(10000) b;",
@@ -33,15 +33,14 @@ LONG = {
 
 
 def worked(pid: int) -> float:
-    """Seconds of CPU that a process and its Java have taken."""
+    """Return the CPU seconds used by a process and its JVM."""
     found = [psutil.Process(pid), *psutil.Process(pid).children(recursive=True)]
     return sum(sum(one.cpu_times()[:2]) for one in found)
 
 
 @pytest.mark.parametrize("engine", ["duckdb", "spark"])
-def test_ctrl_c_ends_the_statement_and_not_the_shell(lake: Lake, tmp_path: Path, engine: str) -> None:
-    """While Spark starts, and twice while it works, the second time by an impatient hand; and what is asked next gets its own answer, from an engine
-    that does nothing else any more."""
+def test_ctrl_c_cancels_only_the_statement(lake: Lake, tmp_path: Path, engine: str) -> None:
+    """Interrupt Spark's start and two queries, the last with a double Ctrl-C. The next query gets its own result."""
     lake.create_topic("orders", key="STRING", value="STRING")
     with terminal("--root", lake.root, "shell", "--engine", engine, cache=own_cache(tmp_path / "cache")) as shell:
         shell.wait_for(PROMPT)
@@ -69,7 +68,7 @@ def test_ctrl_c_ends_the_statement_and_not_the_shell(lake: Lake, tmp_path: Path,
         assert shell.ended() == 0
 
 
-def test_what_was_typed_is_kept_for_the_next_start(lake: Lake, tmp_path: Path) -> None:
+def test_history_persists(lake: Lake, tmp_path: Path) -> None:
     lake.create_topic("orders", key="STRING", value="STRING")
     cache = tmp_path / "not" / "there"
     with terminal("--root", lake.root, "shell", cache=cache) as shell:
@@ -78,7 +77,7 @@ def test_what_was_typed_is_kept_for_the_next_start(lake: Lake, tmp_path: Path) -
         shell.wait_for(r"-> ?\Z")
         shell.type("2 AS answer;\n")
         shell.wait_for(r"(?<!\d)42\n[\s\S]*lakelog> ?\Z")
-        # At the prompt Ctrl-C forgets the line.
+        # At the prompt, Ctrl-C discards the line.
         shell.type("topic lost" + CTRL_C)
         shell.wait_for(PROMPT)
         shell.type("exit\n")
@@ -97,7 +96,7 @@ def test_what_was_typed_is_kept_for_the_next_start(lake: Lake, tmp_path: Path) -
 
 
 class Tmux:
-    """A terminal of tmux, on a server of its own; what it shows is what a person sees."""
+    """A tmux session on a private server, which renders the screen as a user sees it."""
 
     def __init__(self, socket: Path, command: list[str], variables: dict[str, str]) -> None:
         self._socket = str(socket)
@@ -108,13 +107,13 @@ class Tmux:
         return subprocess.run(["tmux", "-S", self._socket, *words], capture_output=True, text=True, check=True).stdout
 
     def type(self, text: str, *keys: str) -> None:
-        # A semicolon at the end would be tmux's own.
+        # tmux would treat a trailing semicolon as its command separator.
         self("send-keys", "-t", "t", "-l", re.sub(";$", r"\;", text))
         if keys:
             self("send-keys", "-t", "t", *keys)
 
     def wait_for(self, pattern: str) -> str:
-        """Wait until something is shown; gives the screen without the blank lines at its end."""
+        """Wait for a pattern, and return the screen without trailing blank lines."""
         until = time.monotonic() + 300
         while not re.search(pattern, found := self("capture-pane", "-p", "-t", "t").rstrip() + "\n"):
             assert time.monotonic() < until, f"no {pattern!r} in\n{found}"
@@ -136,15 +135,15 @@ def prices(lake: Lake) -> Lake:
 
 
 def typed(shown: list[str]) -> Iterator[tuple[str, bool]]:
-    """What is typed in a session that is shown, line by line, and whether Ctrl-C is what ends it."""
+    """Yield each input line of a transcript, and whether Ctrl-C interrupts it."""
     for line, following in itertools.pairwise([*shown, ""]):
         if line.startswith(("lakelog> ", "      -> ")):
             yield line[9:], "INTERRUPTED" in following
 
 
 @pytest.mark.skipif(shutil.which("tmux") is None, reason="tmux is not installed")
-def test_the_readme_shows_what_a_terminal_shows(prices: Lake, tmp_path: Path) -> None:
-    """Names are completed by Tab, and a statement that was typed before comes back by the key up."""
+def test_documented_transcript_matches(prices: Lake, tmp_path: Path) -> None:
+    """Also use Tab to complete names, and the up arrow to recall an earlier statement."""
     shown = find_block("docs/guides/querying.md", "shell").text
     variables = {
         name: text

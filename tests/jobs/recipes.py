@@ -1,4 +1,4 @@
-"""What the tests of recipes share: files read, the calls of jobs in a line of shell, and the parser that jobs use."""
+"""Helpers for the scheduler recipe tests: read recipe files, and find and parse the job calls in shell commands."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ else:
 ROOT = Path(__file__).parent.parent.parent
 JOBS = ROOT / "jobs"
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
-# A run is append, merge, clean and check in one call; the recipes schedule the single verbs, each with an alert of its own.
+# The recipes schedule each job separately, with its own alert, instead of using `run`.
 RECIPES = set(VERBS) - {"run"}
 SCHEDULED = RECIPES - {"restore"}
 ALERT = "oncall@example.com"
 DAY = "2026-05-06"
-# Minutes, hours, days, months, days of the week: what cron, Airflow and Kubernetes all take.
+# The five-field schedule syntax shared by cron, Airflow and Kubernetes.
 CRON = re.compile(r"([\d*,/-]+) ([\d*,/-]+) ([\d*,/-]+) ([\d*,/-]+) ([\d*,/-]+)")
 QUARTZ = re.compile(r"[\d,*/-]+ [\d,*/-]+ [\d,*/-]+ [\d,*/?L-]+ [\d,*/A-Z-]+ [\dA-Z,*/?#L-]+( [\d,*/-]+)?")
 
@@ -36,7 +36,7 @@ def documents(path: Path) -> list[Any]:
 
 
 def pin(name: str, extra: str) -> str:
-    """The lowest version of a requirement of an extra."""
+    """Return the minimum version of a requirement of an extra."""
     (found,) = [one for one in PROJECT["project"]["optional-dependencies"][extra] if re.match(rf"{name}\b", one)]
     version = re.search(r">=([\d.]+)", found)
     assert version
@@ -44,7 +44,7 @@ def pin(name: str, extra: str) -> str:
 
 
 def calls(command: str) -> Iterator[list[str]]:
-    """The calls of jobs in a line of shell: the verb and its arguments."""
+    """Yield the job name and arguments of each job call in a shell command."""
     words = shlex.split(re.sub(r"\$\(date -u \+%F\)", DAY, command))
     for index, word in enumerate(words):
         if " " in word and "jobs/" in word:
@@ -56,7 +56,7 @@ def calls(command: str) -> Iterator[list[str]]:
 
 
 def parsed(command: str) -> list[Any]:
-    """What the jobs of a command line get, after the real parser; nothing is left to be filled in."""
+    """Parse a command's job calls with the real parser, and check that no placeholder is left."""
     found = [parse(call) for call in calls(command)]
     assert found, f"no job is called: {command}"
     for one in found:
@@ -72,5 +72,5 @@ def parsed(command: str) -> list[Any]:
 
 
 def takes_all(call: Any) -> bool:
-    """Whether a scheduled call leaves nothing out after a night that was missed: a name with today's date in it would."""
+    """Return whether a scheduled call catches up after a missed night, which a dated file name would not."""
     return call.verb != "append" or bool(call.sources and not call.files)

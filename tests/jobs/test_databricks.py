@@ -1,4 +1,4 @@
-"""The Databricks bundle: put together for each of its targets, its variables filled in, its parameters given to the parser that jobs use."""
+"""Assemble the Databricks bundle for each target, and check its jobs with the real parameter parser."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ def filled(node: Any, variables: dict[str, Any]) -> Any:
 
 
 def referred(text: str, given: dict[str, str]) -> str:
-    """A parameter with the values that a run has: its job's parameters, then its day."""
+    """Substitute job parameters and the start date into a task parameter."""
     for name, value in given.items():
         text = text.replace("{{job.parameters." + name + "}}", value)
     return text.replace("{{job.start_time.iso_date}}", DAY)
 
 
 def bundle(target: str) -> dict[str, dict[str, Any]]:
-    """The jobs of a target, as the bundle's own tool puts them together: tasks are joined by their key."""
+    """Assemble a target's jobs as the Databricks CLI does, merging tasks by key."""
     main = documents(JOBS / "databricks.yml")[0]
     files = [file for pattern in main["include"] for file in sorted(JOBS.glob(pattern))]
     parts = [documents(file)[0] for file in files]
@@ -54,7 +54,7 @@ def bundle(target: str) -> dict[str, dict[str, Any]]:
 
 
 @pytest.mark.parametrize("target", TARGETS)
-def test_bundle_jobs_call_the_entry_point_with_parameters_it_takes(target: str) -> None:
+def test_bundle_parameters_parse(target: str) -> None:
     jobs = bundle(target)
     assert set(jobs) == RECIPES
     for name, job in jobs.items():
@@ -79,7 +79,7 @@ def test_bundle_jobs_call_the_entry_point_with_parameters_it_takes(target: str) 
 
 
 @pytest.mark.parametrize("target", TARGETS)
-def test_bundle_jobs_run_one_at_a_time_end_in_time_and_tell_somebody(target: str) -> None:
+def test_bundle_concurrency_timeouts_and_alerts(target: str) -> None:
     for name, job in bundle(target).items():
         assert job["max_concurrent_runs"] == 1, "development mode would make it 4"
         assert job["queue"] == {"enabled": False}
@@ -102,7 +102,7 @@ def test_bundle_jobs_run_one_at_a_time_end_in_time_and_tell_somebody(target: str
 
 
 @pytest.mark.parametrize("target", TARGETS)
-def test_bundle_tasks_have_something_to_run_on_and_the_wheel(target: str) -> None:
+def test_bundle_compute_and_libraries(target: str) -> None:
     wheel, quality = "../../dist/*.whl", PROJECT["project"]["optional-dependencies"]["quality"]
     for job in bundle(target).values():
         for task in job["tasks"]:
@@ -121,7 +121,7 @@ def test_bundle_tasks_have_something_to_run_on_and_the_wheel(target: str) -> Non
     assert (JOBS / "resources" / wheel).resolve().parent == ROOT / "dist", "relative to the file that names it"
 
 
-def test_bundle_deploys_one_copy_and_nothing_but_the_wheel() -> None:
+def test_bundle_deploys_only_the_wheel() -> None:
     main = documents(JOBS / "databricks.yml")[0]
     assert set(main["targets"]) == set(TARGETS)
     assert main["targets"]["dev"]["mode"] == "development"

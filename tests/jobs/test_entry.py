@@ -1,4 +1,4 @@
-"""How jobs are called and how they end: an exit code for schedulers, a return or an exception for Databricks; the session that is there."""
+"""Job entry points: exit codes for schedulers, return or raise for Databricks, and reuse of the existing session."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from lakelog.job import entry
 from lakelog.job.entry import JobFailed, main, run
 from lakelog.job.parameters import VERBS, parse
 from lakelog.job.verbs import _VERBS
+from lakelog.model.hints import rebuild_hint
 from lakelog.quality import judgement
 from lakelog.quality_results import Finding, Verdict
 from lakelog.sources.configured import DirectorySource
@@ -28,7 +29,7 @@ from lakelog.sources.kafka_source import KafkaSource
 from lakelog.terminal.settings import Settings
 
 ROOT = Path(__file__).parent.parent.parent
-# What a test gives the two shells: a lake whose topic answers, or refuses, without Spark.
+# A fake lake for subprocesses: merge succeeds and maintain fails, without Spark.
 FAKE = """
 from types import SimpleNamespace
 from lakelog.terminal.settings import Settings
@@ -41,7 +42,7 @@ Settings.open_lake = lambda self: SimpleNamespace(topic=lambda name: Topic())
 
 
 def cleaned(*stopped: tuple[str, int]) -> Cleaned:
-    """What a clean answers whose first partitions were stopped, each by an error and its exit code."""
+    """Build a clean result whose partitions failed with the given messages and exit codes."""
     partitions = [
         PartitionCleaning(index, True, "forced", 0, 0, 0, 0, 0, 0, 0.0, 0, error=text, error_code=code)
         for index, (text, code) in enumerate(stopped)
@@ -50,7 +51,7 @@ def cleaned(*stopped: tuple[str, int]) -> Cleaned:
 
 
 def verdict(*outcomes: tuple[str, str]) -> Verdict:
-    """What an audit answers that found this of each rule: (severity, outcome)."""
+    """Build an audit result from a (severity, outcome) pair per rule."""
     findings = [
         Finding(f"rule_{index}", "expect_rows_to_satisfy", severity, outcome, "it holds", "seen")
         for index, (severity, outcome) in enumerate(outcomes)
@@ -60,7 +61,7 @@ def verdict(*outcomes: tuple[str, str]) -> Verdict:
 
 
 class Topic:
-    """Answers every verb; fails as it is told."""
+    """A fake topic that records every call and raises ``error`` if it is set."""
 
     def __init__(self) -> None:
         self.error: Exception | None = None
@@ -83,7 +84,7 @@ class Topic:
 
 @pytest.fixture
 def topic(monkeypatch: pytest.MonkeyPatch) -> Iterator[Topic]:
-    """The topic of every lake that is opened."""
+    """The fake topic that every opened lake returns."""
     one = Topic()
     monkeypatch.setattr(Settings, "open_lake", lambda self: SimpleNamespace(topic=lambda name: one))
     hook = sys.excepthook
@@ -91,11 +92,11 @@ def topic(monkeypatch: pytest.MonkeyPatch) -> Iterator[Topic]:
     assert sys.excepthook is hook
 
 
-def test_every_verb_has_parameters_a_job_and_an_action() -> None:
+def test_every_job_has_parser_script_and_action() -> None:
     assert set(VERBS) == {"run", *_VERBS} == {path.stem for path in (ROOT / "jobs").glob("*.py")}
 
 
-def test_the_entry_point_returns_after_one_line(
+def test_main_prints_one_line_and_returns(
     topic: Topic, capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -110,10 +111,10 @@ def test_the_entry_point_returns_after_one_line(
     assert topic.called["append"][0] == ([f"{tmp_path}/a.ndjson", f"{tmp_path}/b.ndjson"],)
     token = topic.called["append"][1]["token"]
     assert token.text.startswith("a.ndjson:2:")
-    # It is of these files as they are now.
+    # The token identifies the files' current content.
     token.require_unchanged()
     (tmp_path / "b.ndjson").write_text("b.ndjson, and more")
-    with pytest.raises(Refused, match=r"b\.ndjson was changed while it was read"):
+    with pytest.raises(Refused, match=r"b\.ndjson changed while it was being read"):
         token.require_unchanged()
     taken: list[Any] = []
     monkeypatch.setattr("lakelog.sources.append.append_from", lambda topic, sources: taken.extend(sources) or [])
@@ -134,18 +135,25 @@ def test_the_entry_point_returns_after_one_line(
     assert main(["merge", "--help"]) is None
 
 
-def test_the_entry_point_raises_with_name_and_code(topic: Topic, capsys: pytest.CaptureFixture[str]) -> None:
+def test_job_errors_use_cli_hints(topic: Topic, capsys: pytest.CaptureFixture[str]) -> None:
+    def merge(**_: Any) -> None:
+        raise InvalidRequest(f"Run {rebuild_hint()}.")
+
+    topic.merge = merge
+    with pytest.raises(JobFailed, match=r"Run `lakelog merge orders --rebuild`\.$"):
+        main(["merge", "--topic", "orders"])
+    assert run("merge", ["--topic", "orders"]) == 2
+    messages = [json.loads(line)["message"] for line in capsys.readouterr().out.splitlines()]
+    assert messages == ["Run `lakelog merge orders --rebuild`."] * 2
+    assert "merge(rebuild=True)" in rebuild_hint(), "later Python calls get Python hints again"
+
+
+def test_main_raises_with_name_and_code(topic: Topic, capsys: pytest.CaptureFixture[str]) -> None:
     topic.error = Conflict("Another writer won.")
     with pytest.raises(JobFailed, match=r"^CONFLICT \(exit code 75\): Another writer won\.$") as caught:
         main(["merge", "--topic", "orders"])
     assert (caught.value.error, caught.value.exit_code) == ("CONFLICT", 75)
     assert json.loads(capsys.readouterr().out)["retry"] is True
-    topic.error = InvalidRequest("delimiter=';;': it is one character, or run merge(rebuild=True).")
-    with pytest.raises(
-        JobFailed, match=r"--delimiter ';;': it is one character, or run `lakelog merge orders --rebuild`\.$"
-    ):
-        main(["merge", "--topic", "orders"])
-    assert json.loads(capsys.readouterr().out)["message"].startswith("--delimiter ';;'")
     topic.error = ZeroDivisionError("never")
     with pytest.raises(JobFailed, match=r"^UNEXPECTED \(exit code 1\): ZeroDivisionError: never$") as caught:
         main(["merge", "--topic", "orders"])
@@ -173,7 +181,7 @@ def test_the_entry_point_raises_with_name_and_code(topic: Topic, capsys: pytest.
         ),
     ],
 )
-def test_an_audit_that_did_not_pass_says_whether_it_failed_or_is_broken(
+def test_failed_or_broken_audit(
     outcomes: list[tuple[str, str]], name: str, rules: str, topic: Topic, capsys: pytest.CaptureFixture[str]
 ) -> None:
     topic.verdict = verdict(*outcomes)
@@ -185,13 +193,13 @@ def test_an_audit_that_did_not_pass_says_whether_it_failed_or_is_broken(
     assert [json.loads(line)["outcome"] for line in capsys.readouterr().out.splitlines()] == [name[5:].lower()] * 2
 
 
-def test_an_audit_with_warnings_alone_is_no_failure(topic: Topic, capsys: pytest.CaptureFixture[str]) -> None:
+def test_audit_warnings_do_not_fail(topic: Topic, capsys: pytest.CaptureFixture[str]) -> None:
     topic.verdict = verdict(("warning", "failed"), ("info", "failed"))
     assert run("check", ["--topic", "orders"]) == 0
     assert json.loads(capsys.readouterr().out)["outcome"] == "passed"
 
 
-def test_jobs_end_with_the_code_of_the_same_outcome(topic: Topic, capsys: pytest.CaptureFixture[str]) -> None:
+def test_run_returns_exit_code(topic: Topic, capsys: pytest.CaptureFixture[str]) -> None:
     assert run("maintain", ["--topic", "orders"]) == 0
     topic.verdict = verdict(("critical", "failed"))
     assert run("check", ["--topic", "orders"]) == 3
@@ -201,7 +209,7 @@ def test_jobs_end_with_the_code_of_the_same_outcome(topic: Topic, capsys: pytest
 
 
 @pytest.mark.parametrize(
-    ("arguments", "says"),
+    ("arguments", "fragment"),
     [
         ([], "VERB"),
         (["sweep", "--topic", "orders"], "sweep"),
@@ -214,28 +222,26 @@ def test_jobs_end_with_the_code_of_the_same_outcome(topic: Topic, capsys: pytest
         (["run", "--topic", "orders", "--report", ""], "--report"),
     ],
 )
-def test_wrong_parameters_raise_and_never_end_the_process(
-    arguments: list[str], says: str, capsys: pytest.CaptureFixture[str]
-) -> None:
-    with pytest.raises(InvalidRequest, match=says):
+def test_invalid_parameters_raise(arguments: list[str], fragment: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(InvalidRequest, match=fragment):
         parse(arguments)
     with pytest.raises(JobFailed, match=r"^INVALID_REQUEST \(exit code 2\)"):
         main(arguments)
     assert json.loads(capsys.readouterr().out)["error"] == "INVALID_REQUEST"
 
 
-def test_nothing_of_a_job_ends_the_process_or_sets_a_hook() -> None:
+def test_jobs_never_exit_or_install_hooks() -> None:
     for path in (ROOT / "lakelog" / "job").glob("*.py"):
         text = path.read_text(encoding="utf-8")
         for word in ("sys.exit(", "excepthook", "rich", "typer", "os._exit", "signal.signal"):
             assert word not in text, f"{path.name} has {word}"
     assert "Signals" not in inspect.getsource(entry.main), (
-        "handlers of signals are for processes that a scheduler starts"
+        "main() must not install signal handlers in its caller's process"
     )
 
 
-def test_within_ipython_a_good_job_returns_and_a_bad_one_raises() -> None:
-    """Databricks runs a wheel's entry point there, and takes what the shell tells of an exception for the result."""
+def test_main_in_ipython() -> None:
+    """Databricks runs a wheel's entry point in IPython, and fails the task if the cell raises."""
     pytest.importorskip("IPython", reason="IPython is not installed")
     script = (
         FAKE
@@ -243,8 +249,8 @@ def test_within_ipython_a_good_job_returns_and_a_bad_one_raises() -> None:
 from IPython.core.interactiveshell import InteractiveShell
 shell = InteractiveShell.instance()
 shell.run_cell("from lakelog.job.entry import main")
-for cell in ('main(["merge", "--topic", "t"])', 'main(["merge", "--help"])', 'main(["maintain", "--topic", "t"])', 'main(["merge"])'):
-    done = shell.run_cell(cell)
+for arguments in (["merge", "--topic", "t"], ["merge", "--help"], ["maintain", "--topic", "t"], ["merge"]):
+    done = shell.run_cell(f"main({arguments})")
     print("RESULT", done.success, type(done.error_in_exec).__name__, done.error_in_exec)
 print("STILL HERE")
 """
@@ -263,13 +269,13 @@ print("STILL HERE")
     assert answer.stdout.endswith("STILL HERE\n")
 
 
-def test_the_session_of_the_launcher_is_taken_as_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_launcher_session_is_reused(monkeypatch: pytest.MonkeyPatch) -> None:
     import pyspark.sql
 
     made: list[str] = []
 
     class Builder:
-        """A builder that may be asked for the session that is there, and for nothing else."""
+        """A builder that supports only getOrCreate, so that any attempt to configure it fails."""
 
         def getOrCreate(self) -> str:
             made.append("taken")

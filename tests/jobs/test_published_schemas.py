@@ -1,6 +1,6 @@
-"""Recipes held against what those who run them publish: Kubernetes' schemas, Databricks' classes of a bundle, Airflow's own import of DAGs.
+"""Validate the recipes with the Kubernetes schemas, the Databricks bundle classes and Airflow's DAG loader.
 
-Each tool has an environment of its own beside the suite's, made once; what it finds comes back as JSON.
+Each tool runs in its own cached virtual environment and reports its findings as JSON.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ print(json.dumps({"errors": found.import_errors, "dags": sorted(found.dag_ids)})
 
 
 def told(name: str, packages: tuple[str, ...], code: str, given: Any, **more: str) -> Any:
-    """What a piece of Python says in an environment with some packages, of what it is given."""
+    """Run Python code in an environment with the given packages, passing JSON in and out."""
     folder = CACHE / f"tools-{name}"
     python = folder / "bin" / "python"
     if not (folder / "made").exists():
@@ -75,8 +75,8 @@ def told(name: str, packages: tuple[str, ...], code: str, given: Any, **more: st
 
 
 @pytest.mark.long
-def test_kubernetes_takes_its_recipes() -> None:
-    """What custom controllers take (Spark's operator, Prometheus') has no schema there."""
+def test_kubernetes_recipes_validate() -> None:
+    """Custom resources (Spark operator, Prometheus) are left out, because the validator has no schemas for them."""
     found = [one for file in ("cronjobs.yaml", "restore.yaml") for one in documents(JOBS / "kubernetes" / file) if one]
     given = {f"{one['kind']} {index}": one for index, one in enumerate(found)}
     assert {one["kind"] for one in found} == {"ConfigMap", "PersistentVolumeClaim", "CronJob", "Job"}
@@ -86,7 +86,7 @@ def test_kubernetes_takes_its_recipes() -> None:
 
 
 @pytest.mark.long
-def test_databricks_takes_the_bundles_jobs() -> None:
+def test_databricks_bundle_validates() -> None:
     given = {f"{target} {name}": job for target in TARGETS for name, job in bundle(target).items()}
     assert len(given) >= 3 * 7
     wrong = {**next(iter(given.values())), "max_concurent_runs": 1}

@@ -1,4 +1,4 @@
-"""The recipes under jobs/: every file is parsed, its variables filled in, and every call of a job given to the parser that jobs use."""
+"""Parse every scheduler recipe under jobs/, and check each job call with the real parameter parser."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.jobs.recipes import ALERT, CRON, DAY, JOBS, PROJECT, RECIPES, SCHEDUL
 # ---- cron ----
 
 
-def test_crontab_runs_every_job_once_at_a_time_and_mails_what_fails() -> None:
+def test_crontab() -> None:
     lines = [
         line
         for line in (JOBS / "cron" / "lakelog.crontab").read_text(encoding="utf-8").splitlines()
@@ -38,7 +38,7 @@ def test_crontab_runs_every_job_once_at_a_time_and_mails_what_fails() -> None:
         assert CRON.fullmatch(" ".join(when)) and user == "lakelog"
         assert not re.search(r"(?<!\\)%", command), "cron ends the command at a %"
         assert re.match(r"flock -n -E 0 \$LOCKS/[\w-]+ timeout [1-4]h \$PYTHON ", command), (
-            "one at a time, and not for ever"
+            "each job needs a lock and a timeout"
         )
         assert re.search(r">>(\$LOGS/\w+\.log) 2>&1 \|\| tail -n 3 \1$", command), "prints only where it failed"
         command = command.replace("\\%", "%")
@@ -65,7 +65,7 @@ def unit(path: Path) -> dict[str, list[str]]:
     return found
 
 
-def test_services_end_in_time_and_call_for_help_and_timers_start_them() -> None:
+def test_systemd_services_and_timers() -> None:
     services = {path.name: unit(path) for path in UNITS if path.suffix == ".service"}
     timers = {path.stem: unit(path) for path in UNITS if path.suffix == ".timer"}
     assert set(timers) == {name.removesuffix(".service") for name in services if "@" not in name}
@@ -90,7 +90,7 @@ def test_services_end_in_time_and_call_for_help_and_timers_start_them() -> None:
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed")
-def test_systemd_finds_nothing_wrong_with_the_units(tmp_path: Path) -> None:
+def test_systemd_verifies_units(tmp_path: Path) -> None:
     for path in UNITS:
         text = path.read_text(encoding="utf-8").replace("/opt/lakelog/venv/bin/python", sys.executable)
         (tmp_path / path.name).write_text(text, encoding="utf-8")
@@ -111,7 +111,7 @@ def test_systemd_finds_nothing_wrong_with_the_units(tmp_path: Path) -> None:
 
 
 def operators(tree: ast.Module, name: str) -> list[dict[str, ast.expr]]:
-    """The keyword arguments of the calls of a name."""
+    """Return the keyword arguments of each call to ``name``."""
     found = [
         node
         for node in ast.walk(tree)
@@ -121,7 +121,7 @@ def operators(tree: ast.Module, name: str) -> list[dict[str, ast.expr]]:
 
 
 def common(tree: ast.Module) -> dict[str, ast.expr]:
-    """The default arguments of the tasks."""
+    """Return the default arguments of the tasks."""
     (found,) = [
         node for node in tree.body if isinstance(node, ast.AnnAssign) and getattr(node.target, "id", "") == "COMMON"
     ]
@@ -138,7 +138,7 @@ def templated(text: str) -> str:
 
 
 @pytest.mark.parametrize("file", ["lakelog_bash.py", "lakelog_spark_submit.py"])
-def test_dags_run_one_at_a_time_and_call_jobs_with_parameters_they_take(file: str) -> None:
+def test_airflow_dags(file: str) -> None:
     tree = ast.parse((JOBS / "airflow" / file).read_text(encoding="utf-8"))
     assert ast.get_docstring(tree)
     defaults = common(tree)
@@ -153,7 +153,7 @@ def test_dags_run_one_at_a_time_and_call_jobs_with_parameters_they_take(file: st
         commands = [templated(ast.literal_eval(one["bash_command"])) for one in operators(tree, "BashOperator")]
         calls = [call for command in commands for call in parsed(command)]
         assert {call.verb for call in calls} == RECIPES and all(map(takes_all, calls))
-        # What a person types goes by the environment, in quotes, never into the text of the command.
+        # User input is passed as a quoted environment variable, never spliced into the command.
         assert not any("params" in command for command in commands)
         assert ['"$TO"' in command for command in commands if "restore" in command] == [True, True]
         return
@@ -173,7 +173,7 @@ def shell(container: dict[str, Any]) -> str:
 
 
 def check_job(spec: dict[str, Any]) -> list[Any]:
-    """A Job's spec: ends in time, is started again only where that helps; its calls."""
+    """Check a Job spec's deadline and retry policy, and return its job calls."""
     pod = spec["template"]["spec"]
     (container,) = pod["containers"]
     (rule,) = spec["podFailurePolicy"]["rules"]
@@ -187,7 +187,7 @@ def check_job(spec: dict[str, Any]) -> list[Any]:
     return parsed(shell(container))
 
 
-def test_cronjobs_run_one_at_a_time_with_parameters_the_jobs_take(tmp_path: Path) -> None:
+def test_kubernetes_cronjobs(tmp_path: Path) -> None:
     found = documents(JOBS / "kubernetes" / "cronjobs.yaml")
     verbs = []
     for one in found:
@@ -196,7 +196,7 @@ def test_cronjobs_run_one_at_a_time_with_parameters_the_jobs_take(tmp_path: Path
             assert (spec["concurrencyPolicy"], spec["timeZone"]) == ("Forbid", "Etc/UTC")
             assert CRON.fullmatch(spec["schedule"]) and spec["startingDeadlineSeconds"] >= 10
             assert spec["jobTemplate"]["spec"]["ttlSecondsAfterFinished"] == 86_400, (
-                "an alert on a Job that failed ends with it"
+                "a failure alert clears when the Job is deleted"
             )
             (call,) = check_job(spec["jobTemplate"]["spec"])
             assert one["metadata"]["name"] == f"lakelog-{call.verb}-orders" and takes_all(call)
@@ -207,14 +207,14 @@ def test_cronjobs_run_one_at_a_time_with_parameters_the_jobs_take(tmp_path: Path
     assert load(folder=tmp_path, environment={}).root == "/data/lake"
 
 
-def test_restore_is_a_job_by_hand_and_looks_first() -> None:
+def test_restore_job_is_manual_dry_run() -> None:
     (one,) = documents(JOBS / "kubernetes" / "restore.yaml")
     assert one["kind"] == "Job" and "generateName" in one["metadata"] and one["spec"]["backoffLimit"] == 0
     (call,) = check_job(one["spec"])
     assert (call.verb, call.dry_run) == ("restore", True)
 
 
-def test_alerts_are_about_jobs_there_are() -> None:
+def test_alerts_match_existing_jobs() -> None:
     (one,) = documents(JOBS / "kubernetes" / "alerts.yaml")
     rules = [rule for group in one["spec"]["groups"] for rule in group["rules"]]
     names = [f"lakelog-{verb}-orders" for verb in SCHEDULED]
@@ -222,7 +222,7 @@ def test_alerts_are_about_jobs_there_are() -> None:
         if not rule["alert"].startswith("SparkApplication"):
             pattern = re.search(r'=~"([^"]+)"', rule["expr"])
             assert pattern and any(re.fullmatch(pattern[1], name) for name in names)
-    # A pod that failed is no failure yet: a Job starts another one.
+    # A failed pod is not a failed Job, because the Job retries it.
     failed = next(rule["expr"] for rule in rules if rule["alert"] == "LakelogJobFailed")
     assert failed.startswith("kube_job_failed{") and 'condition="true"' in failed
     assert [rule["alert"] for rule in rules] == [
@@ -241,15 +241,15 @@ def spark_defaults() -> dict[str, str]:
     return dict(line.split(None, 1) for line in lines if line and not line.startswith("#"))
 
 
-def test_spark_defaults_bring_delta_as_lakelog_needs_it() -> None:
+def test_spark_defaults() -> None:
     settings = spark_defaults()
     assert settings["spark.jars.packages"] == DELTA_JAR.format(version=pin("delta-spark", "local"))
     assert settings.items() >= DELTA_CONF.items()
     assert settings["spark.sql.session.timeZone"] == "UTC"
-    assert "spark.master" not in settings, "that is the caller's to say"
+    assert "spark.master" not in settings, "the caller chooses the master"
 
 
-def test_spark_applications_run_one_at_a_time_with_the_same_settings() -> None:
+def test_spark_applications() -> None:
     for one in documents(JOBS / "kubernetes" / "scheduledsparkapplication.yaml"):
         spec, template = one["spec"], one["spec"]["template"]
         assert spec["concurrencyPolicy"] == "Forbid" and CRON.fullmatch(spec["schedule"])
@@ -262,7 +262,7 @@ def test_spark_applications_run_one_at_a_time_with_the_same_settings() -> None:
         assert one["metadata"]["name"] == f"lakelog-{call.verb}-orders"
 
 
-def test_images_have_the_versions_that_lakelog_is_made_for() -> None:
+def test_image_versions() -> None:
     text = (JOBS / "kubernetes" / "Dockerfile.spark").read_text(encoding="utf-8")
     package = DELTA_JAR.format(version=pin("delta-spark", "local"))
     assert f"FROM apache/spark:{pin('pyspark', 'local')}-" in text and package in text
@@ -273,10 +273,10 @@ def test_images_have_the_versions_that_lakelog_is_made_for() -> None:
         )
 
 
-# ---- the README of the jobs ----
+# ---- the guides ----
 
 
-def test_readme_of_the_jobs_names_every_recipe_and_its_commands_are_right(tmp_path: Path) -> None:
+def test_guides_cover_every_recipe(tmp_path: Path) -> None:
     text = "".join(read_page(f"docs/guides/{name}.md") for name in ("scheduling", "databricks", "clusters"))
     for path in [*JOBS.iterdir(), *(JOBS / "airflow").glob("*.py"), *(JOBS / "kubernetes").glob("*")]:
         if path.name not in ("README.md", "__pycache__"):

@@ -1,4 +1,4 @@
-"""``spark-submit`` with the wheel as a zip: the jobs run on the session that it configured, and executors import lakelog from the zip."""
+"""``spark-submit`` with the wheel as a zip: jobs use its session, and executors import lakelog from the zip."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import pytest
 from lakelog.delta.prerequisites import LEAKING_VARIABLES, delta_jars
 
 ROOT = Path(__file__).parent.parent.parent
-# Makes the topic, and tells where driver and executor find the package.
+# Creates the topic and prints where the driver and the executor import lakelog from.
 PROBE = """
 import json, sys
 import lakelog
@@ -35,7 +35,7 @@ print(json.dumps({"driver": lakelog.__file__, "executor": rows[0]["file"], "mast
 
 
 @pytest.mark.long
-def test_jobs_run_by_spark_submit_with_the_wheel_as_a_zip(tmp_path: Path) -> None:
+def test_spark_submit_with_zipped_wheel(tmp_path: Path) -> None:
     archive = tmp_path / "lakelog.zip"
     built = [
         sys.executable,

@@ -1,4 +1,4 @@
-"""The status page: one file that fetches nothing and runs nothing, whatever names, notes and reports hold; growth counted from commits."""
+"""The status page is self-contained and escapes all user text. Its series come from run reports and commits."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def day(number: int) -> datetime.datetime:
 
 
 def report(number: int, outcome: str = "done", **more: Any) -> dict[str, Any]:
-    """A run's report as it is read back."""
+    """Build a run report as it is read from the runs table."""
     clean = {
         "step": "clean",
         "outcome": outcome,
@@ -52,7 +52,7 @@ def report(number: int, outcome: str = "done", **more: Any) -> dict[str, Any]:
 
 
 def shown(**changes: Any) -> Overview:
-    """A lake of a topic that tells all, with hostile words wherever words of others come in, and of one that is damaged."""
+    """Build an overview with a damaged topic and a complete one that has markup in every user-supplied string."""
     status = TopicStatus(
         "orders",
         HOSTILE,
@@ -106,7 +106,7 @@ def shown(**changes: Any) -> Overview:
 
 
 class Looked(html.parser.HTMLParser):
-    """What a browser would do with the page."""
+    """Collects a page's elements and text, and checks that tags are balanced."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -130,7 +130,7 @@ class Looked(html.parser.HTMLParser):
 
 
 def looked_at(text: str) -> Looked:
-    """A page that fetches nothing and runs nothing, and whose elements are closed and known apart."""
+    """Parse a page and check that it has no scripts, external resources, unclosed tags or duplicate ids."""
     looked = Looked()
     looked.feed(text)
     assert looked.open == []
@@ -149,7 +149,7 @@ def looked_at(text: str) -> Looked:
     return looked
 
 
-def test_the_page_fetches_nothing_and_runs_nothing() -> None:
+def test_status_page_is_self_contained_and_escaped() -> None:
     text = page.page(shown())
     looked = looked_at(text)
     said = " ".join(looked.words)
@@ -158,9 +158,9 @@ def test_the_page_fetches_nothing_and_runs_nothing() -> None:
         "overdue for 60 s",
         "2 tombstones due",
         "2 MB → 1 kB",
-        "for ever",
+        "never",
         "by retention",
-        "no longer",
+        "no (expired)",
         "DAMAGED",
         "90 s",
     ):
@@ -175,8 +175,8 @@ def test_the_page_fetches_nothing_and_runs_nothing() -> None:
     assert len(text) < 250_000
 
 
-def test_the_page_of_verdicts_fetches_nothing_and_runs_nothing() -> None:
-    """Whatever rules, records and reasons are called."""
+def test_verdict_page_is_self_contained_and_escaped() -> None:
+    """Markup in rule names, keys and reasons is escaped."""
     found = [
         Finding(HOSTILE, HOSTILE, HOSTILE, HOSTILE, HOSTILE, HOSTILE, 9, 5, [HOSTILE, "k"]),
         Finding("fine", "expect_rows_to_satisfy", "critical", "passed", "it holds", "", 9, 0),
@@ -200,8 +200,8 @@ def test_the_page_of_verdicts_fetches_nothing_and_runs_nothing() -> None:
     text = pages.page(HOSTILE, verdicts)
     looked = looked_at(text)
     said = " ".join(looked.words)
-    # Per run: its line's door and outcome; outcome, run, door and reason of its heading; its rule's outcome, severity, name, type, description,
-    # observation and key. And the title, twice.
+    # Each run shows it 13 times: twice in its summary row, four times in its heading and seven times in its rule.
+    # The title adds two.
     assert said.count("<script src=//evil>") == 2 * 13 + 2
     assert [value for tag, one in looked.found for name, value in one.items() if tag == "a" and name == "href"] == [
         f"#{one.run}" for one in verdicts
@@ -211,15 +211,15 @@ def test_the_page_of_verdicts_fetches_nothing_and_runs_nothing() -> None:
     assert "There are no verdicts yet." in looked_at(pages.page("orders", [])).words
 
 
-def test_a_lake_without_topics_and_a_topic_without_runs(tmp_path: Path) -> None:
+def test_empty_lake_and_topic(tmp_path: Path) -> None:
     assert "There are no topics" in page.page(Overview("main.sales", NOON, []))
     page.write(str(tmp_path / "s.html"), Overview("main.sales", NOON, [TopicView("new")]))
-    assert "No run of" in (tmp_path / "s.html").read_text()
+    assert "No runs yet" in (tmp_path / "s.html").read_text()
     with pytest.raises(InvalidRequest, match="cannot be written"):
         page.write(str(tmp_path / "nowhere" / "s.html"), Overview("main.sales", NOON, []))
 
 
-def test_series_of_runs() -> None:
+def test_run_series() -> None:
     runs = [report(1), report(2), {**report(3), "after": {}, "octets": {}, "steps": []}]
     nine = datetime.timedelta(seconds=9)
     assert growth.waiting(runs) == [(day(1), 0), (day(1) + nine, 10), (day(2), 0), (day(2) + nine, 10), (day(3), 0)]
@@ -228,7 +228,7 @@ def test_series_of_runs() -> None:
     assert growth.dirty_ratio(runs) == [(day(1), 0.5), (day(2), 0.5)]
 
 
-def test_sizes_are_counted_back_from_now() -> None:
+def test_sizes_are_computed_backwards() -> None:
     def commit(version: int, operation: str, **metrics: int) -> Commit:
         return Commit(version, 1000 * version, operation, {name: str(number) for name, number in metrics.items()})
 
@@ -248,20 +248,28 @@ def test_sizes_are_counted_back_from_now() -> None:
 @pytest.mark.parametrize(
     ("number", "told"),
     [
-        (0, "0 B"),
-        (999, "999 B"),
+        (0, "0 bytes"),
+        (999, "999 bytes"),
         (1000, "1 kB"),
         (12_345, "12.3 kB"),
-        (999_949, "1000 kB"),
+        (999_949, "1 MB"),
         (2_500_000, "2.5 MB"),
         (3e15, "3 PB"),
     ],
 )
-def test_sizes_for_people(number: float, told: str) -> None:
+def test_size_ticks(number: float, told: str) -> None:
     assert charts.octets(number) == told
 
 
-def test_a_long_keep_does_not_squeeze_the_others() -> None:
-    rows = [("a", day(0), None, True), ("b", day(1), day(4000), True), ("c", day(2), day(5), False)]
-    drawn = charts.lives(rows, day(3), says="x")
-    assert re.findall(r">([^<\s][^<]*)</text>", drawn).count("now") == 1 and "2037" not in drawn
+@pytest.mark.parametrize(("last_expiry", "axis_end"), [(4000, 12), (7, 7)])
+def test_timeline_axis_is_clamped(last_expiry: int, axis_end: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With three days of history, the axis extends at most nine days into the future, plus a margin."""
+    from matplotlib.dates import date2num
+
+    figures = []
+    monkeypatch.setattr(charts, "_saved", lambda figure, *_: figures.append(figure))
+    rows = [("a", day(0), None, True), ("b", day(1), day(last_expiry), True), ("c", day(2), day(5), False)]
+    charts.lives(rows, day(3), alt_text="x")
+    (axes,) = figures[0].axes
+    assert axes.get_xlim()[1] - date2num(day(0)) == pytest.approx(axis_end + 0.24)
+    assert [text.get_text() for text in axes.texts] == ["now"]

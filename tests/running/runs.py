@@ -1,4 +1,4 @@
-"""A lake's table of runs, made without Spark."""
+"""Create a lake's runs table without Spark."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from deltalake import write_deltalake
 
 
 def make(lake: Path) -> Path:
-    """A lake without topics. Returns it."""
+    """Create a lake without topics and return its path."""
     times, texts = pyarrow.timestamp("us", "UTC"), pyarrow.string()
     columns = {
         "started_at": times,

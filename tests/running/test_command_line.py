@@ -25,13 +25,13 @@ from tests.sources.test_sources import write
         ('[topic.orders]\nsources = ["in"]', "Did you mean topics"),
     ],
 )
-def test_settings_that_are_not_understood(text: str, problem: str, tmp_path: Path) -> None:
+def test_invalid_source_settings(text: str, problem: str, tmp_path: Path) -> None:
     (tmp_path / "lakelog.toml").write_text(text)
     with pytest.raises(InvalidConfig, match=problem):
         load(folder=tmp_path, environment={})
 
 
-def test_sources_lie_beside_the_file_whatever_file_it_is_a_link_to(tmp_path: Path) -> None:
+def test_source_paths_with_symlinked_config(tmp_path: Path) -> None:
     link = tmp_path / "project" / "lakelog.toml"
     link.parent.mkdir()
     found = []
@@ -40,14 +40,14 @@ def test_sources_lie_beside_the_file_whatever_file_it_is_a_link_to(tmp_path: Pat
         (tmp_path / release / "lakelog.toml").write_text('root = "./lake"\n[topics.orders]\nsources = ["./in"]\n')
         link.unlink(missing_ok=True)
         link.symlink_to(tmp_path / release / "lakelog.toml")
-        # A link to the folder changes nothing: the current folder has no such links in its path.
+        # A symlinked directory is resolved, as it is in the working directory's path.
         (tmp_path / f"link{release}").symlink_to(link.parent)
         for config in (link, tmp_path / f"link{release}" / "lakelog.toml"):
             found.append(load(config=str(config), environment={}).sources["orders"][0].identity)
     assert found == [f"directory {tmp_path}/project/in"] * 4
 
 
-def test_append_from_a_directory(
+def test_append_from_directory(
     lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -59,12 +59,12 @@ def test_append_from_a_directory(
         assert cli(command).code == 2, command
     assert "[topics.orders]" in cli("append orders").err
     answer = cli("append orders --from in")
-    assert answer.out == f"orders: appended 2 records of 1 file from {tmp_path}/in: offsets [0, 2) of partition 0\n"
-    assert answer.err == "Passed over, since they are empty or still being written: b.tmp\n"
+    assert answer.out == f"orders: appended 2 records in 1 file from {tmp_path}/in: offsets [0, 2) of partition 0\n"
+    assert answer.err == "Skipped files that are empty or still being written: b.tmp\n"
 
-    # The same directory, configured: known by its path; under a name it is another source.
+    # A configured directory is identified by its path. Giving it a name makes it a different source.
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n[topics.orders]\nsources = ["./in"]\n')
-    assert cli("append orders").out == f"orders: nothing new in {tmp_path}/in (1 file taken before)\n"
+    assert cli("append orders").out == f"orders: nothing new in {tmp_path}/in (1 file already appended)\n"
     write(tmp_path / "in", "b.ndjson", "b1")
     said = json.loads(cli("append orders --from ./in/ --json").out)
     assert [one["batches"][0]["names"] for one in said["sources"]] == [["b.ndjson"]]

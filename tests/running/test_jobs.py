@@ -13,7 +13,7 @@ from lakelog.running import steps
 from tests.sources.test_sources import write
 
 
-def test_the_jobs_take_what_is_new(
+def test_jobs_use_configured_sources(
     lake: Lake, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lake.create_topic("orders", key="STRING", value="STRING")
@@ -39,7 +39,7 @@ def test_the_jobs_take_what_is_new(
 
     write(tmp_path / "in", "a.ndjson", "a1")
 
-    # A defect of ours shows where it is, beside the report.
+    # An unexpected error prints its traceback in addition to the report.
     def broken(*given: object) -> None:
         raise ZeroDivisionError("of ours")
 

@@ -1,4 +1,4 @@
-"""A lease is prolonged while a step goes on, whatever the step waits for."""
+"""The heartbeat renews a lease while a step runs or blocks."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ NOW = 1_800_000_000_000
 
 
 class Clock:
-    """Milliseconds that go on faster than others."""
+    """A millisecond clock that runs ``rate`` times as fast as real time."""
 
     def __init__(self, rate: int) -> None:
         self.begun, self.rate = time.monotonic(), rate
@@ -34,13 +34,13 @@ class Clock:
 
 
 def rows(root: Path) -> list[tuple[int, int]]:
-    """(number, until) of each lease that was written, sorted."""
+    """Return the sorted (number, expiry) of each lease row."""
     found = DeltaTable(root / "_lakelog" / "runs").to_pyarrow_table().to_pylist()
     return sorted((json.loads(row["report"])["number"], int(row["ended_at"].timestamp() * 1000)) for row in found)
 
 
 def keep(root: Path, mine: Lease, *, rate: int = 1, seconds: float = 5.0, leases: int = 99) -> list[tuple[int, int]]:
-    """What leases there are when one was kept for some seconds, or until there are so many."""
+    """Run the heartbeat for ``seconds`` or until there are ``leases`` rows, and return the rows."""
     with keeper.kept(SimpleNamespace(root=str(root), clock=Clock(rate), spark=None), mine, lease_ms=200):  # type: ignore[arg-type]
         until = time.monotonic() + seconds
         while len(rows(root)) < leases and time.monotonic() < until:
@@ -48,7 +48,7 @@ def keep(root: Path, mine: Lease, *, rate: int = 1, seconds: float = 5.0, leases
     return rows(root)
 
 
-def test_a_lease_is_prolonged_until_the_step_ends(tmp_path: Path) -> None:
+def test_lease_is_renewed_until_step_ends(tmp_path: Path) -> None:
     root = runs.make(tmp_path / "lake")
     mine = Lease("orders", 3, "r", Holder.here(), NOW, NOW + 200)
     native.append(lease.table_of(str(root)), arrow(mine.row()))
@@ -59,7 +59,7 @@ def test_a_lease_is_prolonged_until_the_step_ends(tmp_path: Path) -> None:
     assert rows(root) == found, "the step has ended"
 
 
-def test_a_lease_is_not_prolonged_where_another_run_took_the_next_or_the_step_hangs(tmp_path: Path) -> None:
+def test_no_renewal_after_takeover_or_hang(tmp_path: Path) -> None:
     root = runs.make(tmp_path / "lake")
     mine = Lease("orders", 3, "r", Holder.here(), NOW, NOW + 200)
     for number, topic in ((3, "orders"), (4, "orders"), (9, "other")):
@@ -71,26 +71,23 @@ def test_a_lease_is_not_prolonged_where_another_run_took_the_next_or_the_step_ha
     )
 
 
-def test_nothing_is_written_here_where_spark_has_its_paths_elsewhere(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A lake of the same path on this machine is another one."""
+def test_no_heartbeat_for_remote_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A local lake at the same path is a different lake."""
     root = runs.make(tmp_path / "lake")
     monkeypatch.setattr(keeper, "on_this_disk", lambda spark, location: None)
     assert keep(root, Lease("orders", 3, "r", Holder.here(), NOW, NOW + 200), seconds=0.5) == []
 
 
-def test_a_refusal_says_what_is_known_of_the_other_run() -> None:
+def test_in_progress_error_describes_lease() -> None:
     other = Lease("orders", 3, "r", Holder("here", 12), NOW, NOW + 1000)
-    assert "until 2027-01-15 08:00:01 UTC if it does not prolong it" in str(lease.under_way(other, NOW, waited=False))
-    over = str(lease.under_way(other, NOW + 1000, waited=True))
-    assert "prolonged it until 2027-01-15 08:00:01 UTC, and its process is still there" in over and over.endswith(
-        "If it hangs, end it."
-    )
+    assert "It expires at 2027-01-15 08:00:01 UTC unless renewed" in str(lease.under_way(other, NOW, waited=False))
+    expired = str(lease.under_way(other, NOW + 1000, waited=True))
+    assert "It expired at 2027-01-15 08:00:01 UTC, but the process is still running" in expired
+    assert expired.endswith("If that process is hung, stop it.")
 
 
 @pytest.mark.long
-def test_a_step_that_tells_nothing_keeps_the_lease(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_step_without_progress_keeps_lease(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     lake = Lake(lake.spark, lake.root)
     lake.create_topic("orders", key="STRING", value="STRING")
     seen: list[int] = []

@@ -1,4 +1,4 @@
-"""A topic run by a timer on a directory where files appear: each file once, a report a run, and the page that shows them."""
+"""Scheduled runs on a directory: each file is loaded once, each run is reported, and the status page shows them."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ CYCLES, EVERY = 30, 5.0
 
 
 @pytest.mark.long
-def test_three_nights_and_their_page(lake: Lake, clock: Clock, cli: Callable[..., Answer], tmp_path: Path) -> None:
-    """Both lanes tell the same; the command line writes it without Java."""
+def test_nightly_runs_and_status_page(lake: Lake, clock: Clock, cli: Callable[..., Answer], tmp_path: Path) -> None:
+    """Both engines read the same overview, and the CLI writes the page without Java."""
     topic = lake.create_topic(
         "orders",
         key="STRING",
@@ -70,8 +70,8 @@ def test_three_nights_and_their_page(lake: Lake, clock: Clock, cli: Callable[...
 
 
 @pytest.mark.soak
-def test_thirty_cycles_of_a_timer(lake: Lake, cli: Callable[..., Answer], tmp_path: Path) -> None:
-    """As systemd does: a process every few seconds, never two; files appear whenever they like."""
+def test_thirty_timer_cycles(lake: Lake, cli: Callable[..., Answer], tmp_path: Path) -> None:
+    """Start one process at a time, as a systemd timer does, while files arrive at random."""
     config = {"max.snapshot.interval.ms": 60_000, "segment.bytes": 4000, "min.cleanable.dirty.ratio": 0.3}
     topic = lake.create_topic("orders", key="STRING", value="STRING", partitions=2, config=config)
     toml = tmp_path / "lakelog.toml"
@@ -95,7 +95,7 @@ def test_thirty_cycles_of_a_timer(lake: Lake, cli: Callable[..., Answer], tmp_pa
     try:
         for cycle in range(CYCLES + 1):
             if cycle == CYCLES:
-                # What came during the last run is left to this one.
+                # A final run picks up the files that arrived during the previous one.
                 over.set()
                 delivering.join()
             begun, report = time.monotonic(), tmp_path / f"run-{cycle}.json"
@@ -138,4 +138,4 @@ def test_thirty_cycles_of_a_timer(lake: Lake, cli: Callable[..., Answer], tmp_pa
     page = tmp_path / "status.html"
     assert cli(f"--root {lake.root} status --html {page} --engine native").code == 0
     text = page.read_text()
-    assert text.count("<svg") == 7 and f"The newest 20 of {CYCLES + 1} runs" in text
+    assert text.count("<svg") == 7 and f"Showing the newest 20 of {CYCLES + 1} runs" in text

@@ -1,4 +1,4 @@
-"""A run that cannot begin reports as any other: JSON, file, figures, and a row where the lake can be written without Spark."""
+"""A run that cannot start still produces its JSON, report file and metrics, and a row if delta-rs can write one."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def rows(root: Path) -> list[dict[str, Any]]:
     return list(DeltaTable(root / "_lakelog" / "runs").to_pyarrow_table().to_pylist())
 
 
-def test_an_unknown_topic(root: Path, cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_unknown_topic(root: Path, cli: Callable[..., Answer], tmp_path: Path) -> None:
     report, figures = tmp_path / "run.json", tmp_path / "run.prom"
     answer = cli(f"--root {root} run nothing --json --report {report} --metrics-file {figures}")
     said = json.loads(answer.out)
@@ -46,7 +46,7 @@ def test_an_unknown_topic(root: Path, cli: Callable[..., Answer], tmp_path: Path
         "nothing",
     )
     assert json.loads(report.read_text()) == said
-    assert f'lakelog_run_exit_code{{root="{root}",topic="nothing"}} 5\n' in figures.read_text()
+    assert f'lakelog_run_exit_code{{root="{root}",topic="nothing"}} 5.0\n' in figures.read_text()
     assert [(row["run_id"], row["verb"], row["topic"], row["error"]) for row in rows(root)] == [
         (said["run"], "run", "nothing", "UNKNOWN_TOPIC")
     ]
@@ -63,7 +63,7 @@ def test_an_unknown_topic(root: Path, cli: Callable[..., Answer], tmp_path: Path
         ("", "", "INVALID_REQUEST"),
     ],
 )
-def test_a_wrong_configuration(
+def test_invalid_configuration(
     root: Path,
     cli: Callable[..., Answer],
     tmp_path: Path,
@@ -79,11 +79,11 @@ def test_a_wrong_configuration(
     assert (answer.code, said["exit_code"], said["error"]["error"]) == (2, 2, name)
     if "--report" not in more:
         assert json.loads((tmp_path / "run.json").read_text()) == said
-    # Where the lake is known, it is told.
+    # The run is recorded if the root is known.
     assert len(rows(root)) == (name == "INVALID_REQUEST" and toml != "")
 
 
-def test_a_job_whose_report_cannot_be_written(root: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_unwritable_report(root: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     figures, toml = tmp_path / "run.prom", tmp_path / "lakelog.toml"
     toml.write_text('root = "./lake"')
     given = [
@@ -99,14 +99,16 @@ def test_a_job_whose_report_cannot_be_written(root: Path, tmp_path: Path, capsys
     assert run.main(given) == 2
     said = json.loads(capsys.readouterr().out)
     assert (said["outcome"], said["error"]["error"], said["recorded"]) == ("failed", "INVALID_REQUEST", True)
-    assert said["error"]["message"].startswith("--report /nowhere/at/all.json: it cannot be written there.")
-    assert f'lakelog_run_exit_code{{root="{root}",topic="orders"}} 2\n' in figures.read_text() and len(rows(root)) == 1
+    assert said["error"]["message"].startswith("--report /nowhere/at/all.json cannot be written.")
+    assert (
+        f'lakelog_run_exit_code{{root="{root}",topic="orders"}} 2.0\n' in figures.read_text() and len(rows(root)) == 1
+    )
 
 
-def test_the_last_success_is_told_however_the_root_is_written(root: Path, tmp_path: Path) -> None:
-    """Figures of other labels are other figures: an alarm on the age of the last success would be quiet."""
+def test_root_label_is_normalized(root: Path, tmp_path: Path) -> None:
+    """Different labels would be a different series, which would silence an alert on the last success."""
     figures = tmp_path / "run.prom"
-    success = f'lakelog_run_last_success_timestamp_seconds{{root="file:{root}",topic="orders"}} 5\n'
+    success = f'lakelog_run_last_success_timestamp_seconds{{root="file:{root}",topic="orders"}} 5.0\n'
     figures.write_text(success)
     made = not_begun(f"file:{root}/", "orders", Interrupted(signal.SIGTERM), clock=lambda: 9000, metrics=figures)
     assert (made.root, made.recorded) == (f"file:{root}", True)
@@ -116,17 +118,17 @@ def test_the_last_success_is_told_however_the_root_is_written(root: Path, tmp_pa
 @pytest.mark.parametrize(
     ("place", "why"),
     [
-        ("main.sales", "there is no Spark, and a catalog is known to Spark alone"),
-        ("hdfs:///data/lake", "there is no Spark, and delta-rs does not know hdfs://"),
-        ("s3a://bucket/lake", "there is no Spark, and which LogStore commits to S3 is not known"),
+        ("main.sales", "Spark is not running, and a catalog is known to Spark alone"),
+        ("hdfs:///data/lake", "Spark is not running, and delta-rs does not know hdfs://"),
+        ("s3a://bucket/lake", "Spark is not running, and which LogStore commits to S3 is not known"),
     ],
 )
-def test_a_lake_that_only_spark_writes(place: str, why: str) -> None:
+def test_not_recorded_when_spark_is_required(place: str, why: str) -> None:
     use_settings({})
     assert not_begun(place, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0).recorded == why
 
 
-def test_a_panic_of_delta_rs_is_told(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_delta_rs_panic_is_reported(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     class Panic(BaseException):
         pass
 
@@ -140,10 +142,10 @@ def test_a_panic_of_delta_rs_is_told(root: Path, monkeypatch: pytest.MonkeyPatch
 
 @pytest.mark.parametrize("more", ["", "--root ./lake", "environment"])
 @pytest.mark.parametrize("job", [False, True])
-def test_a_wrong_configuration_keeps_the_figures_of_the_lake(
+def test_invalid_configuration_keeps_metrics(
     cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, more: str, job: bool
 ) -> None:
-    """An alarm on the time of the last success fires; it does not go away."""
+    """The series must survive, so that an alert on the time of the last success can fire."""
     lake = tmp_path / 'the "first"' / "lake"
     lake.mkdir(parents=True)
     labels = '{root="' + str(lake).replace('"', '\\"') + '",topic="orders"}'
@@ -159,12 +161,12 @@ def test_a_wrong_configuration_keeps_the_figures_of_the_lake(
     code = run.main(["--topic", "orders", *options]) if job else cli(["run", "orders", *options]).code
     assert code == 2
     told = [line for line in figures.read_text().splitlines(keepends=True) if not line.startswith("#")]
-    assert told[0] == success
-    assert f"lakelog_run_exit_code{labels} 2\n" in told
+    assert told[0] == success.replace(" 1790000000", " 1.79e+09")
+    assert f"lakelog_run_exit_code{labels} 2.0\n" in told
     assert all(labels[:-1] in line for line in told)
 
 
-def test_a_job_that_finds_no_lake_reports(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_job_without_lake_reports(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "lakelog.toml").write_text("rot = 1")
     assert (
         run.main(
@@ -177,7 +179,7 @@ def test_a_job_that_finds_no_lake_reports(tmp_path: Path, capsys: pytest.Capture
     assert json.loads((tmp_path / "run.json").read_text()) == said
 
 
-def test_a_process_is_gone_where_that_is_certain() -> None:
+def test_exited_holder_is_detected() -> None:
     here = Holder.here()
     assert here.machine and here.started and not here.is_gone()
     assert Holder.of(here.to_dict()) == here
@@ -187,7 +189,7 @@ def test_a_process_is_gone_where_that_is_certain() -> None:
     assert not Holder(here.host, here.pid).is_gone()
 
 
-def test_a_process_that_the_system_hides_is_not_gone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hidden_process_counts_as_running(monkeypatch: pytest.MonkeyPatch) -> None:
     """As with hidepid, for processes of another user."""
     here = Holder.here()
     there, absent = os.getppid(), 2**22 + 1
@@ -196,7 +198,7 @@ def test_a_process_that_the_system_hides_is_not_gone(monkeypatch: pytest.MonkeyP
     assert Holder(here.host, absent, here.machine, here.started).is_gone()
 
 
-def test_nobody_waits_for_a_lease_of_a_clock_that_is_far_ahead() -> None:
+def test_lease_from_the_future_is_ignored() -> None:
     elsewhere, now = Holder("elsewhere", 1, "another machine", "1"), 1_800_000_000_000
     assert Lease("t", 1, "r", elsewhere, now - 1000, now + LEASE_MS - 1000).is_live(now)
     assert Lease("t", 1, "r", elsewhere, now + 60_000, now + 60_000 + LEASE_MS).is_live(now), (
@@ -205,8 +207,8 @@ def test_nobody_waits_for_a_lease_of_a_clock_that_is_far_ahead() -> None:
     assert not Lease("t", 1, "r", elsewhere, now + 86_400_000, now + 86_400_000 + LEASE_MS).is_live(now)
 
 
-def test_a_lease_outlives_its_time_while_its_process_is_there() -> None:
-    """A step may go on for longer than the lease holds, and nothing may prolong it meanwhile."""
+def test_expired_lease_of_running_process() -> None:
+    """A step may outlast the lease when there is no heartbeat to renew it."""
     here, now, parent = Holder.here(), 1_800_000_000_000, os.getppid()
     beside = Holder(here.host, parent, here.machine, holder._started(parent) or "")
 
@@ -214,11 +216,11 @@ def test_a_lease_outlives_its_time_while_its_process_is_there() -> None:
         return Lease("t", 1, "r", held_by, now - LEASE_MS - over, now - over).is_live(now)
 
     assert is_live(beside, 60_000) and not is_live(beside, 86_400_000), (
-        "nobody waits for a process that hangs for a day"
+        "a process that has hung for a day no longer blocks others"
     )
     assert not is_live(Holder("elsewhere", parent, "another machine", beside.started), 60_000)
     assert not is_live(Holder(here.host, parent, here.machine, "1"), 60_000)
-    assert not is_live(here, 60_000), "this process is here for other reasons than a run that it began"
+    assert not is_live(here, 60_000), "the current process being alive does not mean that its earlier run is"
 
 
 SLOW = """
@@ -233,7 +235,7 @@ Settings.open_lake = open_lake
 
 
 @pytest.mark.parametrize(("entry", "topic"), [(COMMAND, ["run", "orders"]), (JOB, ["--topic", "orders"])])
-def test_ended_while_spark_starts(root: Path, tmp_path: Path, entry: str, topic: list[str]) -> None:
+def test_terminated_while_spark_starts(root: Path, tmp_path: Path, entry: str, topic: list[str]) -> None:
     for table in ("bronze", "silver"):
         (root / "orders" / table / "_delta_log").mkdir(parents=True)
     report = tmp_path / "run.json"

@@ -1,4 +1,4 @@
-"""Runs as processes: killed, terminated, beside each other."""
+"""Runs in subprocesses: killed, terminated and concurrent."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.races.processes import REPOSITORY, environment, kill
 from tests.running.test_run import rows
 from tests.sources.test_sources import keys, write
 
-# What a process does in place of a part of the run, then the command line or the job.
+# Patches that a subprocess applies before it starts the CLI or the job.
 KILLED = """
 import os, signal
 from lakelog.sources import directory
@@ -52,7 +52,7 @@ COMMAND, JOB = "from lakelog.cli.main import main", "from jobs.run import main"
 
 
 def start(what: str, entry: str, *arguments: str) -> subprocess.Popen[str]:
-    """A run as a process in a group of its own, its Java with it."""
+    """Start a run in its own process group, which includes its JVM."""
     return subprocess.Popen(
         [sys.executable, "-c", f"{what}\nimport sys\n{entry}\nsys.exit(main(sys.argv[1:]))", *arguments],
         stdin=subprocess.PIPE,
@@ -83,7 +83,7 @@ def place(tmp_path: Path) -> dict[str, Any]:
 
 
 @pytest.mark.long
-def test_killed_between_the_commit_and_the_report(lake: Lake, place: dict[str, Any]) -> None:
+def test_killed_between_commit_and_report(lake: Lake, place: dict[str, Any]) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     write(place["in"], "a.ndjson", "a1", "a2")
     code, out, err = ended(start(KILLED, COMMAND, "run", "orders", "--config", place["toml"], "--json"))
@@ -97,7 +97,7 @@ def test_killed_between_the_commit_and_the_report(lake: Lake, place: dict[str, A
     assert [row["run_id"] for row in rows(lake)] == [made.run]
 
 
-def test_terminated_within_a_step(lake: Lake, place: dict[str, Any]) -> None:
+def test_terminated_during_step(lake: Lake, place: dict[str, Any]) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     write(place["in"], "a.ndjson", *[f"a{number}" for number in range(1000)])
     arguments = [
@@ -122,7 +122,7 @@ def test_terminated_within_a_step(lake: Lake, place: dict[str, Any]) -> None:
     )
     assert [(one["step"], one["outcome"]) for one in said["steps"]] == [("append", "done"), ("merge", "interrupted")]
     assert json.loads(place["report"].read_text()) == said
-    assert 'topic="orders"} 143\n' in place["prom"].read_text()
+    assert 'topic="orders"} 143.0\n' in place["prom"].read_text()
     assert [(row["run_id"], row["error"]) for row in rows(lake)] == [(said["run"], "INTERRUPTED")]
     made = run(lake, "orders", [DirectorySource(str(place["in"]))])
     assert (made.exit_code, made.after["merged"], made.recorded) == (0, {"0": 1000}, True)
@@ -131,8 +131,8 @@ def test_terminated_within_a_step(lake: Lake, place: dict[str, Any]) -> None:
 
 
 @pytest.mark.long
-def test_two_at_once(lake: Lake, place: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    """The second is refused while the first holds the lease; where that is long over, both run, and Delta's conflicts decide."""
+def test_concurrent_runs(lake: Lake, place: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
+    """The lease rejects the second run. Once it has long expired, both run and Delta's conflict detection decides."""
     monkeypatch.setattr(directory, "BATCH_FILES", 1)
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     names = [f"{number}.ndjson" for number in range(8)]

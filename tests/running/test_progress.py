@@ -1,4 +1,4 @@
-"""What a run shows while it goes on: a bar on a terminal, without colours where those are not wanted; a line a step elsewhere; nothing if quiet."""
+"""Run progress: a bar on a terminal (honouring NO_COLOR), one line per step elsewhere, and nothing with --quiet."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ COLOUR = re.compile(r"\x1b\[(?:\d+;)*(?:3[0-79]|38;[\d;]+|9[0-7])(?:;\d+)*m")
 
 
 def on_a_terminal(code: str, *arguments: str, **environment: str) -> str:
-    """What a process prints, stdout and stderr, on a terminal of 100 columns."""
+    """Return a process's stdout and stderr on a 100-column terminal."""
     ours, theirs = pty.openpty()
     known = {
         name: text for name, text in os.environ.items() if name not in ("NO_COLOR", "FORCE_COLOR", "TTY_COMPATIBLE")
@@ -45,7 +45,7 @@ def on_a_terminal(code: str, *arguments: str, **environment: str) -> str:
         try:
             part = os.read(ours, 65536)
         except OSError:
-            # Linux tells the end so.
+            # Linux signals the end of a pty with EIO.
             break
         if not part:
             break
@@ -55,7 +55,7 @@ def on_a_terminal(code: str, *arguments: str, **environment: str) -> str:
     return shown.decode()
 
 
-def test_a_bar_on_a_terminal() -> None:
+def test_bar_on_terminal() -> None:
     shown = on_a_terminal(APPENDING)
     assert "orders: appending" in shown and "2 of 3 files" in shown and COLOUR.search(shown)
     assert shown.rstrip().endswith("orders: append: done")
@@ -64,7 +64,7 @@ def test_a_bar_on_a_terminal() -> None:
     assert "2 of 3" not in on_a_terminal(APPENDING, TERM="dumb").replace("3 of 3", "")
 
 
-def test_no_bar_elsewhere() -> None:
+def test_no_bar_without_terminal() -> None:
     found = subprocess.run(
         [sys.executable, "-c", APPENDING], cwd=REPOSITORY, capture_output=True, text=True, check=True
     )
@@ -72,7 +72,7 @@ def test_no_bar_elsewhere() -> None:
 
 
 @pytest.mark.long
-def test_a_run_shows_its_steps(lake: Lake, tmp_path: Path) -> None:
+def test_run_prints_steps(lake: Lake, tmp_path: Path) -> None:
     lake.create_topic("orders", key="STRING", value="STRING")
     toml = tmp_path / "lakelog.toml"
     toml.write_text(
@@ -104,7 +104,7 @@ def test_a_run_shows_its_steps(lake: Lake, tmp_path: Path) -> None:
     assert (ran, out, err) == (0, "", "")
 
 
-def test_a_run_goes_on_when_nobody_reads_what_it_prints() -> None:
+def test_run_survives_closed_pipe() -> None:
     """``lakelog run orders | head -1``: the pipe is closed between two steps."""
     ours, theirs = os.pipe()
     code = """

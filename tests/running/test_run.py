@@ -1,4 +1,4 @@
-"""A run does what is due, stops at the first refusal, and reports whatever becomes of it."""
+"""A run executes the steps that are due, stops at the first failure, and always reports."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from prometheus_client.utils import floatToGoString
 
 from lakelog import Conflict, Damaged, InvalidRequest, Lake
 from lakelog.delta import tables
@@ -34,7 +35,7 @@ SUITE = {
 
 
 def rows(lake: Lake) -> list[dict[str, Any]]:
-    """The runs of a lake; their leases lie in the same table."""
+    """Return a lake's run rows, without the lease rows in the same table."""
     return [
         row.asDict()
         for row in tables.read(lake.spark, runs.table_of(lake.root))
@@ -79,8 +80,8 @@ def test_runs_over_several_nights(lake: Lake, clock: Clock, tmp_path: Path) -> N
     assert set(first.versions) == {"lakelog", "spark", "delta", "python"}
     assert json.loads((tmp_path / "run.json").read_text()) == first.to_dict()
     text = (tmp_path / "lakelog.prom").read_text()
-    assert f'lakelog_run_exit_code{{root="{lake.root}",topic="orders"}} 0\n' in text
-    assert f'lakelog_run_count{{root="{lake.root}",topic="orders",kind="appended"}} 2\n' in text
+    assert f'lakelog_run_exit_code{{root="{lake.root}",topic="orders"}} 0.0\n' in text
+    assert f'lakelog_run_count{{kind="appended",root="{lake.root}",topic="orders"}} 2.0\n' in text
 
     # Again: nothing to do. Days later the log is overdue.
     again = run(lake, "orders", [source])
@@ -98,7 +99,7 @@ def test_runs_over_several_nights(lake: Lake, clock: Clock, tmp_path: Path) -> N
     third = run(lake, "orders", [source])
     assert third.step("clean").outcome == "done" and third.counts["removed"] == 1  # type: ignore[union-attr]
 
-    # The audit refuses; what came before it is done.
+    # The audit fails, and the earlier steps remain in effect.
     (suites / "table.json").write_text(json.dumps(SUITE))
     topic.configure({"quality.suites": str(suites.parent)})
     write(tmp_path / "in", "3.ndjson", "c", value="y")
@@ -108,12 +109,11 @@ def test_runs_over_several_nights(lake: Lake, clock: Clock, tmp_path: Path) -> N
     assert list(outcomes(refused).values())[:2] == ["done", "done"] and outcomes(refused)["check"] == "failed"
     assert refused.configuration != first.configuration
     text = (tmp_path / "lakelog.prom").read_text()
-    assert f'lakelog_run_exit_code{{root="{lake.root}",topic="orders"}} 3\n' in text
-    assert (
-        f'last_success_timestamp_seconds{{root="{lake.root}",topic="orders"}} {(NOON + 2 * DAY) / 1000:.15g}\n' in text
-    )
+    assert f'lakelog_run_exit_code{{root="{lake.root}",topic="orders"}} 3.0\n' in text
+    last_success = floatToGoString((NOON + 2 * DAY) / 1000)
+    assert f'last_success_timestamp_seconds{{root="{lake.root}",topic="orders"}} {last_success}\n' in text
 
-    # A refusal of a source stops everything behind it.
+    # A failing source stops all later steps.
     write(tmp_path / "in", "1.ndjson", "changed")
     write(tmp_path / "other", "0.ndjson", "d")
     clock.tick(1000)
@@ -143,10 +143,10 @@ def test_runs_over_several_nights(lake: Lake, clock: Clock, tmp_path: Path) -> N
 @pytest.mark.parametrize(
     ("broken", "name", "rules"), [("passed", "GATE_FAILED", ["positive"]), ("broken", "GATE_BROKEN", ["usual"])]
 )
-def test_the_error_of_an_audit_names_the_rules_that_stop_it(
+def test_audit_error_names_blocking_rules(
     broken: str, name: str, rules: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Where one could not be evaluated those, a warning too: it is what is to be mended first."""
+    """Rules that could not be evaluated take precedence, even warnings, because they must be fixed first."""
     from lakelog.running import steps
 
     found = [
@@ -166,9 +166,7 @@ def test_the_error_of_an_audit_names_the_rules_that_stop_it(
     assert (made.report, rules[0] in str(made.error)) == (said.to_dict(), True)
 
 
-def test_a_row_that_cannot_be_written_hides_nothing(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_recording_failure_keeps_outcome(lake: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     lake.create_topic("orders", key="STRING", value="STRING")
 
     def broken(*given: object) -> None:
@@ -179,11 +177,11 @@ def test_a_row_that_cannot_be_written_hides_nothing(
     made = run(lake, "orders", report=tmp_path / "r.json")
     assert (made.outcome, made.exit_code, made.recorded) == ("done", 0, "OSError: disk full")
     assert rows(lake) == []
-    with pytest.raises(InvalidRequest, match="metrics=.* cannot be written there"):
+    with pytest.raises(InvalidRequest, match="The metrics file .* cannot be written"):
         run(lake, "orders", metrics=tmp_path / "nowhere" / "m.prom")
 
 
-def test_a_defect_is_reported_and_what_others_do_is_noted(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unexpected_error_and_retries_are_reported(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     from lakelog.running import steps
 
     topic = lake.create_topic("orders", key="STRING", value="STRING")
@@ -208,8 +206,8 @@ def conflict(*given: object) -> int:
 
 
 @pytest.mark.long
-def test_one_run_of_a_topic_at_a_time(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The second is refused by name; a lease that was given back, is over, or whose process is gone, is no lease."""
+def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A second run is rejected unless the lease was released, has expired, or its process has exited."""
     from lakelog.running import lease, steps
 
     for name in ("orders", "other"):
@@ -231,13 +229,13 @@ def test_one_run_of_a_topic_at_a_time(lake: Lake, clock: Clock, monkeypatch: pyt
         said = refused.error or {}
         assert (said["error"], said["lease"], said["run"], said["retry"]) == ("RUN_IN_PROGRESS", 1, first.run, True)
         assert (said["since"], said["until"]) == ("2023-11-14T22:13:20+00:00", "2023-11-14T22:43:20+00:00")
-    assert "(wait_ms=600_000)" in within[0].error["message"] and "wait_ms" not in within[1].error["message"]  # type: ignore[index]
-    # Twenty minutes in, it took a longer one.
+    assert "with wait_ms=600_000." in within[0].error["message"] and "wait_ms" not in within[1].error["message"]
+    # The lease was renewed after twenty minutes.
     table = lease.table_of(lake.root)
     assert lease.newest(lake.spark, table, "orders").until == clock.now + lease.LEASE_MS  # type: ignore[union-attr]
     assert (run(lake, "other").lease, run(lake, "orders").lease) == (1, 2)
 
-    # Never given back: over after its time; at once where its process is gone from this machine.
+    # An unreleased lease ends when it expires, or at once if its local process has exited.
     lease.acquire(lake, "orders", "lost")
     assert run(lake, "orders").exit_code == 75
     clock.tick(lease.LEASE_MS)
@@ -255,7 +253,7 @@ def test_one_run_of_a_topic_at_a_time(lake: Lake, clock: Clock, monkeypatch: pyt
     monkeypatch.undo()
     assert run(lake, "orders").lease == lost.number + 1 == 6
 
-    # Where it cannot be prolonged at once, a run goes on, and tries again.
+    # If a renewal hits a conflict, the run continues and retries later.
     mine = lease.acquire(lake, "other", "long")
     clock.tick(lease.LEASE_MS // 2)
     monkeypatch.setattr(tables, "append", conflict)
@@ -263,7 +261,7 @@ def test_one_run_of_a_topic_at_a_time(lake: Lake, clock: Clock, monkeypatch: pyt
     monkeypatch.undo()
     assert lease.prolonged(lake, mine).until == clock.now + lease.LEASE_MS
 
-    # A run that went on for longer than its lease, which another took over, stops.
+    # A run stops when another has taken over its expired lease.
     mine = lease.acquire(lake, "orders", "slow")
     clock.tick(lease.LEASE_MS + 1)
     assert run(lake, "orders").lease == 8
@@ -273,9 +271,7 @@ def test_one_run_of_a_topic_at_a_time(lake: Lake, clock: Clock, monkeypatch: pyt
 
 
 @pytest.mark.long
-def test_a_snapshot_that_was_due_and_failed_and_a_damaged_clean(
-    lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_snapshot_and_clean_failures(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     from lakelog.cleaning import dropping
     from lakelog.snapshots import registry, take
 
@@ -305,16 +301,14 @@ def test_a_snapshot_that_was_due_and_failed_and_a_damaged_clean(
     assert (outcomes(made)["merge"], outcomes(made)["snapshot"], made.counts["snapshots"]) == ("nothing", "done", 1)
     assert [(one.ends, one.automatic) for one in topic.snapshots()] == [({0: 2}, True)]
     assert "partition 0: a file is missing" in made.error["message"]  # type: ignore[index]
-    # What was not due when it was merged is not due later.
+    # A snapshot that was not due at merge time does not become due later.
     clock.tick(DAY // 2)
     topic.append([{"key": "b", "value": "1"}])
     assert topic.merge().snapshot is None
     assert take.overdue(topic.log, now=clock.now + 2 * DAY) is None
 
 
-def test_a_signal_after_the_last_step_changes_nothing(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_signal_after_last_step_is_ignored(lake: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     import os
     import signal
 

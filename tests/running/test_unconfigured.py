@@ -1,4 +1,4 @@
-"""A run that finds no sources where there were some does not end well without a word."""
+"""A run fails if a topic that was loaded from sources has none configured."""
 
 from __future__ import annotations
 
@@ -22,22 +22,22 @@ from tests.conftest import Answer
 from tests.sources.test_sources import write
 
 
-def test_what_was_looked_for_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lookup_explains_missing_configuration(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     toml = tmp_path / "lakelog.toml"
     monkeypatch.chdir(tmp_path)
     nothing = load(environment={}).lookup("orders")
     assert (nothing.file, nothing.missing) == (
         None,
-        f"no lakelog.toml was found in {tmp_path} or above: run where it is, or name it with --config.",
+        f"no lakelog.toml was found in {tmp_path} or above. Run from its directory, or pass --config.",
     )
     toml.write_text('root = "./lake"\n[topics.oders]\nsources = ["./in"]\n[topics.empty]\n')
     settings = load(environment={})
     mistyped = settings.lookup("orders")
     assert (mistyped.file, mistyped.missing) == (
         str(toml),
-        f"{toml} was read, and has no [topics.orders]. Did you mean oders?",
+        f"{toml} has no [topics.orders] section. Did you mean oders?",
     )
-    assert [settings.lookup(name).missing for name in ("oders", "empty")] == [None, None], "that there are none is said"
+    assert [settings.lookup(name).missing for name in ("oders", "empty")] == [None, None], "an empty section counts"
 
     lake: Any = SimpleNamespace(topics=lambda: ["empty", "orders"])
     assert settings.unknown_topics(lake) == [
@@ -52,7 +52,7 @@ def test_what_was_looked_for_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyP
     assert load(environment={}).unknown_topics(None) == []  # type: ignore[arg-type]
 
 
-def test_what_was_taken_before_is_named() -> None:
+def test_error_lists_earlier_sources() -> None:
     unconfigured.refuse("orders", [], "no lakelog.toml was found in /x or above.")
     taken = ["directory /in", "kafka a", "kafka b", "kafka c"]
     with pytest.raises(
@@ -72,7 +72,7 @@ def test_what_was_taken_before_is_named() -> None:
         ([], None, None),
     ],
 )
-def test_the_first_step_asks_the_log(
+def test_append_step_checks_earlier_sources(
     monkeypatch: pytest.MonkeyPatch, known: list[str], mirror: str | None, named: str | None
 ) -> None:
     tail = SimpleNamespace(state=SimpleNamespace(mirror=mirror))
@@ -93,7 +93,7 @@ def test_the_first_step_asks_the_log(
 
 
 @pytest.mark.long
-def test_a_run_without_the_sources_of_before_is_refused(
+def test_run_fails_when_sources_disappear(
     lake: Lake,
     cli: Callable[..., Answer],
     tmp_path: Path,
@@ -109,7 +109,7 @@ def test_a_run_without_the_sources_of_before_is_refused(
     taken = json.loads(cli("run orders --json --quiet").out)
     assert (taken["exit_code"], taken["counts"]["files"], taken["config"]) == (0, 1, str(toml))
 
-    # The table has another name.
+    # The section name is misspelled.
     toml.write_text('root = "./lake"\n[topics.oders]\nsources = ["./in"]\n')
     answer = cli("run orders --json --quiet")
     said = json.loads(answer.out)
@@ -118,7 +118,7 @@ def test_a_run_without_the_sources_of_before_is_refused(
         "INVALID_CONFIG",
         ["failed"],
     )
-    for part in (f"directory {tmp_path}/in", f"{toml} was read", "Did you mean oders?", "sources = []"):
+    for part in (f"directory {tmp_path}/in", f"{toml} has no [topics.orders]", "Did you mean oders?", "sources = []"):
         assert part in said["error"]["message"], part
     assert f"Warning: {toml}: there is no topic oders in {lake.root}. Did you mean orders?" in answer.err
 
@@ -129,6 +129,6 @@ def test_a_run_without_the_sources_of_before_is_refused(
     said = json.loads(captured.out)
     assert f"no lakelog.toml was found in {elsewhere} or above" in said["error"]["message"] and said["config"] is None
 
-    # There are none, and that is said.
+    # The topic explicitly has no sources.
     toml.write_text('root = "./lake"\n[topics.orders]\nsources = []\n')
     assert run.main(["--topic", "orders"]) == 0
