@@ -108,7 +108,7 @@ def bars(runs: Sequence[tuple[datetime.datetime, Mapping[str, float], bool]], *,
         ]
         for colour, step in zip(colours, steps, strict=True):
             heights = [seconds.get(step, 0.0) for _, seconds, _ in runs]
-            axes.bar(range(len(runs)), heights, bottom=bottoms, width=0.75, color=colour, label=step)
+            axes.bar(range(len(runs)), heights, bottom=bottoms, width=0.75, color=colour, label=_shorten_label(step))
             bottoms = [low + height for low, height in zip(bottoms, heights, strict=True)]
         top = max(bottoms, default=0) or 1
         failed = [index for index, (_, _, succeeded) in enumerate(runs) if not succeeded]
@@ -168,7 +168,7 @@ def lives(
         axes.axvline(_days(now), color=FAILED, linewidth=1.2)
         axes.annotate("now", (_days(now), -0.75), color=FAILED, ha="center", va="bottom", annotation_clip=False)
         axes.set_ylim(len(rows) - 0.4, -0.7)
-        axes.set_yticks(range(len(rows)), [name if len(name) < 28 else f"{name[:26]}…" for name, _, _, _ in rows])
+        axes.set_yticks(range(len(rows)), [_shorten_label(name) for name, _, _, _ in rows])
         axes.set_xlim(_days(first - span * 0.03), _days(edge))
         axes.tick_params(axis="y", length=0)
         axes.grid(axis="x", color=FAINT, linewidth=0.7)
@@ -193,6 +193,10 @@ def _drawing(
         for side in ("top", "right"):
             axes.spines[side].set_visible(False)
         yield figure, axes, io.StringIO()
+
+
+def _shorten_label(label: str) -> str:
+    return label if len(label) < 28 else f"{label[:26]}…"
 
 
 def _days(at: datetime.datetime) -> float:

@@ -92,7 +92,7 @@ class Settings:
         """Describe where a topic's sources were looked up, for use in error messages."""
         if self.file is None:
             return Lookup(
-                None, f"no {FILE} was found in {Path.cwd()} or above. Run from its directory, or pass --config."
+                None, f"No {FILE} was found in {Path.cwd()} or above. Run from its directory, or pass --config."
             )
         problem = (
             None

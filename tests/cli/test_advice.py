@@ -20,7 +20,7 @@ Cli = Callable[..., Answer]
 # Python calls and keyword arguments, which mean nothing on the command line.
 PYTHON = re.compile(
     r"\b(merge|append|read|latest|verify|repair|topic|configure|create_topic|delete_topic|rebuild)\(|\w_topic\b"
-    r"|\b(rebuild|format|at|encoding|delimiter|null|key_columns|decode|wait_ms|report|metrics)="
+    r"|(?<![\w.])(rebuild|format|at|encoding|delimiter|null|key_columns|decode|wait_ms|report|metrics)="
 )
 NAMED = {"create": " extra"}
 
@@ -119,7 +119,8 @@ def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
         topic.merge()
 
     changed = cli("topic configure orders --config compaction.strategy=timestamp")
-    assert "Warning: orders: silver was made under the rule offset, the topic now says timestamp." in changed.err
+    warning = "Warning: orders: the latest table was built with the rule offset, but the topic now uses timestamp."
+    assert warning in changed.err
     assert "`lakelog merge orders --rebuild` once." in changed.err
     follow(cli, "merge orders")
 
@@ -134,11 +135,9 @@ def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
 
     # An interrupted creation: the log exists, but the topic is not registered.
     lake._own.list_topic("prices", None)
-    cut_off = cli("read prices")
-    assert (cut_off.code, "`lakelog topic create` completes it, `lakelog topic delete` removes it" in cut_off.err) == (
-        5,
-        True,
-    )
+    unlisted = cli("read prices")
+    assert unlisted.code == 5
+    assert "`lakelog topic create` to complete the topic, or `lakelog topic delete` to remove it" in unlisted.err
     assert cli("topic create prices --key STRING --value STRING").code == 2
     assert cli("read prices").code == 0
 

@@ -131,7 +131,9 @@ ROOTS: list[Case] = [
     *[
         case
         for one in ["status", CREATING]
-        for case in bad("INVALID_REQUEST", 2, (f"{one} --root 'a lake'", "is no root"), (one, "No lake root is set"))
+        for case in bad(
+            "INVALID_REQUEST", 2, (f"{one} --root 'a lake'", "is not a valid root"), (one, "No lake root is set")
+        )
     ],
 ]
 TOPICS = [
@@ -394,9 +396,9 @@ BY_SPARK = [
         (f"append orders good.parquet {IN}", "broken"),
         (f"append orders unknown.csv {IN}", "Did you mean value?"),
         (f"append orders good.ndjson --expected-offset 7:0 {IN}", "partition 7"),
-        (f"append orders good.ndjson --expected-offset 0:-2 {IN}", "-1 is unconditional"),
+        (f"append orders good.ndjson --expected-offset 0:-2 {IN}", "-1 for an unconditional append"),
         (f"append orders good.ndjson --epoch 9 {IN}", "beyond the topic's epoch"),
-        (f"append orders good.ndjson --token '' {IN}", "A token is"),
+        (f"append orders good.ndjson --token '' {IN}", "A token must be"),
         (f"read orders --partition 9 {IN}", "partitions are 0 to 0"),
         (f"sql 'SELECT 1' --at 0 {IN}", "each topic has its own version numbers"),
     ),
@@ -598,7 +600,7 @@ def test_rejected_with_spark(case: Case, inside: Path, cli: Cli) -> None:
 def test_verify_reports_damaged_topic(inside: Path, cli: Cli) -> None:
     answer = cli(f"verify hurt {IN}")
     assert answer.code == 70
-    assert "1 problem" in answer.out and "the control rows of silver are not as lakelog left them" in answer.out
+    assert "1 problem" in answer.out and "the control rows that track merge progress are missing" in answer.out
 
 
 def test_problems_file_lists_every_bad_record(place: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:

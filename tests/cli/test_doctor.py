@@ -58,7 +58,7 @@ def test_java_must_be_17_or_21(
 
 def test_missing_java_and_wrong_java_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("JAVA_HOME", str(tmp_path / "nowhere"))
-    assert "holds no bin/java" in doctor.java().found
+    assert "has no bin/java" in doctor.java().found
 
     monkeypatch.delenv("JAVA_HOME")
     monkeypatch.setenv("PATH", str(tmp_path))

@@ -127,7 +127,7 @@ def test_non_utf8_stdin_is_rejected(tmp_path: Path) -> None:
 
     code, out, err = strict("shell", "--engine", "duckdb", given=b"-- caf\xe9\nhelp\n\nSELECT 'caf\xe9';\nhelp\n")
     assert (code, out.count("Run a lakelog command")) == (2, 1), err
-    assert "Error (NOT_A_QUERY): A text that is not UTF-8 (\"SELECT 'caf\", then '\\udce9')" in err
+    assert "Error (NOT_A_QUERY): The SQL text is not valid UTF-8 ('\\udce9' after \"SELECT 'caf\")" in err
     assert err.endswith("The script stopped at line 4: SELECT 'caf\\udce9';\n")
     for command in (["sql", "-", "--json"], ["sql", "-", "--json", "--engine", "duckdb"]):
         code, out, err = strict(*command, given=b"SELECT 'caf\xe9'")

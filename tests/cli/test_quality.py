@@ -74,7 +74,7 @@ def test_accept_rejected_merge(orders: Topic, cli: Cli) -> None:
     assert f"`lakelog merge orders --accept {told['run']} --reason …`" in told["message"]
     for wrong in (f"--accept {told['run']}", f"--accept {told['run']} --reason ' '"):
         answer = cli(f"merge orders {wrong}")
-        assert (answer.code, "takes a --reason, which is recorded" in answer.err) == (2, True)
+        assert (answer.code, "requires exactly one topic and a --reason" in answer.err) == (2, True)
     unknown = cli("merge orders --accept nothing --reason x --json")
     assert (unknown.code, json.loads(unknown.out)["error"]) == (5, "RUN_NOT_FOUND")
     assert versions(orders.log.root, "orders") == before

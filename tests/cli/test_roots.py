@@ -81,24 +81,24 @@ EARLY = [
     ("verify order --root ./lake", 5, "Did you mean orders?"),
     ("read order --root ./lake", 5, "Did you mean orders?"),
     ("latest order --root ./lake", 5, "Did you mean orders?"),
-    ("latest orders --at 2999-01-01 --root ./lake", 2, "--at 2999-01-01T00:00:00+00:00 lies in the future"),
-    ("sql 'SELECT 1' --at 2026-13-45 --root ./lake", 2, "--at '2026-13-45' is neither a version, nor a time"),
+    ("latest orders --at 2999-01-01 --root ./lake", 2, "--at 2999-01-01T00:00:00+00:00 is in the future"),
+    ("sql 'SELECT 1' --at 2026-13-45 --root ./lake", 2, "--at '2026-13-45' is not a version, a timestamp"),
     (
         "read orders --since 2026-99-99 --root ./lake",
         2,
-        "--since '2026-99-99' is no time like 2026-05-06T12:00:00, and no position, start or end",
+        "--since '2026-99-99' is not a timestamp such as 2026-05-06T12:00:00, a position, start or end",
     ),
-    ("commit orders billing now --root ./lake", 2, "POSITION 'now' is no time like"),
+    ("commit orders billing now --root ./lake", 2, "POSITION 'now' is not a timestamp such as"),
     (
         "topic list --root file:./lake",
         2,
-        "behind file: stands a whole path of this machine, file:/data/lake or file:///data/lake. Or leave file: out",
+        "needs an absolute local path, such as file:/data/lake or file:///data/lake. Or omit the scheme",
     ),
-    ("topic list --root file://localhost/lake", 2, "'file://localhost/lake' is no root"),
-    ("topic list --root file://localhost/lake", 2, "Or leave file: out: /lake."),
-    ("topic list --root file://data/lake", 2, "Or leave file: out: /data/lake."),
-    ("topic list --root FILE://./lake", 2, "Or leave file: out: ./lake."),
-    ("sql 'DROP TABLE orders' --root ./lake", 2, "DROP begins no query"),
+    ("topic list --root file://localhost/lake", 2, "'file://localhost/lake' is not a valid root"),
+    ("topic list --root file://localhost/lake", 2, "Or omit the scheme: /lake."),
+    ("topic list --root file://data/lake", 2, "Or omit the scheme: /data/lake."),
+    ("topic list --root FILE://./lake", 2, "Or omit the scheme: ./lake."),
+    ("sql 'DROP TABLE orders' --root ./lake", 2, "A query cannot start with DROP"),
     ("topic list --root ./afile", 2, "afile is a file"),
     ("topic create x --root ./afile", 2, "afile is a file"),
     ("topic create x --root ./afile/inside", 2, "cannot write to"),
@@ -110,17 +110,17 @@ EARLY = [
     ("topic create x --root default", 2, "For a directory, use ./default. For a catalog, add this to lakelog.toml"),
     ("topic create x --root spark_catalog.sales", 2, '"spark.sql.catalogImplementation" = "hive"'),
     ("topic list --root main.sales", 2, '"spark.sql.catalog.main" = '),
-    ("topic list --root 'my lake'", 2, "is no root"),
-    ("topic create Orders --root ./lake", 2, "is no topic name"),
+    ("topic list --root 'my lake'", 2, "is not a valid root"),
+    ("topic create Orders --root ./lake", 2, "is not a valid topic name"),
     ("topic create x --config segment.mz=1 --root ./lake", 2, "Did you mean segment.ms?"),
     ("topic create x --config log.roll.ms=1 --root ./lake", 2, "For a topic it is called segment.ms."),
-    ("topic configure orders --config segment.ms=soon --root ./lake", 2, "must be a whole number"),
+    ("topic configure orders --config segment.ms=soon --root ./lake", 2, "must be an integer"),
     (
         "lake configure --config segment.ms=1 --root ./lake",
         2,
         "There is no lake-wide default 'segment.ms'. Lake-wide it is called log.roll.ms.",
     ),
-    ("lake configure --config silver.buckets=2 --root ./lake", 2, "Each topic has its own, from its creation on."),
+    ("lake configure --config silver.buckets=2 --root ./lake", 2, "It is set per topic, at creation."),
 ]
 
 
@@ -224,11 +224,11 @@ def test_configured_catalog_or_connector_passes() -> None:
 
 def test_unusable_root_in_python(spark: SparkSession, place: Path) -> None:
     for named, kind, fragment in (
-        (f"{place}/afile", InvalidRequest, "is a file. The root of a lake is a folder"),
-        ("/proc/lakelog", Invalid, "Writers of this lake need the right to write there|nothing can be written there"),
+        (f"{place}/afile", InvalidRequest, "is a file. The root of a lake must be a directory"),
+        ("/proc/lakelog", Invalid, "Give every writer of this lake write access|the location is not writable"),
         ("s3a://bucket/lake", NotReady, "org.apache.hadoop:hadoop-aws:3."),
         ("nfs://host/lake", NotReady, "Spark cannot open nfs://"),
-        ("hdfs://no-such-host.invalid/lake", NotReady, "there is no host"),
+        ("hdfs://no-such-host.invalid/lake", NotReady, "unknown host"),
     ):
         with pytest.raises(kind, match=fragment) as refused:
             Lake(spark, named).create_topic("orders")

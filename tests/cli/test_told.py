@@ -92,7 +92,7 @@ def test_import_prints_counts_and_offsets(capsys: pytest.CaptureFixture[str]) ->
 @pytest.mark.parametrize(
     ("cleaning", "expected"),
     [
-        (CleaningStatus(18, 1.0, 0, 0), "log size 18 bytes, 100% of the closed segments not cleaned yet"),
+        (CleaningStatus(18, 1.0, 0, 0), "log size 18 bytes, dirty ratio 100%"),
         (CleaningStatus(18, 0.0, 0, 0), "log size 18 bytes, nothing to clean now"),
         (CleaningStatus(18, 0.0, 0, 2), "log size 18 bytes, 2 tombstones due"),
         (

@@ -161,7 +161,7 @@ def test_main_raises_with_name_and_code(topic: Topic, capsys: pytest.CaptureFixt
     topic.error, topic.stopped = None, cleaned(("no room", 75)).failure
     with pytest.raises(JobFailed, match=r"^CONFLICT \(exit code 75\): orders: not every .* partition 0: no room"):
         main(["clean", "--topic", "orders"])
-    topic.stopped = cleaned(("other writers were first", 75), ("a file is missing", 70)).failure
+    topic.stopped = cleaned(("commit conflict", 75), ("a file is missing", 70)).failure
     with pytest.raises(JobFailed, match=r"^DAMAGED \(exit code 70\): .* partition 1: a file is missing"):
         main(["clean", "--topic", "orders"])
 
@@ -186,7 +186,7 @@ def test_failed_or_broken_audit(
 ) -> None:
     topic.verdict = verdict(*outcomes)
     with pytest.raises(
-        JobFailed, match=rf"^{name} \(exit code 3\): orders: .* audit at version 7 says {name[5:].lower()}: {rules}"
+        JobFailed, match=rf"^{name} \(exit code 3\): orders: version 7 .* did not pass its audit: {rules}"
     ):
         main(["check", "--topic", "orders"])
     assert run("check", ["--topic", "orders"]) == 3

@@ -118,9 +118,9 @@ def test_root_label_is_normalized(root: Path, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("place", "why"),
     [
-        ("main.sales", "Spark is not running, and a catalog is known to Spark alone"),
-        ("hdfs:///data/lake", "Spark is not running, and delta-rs does not know hdfs://"),
-        ("s3a://bucket/lake", "Spark is not running, and which LogStore commits to S3 is not known"),
+        ("main.sales", "Spark is not running, and catalog tables require Spark"),
+        ("hdfs:///data/lake", "Spark is not running, and delta-rs does not support hdfs://"),
+        ("s3a://bucket/lake", "Spark is not running, and the LogStore used for S3 commits is unknown"),
     ],
 )
 def test_not_recorded_when_spark_is_required(place: str, why: str) -> None:

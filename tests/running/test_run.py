@@ -190,14 +190,14 @@ def test_unexpected_error_and_retries_are_reported(lake: Lake, monkeypatch: pyte
     def merge(*given: object) -> None:
         import logging
 
-        logging.getLogger("lakelog").warning("orders: another merge was first; try 2 of 10")
+        logging.getLogger("lakelog").warning("orders: commit conflict; try 2 of 10")
         raise ZeroDivisionError("of ours")
 
     monkeypatch.setitem(steps.STEPS, "merge", merge)
     made = run(lake, "orders")
     assert (made.outcome, made.exit_code, made.error["error"]) == ("failed", 1, "UNEXPECTED")  # type: ignore[index]
     assert outcomes(made) == {"append": "skipped", "merge": "failed"}
-    assert made.retries == [{"step": "merge", "reason": "orders: another merge was first; try 2 of 10"}]
+    assert made.retries == [{"step": "merge", "reason": "orders: commit conflict; try 2 of 10"}]
     assert rows(lake)[0]["error"] == "UNEXPECTED"
 
 

@@ -28,7 +28,7 @@ def test_lookup_explains_missing_configuration(tmp_path: Path, monkeypatch: pyte
     nothing = load(environment={}).lookup("orders")
     assert (nothing.file, nothing.missing) == (
         None,
-        f"no lakelog.toml was found in {tmp_path} or above. Run from its directory, or pass --config.",
+        f"No lakelog.toml was found in {tmp_path} or above. Run from its directory, or pass --config.",
     )
     toml.write_text('root = "./lake"\n[topics.oders]\nsources = ["./in"]\n[topics.empty]\n')
     settings = load(environment={})
@@ -53,13 +53,13 @@ def test_lookup_explains_missing_configuration(tmp_path: Path, monkeypatch: pyte
 
 
 def test_error_lists_earlier_sources() -> None:
-    unconfigured.refuse("orders", [], "no lakelog.toml was found in /x or above.")
+    unconfigured.refuse("orders", [], "No lakelog.toml was found in /x or above.")
     taken = ["directory /in", "kafka a", "kafka b", "kafka c"]
     with pytest.raises(
         InvalidConfig,
-        match=r"directory /in, kafka a, kafka b and 1 more\. no lakelog\.toml was found in /x or above\. ",
+        match=r"directory /in, kafka a, kafka b and 1 more\. No lakelog\.toml was found in /x or above\. ",
     ) as refused:
-        unconfigured.refuse("orders", taken, "no lakelog.toml was found in /x or above.")
+        unconfigured.refuse("orders", taken, "No lakelog.toml was found in /x or above.")
     assert refused.value.details["taken"] == taken
 
 
@@ -84,11 +84,11 @@ def test_append_step_checks_earlier_sources(
         return steps.append(steps.Work(topic, (), lookup), lambda done, total: None).outcome
 
     assert append(Lookup("/etc/lakelog.toml")) == "skipped"
-    missed = Lookup(None, "no lakelog.toml was found in /x or above.")
+    missed = Lookup(None, "No lakelog.toml was found in /x or above.")
     if named is None:
         assert append(missed) == "skipped"
         return
-    with pytest.raises(InvalidConfig, match=f"filled by some: {named}. no lakelog.toml was found"):
+    with pytest.raises(InvalidConfig, match=f"was loaded from {named}. No lakelog.toml was found"):
         append(missed)
 
 
@@ -127,7 +127,7 @@ def test_run_fails_when_sources_disappear(
     assert run.main(["--topic", "orders", "--root", lake.root]) == 2
     captured = capsys.readouterr()
     said = json.loads(captured.out)
-    assert f"no lakelog.toml was found in {elsewhere} or above" in said["error"]["message"] and said["config"] is None
+    assert f"No lakelog.toml was found in {elsewhere} or above" in said["error"]["message"] and said["config"] is None
 
     # The topic explicitly has no sources.
     toml.write_text('root = "./lake"\n[topics.orders]\nsources = []\n')
