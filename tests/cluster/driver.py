@@ -1,8 +1,8 @@
-"""A driver in a process of its own: ``driver.py`` with a plan as JSON on the command line; answers line by line as JSON on stdout.
+"""A Spark driver process that takes a JSON plan as its argument and prints JSON lines.
 
-The plan: ``name``, ``root``, ``master``, ``config`` (Spark's settings), and ``mode``: ``path`` takes the main path of verbs, with a file in
-``folder``; ``create`` creates the topic orders; ``append`` appends ``count`` times three records to it. The work begins when standard input
-says ``go``.
+The plan has ``name``, ``root``, ``master``, ``config`` (Spark settings) and ``mode``. Mode ``path`` runs the end-to-end
+scenario with files in ``folder``, ``create`` creates the topic orders, and ``append`` appends ``count`` batches of
+three records. Work starts when ``go`` arrives on standard input.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ def say(content: dict) -> None:
 
 
 def append(lake: Lake, name: str, count: int) -> None:
-    """Append again and again; a conflict that lakelog's own tries did not settle is told, and the append made again."""
+    """Append ``count`` batches. Report and retry any conflict that outlasts lakelog's own retries."""
     topic = lake.topic("orders")
     number = 0
     while number < count:

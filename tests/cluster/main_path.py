@@ -1,4 +1,4 @@
-"""The main path of a topic through every verb, the same wherever it is taken: on a cluster, on an object store, on a session that refuses much."""
+"""An end-to-end scenario, shared by the tests for clusters, object stores and restricted sessions."""
 
 from __future__ import annotations
 
@@ -22,16 +22,14 @@ def _record(order: int, status: str | None, minute: int) -> dict:
 
 
 def live(lake: Lake) -> dict[int, str]:
-    """Order to status of the latest table, by SQL."""
+    """Query the latest status of each order."""
     return {row["order_id"]: row["status"] for row in lake.sql("SELECT order_id, status FROM orders").collect()}
 
 
 def walk(lake: Lake, folder: Path) -> None:
-    """Create, append records, a file and a frame, merge, snapshot, restore, clean, check, run and verify; every answer is looked at.
+    """Create, append, merge, snapshot, restore, clean, check, run and verify, asserting each result.
 
-    Args:
-        lake: an empty one.
-        folder: on this machine, where the file to be appended is written; the workers see it too.
+    ``lake`` must be empty. ``folder`` is a local directory for input files that the workers can read too.
     """
     orders = lake.create_topic("orders", key=KEY, value=VALUE, partitions=2, config=CONFIG)
     orders.append([_record(number, "new", 0) for number in range(20)])

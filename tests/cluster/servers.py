@@ -1,4 +1,4 @@
-"""Servers of a cluster, each a process of its own on loopback: an S3-compatible store, Spark's standalone master and its workers."""
+"""Test servers on loopback: an S3-compatible store and a standalone Spark cluster."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "lakelog-tests"
-# Conditional puts were right under a race only from August 2026 on.
+# Releases before August 2026 mishandle concurrent conditional puts.
 VERSITYGW = "v1.8.0"
 HADOOP_AWS, AWS_BUNDLE = "org.apache.hadoop:hadoop-aws:3.4.2", "software.amazon.awssdk:bundle:2.29.52"
 BUCKET = "lake-bucket"
@@ -30,12 +30,12 @@ class Store:
 
     @property
     def root(self) -> str:
-        """A lake's root in it, as Spark names it."""
+        """The Spark URI of a lake in the bucket."""
         return f"s3a://{BUCKET}/lake"
 
     @property
     def spark(self) -> dict[str, str]:
-        """Spark's settings for it."""
+        """The Spark settings for this server."""
         settings = {
             "endpoint": self.endpoint,
             "endpoint.region": REGION,
@@ -48,7 +48,7 @@ class Store:
         return {f"spark.hadoop.fs.s3a.{name}": value for name, value in settings.items()}
 
     def client(self) -> Any:
-        """A client of it."""
+        """Create a boto3 client for this server."""
         import boto3
 
         return boto3.client(
@@ -57,7 +57,7 @@ class Store:
 
 
 def free_port() -> int:
-    """A port of loopback that nothing listens at."""
+    """Find an unused loopback port."""
     with socket.socket() as one:
         one.bind(("127.0.0.1", 0))
         return int(one.getsockname()[1])
@@ -65,7 +65,7 @@ def free_port() -> int:
 
 @contextlib.contextmanager
 def process(command: Sequence[str], port: int, log: Path, environment: dict[str, str] | None = None) -> Iterator[int]:
-    """A server for the length of a block, once it takes connections; gives its process."""
+    """Start a server, wait until it accepts connections, and yield its process ID."""
     with log.open("ab") as out:
         started = subprocess.Popen(
             command,
@@ -91,7 +91,7 @@ def process(command: Sequence[str], port: int, log: Path, environment: dict[str,
 
 @contextlib.contextmanager
 def versitygw(folder: Path) -> Iterator[Store]:
-    """A real S3 server, its objects files under ``folder``; built once with Go."""
+    """Run a real S3 server that stores objects under ``folder``. It is built with Go on first use."""
     program = CACHE / f"versitygw-{VERSITYGW}" / "versitygw"
     if not program.exists():
         environment = {**os.environ, "GOBIN": str(program.parent)}
@@ -121,7 +121,7 @@ def versitygw(folder: Path) -> Iterator[Store]:
 
 @contextlib.contextmanager
 def moto(folder: Path) -> Iterator[Store]:
-    """moto's S3, which keeps its objects in memory: at once there, and no more than a server that says the right things."""
+    """Run moto's in-memory S3 mock."""
     port = free_port()
     command = [sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", str(port)]
     with process(command, port, folder / "moto.log"):
@@ -150,7 +150,7 @@ def s3_jars() -> list[Path]:
 
 @contextlib.contextmanager
 def standalone(folder: Path, *, workers: int = 2) -> Iterator[str]:
-    """Spark's standalone master and workers of one core each; gives the master's address."""
+    """Run a standalone Spark master with single-core workers, and yield the master's URL."""
     import pyspark
 
     home = Path(pyspark.__file__).parent

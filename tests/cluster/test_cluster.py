@@ -1,7 +1,7 @@
-"""A standalone cluster of processes on loopback, the lake on a real S3 server: the main path, two drivers at once, and the same lake natively.
+"""A standalone Spark cluster on loopback, with the lake on a real S3 server.
 
-All of it is in the soak suite: it builds the S3 server, fetches 640 MB of jars, once, and starts half a dozen processes. What the quick suite
-has of S3 is in test_native_s3.py.
+These are soak tests: they build the S3 server, download 640 MB of jars once, and start about six processes. The quick
+S3 tests are in test_native_s3.py.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tests.conftest import Answer
 from tests.races.processes import race
 
 pytestmark = pytest.mark.soak
-# Small data: what the executors take is the least that Spark lets them.
+# The smallest executors that Spark allows.
 SMALL = {
     "spark.sql.shuffle.partitions": "2",
     "spark.executor.memory": "512m",
@@ -39,13 +39,13 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
 
 
 def plan(store: Store, name: str, root: str, **what: Any) -> dict[str, Any]:
-    """A driver's plan; the jars lie on every machine, and are not sent."""
+    """Build a driver's plan. The jars are referenced as local files, so Spark does not copy them."""
     jars = ",".join(f"local:{jar}" for jar in s3_jars())
     config = {**SMALL, **LOOPBACK, **store.spark, "spark.jars": jars}
     return {"name": name, "root": root, "master": "local[1]", "config": config, **what}
 
 
-def test_the_main_path_on_a_cluster(
+def test_end_to_end_on_cluster(
     store: Store, tmp_path: Path, cli: Callable[..., Answer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with standalone(tmp_path / "cluster") as master:
@@ -70,9 +70,10 @@ def test_the_main_path_on_a_cluster(
     assert (len(latest), latest[0], latest[7], latest[15]) == (21, "done", "shipped", "new")
 
 
-def test_two_drivers_at_once(store: Store) -> None:
-    """Delta 4.4.0 has no LogStore that lets S3 refuse a second commit: each driver says so. What is lost is chance; what a driver lost it
-    reports as Damaged, or another one as a log that is not as it was, and never as written.
+def test_concurrent_drivers_on_s3(store: Store) -> None:
+    """Delta 4.4.0 has no LogStore that makes S3 reject a duplicate commit, so each driver warns.
+
+    Whether a commit is lost depends on timing. A loss must surface as `Damaged` in one of the drivers.
     """
     root = f"s3a://{BUCKET}/two"
     race([plan(store, "maker", root, mode="create")], module="tests.cluster.driver")
@@ -94,4 +95,4 @@ def test_two_drivers_at_once(store: Store) -> None:
         if "append" in line
         for offset in range(*line["offsets"]["0"])
     }
-    assert written == set(offsets), "an append that was answered is in the log"
+    assert written == set(offsets), "every acknowledged append is in the log"

@@ -1,6 +1,6 @@
-"""A lake on S3 is read without a JVM, with the store's settings from lakelog.toml or the environment.
+"""Read a lake on S3 without a JVM, with settings from lakelog.toml or the environment.
 
-Spark itself on S3 needs 640 MB of jars and is in the soak suite (test_cluster.py); here the lake is written on this disk and copied there.
+The lake is written locally and uploaded, because Spark needs 640 MB of jars for S3 (see test_cluster.py).
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ ASKED = (
     "snapshot list",
     "snapshot describe orders first",
 )
-# How long ago something was, by the machine's clock.
+# Fields that depend on the wall clock.
 AGO = re.compile(r'"[\w-]*(age|last-run|expires|remaining)[\w-]*": -?\d+')
 
 
@@ -56,23 +56,23 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
 
 @pytest.fixture(autouse=True)
 def forgotten() -> Iterator[None]:
-    """No test leaves the next one its settings."""
+    """Reset the process-wide S3 settings after each test."""
     yield
     use_settings({})
 
 
 def copied(store: Store, folder: Path) -> None:
-    """A lake of this disk, in the bucket."""
+    """Upload a local lake to the bucket."""
     client = store.client()
     for file in folder.rglob("*"):
         if file.is_file() and "locks" not in file.parts:
             client.put_object(Bucket=BUCKET, Key=f"lake/{file.relative_to(folder)}", Body=file.read_bytes())
 
 
-def test_a_lake_on_s3_is_read_without_a_jvm(
+def test_read_s3_without_jvm(
     store: Store, lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Spark has no connector for it; whoever asks Spark is told so, and nobody else."""
+    """Spark has no S3 connector here, which must affect only the commands that use Spark."""
     orders = lake.create_topic("orders", key="STRING", value="BIGINT")
     orders.append([{"key": "a", "value": 1}, {"key": "b", "value": 2}])
     orders.merge()
@@ -121,7 +121,7 @@ def test_a_lake_on_s3_is_read_without_a_jvm(
 
 
 @pytest.mark.classic("what commits to S3 for a session elsewhere is not known")
-def test_a_run_that_a_signal_ended_is_recorded_on_s3_without_spark(
+def test_interrupted_run_is_recorded_on_s3_without_spark(
     store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spark: SparkSession
 ) -> None:
     runs.make(tmp_path / "lake")

@@ -1,4 +1,4 @@
-"""Parquet files that pyarrow reads: several of one append have columns of the same types, and a column that one lacks is NULL in it."""
+"""Reading several Parquet files with pyarrow: column types must agree, and missing columns are NULL."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ AT = pyarrow.array([1_000], pyarrow.timestamp("ns"))
 
 
 def _read(*tables: dict[str, Any]) -> list[dict[str, Any]]:
-    """The rows of files with these columns, as Spark's tasks read them; without the names of the files."""
+    """Write one file per table, read them as Spark tasks do, and return the rows without file names."""
     files = []
     for columns in tables:
         files.append(io.BytesIO())
@@ -40,7 +40,7 @@ def _read(*tables: dict[str, Any]) -> list[dict[str, Any]]:
         ([{"a": 1}], [{"a": "1"}], "column x: STRUCT<`a`: BIGINT> and STRUCT<`a`: STRING>"),
     ],
 )
-def test_columns_of_one_name_and_two_types_are_refused_as_spark_refuses_them(
+def test_conflicting_column_types_are_rejected(
     first: Any, second: Any, kinds: str
 ) -> None:
     with pytest.raises(InvalidRequest, match="Parquet files of one append have columns of the same types") as refused:
@@ -48,7 +48,7 @@ def test_columns_of_one_name_and_two_types_are_refused_as_spark_refuses_them(
     assert kinds in str(refused.value)
 
 
-def test_a_column_that_only_some_files_have_is_null_in_the_others() -> None:
+def test_missing_column_is_null() -> None:
     nothing = pyarrow.nulls(1)
     rows = _read({"key": ["a"], "at": AT, "x": nothing}, {"key": ["b"], "x": ["00501"]}, {"key": ["c"], "y": [7]})
     assert [(row["key"], row["at"] is None, row["x"], row["y"], row[arrow.PROBLEM]) for row in rows] == [
@@ -58,7 +58,7 @@ def test_a_column_that_only_some_files_have_is_null_in_the_others() -> None:
     ]
 
 
-def test_types_that_spark_reads_alike_are_the_same() -> None:
+def test_equivalent_arrow_types_are_compatible() -> None:
     micros = AT.cast(pyarrow.timestamp("us"))
     rows = _read(
         {"at": AT, "c": pyarrow.array(["x"]).dictionary_encode()},

@@ -1,4 +1,4 @@
-"""The encoding of CSV: a file that is not of it is told so, wherever that shows, and only encodings of text are taken."""
+"""CSV encodings and malformed CSV input."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def rows(data: Any, *names: str, encoding: str = "utf-8") -> list[dict[str, Any]
     ]
 
 
-def test_a_header_that_is_not_of_the_encoding_is_told_as_that() -> None:
+def test_wrongly_encoded_header_is_reported() -> None:
     data = io.BytesIO("key,gr\u00f6\u00dfe\n1,2\n".encode("cp1252"))
     assert rows(data, "key", "gr\u00f6\u00dfe") == [
         {
@@ -41,7 +41,7 @@ def test_a_header_that_is_not_of_the_encoding_is_told_as_that() -> None:
     ]
 
 
-def test_a_record_that_cannot_be_read_alone_keeps_its_lines_and_those_behind_it_are_read() -> None:
+def test_reading_continues_after_malformed_record() -> None:
     data = b'key,value\nk1,v1\nk2,v2,and more\n\nk3,caf\xe9\r\n"k\n4",x,"y"\r\nk5,"v5"'
     found = [(row["line"], row["rest"], row["raw"], row["c0"]) for row in rows(io.BytesIO(data), "key", "value")]
     assert found == [
@@ -72,14 +72,14 @@ REST: dict[str, tuple[bytes, str, str]] = {
 
 
 @pytest.mark.parametrize("what", REST)
-def test_what_hides_the_rest_of_a_file_is_told_as_that_and_ends_it(what: str) -> None:
+def test_unrecoverable_error_ends_file(what: str) -> None:
     data, encoding, says = REST[what]
     *before, last = rows(io.BytesIO(data), "key", "value", encoding=encoding)
     assert [row["c0"] for row in before] in ([], ["k1"])
     assert (last["rest"], last["c0"], says in last["problem"]) == (True, None, True), last["problem"]
 
 
-def test_a_compressed_file_that_is_cut_off_ends_in_a_problem_of_its_rest(tmp_path: Path) -> None:
+def test_truncated_gzip_is_reported(tmp_path: Path) -> None:
     whole = gzip.compress(
         b"key,value\n" + b"".join(f"k{index},{index * 7919 % 10007}\n".encode() for index in range(9000))
     )
@@ -102,20 +102,20 @@ def test_a_compressed_file_that_is_cut_off_ends_in_a_problem_of_its_rest(tmp_pat
         ("utf-7", "strict"),
     ],
 )
-def test_octets_that_are_no_text_are_kept_where_an_encoding_can_write_them_again(encoding: str, errors: str) -> None:
+def test_invalid_bytes_are_kept_if_encoding_round_trips(encoding: str, errors: str) -> None:
     assert CsvOptions(encoding=encoding).errors == errors
 
 
 @pytest.mark.parametrize(
     "encoding", ["hex", "rot13", "base64", "zlib", "undefined", "punycode", "idna", "klingon", "", "a\0b"]
 )
-def test_what_is_no_encoding_of_text_is_refused_by_name(encoding: str) -> None:
+def test_non_text_encoding_is_rejected(encoding: str) -> None:
     with pytest.raises(InvalidRequest, match="no such encoding of text") as refused:
         CsvOptions(encoding=encoding).check()
     assert repr(encoding) in str(refused.value)
 
 
-def test_encodings_of_text_are_taken() -> None:
+def test_text_encodings_are_accepted() -> None:
     others = {"base64_codec", "bz2_codec", "hex_codec", "quopri_codec", "rot_13", "uu_codec", "zlib_codec", "mbcs"}
     for encoding in ({*encodings.aliases.aliases.values()} - others) | {
         "utf-8-sig",

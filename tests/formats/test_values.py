@@ -1,4 +1,4 @@
-"""Values of numpy in records: as Python has them, exactly, or not at all."""
+"""NumPy values in records are converted exactly or rejected."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def _value(value: Any, kind: DataType, name: str = "value") -> Any:
     return json.loads(next(lines([{"key": "a", name: value}], {"value": kind})))[name]
 
 
-def test_times_are_times_whatever_their_unit() -> None:
+def test_datetime64_in_any_unit() -> None:
     said = "2026-05-06T10:00:00.123456+00:00"
     for unit in ("us", "ns"):
         assert _value(MOMENT.astype(f"datetime64[{unit}]"), TimestampType()) == said
@@ -54,12 +54,12 @@ def test_times_are_times_whatever_their_unit() -> None:
         (numpy.array((1, MOMENT), "i8, datetime64[ns]")[()], "which no record can hold"),
     ],
 )
-def test_what_is_missing_cut_or_no_value_of_a_record_is_refused(value: Any, says: str) -> None:
+def test_missing_lossy_and_unsupported_values_are_rejected(value: Any, says: str) -> None:
     with pytest.raises(InvalidRecords, match=says):
         _value(value, LongType())
 
 
-def test_other_values_are_pythons() -> None:
+def test_numpy_values_convert_to_python() -> None:
     for value, plain in (
         (numpy.int64(5), 5),
         (numpy.bool_(True), True),

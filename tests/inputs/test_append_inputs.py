@@ -1,4 +1,4 @@
-"""What an append takes in: every shape of good input."""
+"""The kinds of input that append accepts."""
 
 from __future__ import annotations
 
@@ -49,8 +49,8 @@ def orders(house: Lake) -> Topic:
     )
 
 
-def test_records_as_dicts_carry_every_field(house: Lake) -> None:
-    """What an NDJSON line can say arrives: octets, headers of every kind in order, times, flags, payloads of deletes."""
+def test_dict_records_keep_every_field(house: Lake) -> None:
+    """Covers bytes, ordered headers of every type, timestamps, flags and tombstone payloads."""
     topic = house.create_topic("dicts", partitions=2)
     headers = [["n", 5], ["t", "é"], ["x", {"hex": "00ff"}], ["t", None], ["", ""]]
     answer = topic.append(
@@ -76,8 +76,8 @@ def test_records_as_dicts_carry_every_field(house: Lake) -> None:
     ]
 
 
-def test_a_frame_of_records_and_a_frame_of_flat_columns_say_the_same(orders: Topic, spark: SparkSession) -> None:
-    """A frame with ``key`` is taken as records; one without is packed by the names of the fields."""
+def test_record_and_flat_frames_are_equivalent(orders: Topic, spark: SparkSession) -> None:
+    """A DataFrame with a ``key`` column holds records. Otherwise its columns are matched to fields by name."""
     flat = spark.sql(
         "SELECT 7L AS order_id, 'EU' AS region, 'paid' AS status, CAST(9.5 AS DECIMAL(10,2)) AS amount, TIMESTAMP_MILLIS(5) AS _timestamp"
     )
@@ -101,8 +101,8 @@ def test_a_frame_of_records_and_a_frame_of_flat_columns_say_the_same(orders: Top
     assert orders.deleted().filter("order_id = 7").count() == 1
 
 
-def test_a_frame_of_sparks_kafka_source_fits_as_it_is(house: Lake, spark: SparkSession) -> None:
-    """``spark.read.format("kafka")`` gives these columns; topic, offset and timestampType are Kafka's own and are passed over."""
+def test_kafka_source_frame_is_accepted(house: Lake, spark: SparkSession) -> None:
+    """The topic, offset and timestampType columns of Spark's Kafka source are ignored."""
     topic = house.create_topic("from_kafka", partitions=2)
     frame = spark.sql(
         "SELECT CAST('k' AS BINARY) AS key, CAST('v' AS BINARY) AS value, 'other' AS topic, 1 AS partition, 4711L AS offset,"
@@ -122,7 +122,7 @@ def test_a_frame_of_sparks_kafka_source_fits_as_it_is(house: Lake, spark: SparkS
     ) == [(1, 0, "k", "v", 12345, "x", False), (1, 1, "k", None, 12346, None, True)]
 
 
-def test_files_of_every_format_say_the_same(house: Lake, spark: SparkSession, tmp_path: Path) -> None:
+def test_file_formats_are_equivalent(house: Lake, spark: SparkSession, tmp_path: Path) -> None:
     """NDJSON, compressed NDJSON, CSV and Parquet of the same records end in the same log."""
     topic = house.create_topic("formats", key="STRING", value="BIGINT", partitions=5)
     rows = [(f"k{index}", index * 10, NOON - index) for index in range(3)]
@@ -147,10 +147,10 @@ def test_files_of_every_format_say_the_same(house: Lake, spark: SparkSession, tm
     assert sorted(row[1:] for row in logs[0]) == rows
 
 
-def test_offsets_follow_path_and_position_whatever_sparks_splits(
+def test_offsets_follow_file_order(
     house: Lake, spark: SparkSession, tmp_path: Path
 ) -> None:
-    """The log is the file: same order, no gaps, file after file by path, though Spark reads in small pieces and in any order."""
+    """Offsets follow path and line order without gaps, however Spark splits and schedules the files."""
     topic = house.create_topic("splits", key="STRING", value="BIGINT", partitions=2)
     expected: dict[int, list[int]] = {0: [], 1: []}
     paths, number = [], 0
@@ -175,7 +175,7 @@ def test_offsets_follow_path_and_position_whatever_sparks_splits(
     ]
 
 
-def test_a_frame_keeps_the_order_of_its_partitions(house: Lake, spark: SparkSession) -> None:
+def test_frame_order_is_preserved(house: Lake, spark: SparkSession) -> None:
     """A sorted frame arrives sorted."""
     topic = house.create_topic("sorted_frame", key="STRING", value="BIGINT")
     topic.append(spark.range(0, 5000, 1, 4).selectExpr("'k' || id % 9 AS key", "id AS value").orderBy("value"))
@@ -183,16 +183,16 @@ def test_a_frame_keeps_the_order_of_its_partitions(house: Lake, spark: SparkSess
     assert topic.ends() == {0: 5000}
 
 
-def test_records_without_a_partition_are_hashed_by_key(house: Lake, spark: SparkSession) -> None:
-    """Every writer must find the same partition for a key: pmod(xxhash64(key), n), as anyone can compute in SQL."""
+def test_default_partition_is_key_hash(house: Lake, spark: SparkSession) -> None:
+    """Every writer must compute the same partition: pmod(xxhash64(key), n)."""
     topic = house.create_topic("hashed", key="STRING", value="STRING", partitions=3)
     topic.append([{"key": f"key-{index}", "value": "v"} for index in range(40)])
     assert _rows(topic.read().filter("partition <> pmod(xxhash64(key), 3)")) == []
     assert len({partition for partition, *_ in _log(topic, "partition")}) == 3
 
 
-def test_another_engine_reads_the_live_rows_of_silver(house: Lake) -> None:
-    """The table is the interface: DuckDB, over the files that delta-rs lists, sees the live rows with one WHERE."""
+def test_duckdb_reads_tables_directly(house: Lake) -> None:
+    """Other engines need only one WHERE clause to see the live rows."""
     import duckdb
     from deltalake import DeltaTable
 
@@ -219,8 +219,8 @@ def test_another_engine_reads_the_live_rows_of_silver(house: Lake) -> None:
 
 
 @pytest.mark.soak
-def test_five_million_records_are_appended_with_a_small_driver(tmp_path: Path) -> None:
-    """No data passes through the driver: a heap of 2 GB is enough for a Parquet append of five million records, in a process of its own."""
+def test_large_append_with_small_driver(tmp_path: Path) -> None:
+    """No data passes through the driver, so a 2 GB heap is enough for five million records."""
     program = textwrap.dedent(
         """
         import sys
@@ -241,8 +241,8 @@ def test_five_million_records_are_appended_with_a_small_driver(tmp_path: Path) -
     assert done.returncode == 0, done.stderr[-3000:]
 
 
-def test_a_file_named_again_and_again_is_written_as_often_or_named(house: Lake, tmp_path: Path) -> None:
-    """Which it is depends on how Spark packs the files into tasks."""
+def test_repeated_file_is_appended_again_or_rejected(house: Lake, tmp_path: Path) -> None:
+    """The outcome depends on how Spark packs the files into tasks."""
     topic = house.create_topic("repeated", key="STRING", value="STRING")
     x, y = (write(tmp_path / f"{key}.ndjson", json.dumps({"key": key, "value": "1"})) for key in "xy")
     assert topic.append([x, x]).records == 2
@@ -255,7 +255,7 @@ def test_a_file_named_again_and_again_is_written_as_often_or_named(house: Lake, 
 
 
 @pytest.mark.parametrize("by", ["path", "name"])
-def test_a_table_that_is_gone_is_named_as_the_source(house: Lake, tmp_path: Path, by: str) -> None:
+def test_dropped_source_table_is_reported(house: Lake, tmp_path: Path, by: str) -> None:
     topic = house.create_topic(f"of_a_table_by_{by}", key="STRING", value="STRING")
     rows = house.spark.createDataFrame([("a", "b")], "key STRING, value STRING").write.format("delta")
     if by == "path":
@@ -274,8 +274,8 @@ def test_a_table_that_is_gone_is_named_as_the_source(house: Lake, tmp_path: Path
     assert topic.ends() == {0: 0}
 
 
-def test_a_frame_that_its_session_no_longer_understands_is_refused_as_the_source() -> None:
-    """As one of Spark Connect, of which nothing is looked at before it is asked what it is."""
+def test_unresolvable_source_frame_is_reported() -> None:
+    """A Spark Connect DataFrame is not analyzed until it is first inspected."""
 
     class Gone:
         sparkSession = None
@@ -288,8 +288,8 @@ def test_a_frame_that_its_session_no_longer_understands_is_refused_as_the_source
         requested(Gone.sparkSession, Gone(), None, Types(StringType(), StringType()))  # type: ignore[arg-type]
 
 
-def test_a_null_within_a_frame_where_any_value_may_stand_is_null(house: Lake) -> None:
-    """As in a line of NDJSON: a VARIANT has a null of its own, which SQL takes for a value."""
+def test_variant_null_becomes_sql_null(house: Lake) -> None:
+    """This matches NDJSON input. SQL would otherwise treat a VARIANT null as a value."""
     strict = house.create_topic("variants", key="STRING", value="VARIANT", config={"tombstone.strict": True})
     with pytest.raises(InvalidRecords, match="null value without the tombstone flag"):
         strict.append(house.spark.sql("SELECT 'k' AS key, parse_json('null') AS value"))

@@ -1,4 +1,4 @@
-"""What lies in a directory: links, loops, names of every kind; and how a location becomes a URI."""
+"""Listing directories: symlinks, unusual names, permissions and URIs."""
 
 from __future__ import annotations
 
@@ -40,18 +40,18 @@ def write(folder: Path, *names: str) -> None:
 
 
 @pytest.mark.parametrize("prefix", ["", "file:", "file://"])
-def test_files_of_any_name_are_found_and_read(tmp_path: Path, prefix: str) -> None:
+def test_special_characters_in_file_names(tmp_path: Path, prefix: str) -> None:
     write(tmp_path, *ODD, *(f"be low/[2]/{name}" for name in ODD))
     found = listed(f"{prefix}{tmp_path}", recursive=True)
     assert [one.name for one in found] == sorted([*ODD, *(f"be low/[2]/{name}" for name in ODD)])
     for one in found:
         assert content_of(one).head == one.name.encode() and is_still(one)
-        # Spark takes the name for a pattern, unless its signs are escaped.
+        # Spark treats the name as a glob unless special characters are escaped.
         assert (readable(one.path) == one.path) == (not set("[]{}*?\\") & set(one.path))
     assert readable(f"{tmp_path}/*.csv") == f"{tmp_path}/*.csv"
 
 
-def test_links_lead_to_no_file_twice(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_directory_symlinks_are_not_followed(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     inbox, other = tmp_path / "in", tmp_path / "other"
     write(inbox, "a.ndjson", "below/b.ndjson")
     write(other, "c.ndjson")
@@ -68,7 +68,7 @@ def test_links_lead_to_no_file_twice(tmp_path: Path, caplog: pytest.LogCaptureFi
     assert len(listed(str(tmp_path / "link"), recursive=True)) == 3
 
 
-def test_what_is_no_directory_of_files(tmp_path: Path) -> None:
+def test_invalid_directories_are_rejected(tmp_path: Path) -> None:
     (tmp_path / "itself").symlink_to(tmp_path / "itself")
     for name in ("nowhere", "itself", "nul\0", "x" * 300):
         with pytest.raises(NotFound, match="no such directory"):
@@ -87,7 +87,7 @@ def test_what_is_no_directory_of_files(tmp_path: Path) -> None:
 
 @contextlib.contextmanager
 def nobody() -> Iterator[None]:
-    """As a user who may not read everything: for root nothing is unreadable."""
+    """Drop root privileges, which would bypass file permissions."""
     if os.geteuid():
         yield
         return
@@ -101,10 +101,10 @@ def nobody() -> Iterator[None]:
         os.seteuid(0)
 
 
-def test_what_cannot_be_read_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_permission_errors_name_the_path(monkeypatch: pytest.MonkeyPatch) -> None:
     with tempfile.TemporaryDirectory() as made:
         write(Path(made), "in/a.ndjson", "in/closed/b.ndjson", "in/names/c.ndjson", os.fsdecode(b"in/\xe4bc/d.ndjson"))
-        # What is above it may be closed to others, so it is asked for from within.
+        # Use relative paths, because the parent directories may be inaccessible to the other user.
         monkeypatch.chdir(made)
         Path(made).chmod(0o755)
         for folder, mode, place in (
@@ -132,10 +132,10 @@ def test_what_cannot_be_read_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("scheme", "is_flat"), [("s3", True), ("s3a", True), ("gs", True), ("hdfs", False), ("abfss", False)]
 )
-def test_a_prefix_without_objects_is_an_empty_directory(
+def test_empty_prefix_is_empty_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, scheme: str, is_flat: bool
 ) -> None:
-    """On flat stores the directory goes with the last file that is removed from it."""
+    """In a flat object store, a directory disappears with its last file."""
     write(tmp_path, "bucket/other/a")
     store = fs.SubTreeFileSystem(str(tmp_path), fs.LocalFileSystem())
     monkeypatch.setattr(directory, "filesystem", lambda location: (store, location.partition("://")[2]))
@@ -149,8 +149,8 @@ def test_a_prefix_without_objects_is_an_empty_directory(
             listed(f"{scheme}://{nowhere}", recursive=True)
 
 
-def test_what_a_bucket_does_not_tell_of_itself_is_no_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who may list below a prefix may not be told of the bucket."""
+def test_bucket_level_access_is_not_required(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A user may be allowed to list a prefix but not to inspect the bucket."""
 
     class Store:
         def get_file_info(self, path: str) -> fs.FileInfo:
@@ -162,8 +162,8 @@ def test_what_a_bucket_does_not_tell_of_itself_is_no_refusal(monkeypatch: pytest
     assert listed("s3a://bucket/in", recursive=True) == []
 
 
-def test_a_pattern_stands_for_the_files_that_it_fits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """So that what is read is what a job or a bulk load has its name from."""
+def test_glob_expands_to_matching_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A job or bulk load must read exactly the files from which it derives its token."""
     monkeypatch.chdir(tmp_path)
     write(
         tmp_path,
@@ -179,7 +179,7 @@ def test_a_pattern_stands_for_the_files_that_it_fits(tmp_path: Path, monkeypatch
     with as_files(["in/*.ndjson"], None) as paths:
         assert paths == [str(tmp_path / name) for name in found]
         assert of_files(paths) == of_files(found)
-    # A file's own name first; patterns of Hadoop alone, and of other file systems, are Spark's to read.
+    # A literal file name wins. Hadoop-only patterns and remote patterns are left to Spark.
     for path in (
         "in/[e].ndjson",
         "in/{a,b}.ndjson",
@@ -206,5 +206,5 @@ def test_a_pattern_stands_for_the_files_that_it_fits(tmp_path: Path, monkeypatch
         ("hdfs://host:8020/in", "hdfs://host:8020/in"),
     ],
 )
-def test_every_sign_of_a_location_stands_for_itself(location: str, uri: str) -> None:
+def test_location_is_escaped_as_uri(location: str, uri: str) -> None:
     assert _as_uri(location) == uri

@@ -1,4 +1,4 @@
-"""What files are called by their content: in whatever order they are named, and only as long as they stay as they are."""
+"""The content-based identity of input files."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ def file(path: Path, *keys: str) -> str:
     return write(path, *(json.dumps({"key": key, "value": "1"}) for key in keys))
 
 
-def test_files_are_the_same_in_whatever_order_they_are_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A pattern gives them in another order in another locale; they are read by path."""
+def test_identity_ignores_argument_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shell glob order depends on the locale, but files are always read in path order."""
     upper, lower = file(tmp_path / "B.ndjson", "b"), file(tmp_path / "a.ndjson", "a")
     found = of_files([upper, lower])
     assert (found, found.text, found.earlier) == (of_files([lower, upper]), of_files([lower, upper]).text, None)
     assert found.text.startswith("B.ndjson:2:")
-    # What an older lakelog called them by, who named them in that order.
+    # Older versions computed an order-dependent identity.
     assert of_files([lower, upper]).earlier not in (None, found.text)
     monkeypatch.chdir(tmp_path)
     assert of_files(["a.ndjson", "B.ndjson"]) == of_files(["./B.ndjson", f"{tmp_path}/a.ndjson"]) == found
@@ -47,7 +47,7 @@ def test_files_are_the_same_in_whatever_order_they_are_named(tmp_path: Path, mon
     assert of_files([str(tmp_path / "c.ndjson"), lower]) != found
 
 
-def test_files_that_do_not_stay_as_they_were_are_refused(tmp_path: Path) -> None:
+def test_changed_files_are_rejected(tmp_path: Path) -> None:
     folder = tmp_path / "in"
     folder.mkdir()
     first, inside = file(tmp_path / "a.ndjson", "a"), file(folder / "b.ndjson", "b")
@@ -68,8 +68,8 @@ def test_files_that_do_not_stay_as_they_were_are_refused(tmp_path: Path) -> None
         found.require_unchanged()
 
 
-def test_what_is_passed_over_in_a_folder_may_change_while_it_is_read(tmp_path: Path) -> None:
-    """Files that somebody still brings have names that Spark does not read. A name with them, and without, is as it was."""
+def test_hidden_files_may_change(tmp_path: Path) -> None:
+    """Uploads in progress have names that Spark skips. For compatibility, they still affect the identity."""
     folder = tmp_path / "in"
     for name in ("_tmp", "_day=1"):
         (folder / name).mkdir(parents=True)
@@ -87,7 +87,7 @@ def test_what_is_passed_over_in_a_folder_may_change_while_it_is_read(tmp_path: P
 
 
 @pytest.mark.long
-def test_a_file_that_grows_while_it_is_read_is_written_once(
+def test_growing_file_is_appended_once(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
@@ -116,7 +116,7 @@ def test_a_file_that_grows_while_it_is_read_is_written_once(
     for repeated in (False, True):
         assert json.loads(job(path))["repeated"] is repeated
     assert [row["key"] for row in topic.read().collect()] == ["a", "b"]
-    # A batch that an older lakelog wrote, under the name for the order in which its files were named.
+    # A batch written by an older version, under its order-dependent identity.
     later, earlier = file(tmp_path / "later.ndjson", "d"), file(tmp_path / "earlier.ndjson", "c")
     known = of_files([later, earlier])
     assert known.earlier is not None

@@ -1,4 +1,4 @@
-"""A topic made like a file or frame takes what that file or frame holds, and gives it back."""
+"""Inferring a topic's types from a file or DataFrame."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ WANTED = (
 )
 
 
-def test_a_csv_file_gives_the_narrowest_types_that_give_its_texts_back(lake: Lake, tmp_path: Path) -> None:
+def test_csv_infers_narrowest_lossless_types(lake: Lake, tmp_path: Path) -> None:
     file = tmp_path / "orders.csv"
     file.write_text(CSV)
     assert types_like(lake.spark, str(file), ["order_id"]) == {"key": "order_id BIGINT", "value": WANTED}
@@ -46,7 +46,7 @@ def test_a_csv_file_gives_the_narrowest_types_that_give_its_texts_back(lake: Lak
     )
 
 
-def test_frames_and_parquet_files_say_their_types(spark: SparkSession, tmp_path: Path) -> None:
+def test_frames_and_parquet_use_their_schema(spark: SparkSession, tmp_path: Path) -> None:
     table = pyarrow.table(
         {
             "id": pyarrow.array([1], pyarrow.int32()),
@@ -79,7 +79,7 @@ def test_frames_and_parquet_files_say_their_types(spark: SparkSession, tmp_path:
     assert types_like(spark, kafka) == {"key": "BINARY", "value": "BINARY"}
 
 
-def test_ndjson_gives_its_fields_in_their_order_and_texts_that_are_times_as_times(lake: Lake, tmp_path: Path) -> None:
+def test_ndjson_keeps_field_order_and_detects_timestamps(lake: Lake, tmp_path: Path) -> None:
     lines: list[dict[str, Any]] = [
         {
             "key": {"id": 1, "area": "n"},
@@ -104,7 +104,7 @@ def test_ndjson_gives_its_fields_in_their_order_and_texts_that_are_times_as_time
     assert topic.latest().count() == 2
 
 
-def test_a_file_fits_the_topic_made_like_it_whatever_the_session_means_by_timestamp(lake: Lake, tmp_path: Path) -> None:
+def test_inference_ignores_session_timestamp_type(lake: Lake, tmp_path: Path) -> None:
     file = tmp_path / "a.csv"
     file.write_text("id,at,days\n1,2026-05-06T10:00:00Z,2026-05-06\n")
     lake.spark.conf.set("spark.sql.timestampType", "TIMESTAMP_NTZ")
@@ -129,7 +129,7 @@ BAD = [
 
 
 @pytest.mark.parametrize(("text", "columns", "says"), BAD)
-def test_what_cannot_be_a_topic_is_refused_and_nothing_is_created(
+def test_invalid_sample_creates_nothing(
     lake: Lake, tmp_path: Path, text: str, columns: list[str], says: str
 ) -> None:
     file = tmp_path / "bad.csv"
@@ -139,7 +139,7 @@ def test_what_cannot_be_a_topic_is_refused_and_nothing_is_created(
     assert not lake.is_lake()
 
 
-def test_other_mistakes_with_like(lake: Lake, tmp_path: Path) -> None:
+def test_invalid_like_arguments(lake: Lake, tmp_path: Path) -> None:
     lines = tmp_path / "bad.ndjson"
     for text, says in [
         ("[1]\n", "a JSON object a line"),

@@ -1,4 +1,4 @@
-"""A key that somebody names is the one that the tables hold, whatever its type and the zone of the machine."""
+"""A user-supplied key matches the stored key, for every type and local time zone."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from lakelog.latest import erased
 from lakelog.model.records import ddl, declared_type
 from lakelog.operations import erase
 
-# A value of every type that keys have, as SQL writes it and as NDJSON does.
+# (type, SQL literal, NDJSON value) for every key type.
 EVERY_TYPE = [
     ("BOOLEAN", "true", True),
     ("TINYINT", "-7", -7),
@@ -34,7 +34,7 @@ EVERY_TYPE = [
 
 @pytest.fixture
 def new_york(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """The machine's zone."""
+    """Set the process's time zone."""
     monkeypatch.setenv("TZ", "America/New_York")
     time.tzset()
     yield
@@ -42,8 +42,8 @@ def new_york(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     time.tzset()
 
 
-def test_a_key_of_every_type_is_the_one_that_the_tables_hold(lake: Lake, new_york: None) -> None:
-    """A TIMESTAMP_NTZ that does not exist there, in March, and the first moment of year 1, which is one of the year before there."""
+def test_keys_of_every_type_match(lake: Lake, new_york: None) -> None:
+    """Includes a TIMESTAMP_NTZ in the daylight saving gap, and an instant that is in year 0 in local time."""
     log = lake.create_topic("t", key="STRING", value="INT").log
     fields = {
         f"f{n}": (kind, sql, value) for n, (kind, sql, value) in enumerate([*EVERY_TYPE, ("STRING", "NULL", None)])
@@ -61,8 +61,8 @@ def test_a_key_of_every_type_is_the_one_that_the_tables_hold(lake: Lake, new_yor
         assert [tuple(row) for row in found] == [(True, erase.Target.of(log, key).digest)], text
 
 
-def test_where_the_commit_files_show_it_a_key_of_times_and_inner_fields_is_told(lake: Lake, new_york: None) -> None:
-    """Delta's statistics hold the least and greatest key of a data file, times cut to milliseconds."""
+def test_erase_reports_nested_timestamp_key_in_statistics(lake: Lake, new_york: None) -> None:
+    """Delta's statistics hold each file's minimum and maximum key, with timestamps truncated to milliseconds."""
     topic = lake.create_topic(
         "t", key="n TIMESTAMP_NTZ, day DATE, inner STRUCT<at: TIMESTAMP, by: STRING>", value="INT"
     )

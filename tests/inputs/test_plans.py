@@ -1,4 +1,4 @@
-"""Which frames give the same rows each time they are evaluated, so that an append reads them twice instead of keeping a copy."""
+"""Detecting deterministic DataFrames, which append can read twice instead of materializing."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from lakelog.inputs.plans import repeats
 from lakelog.inputs.sources import requested
 
 
-def test_a_frame_is_read_twice_only_where_it_cannot_give_other_rows(spark: Any, lake: Any, tmp_path: Path) -> None:
+def test_only_deterministic_frames_are_reread(spark: Any, lake: Any, tmp_path: Path) -> None:
     from pyspark.sql import functions as F
 
     parquet.write_table(pyarrow.table({"key": ["a", "b"], "n": [1, 2]}), tmp_path / "a.parquet")
@@ -50,7 +50,7 @@ def test_a_frame_is_read_twice_only_where_it_cannot_give_other_rows(spark: Any, 
             "a table": spark.read.table("of_plans"),
             "text": spark.read.text(str(tmp_path / "a.parquet")),
         }
-        # A Connect session hands them over as it does tables of Arrow, with the plan.
+        # Spark Connect embeds local rows in the plan, like Arrow tables.
         (repeating if over_connect(spark) else others)["rows of Python"] = spark.createDataFrame([("a",)], "key STRING")
         assert {name: repeats(frame) for name, frame in {**repeating, **others}.items()} == {
             **dict.fromkeys(repeating, True),

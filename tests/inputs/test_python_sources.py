@@ -1,4 +1,4 @@
-"""What people hold in Python goes in as it is: records of any iterable, frames of pandas and polars, Arrow tables, paths; and comes out so."""
+"""Python inputs and outputs: iterables, pandas, Polars, Arrow and paths."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def _refused(topic: Topic, source: Any, *words: str, kind: type[Invalid] = Inval
     return caught.value
 
 
-def test_records_come_from_any_iterable_and_one_alone(text: Topic, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_single_record_and_iterables(text: Topic, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ndjson, "BATCH", 3)
     start = text.ends()[0]
     assert text.append({"key": "a", "value": "0"}).records == 1
@@ -66,7 +66,7 @@ def test_records_come_from_any_iterable_and_one_alone(text: Topic, monkeypatch: 
         _refused(text, source, kind=InvalidRequest)
 
 
-def test_values_as_python_has_them(house: Lake, clock: Any) -> None:
+def test_python_value_types(house: Lake, clock: Any) -> None:
     topic = house.create_topic("values", key="id STRING", value=FIELDS)
     zone = datetime.timezone(datetime.timedelta(hours=2))
     one = uuid.UUID(int=7)
@@ -132,13 +132,13 @@ WRONG: dict[str, tuple[dict[str, Any], str]] = {
 }
 
 
-def test_values_that_do_not_fit_are_refused_by_record(house: Lake) -> None:
+def test_invalid_values_are_reported_by_record(house: Lake) -> None:
     topic = house.create_topic("wrong_values", key="STRING", value=FIELDS)
     for value, says in WRONG.values():
         assert _refused(topic, [{"key": "a"}, {"key": "b", "value": value}], says).records == [1]
 
 
-def test_frames_of_pandas_and_tables_of_arrow(house: Lake, spark: Any, tmp_path: Path) -> None:
+def test_pandas_and_arrow_inputs(house: Lake, spark: Any, tmp_path: Path) -> None:
     topic = house.create_topic(
         "frames", key="id INT", value="t TIMESTAMP, f DOUBLE, s STRING, c STRING, o STRUCT<a: INT>, n TIMESTAMP_NTZ"
     )
@@ -179,7 +179,7 @@ def test_frames_of_pandas_and_tables_of_arrow(house: Lake, spark: Any, tmp_path:
     assert [(*row[:2], *row[3:]) for row in (*rows[:2], *rows[8:])] == [(*row[:2], *row[3:]) for row in shown * 2]
 
 
-def test_frames_that_do_not_fit_are_refused(house: Lake, text: Topic, tmp_path: Path) -> None:
+def test_invalid_frames_are_rejected(house: Lake, text: Topic, tmp_path: Path) -> None:
     topic = house.create_topic("bad_frames", key="id INT", value="t TIMESTAMP")
     ids = pandas.DataFrame({"id": [1, 2**40], "t": pandas.to_datetime([0, 1], unit="s")})
     assert _refused(topic, ids, "id should be int but is 1099511627776").records == [1]
@@ -206,7 +206,7 @@ def test_frames_that_do_not_fit_are_refused(house: Lake, text: Topic, tmp_path: 
 
 
 @pytest.mark.long
-def test_the_latest_table_comes_out_as_arrow_pandas_and_polars(house: Lake) -> None:
+def test_export_to_arrow_pandas_and_polars(house: Lake) -> None:
     topic = house.create_topic("out", key="id BIGINT", value="s STRING")
     topic.append([{"key": {"id": 1}, "value": {"s": "old"}}])
     topic.merge()
@@ -247,7 +247,7 @@ RECORDS = st.tuples(
 
 @given(st.lists(RECORDS, min_size=120, max_size=120))
 @few(1)
-def test_the_same_records_by_any_way_make_the_same_log(
+def test_all_input_kinds_produce_same_log(
     house: Lake, tmp_path_factory: pytest.TempPathFactory, records: list[Any]
 ) -> None:
     folder = tmp_path_factory.mktemp("ways")
@@ -287,7 +287,7 @@ def test_the_same_records_by_any_way_make_the_same_log(
     assert [rows[start : start + 120] == records for start in range(0, 720, 120)] == [True] * 6
 
 
-def test_names_that_are_no_text_are_refused_and_not_made_text(house: Lake) -> None:
+def test_non_string_dict_keys_are_rejected(house: Lake) -> None:
     topic = house.create_topic("named", key="STRING", value="MAP<STRING, STRING>")
     for value, name in (({1: "x"}, "1"), ({"a": "x", None: "y"}, "None"), ({True: "z"}, "True")):
         _refused(topic, [{"key": "a", "value": value}], f"value has a name that is no text: {name}")
@@ -295,7 +295,7 @@ def test_names_that_are_no_text_are_refused_and_not_made_text(house: Lake) -> No
     assert topic.append([{"key": "a", "value": {"1": "x"}}]).records == 1
 
 
-def test_a_map_whose_keys_are_no_text_comes_in_a_frame(house: Lake, tmp_path: Path) -> None:
+def test_non_string_map_keys_require_frame(house: Lake, tmp_path: Path) -> None:
     topic = house.create_topic("numbered", key="STRING", value="m MAP<INT, STRING>")
     file = tmp_path / "a.ndjson"
     file.write_text('{"key": "a", "value": {"m": {"1": "x"}}}\n')
@@ -305,7 +305,7 @@ def test_a_map_whose_keys_are_no_text_comes_in_a_frame(house: Lake, tmp_path: Pa
     assert topic.append(frame).records == 1
 
 
-def test_two_columns_of_one_name_are_refused(house: Lake) -> None:
+def test_duplicate_columns_are_rejected(house: Lake) -> None:
     topic = house.create_topic("twice", key="k STRING", value="a STRING")
     spark_frame = house.spark.sql("SELECT 'k' AS k, '1' AS a, '2' AS A")
     arrow_table = pyarrow.Table.from_arrays([pyarrow.array([text]) for text in ("k", "1", "2")], ["k", "a", "a"])

@@ -1,4 +1,4 @@
-"""What an append reads twice: Parquet files, of which one that is replaced in between is noticed, and cached frames."""
+"""Sources that append reads twice: Parquet files, which may change in between, and cached DataFrames."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def _replaced(path: Path, records: int) -> None:
 
 
 def _append_while_replaced(topic: Topic, path: Path, records: int) -> Any:
-    """An append whose first file holds other records when the write reads it."""
+    """Replace the first input file between staging and the write."""
     log = topic.log
     batch = staging.staged(
         log, requested(topic.spark, [str(path), str(path.with_name("b.parquet"))], None, topic.types), 1
@@ -35,7 +35,7 @@ def _append_while_replaced(topic: Topic, path: Path, records: int) -> Any:
     return bronze.append(log, batch, batch_id="b", now=1, terms=bronze.Terms(), captured=log_end(log))
 
 
-def test_a_file_that_gained_records_fails_and_nothing_is_written(lake: Lake, tmp_path: Path) -> None:
+def test_file_that_gained_records_is_rejected(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("gains", key="STRING", value="STRING")
     path = tmp_path / "a.parquet"
     _replaced(path, 3)
@@ -48,7 +48,7 @@ def test_a_file_that_gained_records_fails_and_nothing_is_written(lake: Lake, tmp
 
 
 @pytest.mark.long
-def test_a_file_that_lost_records_is_told_and_the_commit_can_be_taken_back(lake: Lake, tmp_path: Path) -> None:
+def test_file_that_lost_records_is_reported_and_recoverable(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("loses", key="STRING", value="STRING")
     path = tmp_path / "a.parquet"
     _replaced(path, 3)
@@ -64,7 +64,7 @@ def test_a_file_that_lost_records_is_told_and_the_commit_can_be_taken_back(lake:
     assert topic.verify().ok
 
 
-def test_a_file_whose_records_belong_to_other_partitions_now_fails_and_nothing_is_written(
+def test_file_with_changed_partitions_is_rejected(
     lake: Lake, tmp_path: Path
 ) -> None:
     topic = lake.create_topic("moves", key="STRING", value="STRING", partitions=2)
@@ -89,9 +89,9 @@ def test_a_file_whose_records_belong_to_other_partitions_now_fails_and_nothing_i
     assert versions(lake.root, topic.name) == before
 
 
-def test_a_frame_that_its_owner_cached_is_read_from_there(lake: Lake) -> None:
+def test_cached_frame_is_reused(lake: Lake) -> None:
     topic = lake.create_topic("cached", key="STRING", value="STRING")
-    # A Connect session seeds uuid() anew whenever it analyses the frame: it never finds that frame among those that are cached.
+    # Spark Connect reseeds uuid() on every analysis, so such a DataFrame would never hit the cache.
     other_each_time = "CAST(rand(7) AS STRING) AS value" if over_connect(lake.spark) else "uuid() AS value"
     frame = lake.spark.range(3).selectExpr("concat('k', id) AS key", other_each_time)
     assert not requested(lake.spark, frame, None, topic.types).repeatable

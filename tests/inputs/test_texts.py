@@ -1,4 +1,4 @@
-"""Texts of times and numbers: in UTC where they have no zone, whatever zone the session is in; what would be cut, completed or guessed is refused."""
+"""Parsing timestamps and numbers: naive timestamps are UTC, and lossy or ambiguous values are rejected."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 MIDNIGHT = 1_704_067_200_000_000
 NAIVE, ZONED = "2024-01-01T00:00:00", "2024-01-01 02:00:00+02:00"
 TYPES = {"t": "TIMESTAMP", "n": "TIMESTAMP_NTZ", "d": "DATE", "f": "FLOAT", "x": "DOUBLE"}
-# A text, or a number, that is none of the type.
+# Values that are invalid for the column's type.
 WRONG: list[tuple[str, Any]] = [
     ("d", "2024-01-01Tgarbage"),
     ("d", "2024-01-01 nonsense"),
@@ -65,7 +65,7 @@ RIGHT: list[tuple[str, Any]] = [
 
 @pytest.fixture
 def in_new_york(lake: Lake) -> Iterator[None]:
-    """The session's zone is another than UTC."""
+    """Set the session time zone to New York."""
     before = lake.spark.conf.get("spark.sql.session.timeZone")
     lake.spark.conf.set("spark.sql.session.timeZone", "America/New_York")
     yield
@@ -73,7 +73,7 @@ def in_new_york(lake: Lake) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("in_new_york")
-def test_times_without_a_zone_are_utc_whatever_zone_the_session_is_in(lake: Lake, tmp_path: Path) -> None:
+def test_naive_timestamps_are_utc(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("times", key="k STRING", value="t TIMESTAMP, ts ARRAY<TIMESTAMP>")
     naive = {"t": NAIVE, "ts": [NAIVE, ZONED, "2024-01-01"]}
     (tmp_path / "a.ndjson").write_text(json.dumps({"key": {"k": "ndjson"}, "value": naive}) + "\n")
@@ -107,8 +107,8 @@ def test_times_without_a_zone_are_utc_whatever_zone_the_session_is_in(lake: Lake
 
 @pytest.mark.long
 @pytest.mark.usefixtures("in_new_york")
-def test_times_are_instants_whatever_the_session_means_by_timestamp(lake: Lake, tmp_path: Path) -> None:
-    """Such as TIMESTAMP_NTZ (`spark.sql.timestampType`), which drops the zone that a text names."""
+def test_session_timestamp_type_is_ignored(lake: Lake, tmp_path: Path) -> None:
+    """With spark.sql.timestampType=TIMESTAMP_NTZ, a plain cast would drop the zone."""
     topic = lake.create_topic(
         "instants", key="k STRING", value="t TIMESTAMP, ts ARRAY<TIMESTAMP>, o STRUCT<t: TIMESTAMP>"
     )
@@ -138,7 +138,7 @@ def test_times_are_instants_whatever_the_session_means_by_timestamp(lake: Lake, 
     assert topic.latest().filter(f"unix_micros(t) = {MIDNIGHT}").count() == 3
 
 
-def test_what_would_be_cut_completed_or_guessed_is_refused_by_record(lake: Lake, tmp_path: Path) -> None:
+def test_lossy_or_ambiguous_values_are_rejected(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic(
         "texts", key="k STRING", value=", ".join(f"{name} {kind}" for name, kind in TYPES.items())
     )
@@ -163,10 +163,10 @@ def test_what_would_be_cut_completed_or_guessed_is_refused_by_record(lake: Lake,
     topic.append(write(RIGHT))
     stored = [row["value"].asDict() for row in topic.read().collect()]
     assert [one for one, (name, _) in zip(stored, RIGHT + RIGHT, strict=True) if one[name] is None] == []
-    assert str(stored[: len(RIGHT)]) == str(stored[len(RIGHT) :]), "NDJSON and CSV say the same"
+    assert str(stored[: len(RIGHT)]) == str(stored[len(RIGHT) :]), "NDJSON and CSV agree"
 
 
-def test_parquet_files_with_other_columns_give_what_each_would_give_alone(lake: Lake, tmp_path: Path) -> None:
+def test_parquet_files_with_different_columns(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("files", key="STRING", value="STRING")
     tables = {
         "a": {"key": ["1"], "value": ["x"]},
@@ -199,7 +199,7 @@ def test_parquet_files_with_other_columns_give_what_each_would_give_alone(lake: 
     ]
 
 
-def test_names_that_are_no_texts_or_stand_twice_are_refused(lake: Lake) -> None:
+def test_non_string_and_duplicate_names_are_rejected(lake: Lake) -> None:
     texts = lake.create_topic("maps", key="STRING", value="MAP<STRING, STRING>")
     numbers = lake.create_topic("numbers", key="STRING", value="MAP<INT, STRING>")
     for value in ({1: "x", "1": "y"}, {None: "x"}):
@@ -216,7 +216,7 @@ def test_names_that_are_no_texts_or_stand_twice_are_refused(lake: Lake) -> None:
     assert texts.ends() == {0: 0}
 
 
-def test_what_pandas_has_for_nothing_is_no_delete_unless_it_is_flagged(lake: Lake) -> None:
+def test_pandas_missing_value_is_not_a_delete(lake: Lake) -> None:
     topic = lake.create_topic("frames", key="STRING", value="STRING")
     before = versions(lake.root, "frames")
     missing = {"value": pandas.array([pandas.NA], dtype="string")}
@@ -235,8 +235,8 @@ def test_what_pandas_has_for_nothing_is_no_delete_unless_it_is_flagged(lake: Lak
 
 
 @pytest.mark.usefixtures("in_new_york")
-def test_messages_of_kafka_are_decoded_in_utc(lake: Lake, tmp_path: Path) -> None:
-    """JSON, keys too, Debezium's rows, and Avro's local times."""
+def test_kafka_messages_are_decoded_in_utc(lake: Lake, tmp_path: Path) -> None:
+    """Covers JSON keys and values, Debezium rows and Avro local timestamps."""
     from pyspark.sql import functions as F
 
     schema = {
@@ -268,8 +268,8 @@ def test_messages_of_kafka_are_decoded_in_utc(lake: Lake, tmp_path: Path) -> Non
         assert [(row["k"], row["v"]) for row in found] == [(MIDNIGHT, MIDNIGHT)], name
 
 
-def test_a_text_that_is_no_utf_8_is_refused_wherever_it_lies(lake: Lake) -> None:
-    """Spark takes octets for a text as they are (CAST(value AS STRING) of Kafka's, say); no other reader of the table could read it from there on."""
+def test_invalid_utf8_is_rejected_at_any_depth(lake: Lake) -> None:
+    """Spark casts bytes to STRING without validation, and other engines could then no longer read the table."""
     lake.create_topic(
         "t",
         key="k STRING",

@@ -1,4 +1,4 @@
-"""Arguments of a wrong type: each is refused by name, and nothing is written."""
+"""An argument of the wrong type raises an error that names it, and nothing is written."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.tables import versions, write
 RECORD = {"key": "a", "value": "1"}
 
 
-def test_arguments_of_a_wrong_type_are_refused_by_name(lake: Lake, tmp_path: Path) -> None:
+def test_wrong_argument_types_are_rejected(lake: Lake, tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("key,value\na,1\n")
     table = str(tmp_path / "a.csv")
     orders: Any = lake.create_topic("orders", key="STRING", value="STRING")
@@ -149,7 +149,7 @@ def test_arguments_of_a_wrong_type_are_refused_by_name(lake: Lake, tmp_path: Pat
     assert [topic for topic in ("orders", "x") if (Path(lake.root) / topic).exists()] == ["orders"]
 
 
-def test_a_type_has_no_order_by_what_it_is_not_by_the_names_of_its_fields(lake: Lake) -> None:
+def test_orderability_ignores_field_names(lake: Lake) -> None:
     value = "named STRUCT<map_id: INT, variants: ARRAY<STRING>>, deep ARRAY<STRUCT<at: MAP<STRING, INT>>>"
     rule = {"compaction.strategy": "column", "compaction.strategy.column": "named"}
     assert lake.create_topic("by_struct", key="STRING", value=value, config=rule).verify().problems == []

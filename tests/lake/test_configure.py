@@ -1,4 +1,4 @@
-"""What may change on a live topic: settings, the ordering rule (with a rebuild), and the value's type where it only widens."""
+"""Changing a topic's settings, ordering rule and value type, and recovering from interrupted creation."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from lakelog.operations import create
 from tests.tables import versions
 
 
-def test_the_value_widens_and_old_records_read_nulls(lake: Lake) -> None:
+def test_added_fields_are_null_in_old_records(lake: Lake) -> None:
     topic = lake.create_topic("t", key="id BIGINT", value="a INT, inner STRUCT<x: INT>")
     topic.append([{"key": {"id": 1}, "value": {"a": 1, "inner": {"x": 1}}}])
     topic.merge()
@@ -43,7 +43,7 @@ def test_the_value_widens_and_old_records_read_nulls(lake: Lake) -> None:
     assert rows == {1: (1, 1, None, None), 2: (2**40, 2, "z", "new")}
 
 
-def test_another_rule_takes_a_rebuild_once_there_are_rows_and_nothing_before(lake: Lake) -> None:
+def test_rule_change_needs_rebuild_unless_empty(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="v INT")
     topic.configure({"compaction.strategy": "column", "compaction.strategy.column": "v"})
     topic.append([{"key": "a", "value": {"v": 2}}, {"key": "a", "value": {"v": 1}}])
@@ -62,8 +62,8 @@ def test_another_rule_takes_a_rebuild_once_there_are_rows_and_nothing_before(lak
 
 
 @pytest.mark.long
-def test_the_rule_of_the_latest_table_can_always_be_had_again(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing needs to be computed for it. Two topics are cleaned after they were looked at and before the rule changes: there is no rebuild."""
+def test_rule_change_can_always_be_reverted(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Reverting needs no rebuild, which is impossible here: the logs are cleaned between the check and the change."""
     for name in ("t", "u"):
         topic = lake.create_topic(name, key="STRING", value="STRING", config={"min.cleanable.dirty.ratio": 0})
         topic.append([{"key": "a", "value": "1"}, {"key": "b", "value": "1"}, {"key": "a", "value": "2"}])
@@ -99,7 +99,7 @@ def test_the_rule_of_the_latest_table_can_always_be_had_again(lake: Lake, monkey
         assert ({row["key"]: row["value"] for row in topic.latest().collect()}, topic.verify().problems) == (latest, [])
 
 
-def test_a_lakes_default_reaches_the_tables_that_carry_it(lake: Lake) -> None:
+def test_lake_default_updates_table_properties(lake: Lake) -> None:
     topic, own = lake.create_topic("t"), lake.create_topic("own", config={"snapshot.retention.ms": 3_600_000})
     lake.configure({"snapshot.retention.ms": 90 * 86_400_000})
 
@@ -116,12 +116,12 @@ def test_a_lakes_default_reaches_the_tables_that_carry_it(lake: Lake) -> None:
 
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody is at it: a creation that was cut off is not waited for."""
+    """Do not wait for another process to complete a topic."""
     monkeypatch.setattr(table_properties, "PATIENCE", 0)
 
 
 @pytest.mark.usefixtures("impatient")
-def test_a_creation_cut_off_before_the_topic_was_listed_is_finished_by_the_next(lake: Lake) -> None:
+def test_create_completes_unregistered_topic(lake: Lake) -> None:
     topic = lake.create_topic("t")
     lake._own.list_topic("t", None)
     assert lake.topics() == []
@@ -134,8 +134,8 @@ def test_a_creation_cut_off_before_the_topic_was_listed_is_finished_by_the_next(
 
 @pytest.mark.long
 @pytest.mark.usefixtures("impatient")
-def test_of_two_creations_the_first_log_says_what_the_topic_is(lake: Lake) -> None:
-    """The other one, with other types, completes what it finds; a latest table that a deletion left behind is replaced, its listing too."""
+def test_first_log_defines_topic(lake: Lake) -> None:
+    """A second creation with other types completes that topic, replacing a leftover latest table and registration."""
     lake.create_topic("t", key="BIGINT").append([{"key": 1, "value": "of the topic before"}])
     lake.topic("t").merge()
     shutil.rmtree(lake.topic("t").bronze.path or "")
@@ -154,7 +154,7 @@ def test_of_two_creations_the_first_log_says_what_the_topic_is(lake: Lake) -> No
     before = versions(lake.root, "t")
     create.complete(topic.log, now=2)
     assert versions(lake.root, "t") == before
-    # A latest table that was brought from elsewhere becomes this log's by a rebuild.
+    # A rebuild adopts a latest table copied from another topic.
     other = lake.create_topic("other", key="BINARY", value="n INT", config={"snapshot.retention.ms": 3600000})
     other.append([{"key": "not ours", "value": {"n": 1}}])
     other.merge()
@@ -173,8 +173,8 @@ def test_of_two_creations_the_first_log_says_what_the_topic_is(lake: Lake) -> No
 
 
 @pytest.mark.usefixtures("impatient")
-def test_what_a_creation_left_without_a_table_is_named(lake: Lake) -> None:
-    """Files in a table's place may be another creation's, or anybody's."""
+def test_create_reports_leftover_files(lake: Lake) -> None:
+    """Files at a table's location may belong to a concurrent creation or to someone else."""
     lake.create_topic("other")
     for topic, table in (("t", "silver"), ("u", "bronze")):
         (Path(lake.root) / topic / table / "x").mkdir(parents=True)
@@ -190,13 +190,13 @@ def test_what_a_creation_left_without_a_table_is_named(lake: Lake) -> None:
         create.complete(lake.topic("t").log, now=1)
 
 
-def test_a_deletion_cut_off_is_taken_up_again(lake: Lake) -> None:
+def test_delete_removes_partial_topics(lake: Lake) -> None:
     lake.create_topic("t")
     lake.create_topic("u").append([{"key": "a"}])
     lake.create_topic("v")
     shutil.rmtree(lake.topic("t").bronze.path or "")
     (Path(lake.topic("u").bronze.path or "") / "_delta_log" / f"{0:020}.json").unlink()
-    # A creation that was cut off: there is a log, and nobody lists it.
+    # Simulate an interrupted creation: the log exists but is not registered.
     lake._own.list_topic("v", None)
     shutil.rmtree(Path(lake.root) / "v" / "silver")
     for name, left in (("t", ["silver"]), ("u", ["bronze", "silver"]), ("v", ["bronze"])):
@@ -213,7 +213,7 @@ def test_a_deletion_cut_off_is_taken_up_again(lake: Lake) -> None:
     assert lake.create_topic("t").append([{"key": "a"}]).offsets == {0: (0, 1)}
 
 
-def test_creations_at_the_same_time_leave_one_topic(lake: Lake) -> None:
+def test_concurrent_creates_yield_one_topic(lake: Lake) -> None:
     def create(kind: str) -> bool:
         try:
             return bool(Lake(lake.spark, lake.root).create_topic("t", key=kind))

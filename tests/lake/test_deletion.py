@@ -1,4 +1,4 @@
-"""A deletion that is cut off: whoever writes next finishes it, and nothing of the topic comes back."""
+"""Interrupted and concurrent topic deletions."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def cut(*_: Any, **__: Any) -> None:
 
 
 @pytest.mark.long
-def test_a_deletion_that_is_cut_off_is_finished_by_the_next_writer(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_next_write_completes_interrupted_deletion(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     for number, write in enumerate(("append", "merge", "create", "delete")):
         name = f"t{number}"
         topic = lake.create_topic(name, key="STRING", value="STRING", partitions=2)
@@ -40,7 +40,7 @@ def test_a_deletion_that_is_cut_off_is_finished_by_the_next_writer(lake: Lake, m
             )
             lake.delete_topic(name)
         assert (Path(topic.bronze.path or "").exists(), Path(topic.silver.path or "").exists()) == (True, False)
-        assert topic.read().count() == 1, "reading verbs do not write"
+        assert topic.read().count() == 1, "a read must not complete the deletion"
         if write == "create":
             assert lake.create_topic(name, key="STRING", value="INT").status().records == 0
             assert name in lake.topics()
@@ -57,10 +57,10 @@ def test_a_deletion_that_is_cut_off_is_finished_by_the_next_writer(lake: Lake, m
 
 
 @pytest.mark.long
-def test_writers_under_way_make_nothing_of_a_topic_that_is_deleted_meanwhile(
+def test_running_writers_do_not_recreate_deleted_topic(
     lake: Lake, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A rebuild, a merge and an append that were about to commit: no table appears, the name can be used again."""
+    """A rebuild, merge or append that is about to commit creates no table, and the name can be reused."""
     for module, name, write in (
         (upsert.tables, "overwrite", lambda topic: topic.merge(rebuild=True)),
         (upsert.tables, "merge", lambda topic: topic.merge()),
@@ -83,17 +83,17 @@ def test_writers_under_way_make_nothing_of_a_topic_that_is_deleted_meanwhile(
             patch.setattr(upsert, "MOSTLY", 10)
             write(topic)
         assert seen
-        # Delta may leave an empty folder where it looked for a table; there is no commit in it, and it blocks no name.
+        # Delta may leave an empty directory, which has no commits and does not block the name.
         assert list(Path(lake.root, "t").rglob("*.json")) == []
         assert lake.topics() == []
     assert lake.create_topic("t", key="STRING", value="STRING").status().records == 0
 
 
 @pytest.mark.soak
-def test_the_slower_of_two_deletions_leaves_a_topic_that_was_made_since(
+def test_slow_deletion_spares_recreated_topic(
     lake: Lake, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Before it announces, before it drops, between two tables; and a writer that finishes a deletion."""
+    """The topic is recreated before the intent, before the drop, between two tables, or during recovery."""
     for number, (step, by) in enumerate(
         (("require_droppable", "delete"), ("drop", "delete"), ("remove", "delete"), ("drop", "append"))
     ):
@@ -137,12 +137,12 @@ def test_the_slower_of_two_deletions_leaves_a_topic_that_was_made_since(
 
 @pytest.mark.long
 @pytest.mark.parametrize("lost", ["bronze/_delta_log", "bronze"])
-def test_a_topic_whose_log_is_lost_is_not_made_anew_over_what_is_left(lost: str, lake: Lake, tmp_path: Path) -> None:
-    """Its data files, or its latest table, are all there is of it."""
+def test_create_does_not_overwrite_topic_with_lost_log(lost: str, lake: Lake, tmp_path: Path) -> None:
+    """The remaining data files or latest table may be the only copy of the data."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
     topic.merge()
-    # Elsewhere: this process knows the tables where they are.
+    # Work on a copy, because this process has cached the tables at their original paths.
     again = type(lake)(lake.spark, str(shutil.copytree(lake.root, tmp_path / "copy")), clock=lake.clock)
     shutil.move(Path(again.root, "t", lost), tmp_path / "lost")
     before = sorted(Path(again.root, "t").rglob("*"))

@@ -1,4 +1,4 @@
-"""A lake of format 1, written by lakelog 0.1: read as it is, never written half, upgraded whatever cuts it off."""
+"""A format 1 lake, written by lakelog 0.1, is read-only until it is upgraded."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ TOPICS = ("orders", "prices", "empty")
 
 @pytest.fixture
 def old(spark: SparkSession, tmp_path: Path, clock: Clock) -> Lake:
-    """The lake: orders (column rule, three partitions, two merges, an unmerged record), prices (header rule, three buckets), an empty topic."""
+    """Topics: orders (column rule, 3 partitions, an unmerged record), prices (header rule, 3 buckets), empty."""
     unpacked(ARCHIVE, tmp_path)
     return Lake(spark, str(tmp_path / "lake"), clock=clock)
 
@@ -43,7 +43,7 @@ def statuses(topic: Topic) -> dict[tuple[int, str], str]:
     return {(row["order_id"], row["region"]): row["status"] for row in topic.latest().collect()}
 
 
-def test_a_lake_of_format_1_is_read_as_it_is_and_not_written(old: Lake) -> None:
+def test_format_1_is_read_only(old: Lake) -> None:
     before = {name: versions(old.root, name) for name in TOPICS}
     orders = old.topic("orders")
     status = orders.status()
@@ -68,7 +68,7 @@ def test_a_lake_of_format_1_is_read_as_it_is_and_not_written(old: Lake) -> None:
 
 
 @pytest.mark.long
-def test_an_upgrade_that_is_cut_off_anywhere_goes_on(old: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_upgrade_resumes(old: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     class Cut(Exception):
         pass
 
@@ -85,7 +85,7 @@ def test_an_upgrade_that_is_cut_off_anywhere_goes_on(old: Lake, monkeypatch: pyt
         with monkeypatch.context() as patch, pytest.raises(Cut):
             patch.setattr(module, name, once)
             old.upgrade()
-        assert old.topic("orders").verify().problems == [], "it can be read all the time"
+        assert old.topic("orders").verify().problems == [], "the topic stays readable"
     assert old.upgrade().done
     assert old.upgrade().done == []
     for name in TOPICS:

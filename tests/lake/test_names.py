@@ -1,4 +1,4 @@
-"""Names that mean something to Spark or to lakelog itself, as names of fields, files, tables, settings and folders."""
+"""Field, file, table, setting and directory names that have a special meaning to Spark or lakelog."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ FIELDS = ["src", "block", "row_order", "line", "corrupt", "record", "position", 
 
 @pytest.fixture
 def schema(lake: Lake) -> str:
-    """A catalog schema of its own."""
+    """A new catalog schema."""
     name = lake.root.split("/")[-2]
     lake.spark.sql(f"CREATE SCHEMA {name}")
     return f"spark_catalog.{name}"
 
 
-def test_fields_may_be_called_like_lakelogs_own_columns(lake: Lake, tmp_path: Path) -> None:
+def test_fields_may_share_internal_column_names(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("t", key="url STRING", value=", ".join(f"{name} DOUBLE" for name in FIELDS))
     rows = [
         {"url": f"k{number}", **{name: number * 10.0 + place for place, name in enumerate(FIELDS)}}
@@ -54,8 +54,8 @@ def test_fields_may_be_called_like_lakelogs_own_columns(lake: Lake, tmp_path: Pa
     assert [row.asDict() for row in found] == rows
 
 
-def test_values_that_spark_takes_for_secrets_are_read_as_they_are(lake: Lake) -> None:
-    """Spark hides properties whose name or value looks like a secret's, url and token among them."""
+def test_redacted_properties_are_read_unchanged(lake: Lake) -> None:
+    """Spark redacts properties whose name or value contains words such as url or token."""
     settings = {"compaction.strategy": "header", "compaction.strategy.header": "token_seq"}
     topic = lake.create_topic("url_tokens", key="hourly STRING", value="password STRING", config=settings)
     again = Lake(lake.spark, lake.root, clock=lake.clock).topic("url_tokens")
@@ -69,7 +69,7 @@ def test_values_that_spark_takes_for_secrets_are_read_as_they_are(lake: Lake) ->
     assert (again.merge().late, lake.topics()) == (1, ["url_tokens"])
 
 
-def test_files_are_read_by_exactly_their_names(lake: Lake, tmp_path: Path) -> None:
+def test_file_names_are_literal(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     (tmp_path / "a1.ndjson").write_text('{"key": "other"}\n')
     (tmp_path / "a[1].ndjson").write_text('{"key": "mine"}\n')
@@ -94,7 +94,7 @@ def test_files_are_read_by_exactly_their_names(lake: Lake, tmp_path: Path) -> No
     assert sorted(row["key"] for row in topic.read().collect()) == ["mine", "of a partition"]
 
 
-def test_a_relative_folder_is_a_root_wherever_its_slash_stands(
+def test_relative_roots(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -105,20 +105,20 @@ def test_a_relative_folder_is_a_root_wherever_its_slash_stands(
         "s3a://bucket/lake",
         "lake",
     ]
-    # What a creation leaves that was cut off at once is no reason not to create.
+    # An empty _delta_log left by an interrupted creation must not block the next one.
     runs = tmp_path / "lake" / "_lakelog" / "runs"
     (runs / "_delta_log").mkdir(parents=True)
     assert Lake(lake.spark, "lake/").create_topic("t").bronze.path == str(tmp_path / "lake" / "t" / "bronze")
 
 
-def test_type_names_within_field_names_are_no_types(lake: Lake) -> None:
+def test_field_names_may_contain_type_names(lake: Lake) -> None:
     topic = lake.create_topic(
         "t", key="variant_id BIGINT, roadmap_id STRING, array_size INT", value="interval_days INT, collated STRING"
     )
     assert topic.types.key.names == ["variant_id", "roadmap_id", "array_size"]
 
 
-def test_a_topic_is_never_created_over_what_is_not_lakelogs(schema: str, lake: Lake) -> None:
+def test_foreign_tables_are_never_replaced(schema: str, lake: Lake) -> None:
     spark: SparkSession = lake.spark
     mine = Lake(spark, schema, clock=lake.clock)
     mine.create_topic("fine")
@@ -135,10 +135,10 @@ def test_a_topic_is_never_created_over_what_is_not_lakelogs(schema: str, lake: L
 
 
 @pytest.mark.long
-def test_a_catalog_is_read_by_spark_without_a_word(
+def test_catalog_falls_back_to_spark_silently(
     schema: str, lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The quick lane sees no catalog; asked for by name, it says so."""
+    """The native engine cannot read a catalog, and reports that only if it was requested explicitly."""
     orders = Lake(lake.spark, schema, clock=lake.clock).create_topic("orders", key="STRING", value="INT")
     orders.append([{"key": "a", "value": 1}])
     orders.merge()
@@ -169,13 +169,13 @@ def test_a_catalog_is_read_by_spark_without_a_word(
     assert cli("read orders --format json").out.startswith('{"key": "a", "value": 1, ')
     shell = cli("shell", stdin="topic list\nSELECT value + 1 AS n FROM orders;\n")
     assert (shell.code, shell.out.split()[0], shell.out.split()[-1], shell.err) == (0, "orders", "2", ""), (
-        "its queries are Spark's"
+        "the shell queries with Spark"
     )
     assert "a catalog is known to Spark alone" in cli(["sql", "SELECT 1", "--engine", "duckdb"]).err
 
 
 @pytest.mark.long
-def test_views_of_a_catalog_follow_a_wider_value_whose_new_field_is_named_first(schema: str, lake: Lake) -> None:
+def test_catalog_views_follow_added_field(schema: str, lake: Lake) -> None:
     topic = Lake(lake.spark, schema, clock=lake.clock).create_topic("t", key="STRING", value="a INT")
     topic.append([{"key": "k", "value": {"a": 1}}])
     topic.merge()
@@ -186,12 +186,12 @@ def test_views_of_a_catalog_follow_a_wider_value_whose_new_field_is_named_first(
     assert [tuple(row) for row in found] == [("k", 1, None), ("l", 2, "x")]
 
 
-def test_settings_of_the_callers_session_change_nothing(lake: Lake) -> None:
+def test_session_settings_do_not_affect_results(lake: Lake) -> None:
     ours = {
         "spark.databricks.delta.schema.autoMerge.enabled": "true",
         "spark.sql.sources.partitionOverwriteMode": "dynamic",
         "spark.sql.session.timeZone": "America/New_York",
-        # Under these Delta passes over a second write.
+        # With these two settings, Delta skips every write after the first.
         "spark.databricks.delta.write.txnAppId": "of the caller",
         "spark.databricks.delta.write.txnVersion": "1",
     }
@@ -207,7 +207,7 @@ def test_settings_of_the_callers_session_change_nothing(lake: Lake) -> None:
         topic.append([{"key": "a", "value": "2"}])
         topic.merge()
         assert lake.spark.table(topic.silver.sql()).columns == columns
-        # A time without a zone is UTC, and after the newest version the table is as that left it.
+        # A naive timestamp is UTC. A timestamp after the last commit reads the current version.
         assert [row["value"] for row in topic.latest(at=committed).collect()] == ["1"]
         assert [row["value"] for row in topic.latest(at="2999-01-01").collect()] == ["2"]
         with pytest.raises(NotFound, match="go back to"):
@@ -221,7 +221,7 @@ def test_settings_of_the_callers_session_change_nothing(lake: Lake) -> None:
 
 
 def committed_at(topic: Topic, version: int) -> str:
-    """When a version of silver was committed, in UTC, without a zone, rounded up to a millisecond."""
+    """Return a latest-table version's commit time plus 1 ms, as a naive UTC string."""
     rows = topic.spark.sql(f"DESCRIBE HISTORY {topic.silver.sql()}").filter(F.col("version") == version)
     ms = rows.select(F.unix_millis("timestamp")).collect()[0][0] + 1
     return datetime.datetime.fromtimestamp(ms / 1000, tz=datetime.timezone.utc).replace(tzinfo=None).isoformat()

@@ -1,4 +1,4 @@
-"""`Lake.sql` asks: what is no query is refused before it is run, whatever stands around it; a damaged topic says so."""
+"""`Lake.sql` runs only read-only statements, and reports damaged topics."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ QUERIES = [
     "WITH a AS (SELECT * FROM IDENTIFIER('orders_' || 'log')) SELECT a.key FROM a JOIN IDENTIFIER('ord' || 'ers') o ON a.key = o.key",
     "EXPLAIN EXTENDED /* all of it */ SELECT key FROM orders;",
 ]
-# The silver table of the topic stands for {silver}.
+# {silver} is replaced with the topic's latest table.
 WRITES = [
     "DELETE FROM {silver}",
     "delete from {silver} where key = 'a'",
@@ -83,12 +83,12 @@ def silver(lake: Lake) -> str:
 
 
 @pytest.mark.parametrize("text", QUERIES)
-def test_queries_are_answered(asked: Lake, text: str) -> None:
+def test_queries_run(asked: Lake, text: str) -> None:
     assert asked.sql(text).columns
 
 
 @pytest.mark.parametrize("text", WRITES)
-def test_what_is_no_query_is_refused_and_not_run(asked: Lake, text: str) -> None:
+def test_non_queries_are_rejected(asked: Lake, text: str) -> None:
     before = versions(asked.root, "orders")
     with pytest.raises(InvalidRequest) as refused:
         asked.sql(text.format(silver=silver(asked)))
@@ -100,21 +100,21 @@ def test_what_is_no_query_is_refused_and_not_run(asked: Lake, text: str) -> None
     assert [row["key"] for row in asked.sql("SELECT key FROM orders").collect()] == ["a"]
 
 
-def test_a_refusal_names_what_was_meant() -> None:
+def test_misspelled_keyword_gets_suggestion() -> None:
     with pytest.raises(InvalidRequest, match="SELEC begins no query. Did you mean SELECT?"):
         begun("-- ask\nselec 1")
     with pytest.raises(InvalidRequest, match="DELETE begins no query. One statement can be asked: SELECT, "):
         begun("DELETE FROM x")
 
 
-def test_what_is_wrong_with_a_query_is_told_in_the_users_own_words(asked: Lake) -> None:
+def test_syntax_error_hides_generated_sql(asked: Lake) -> None:
     with pytest.raises(InvalidRequest, match="The query is wrong: .*near 'orders'") as refused:
         asked.sql("SELECT key FRM orders WHERE")
     assert "EXPLAIN" not in str(refused.value)
     assert "lakelog_query" not in str(refused.value)
 
 
-def test_a_damaged_topic_says_so_and_the_others_are_answered(lake: Lake) -> None:
+def test_damaged_topic_does_not_affect_others(lake: Lake) -> None:
     for name in ("orders", "prices"):
         topic = lake.create_topic(name, key="STRING", value="STRING")
         topic.append([{"key": "a", "value": "1"}])
@@ -143,8 +143,8 @@ def test_a_damaged_topic_says_so_and_the_others_are_answered(lake: Lake) -> None
 
 
 @pytest.mark.long
-def test_a_snapshot_is_asked_however_old_it_is(lake: Lake) -> None:
-    """Delta refuses a version that is older than the retention of removed files, once another follows."""
+def test_snapshot_is_queryable_beyond_retention(lake: Lake) -> None:
+    """Delta normally rejects a past version that is older than its file retention."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     kept = "'delta.logRetentionDuration' = 'interval 1 seconds', 'delta.deletedFileRetentionDuration' = 'interval 1 seconds'"
     lake.spark.sql(f"ALTER TABLE {topic.silver.sql()} SET TBLPROPERTIES ({kept})").collect()

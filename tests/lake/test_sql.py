@@ -1,4 +1,4 @@
-"""Queries over a lake: its views are known to the query, and the caller's session stays as it was."""
+"""Topic views are visible to a query without changing the caller's session."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from lakelog import Lake
 
 
-def test_the_callers_own_views_stay_whatever_lakelog_does(lake: Lake) -> None:
+def test_session_views_are_preserved(lake: Lake) -> None:
     spark = lake.spark
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "lake"}])
@@ -27,7 +27,7 @@ def test_the_callers_own_views_stay_whatever_lakelog_does(lake: Lake) -> None:
     try:
         frame = lake.sql("SELECT value FROM orders")
         assert frame.collect()[0].value == "lake"
-        # The caller's other views are known to the query, a definition of its own comes first.
+        # The query sees the session's other views, and its own CTEs take precedence.
         joined = "SELECT o.value, m.key FROM Orders o CROSS JOIN mine m;"
         assert lake.sql(joined).collect()[0][:] == ("lake", "mine")
         own = "/* who */ WITH mine AS (SELECT 1 AS n), orders_log AS (SELECT 2 AS n)\nSELECT * FROM mine UNION ALL SELECT * FROM orders_log; -- so"
@@ -52,7 +52,7 @@ def test_the_callers_own_views_stay_whatever_lakelog_does(lake: Lake) -> None:
             spark.catalog.dropTempView(name)
 
 
-def test_a_command_leaves_nothing_where_it_runs(tmp_path: Path) -> None:
+def test_session_leaves_no_files_behind(tmp_path: Path) -> None:
     repository = Path(__file__).parent.parent.parent
     lines = "from lakelog import local_session; s = local_session(master='local[1]', memory='1g'); s.sql('SHOW TABLES').collect(); s.stop()"
     environment = {name: value for name, value in os.environ.items() if not name.startswith("SPARK_")}

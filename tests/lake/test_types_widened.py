@@ -1,4 +1,4 @@
-"""The value's types widened: the version column follows, a change that is cut off or taken back by a RESTORE heals, and defaults are checked."""
+"""Widening the value type, including interrupted changes and a manual RESTORE."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def live(topic: Topic, column: str = "v") -> dict[str, Any]:
         ("DECIMAL(4,2)", "DECIMAL(12,4)", Decimal("99.1234"), Decimal("99.1235")),
     ],
 )
-def test_the_version_is_as_wide_as_its_field(lake: Lake, old: str, new: str, low: Any, high: Any) -> None:
+def test_version_column_widens_with_its_field(lake: Lake, old: str, new: str, low: Any, high: Any) -> None:
     topic = lake.create_topic("t", key="STRING", value=f"v {old}", config=BY_V)
     topic.append([order("a", 1), order("b", 1)])
     topic.merge()
@@ -55,7 +55,7 @@ def test_the_version_is_as_wide_as_its_field(lake: Lake, old: str, new: str, low
 
 
 @pytest.mark.soak
-def test_columns_that_another_process_added_are_shown_by_a_topic_that_was_open(lake: Lake) -> None:
+def test_open_topic_sees_added_columns(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="v INT")
     topic.append([order("a", 1)])
     topic.merge()
@@ -79,7 +79,7 @@ def test_columns_that_another_process_added_are_shown_by_a_topic_that_was_open(l
 
 
 @pytest.mark.long
-def test_a_change_of_types_that_is_cut_off_anywhere_is_finished_by_the_next_writer(
+def test_next_write_completes_interrupted_type_change(
     lake: Lake, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     class Cut(Exception):
@@ -105,7 +105,7 @@ def test_a_change_of_types_that_is_cut_off_anywhere_is_finished_by_the_next_writ
         assert status.intent == "configure"
         standing.status([status])
         assert f"t{number}: the operation configure was begun and is not finished" in capsys.readouterr().err
-        assert live(lake.topic(topic.name)) == {"a": 1}, "it can be read all the time"
+        assert live(lake.topic(topic.name)) == {"a": 1}, "the topic stays readable"
         topic.append([order("a", 2**40, note="x")])
         assert topic.merge().updated == 1
         assert (topic.status().intent, live(topic), live(topic, "note")) == (None, {"a": 2**40}, {"a": "x"})
@@ -113,7 +113,7 @@ def test_a_change_of_types_that_is_cut_off_anywhere_is_finished_by_the_next_writ
 
 
 @pytest.mark.long
-def test_silver_restored_to_before_a_change_of_types_follows_again(lake: Lake) -> None:
+def test_restored_latest_table_is_widened_again(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="v INT", config=BY_V)
     topic.append([order("a", 1), order("b", 2)])
     before = topic.merge().version
@@ -137,7 +137,7 @@ def test_silver_restored_to_before_a_change_of_types_follows_again(lake: Lake) -
     )
 
 
-def test_fields_with_names_that_sql_quotes_are_added_at_any_depth(lake: Lake) -> None:
+def test_add_nested_fields_with_quoted_names(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="v INT, `a-b` STRUCT<c: INT>")
     topic.append([order("a", 1)])
     topic.merge()
@@ -152,12 +152,12 @@ def test_fields_with_names_that_sql_quotes_are_added_at_any_depth(lake: Lake) ->
     assert found == {"a": (None, None), "b": ((1, [(7,)]), (8, {"m": (9,)}))}
 
 
-def test_a_default_of_the_lake_changes_no_rule_whose_log_lacks_records(lake: Lake) -> None:
+def test_rule_change_requires_complete_log(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1", "timestamp": 5}, {"key": "a", "value": "2", "timestamp": 4}])
     topic.merge()
     end = log_end(topic.log)
-    # As a cleaner would say it.
+    # Mark the log as cleaned.
     assert change_state(topic.log, end, {0: end.tails[0].state.next("x", cleaned=1)}, "clean", now=lake.clock())
     before = versions(lake.root, "t") | versions(lake.root, "_lakelog")
     with pytest.raises(LogIncomplete, match="records below 1 were removed"):
@@ -168,8 +168,8 @@ def test_a_default_of_the_lake_changes_no_rule_whose_log_lacks_records(lake: Lak
 
 
 @pytest.mark.long
-def test_a_log_that_begins_above_0_is_like_any_other(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As mirrored topics have it: nothing counts offsets from 0."""
+def test_log_with_nonzero_origin(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Mirrored logs can start above offset 0."""
     from lakelog.operations import create
 
     write = create.bronze.create
@@ -192,7 +192,7 @@ def test_a_log_that_begins_above_0_is_like_any_other(lake: Lake, monkeypatch: py
 
 
 @pytest.mark.soak
-def test_of_two_changes_of_types_at_once_the_second_is_judged_by_the_first(
+def test_concurrent_type_change_is_revalidated(
     lake: Lake, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     topic = lake.create_topic("t", key="STRING", value="v INT")
@@ -203,7 +203,7 @@ def test_of_two_changes_of_types_at_once_the_second_is_judged_by_the_first(
             topic.configure(value="v INT, f INT")
     assert topic.status().intent is None
     assert topic.append([{"key": "b", "value": {"v": 1, "g": 2}}]).offsets == {0: (1, 2)}
-    # One that is finished by another command, at the same moment.
+    # Another command completes the change concurrently.
     with monkeypatch.context() as patch:
         late(patch, evolution, "committing", lambda: lake.topic("t").append([{"key": "c", "value": {"v": 3}}]))
         topic.configure(value="v BIGINT, g INT, f INT")
@@ -215,7 +215,7 @@ def test_of_two_changes_of_types_at_once_the_second_is_judged_by_the_first(
         "c": (3, None, None),
         "d": (1 << 40, None, 5),
     }
-    # One that an earlier lakelog began and that can never be done: it is given up.
+    # An impossible pending change, left by an older version, is abandoned.
     end = log_end(topic.log)
     impossible = Intent(
         "configure", "x", {"value": StructType().add("value", StructType().add("v", LongType())).jsonValue()}

@@ -1,4 +1,4 @@
-"""Values of rows as they are printed: the same words, whichever engine gave the value."""
+"""Values are formatted identically for both engines."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ TEXT = Kind("string")
 @pytest.mark.parametrize(
     ("value", "kind", "text"),
     [
-        # So PySpark gives values that Java writes with an exponent.
+        # PySpark returns these forms when Java uses scientific notation.
         ("1.0E-8", "10,8", "0.00000001"),
         ("1.0E-38", "38,38", f"0.{'0' * 37}1"),
         ("0E-8", "10,8", "0.00000000"),
@@ -32,19 +32,19 @@ TEXT = Kind("string")
         ("-0.01", "10, 2", "-0.01"),
     ],
 )
-def test_a_decimal_has_the_digits_of_its_type(value: str, kind: str, text: str) -> None:
+def test_decimal_uses_declared_scale(value: str, kind: str, text: str) -> None:
     number, of = Decimal(value), Kind("decimal", kind)
     assert (plain(number, of), cell(spelled(number, of)), type(spelled(number, of))) == (text, text, Decimal)
     assert plain([number], Kind("array", elementType=of)) == [text]
 
 
-def test_a_decimal_of_a_type_without_digits_has_those_of_its_own() -> None:
-    """Such as one of DuckDB's UNION."""
+def test_undeclared_decimal_keeps_its_scale() -> None:
+    """For example, a member of a DuckDB UNION."""
     assert plain(Decimal("1.50"), Kind("sparse_union<a: decimal128(3, 2)=0>")) == "1.50"
 
 
 @pytest.mark.parametrize(("number", "text"), [(math.nan, "NaN"), (math.inf, "Infinity"), (-math.inf, "-Infinity")])
-def test_numbers_that_json_does_not_have_are_told_as_append_takes_them(number: float, text: str) -> None:
+def test_non_finite_numbers_become_strings(number: float, text: str) -> None:
     assert (plain(number, Kind("double")), spelled(number, Kind("float"))) == (text, text)
 
 
@@ -57,7 +57,7 @@ def test_numbers_that_json_does_not_have_are_told_as_append_takes_them(number: f
         (datetime.datetime(9999, 12, 31, tzinfo=datetime.timezone.utc), "9999-12-31T00:00:00Z"),
     ],
 )
-def test_a_time_is_told_in_utc(time: Any, text: str) -> None:
+def test_timestamp_is_formatted_in_utc(time: Any, text: str) -> None:
     assert plain(time, Kind("timestamp")) == text
 
 
@@ -71,8 +71,8 @@ def test_a_time_is_told_in_utc(time: Any, text: str) -> None:
         ([((2, None), 1), ((1,), 2)], Kind("array", elementType=Kind("integer")), ["[1]", "[2, null]"]),
     ],
 )
-def test_the_entries_of_a_map_are_in_the_order_of_their_names(value: Any, kind: Kind, keys: list[str]) -> None:
-    """A map has no order: Arrow gives the entries as they are stored, Spark as Java's hashes are."""
+def test_map_entries_are_sorted(value: Any, kind: Kind, keys: list[str]) -> None:
+    """Arrow returns entries in storage order, and Spark in hash order."""
     shown = plain(value, Kind("map", keyType=kind, valueType=Kind("integer")))
     assert list(shown) == keys
 
@@ -92,8 +92,8 @@ def test_the_entries_of_a_map_are_in_the_order_of_their_names(value: Any, kind: 
         (datetime.datetime(2026, 5, 6, 10), "2026-05-06T10:00:00"),
     ],
 )
-def test_a_variant_is_the_value_that_it_holds(value: Any, shown: Any) -> None:
-    """No text of JSON: appended again it is what it was. A number whose digits readers of JSON would not keep is a text, as decimals are."""
+def test_variant_is_unwrapped(value: Any, shown: Any) -> None:
+    """The result can be appended again. A number that JSON parsers would round becomes a string."""
     assert plain(SimpleNamespace(toPython=lambda: value), Kind("variant")) == shown
 
 
@@ -106,10 +106,10 @@ def test_a_variant_is_the_value_that_it_holds(value: Any, shown: Any) -> None:
         (10**29 + 1, 38, f"0.{'0' * 8}1{'0' * 28}1"),
     ],
 )
-def test_a_number_in_a_variant_keeps_all_of_its_digits(unscaled: int, scale: int, shown: Any) -> None:
-    """PySpark multiplies it, in Python's context of 28 digits."""
+def test_variant_decimal_keeps_all_digits(unscaled: int, scale: int, shown: Any) -> None:
+    """PySpark decodes it by multiplication, and Python's default context has only 28 digits."""
     from pyspark.sql.types import VariantVal
 
-    # A primitive value, a decimal of sixteen octets; and metadata without names.
+    # A 16-byte decimal primitive, with empty metadata.
     value = bytes([10 << 2, scale]) + unscaled.to_bytes(16, "little", signed=True)
     assert plain(VariantVal(value, b"\x01\x00\x00"), Kind("variant")) == shown

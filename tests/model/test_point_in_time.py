@@ -1,4 +1,4 @@
-"""A version or a time as people write it."""
+"""Parsing versions and timestamps."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from lakelog.model.point_in_time import moment
 
 
 @pytest.mark.parametrize("text", ["²", "1²", "①", "", "-1"])
-def test_what_is_no_number_is_no_version(text: str) -> None:
+def test_non_numeric_version_is_rejected(text: str) -> None:
     with pytest.raises(InvalidRequest, match="neither a version"):
         moment(text)
 
 
-def test_a_number_is_a_version() -> None:
+def test_number_is_a_version() -> None:
     assert (moment("0"), moment("12"), moment(3)) == (0, 12, 3)
-    assert moment("9" * 20) == int("9" * 20), "no version of any table, and said to be none"
+    assert moment("9" * 20) == int("9" * 20), "an out-of-range version is rejected later, by the table"

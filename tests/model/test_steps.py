@@ -1,4 +1,4 @@
-"""A bounded merge step ends where the log once ended, or where it could have: values alone, no Spark."""
+"""A bounded merge step ends at a causally consistent commit boundary. No Spark."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ PARTITIONS = 4
 
 
 def commits(chance: random.Random, *, racing: bool) -> list[list[BatchEnd]]:
-    """Appends in the order of their commits; a writer that races has not seen the last ones, which touched other partitions than it does."""
+    """Generate appends in commit order. A racing writer has not seen the latest commits to other partitions."""
     ends, made = dict.fromkeys(range(PARTITIONS), 0), list[list[BatchEnd]]()
     for version in range(chance.randint(1, 12)):
         touched = chance.sample(range(PARTITIONS), chance.randint(1, 3))
@@ -33,14 +33,14 @@ def commits(chance: random.Random, *, racing: bool) -> list[list[BatchEnd]]:
 
 
 def taken(made: list[list[BatchEnd]], ends: dict[int, int]) -> list[bool]:
-    """Which commits are within the ends; none may be in two halves."""
+    """Return whether each commit is within ``ends``, and assert that none is split."""
     within = [{one.end <= ends[one.partition] for one in commit} for commit in made]
-    assert all(len(found) == 1 for found in within), "a commit is cut in two"
+    assert all(len(found) == 1 for found in within), "a commit is split"
     return [found == {True} for found in within]
 
 
 def steps(made: list[list[BatchEnd]], most: int) -> list[dict[int, int]]:
-    """The ends of all steps until the log is merged."""
+    """Return the end offsets of every step needed to merge the log."""
     at, found = dict.fromkeys(range(PARTITIONS), 0), list[dict[int, int]]()
     last = {
         partition: max((one.end for commit in made for one in commit if one.partition == partition), default=0)
@@ -59,7 +59,7 @@ def steps(made: list[list[BatchEnd]], most: int) -> list[dict[int, int]]:
 
 @few(300)
 @given(dice())
-def test_commits_one_after_another_are_taken_in_their_order(chance: random.Random) -> None:
+def test_sequential_commits_keep_their_order(chance: random.Random) -> None:
     made, most = commits(chance, racing=False), chance.choice([1, 3, 10])
     for ends in steps(made, most):
         inside = taken(made, ends)
@@ -68,15 +68,15 @@ def test_commits_one_after_another_are_taken_in_their_order(chance: random.Rando
 
 @few(300)
 @given(dice())
-def test_no_commit_is_taken_before_one_its_writer_had_seen(chance: random.Random) -> None:
+def test_concurrent_commits_keep_causal_order(chance: random.Random) -> None:
     made, most = commits(chance, racing=True), chance.choice([1, 3, 10])
     for ends in steps(made, most):
         inside = taken(made, ends)
         for version, commit in enumerate(made):
-            assert not inside[version] or all(inside[: commit[0].after + 1]), "an effect without its cause"
+            assert not inside[version] or all(inside[: commit[0].after + 1]), "a commit was taken before one that its writer had seen"
 
 
-def test_a_step_takes_no_commit_more_than_it_needs() -> None:
+def test_step_takes_no_extra_commits() -> None:
     made = [BatchEnd("a", 0, 3, 0), BatchEnd("c", 0, 4, 2), BatchEnd("b", 1, 2, 1), BatchEnd("c", 1, 5, 2)]
     nothing = {0: 0, 1: 0}
     assert step_ends(nothing, made, 1) == step_ends(nothing, made, 3) == {0: 3, 1: 0}
@@ -84,6 +84,6 @@ def test_a_step_takes_no_commit_more_than_it_needs() -> None:
     assert step_ends(nothing, made, 6) == {0: 4, 1: 5}
 
 
-def test_of_a_log_without_versions_every_commit_is_whole() -> None:
+def test_commits_without_versions_are_not_split() -> None:
     made = [BatchEnd("a", 0, 3), BatchEnd("b", 0, 4), BatchEnd("b", 1, 2), BatchEnd("c", 1, 5)]
     assert step_ends({0: 0, 1: 0}, made, 4) == {0: 4, 1: 2}

@@ -1,4 +1,4 @@
-"""Nothing of a record's key or value is rounded, cut or guessed, however deep it lies."""
+"""Keys and values are never rounded, truncated or coerced, at any nesting depth."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ WRONG = [
 ]
 
 
-def test_values_go_in_and_out_as_they_are_or_not_at_all(lake: Lake, tmp_path: Path) -> None:
+def test_values_round_trip_exactly_or_are_rejected(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("t", key="STRING", value=VALUE)
     topic.append([{"key": str(number), "value": value} for number, value in enumerate(EXACT)])
     rows = [row["value"].asDict(recursive=True) for row in topic.read().collect()]

@@ -1,4 +1,4 @@
-"""What can have happened to the files of a topic behind lakelog's back, each by the files alone or by another writer (delta-rs)."""
+"""Helpers that damage a topic's tables, by editing files or writing with delta-rs."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def commits(table: Path) -> list[Path]:
 
 
 def rewritten(table: Path, old: str, new: str) -> None:
-    """Put other words into all commits of a table; without the checksums by which Spark would notice."""
+    """Replace text in all of a table's commit files, and delete the checksums that would reveal it."""
     assert any(old in file.read_text() for file in commits(table)), f"{table} does not hold {old}"
     for file in commits(table):
         file.write_text(file.read_text().replace(old, new))
@@ -31,7 +31,7 @@ def rewritten(table: Path, old: str, new: str) -> None:
 
 
 def garbage(table: Path) -> None:
-    """Break the newest commit; without the checksums from which Spark has what the topic is."""
+    """Corrupt the latest commit, and delete the checksum files from which Spark could read the metadata."""
     commits(table)[-1].write_text("{garbage")
     for file in (table / "_delta_log").glob("*.crc"):
         file.unlink()
@@ -42,7 +42,7 @@ def data_files(table: Path) -> list[Path]:
 
 
 def rows_like(table: Path, **values: object) -> None:
-    """Append a copy of a row to a table, with other values, as a writer that does not know lakelog would."""
+    """Append a row as an external writer would. Columns that are not given are NULL."""
     import pyarrow
     from deltalake import DeltaTable, write_deltalake
 
@@ -65,14 +65,14 @@ def restored(table: Path, version: int) -> None:
 
 
 def updated(table: Path, where: str, **values: str) -> None:
-    """Put other values, in SQL, into rows of a table."""
+    """Update rows with SQL expressions."""
     from deltalake import DeltaTable
 
     DeltaTable(str(table)).update(updates=values, predicate=where)
 
 
 def configured(table: Path, name: str, text: str | None) -> None:
-    """Give a table another property, or (None) take it away; without the checksums by which Spark would notice."""
+    """Set or remove a table property by editing the commit files, and delete their checksums."""
     for file in commits(table):
         lines = [json.loads(line) for line in file.read_text().splitlines()]
         for line in lines:
@@ -92,7 +92,7 @@ def identity(table: Path) -> str:
 
 
 def plain(table: Path) -> None:
-    """Put a table that is none of lakelog's in the place of one."""
+    """Replace a table with an unrelated Delta table."""
     import pyarrow
     from deltalake import write_deltalake
 
@@ -101,7 +101,7 @@ def plain(table: Path) -> None:
 
 
 def restored_to_now(table: Path) -> None:
-    """RESTORE a table to the time of its newest commit, as by hand: what was done before stays as it is."""
+    """Simulate a manual RESTORE to the timestamp of the latest commit, which undoes no data changes."""
     from deltalake import DeltaTable
 
     at = datetime.datetime.fromtimestamp(commits(table)[-1].stat().st_mtime + 0.002, tz=datetime.timezone.utc)
@@ -175,7 +175,7 @@ DAMAGES: dict[str, Damage] = {
     "topic-gone": lambda lake, topic: shutil.rmtree(topic),
 }
 
-# What lakelog wrote, and somebody else changed so that it cannot be read: of the latest table, and of the properties.
+# External changes that make control rows or table properties unparseable.
 UNREADABLE: dict[str, Damage] = {
     "silver-control-garbage": lambda lake, topic: updated(topic / "silver", "bucket = -1", control="'{bad'"),
     "silver-control-null": lambda lake, topic: updated(topic / "silver", "bucket = -1", control="NULL"),
@@ -204,7 +204,7 @@ UNREADABLE: dict[str, Damage] = {
 
 
 def part(source: Path, target: Path, *topics: str) -> Path:
-    """A copy of a lake with these topics alone."""
+    """Copy a lake, keeping only the given topics."""
     target.mkdir(parents=True)
     for name in ("_lakelog", *topics):
         shutil.copytree(source / name, target / name)
@@ -228,14 +228,14 @@ def part(source: Path, target: Path, *topics: str) -> Path:
 
 
 def damaged(source: Path, target: Path, topic: str, damage: str) -> Path:
-    """A copy of a lake with this topic alone, damaged."""
+    """Copy a lake with a single topic, and damage it."""
     part(source, target, topic)
     DAMAGES[damage](target, target / topic)
     return target
 
 
 def three_versions(folder: Path) -> TableRef:
-    """Three versions, of three days ago, two days ago and now, each without the rows of the one before; removed files are kept for a day."""
+    """Create a table that was overwritten three days ago, two days ago and now, with a retention of one day."""
     import pyarrow
     from deltalake import write_deltalake
 

@@ -1,4 +1,4 @@
-"""Who reads a lake: this process or Spark, by what `--engine` says and by where the lake lies. Nothing is opened here."""
+"""Engine selection from ``--engine`` and the lake's location. No lake is opened."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.conftest import Answer
 
 ELSEWHERE = {"spark.hadoop.fs.defaultFS": "hdfs://names:8020"}
 CATALOG, UNKNOWN = "a catalog is known to Spark alone", "delta-rs does not know {}://"
-# A root, Spark's settings, who reads it by itself, and why it cannot be read natively.
+# (root, Spark settings, the engine that auto selects, why the native engine is unavailable)
 ROOTS: list[tuple[str, dict[str, str], str, str]] = [
     ("/data/lake", {}, "native", ""),
     ("/data/lake", ELSEWHERE, "spark", "lies in Spark's default file system, which the settings say is another"),
@@ -34,7 +34,7 @@ ROOTS: list[tuple[str, dict[str, str], str, str]] = [
     ("main.sales", {}, "spark", CATALOG),
     ("sales", {}, "spark", CATALOG),
 ]
-# Every command that takes --engine, as it may be called on a topic orders.
+# One invocation of every command that takes --engine.
 READING = (
     "topic list",
     "topic describe orders",
@@ -49,7 +49,7 @@ READING = (
 
 
 @pytest.mark.parametrize(("root", "spark", "auto", "why"), ROOTS)
-def test_who_reads_follows_from_the_root(root: str, spark: dict[str, str], auto: str, why: str) -> None:
+def test_root_determines_engine(root: str, spark: dict[str, str], auto: str, why: str) -> None:
     settings = Settings(root=root, spark=spark)
     assert chosen_engine(settings, "auto") == auto
     assert chosen_engine(settings, "spark") == "spark"
@@ -63,14 +63,14 @@ def test_who_reads_follows_from_the_root(root: str, spark: dict[str, str], auto:
 
 
 @pytest.mark.parametrize("engine", ["auto", "native", "spark"])
-def test_what_is_no_root_is_no_matter_of_the_engine(engine: str) -> None:
+def test_invalid_root_or_engine_is_rejected(engine: str) -> None:
     with pytest.raises(InvalidRequest, match="is no root"):
         chosen_engine(Settings(root="my lake"), engine)
     with pytest.raises(InvalidRequest, match="--engine fast: must be one of auto, native, spark"):
         chosen_engine(Settings(root="/data/lake"), "fast")
 
 
-def test_without_delta_rs_spark_reads(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_spark_is_used_without_delta_rs(monkeypatch: pytest.MonkeyPatch) -> None:
     found = importlib.util.find_spec
     monkeypatch.setattr(
         importlib.util, "find_spec", lambda name, *more: None if name == "deltalake" else found(name, *more)
@@ -82,12 +82,12 @@ def test_without_delta_rs_spark_reads(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Opened(LakelogError):
-    """Who was to open the lake."""
+    """Raised by the stubs to reveal which engine was selected."""
 
 
 @pytest.fixture
 def beyond(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[list[str]]:
-    """A lake, as far as files tell; whoever opens it says so. What is put into the list is why delta-rs cannot read it."""
+    """Stub both engines on a fake lake. Add a reason to the yielded list to make delta-rs reject the lake."""
     why: list[str] = []
     for table in ("_lakelog/runs", "orders/bronze", "orders/silver"):
         (tmp_path / "lake" / table / "_delta_log").mkdir(parents=True)
@@ -107,7 +107,7 @@ def beyond(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[list[str
 
 
 def with_engine() -> set[str]:
-    """The commands whose --engine is auto, native or spark, by the command line itself."""
+    """List the CLI commands that have an --engine option with the default auto."""
 
     def below(group: Any, names: tuple[str, ...] = ()) -> Iterator[str]:
         for name, command in group.commands.items():
@@ -119,7 +119,7 @@ def with_engine() -> set[str]:
     return set(below(typer.main.get_group(app)))
 
 
-def test_the_engine_opens_the_lake(cli: Callable[..., Answer], beyond: list[str]) -> None:
+def test_commands_use_selected_engine(cli: Callable[..., Answer], beyond: list[str]) -> None:
     assert {
         next(one for one in with_engine() if f"{command} ".startswith(f"{one} ")) for command in READING
     } == with_engine()
@@ -152,7 +152,7 @@ def test_the_engine_opens_the_lake(cli: Callable[..., Answer], beyond: list[str]
         assert opened(f"status --root {root}") == "NOT_READY"
 
 
-def test_what_delta_rs_cannot_read_spark_opens(cli: Callable[..., Answer], beyond: list[str]) -> None:
+def test_auto_falls_back_on_unsupported_feature(cli: Callable[..., Answer], beyond: list[str]) -> None:
     beyond.append("a feature")
     for command in READING:
         found = [

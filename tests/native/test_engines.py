@@ -1,4 +1,4 @@
-"""Both engines asked about the same files: what they print, to the octet, and the errors they name."""
+"""Both engines produce identical output and error names for the same files."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ EACH = (
     "lag {0} --json",
     "lag {0} --cleaning --json",
 )
-# What is refused.
+# Commands that must fail.
 REFUSED = (
     "read {0} --partition 99 --json",
     "read {0} --offset 999999 --json",
@@ -82,9 +82,9 @@ REFUSED = (
     "snapshot list nope --json",
 )
 UNREADABLE = ("latest {0} --at 99 --json", "latest {0} --at 99999999999999999999 --json")
-# What a topic without records, and one without a snapshot, cannot answer.
+# Commands that need records, and commands that need a snapshot.
 OF_RECORDS, OF_SNAPSHOTS = re.compile(r"--offset|--at 1"), re.compile(r"snapshot describe|--at (first|latest)")
-# It is said how long a record has waited, by the machine's clock.
+# Output that depends on the wall clock.
 WAITING = re.compile(r'"(unmerged_)?age_ms": \d+|"time-since-last-run-ms": \d+|\b\d+ (d|h|min|s)\b')
 
 
@@ -101,13 +101,13 @@ def many_topics(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -
 
 @pytest.fixture(scope="module")
 def sound(many_topics: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The same lake without what delta-rs cannot read."""
+    """The same lake without the topic that delta-rs cannot read."""
     names = [folder.name for folder in many_topics.iterdir() if folder.name not in ("_lakelog", WIDENED)]
     return part(many_topics, tmp_path_factory.mktemp("sound") / "lake", *names)
 
 
 def both(cli: Callable[..., Answer], root: Path, command: str) -> tuple[Answer, Answer]:
-    """A command's answers natively and through Spark."""
+    """Run a command with the native engine and with Spark."""
     found = [cli(f"--root {root} {command} --engine {engine}") for engine in ("native", "spark")]
     return found[0], found[1]
 
@@ -117,18 +117,18 @@ def told(answer: Answer) -> tuple[int, str, str]:
 
 
 def named(answer: Answer) -> tuple[int, str]:
-    """Exit code, and the name of the error, if it is one."""
+    """Return the exit code and the error name, if any."""
     found = re.search(r'"error": "(\w+)"', answer.out)
     return answer.code, found[1] if found else ""
 
 
 def lacks(name: str, command: str) -> bool:
-    """Whether a topic has not what a command asks for."""
+    """Return whether a topic lacks the records or snapshot that a command needs."""
     no_records = name in topics.EMPTY and OF_RECORDS.search(command) is not None
     return no_records or (name not in topics.WITH_SNAPSHOTS and OF_SNAPSHOTS.search(command) is not None)
 
 
-def test_both_print_the_same(cli: Callable[..., Answer], sound: Path) -> None:
+def test_engines_print_same_output(cli: Callable[..., Answer], sound: Path) -> None:
     names = cli(f"--root {sound} topic list").out.split()
     assert len(names) > 12
     asked = [(command, True) for command in ALL]
@@ -146,8 +146,8 @@ def test_both_print_the_same(cli: Callable[..., Answer], sound: Path) -> None:
     assert not wrong, "\n".join(wrong)[:20_000]
 
 
-def test_what_native_cannot_read_spark_does(cli: Callable[..., Answer], many_topics: Path) -> None:
-    """delta-rs does not know Delta's type widening: native says so, and auto asks Spark."""
+def test_widened_types_fall_back_to_spark(cli: Callable[..., Answer], many_topics: Path) -> None:
+    """delta-rs does not support type widening, so native fails and auto uses Spark."""
     for command in (
         "status {0} --json",
         "latest {0} --json",
@@ -161,7 +161,7 @@ def test_what_native_cannot_read_spark_does(cli: Callable[..., Answer], many_top
         assert told(cli(f"--root {many_topics} {command.format(WIDENED)}")) == told(through_spark)
 
 
-def test_what_was_at_a_time_is_the_same(cli: Callable[..., Answer], many_topics: Path) -> None:
+def test_engines_agree_on_time_travel(cli: Callable[..., Answer], many_topics: Path) -> None:
     for name in ("every", "many", "vectors"):
         log = many_topics / name / "silver" / "_delta_log"
         for file in sorted(log.glob("*.json")):
@@ -172,8 +172,8 @@ def test_what_was_at_a_time_is_the_same(cli: Callable[..., Answer], many_topics:
 
 
 @pytest.mark.parametrize("topic", ["every", "grown", "many"])
-def test_views_hold_the_same_rows(cli: Callable[..., Answer], many_topics: Path, tmp_path: Path, topic: str) -> None:
-    """The three views in both dialects: now, at a version, a snapshot's name and a time; and the name of what is not there."""
+def test_engines_agree_on_views(cli: Callable[..., Answer], many_topics: Path, tmp_path: Path, topic: str) -> None:
+    """Compare all three views now, at a version, snapshot and timestamp, and at points that do not exist."""
     root = part(many_topics, tmp_path / "lake", topic)
     first = root / topic / "silver" / "_delta_log" / f"{1:020}.json"
     time = datetime.fromtimestamp(first.stat().st_mtime_ns // 1_000_000 / 1000 + 0.001, tz=timezone.utc).isoformat()
@@ -197,7 +197,7 @@ def test_views_hold_the_same_rows(cli: Callable[..., Answer], many_topics: Path,
     assert len(rows[f"{topic}_deleted", ""]) > 0 and len({tuple(rows[f"{topic}_log", point]) for point in points}) == 1
 
 
-def test_a_version_that_is_not_there_has_the_same_name(cli: Callable[..., Answer], many_topics: Path) -> None:
+def test_engines_agree_on_missing_version(cli: Callable[..., Answer], many_topics: Path) -> None:
     for command in UNREADABLE:
         native, through_spark = both(cli, many_topics, command.format("every"))
         assert told(native) == told(through_spark)
@@ -205,7 +205,7 @@ def test_a_version_that_is_not_there_has_the_same_name(cli: Callable[..., Answer
 
 
 @pytest.mark.parametrize("damage", DAMAGES)
-def test_damage_has_the_same_name(cli: Callable[..., Answer], many_topics: Path, tmp_path: Path, damage: str) -> None:
+def test_engines_agree_on_damage(cli: Callable[..., Answer], many_topics: Path, tmp_path: Path, damage: str) -> None:
     root = damaged(many_topics, tmp_path / "lake", "many", damage)
     wrong = []
     for command in (

@@ -1,4 +1,4 @@
-"""Rows of every type there is, drawn by chance: what both engines read, show and print of them."""
+"""Both engines read and print random rows of every type identically."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ EDGES: Mapping[str, tuple[Any, ...]] = {
 
 
 def atomic(word: str, chance: random.Random) -> tuple[str, Maker]:
-    """An atomic type in Spark's words, and what makes values of it; edges more often than others."""
+    """Return an atomic SQL type and a value generator that favors edge cases."""
     if word == "decimal":
         precision = chance.choice((1, 5, 9, 10, 18, 19, 38))
         scale = chance.randint(0, precision)
@@ -69,7 +69,7 @@ def atomic(word: str, chance: random.Random) -> tuple[str, Maker]:
 
 
 def at_times(maker: Maker, chance: random.Random) -> Maker:
-    """The same, or NULL."""
+    """Wrap a generator so that it sometimes returns NULL."""
     return lambda: None if chance.random() < 0.2 else maker()
 
 
@@ -79,7 +79,7 @@ def array(inner: tuple[str, Maker], chance: random.Random) -> tuple[str, Maker]:
 
 
 def mapping(inner: tuple[str, Maker], chance: random.Random) -> tuple[str, Maker]:
-    """Its keys are texts: records that are dicts have no other names."""
+    """Build a map type with string keys, the only kind that dict records support."""
     key_kind, key = atomic("string", chance)
     maker = at_times(inner[1], chance)
     return f"map<{key_kind}, {inner[0]}>", lambda: {key(): maker() for _ in range(chance.randint(0, 3))}
@@ -92,7 +92,7 @@ def struct(inner: tuple[str, Maker], chance: random.Random) -> tuple[str, Maker]
 
 
 def fields(kinds: Mapping[str, tuple[str, Maker]], chance: random.Random) -> tuple[str, Maker]:
-    """A list of fields as a topic's types name them, and what makes them."""
+    """Return a DDL field list and its value generator."""
     makers = {name: at_times(maker, chance) for name, (_, maker) in kinds.items()}
     return ", ".join(f"{name} {kind}" for name, (kind, _) in kinds.items()), lambda: {
         name: maker() for name, maker in makers.items()
@@ -100,7 +100,7 @@ def fields(kinds: Mapping[str, tuple[str, Maker]], chance: random.Random) -> tup
 
 
 def types(chance: random.Random) -> tuple[tuple[str, Maker], tuple[str, Maker]]:
-    """Keys with a field of every atomic type; values with those too, and with each of array, map and struct within each."""
+    """Build key and value types with every atomic type. Values also nest arrays, maps and structs in each other."""
     key = fields({f"k{place}": atomic(word, chance) for place, word in enumerate(ATOMIC)}, chance)
     made = {f"v{place}": atomic(word, chance) for place, word in enumerate(ATOMIC)}
     for outer, inner in itertools.product((array, mapping, struct), repeat=2):
@@ -117,7 +117,7 @@ def lake(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> Lake:
 
 
 def seen(rows: Any, order: tuple[str, str]) -> tuple[list[str], list[str]]:
-    """Rows as Arrow has them, and as they are printed, where a map has no order; a line each, since NaN equals nothing."""
+    """Format rows from Arrow and as printed JSON. Strings are compared because NaN does not equal itself."""
     ordered = rows.orderBy(*order)
     kinds = [field.dataType for field in ordered.schema.fields]
     printed = [
@@ -129,7 +129,7 @@ def seen(rows: Any, order: tuple[str, str]) -> tuple[list[str], list[str]]:
 
 @given(dice())
 @few(3)
-def test_both_engines_read_the_same_of_any_rows(lake: Lake, chance: random.Random) -> None:
+def test_engines_agree_on_random_rows(lake: Lake, chance: random.Random) -> None:
     (key_type, key), (value_type, value) = types(chance)
     topic = lake.create_topic(f"t{next(NUMBERS)}", key=key_type, value=value_type, partitions=2)
     keys = [key() for _ in range(KEYS)]
@@ -173,10 +173,10 @@ DIFFERENT = (
 )
 
 
-def test_values_that_the_engines_hold_differently_are_told_in_the_same_words(
+def test_engines_agree_on_edge_case_values(
     lake: Lake, cli: Callable[..., Answer]
 ) -> None:
-    """Decimals that Java writes with an exponent, entries of maps, of which Python's dicts have some not, and a limit beyond what Py4J takes."""
+    """Covers decimals in scientific notation, unhashable map keys, and limits beyond Py4J's 32 bits."""
     topic = lake.create_topic(f"t{next(NUMBERS)}", key="k INT", value=DIFFERENT)
     topic.append(
         lake.spark.sql("""

@@ -1,4 +1,4 @@
-"""A topic whose log was taken away, data files that are gone: every command names what is missing, and doctor finds it. Without Spark."""
+"""Commands and doctor report missing logs and data files without Spark."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def checks(cli: Cli, lake: Path) -> dict[str, tuple[str, str]]:
     return {one["name"]: (one["state"], f"{one['found']}. {one['todo']}") for one in told}
 
 
-def test_a_topic_whose_log_is_gone_is_named_by_every_command(lake: Path, cli: Cli) -> None:
+def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
     assert checks(cli, lake)["topics"] == ("ok", "1 topic. ")
     shutil.rmtree(lake / "orders" / "bronze")
     assert cli(f"--root {lake} topic list").out == "orders\n"
@@ -81,7 +81,7 @@ def test_a_topic_whose_log_is_gone_is_named_by_every_command(lake: Path, cli: Cl
 
 
 @pytest.mark.parametrize(("table", "remedy"), [("bronze", ""), ("silver", "run `lakelog merge orders --rebuild` once")])
-def test_a_data_file_that_is_gone_is_named_with_what_to_do(lake: Path, table: str, remedy: str, cli: Cli) -> None:
+def test_missing_data_file_is_reported_with_advice(lake: Path, table: str, remedy: str, cli: Cli) -> None:
     lost = [file for file in data_files(lake / "orders" / table) if "=-" not in file.parent.name][0]
     lost.unlink()
     verb = "read" if table == "bronze" else "latest"
@@ -98,7 +98,7 @@ def test_a_data_file_that_is_gone_is_named_with_what_to_do(lake: Path, table: st
     assert state == "fail" and lost.name in told and remedy in told
 
 
-def test_a_broken_file_and_a_log_that_ends_too_early_are_found(lake: Path, cli: Cli) -> None:
+def test_doctor_finds_corrupt_file_and_truncated_log(lake: Path, cli: Cli) -> None:
     (broken,) = [file for file in data_files(lake / "orders" / "silver") if "=-" not in file.parent.name][:1]
     whole = broken.read_bytes()
     broken.write_bytes(whole[:-1])
@@ -109,7 +109,7 @@ def test_a_broken_file_and_a_log_that_ends_too_early_are_found(lake: Path, cli: 
     ), told
     broken.write_bytes(whole)
     assert checks(cli, lake)["topics"][0] == "ok"
-    # The append that the latest table holds, and the one after it.
+    # Remove both appends, including the one that is already merged.
     for file in commits(lake / "orders" / "bronze")[1:]:
         file.unlink()
     state, told = checks(cli, Path(f"file://{lake}"))["topic orders"]
@@ -119,7 +119,7 @@ def test_a_broken_file_and_a_log_that_ends_too_early_are_found(lake: Path, cli: 
     ), told
 
 
-def test_a_damaged_topic_hides_no_other_from_lag(lake: Path, cli: Cli) -> None:
+def test_lag_and_status_report_damage_per_topic(lake: Path, cli: Cli) -> None:
     commits(lake / "orders" / "bronze")[0].write_text("{")
     for command in ("lag", "status"):
         answer = cli(f"--root {lake} {command} --json")
@@ -127,8 +127,8 @@ def test_a_damaged_topic_hides_no_other_from_lag(lake: Path, cli: Cli) -> None:
 
 
 @pytest.mark.parametrize("damage", UNREADABLE)
-def test_what_somebody_else_wrote_in_place_of_lakelogs_is_damage(damage: str, lake: Path, cli: Cli) -> None:
-    """Control rows, properties and whole tables: what is wrong is named with its table and the remedy."""
+def test_external_changes_are_reported_as_damage(damage: str, lake: Path, cli: Cli) -> None:
+    """The error names the table and the fix for changed control rows, properties and replaced tables."""
     UNREADABLE[damage](lake, lake / "orders")
     kind = damage.split("-")[0]
     place = {"silver": lake / "orders" / "silver", "lake": lake / "_lakelog" / "runs"}.get(
@@ -147,7 +147,7 @@ def test_what_somebody_else_wrote_in_place_of_lakelogs_is_damage(damage: str, la
 
 @pytest.mark.long
 @pytest.mark.parametrize("damage", UNREADABLE)
-def test_both_engines_say_the_same_of_it(damage: str, lake: Path, cli: Cli) -> None:
+def test_engines_agree_on_external_changes(damage: str, lake: Path, cli: Cli) -> None:
     UNREADABLE[damage](lake, lake / "orders")
     for command in ("status orders --json", "latest orders --json"):
         native, through_spark = (cli(f"--root {lake} {command} --engine {engine}") for engine in ("native", "spark"))
@@ -157,7 +157,7 @@ def test_both_engines_say_the_same_of_it(damage: str, lake: Path, cli: Cli) -> N
 
 @pytest.fixture
 def readable(root: str) -> Iterator[Path]:  # noqa: F811
-    """A copy that everybody may read."""
+    """A world-readable copy of the lake."""
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:
         os.chmod(folder, 0o755)
         yield Path(shutil.copytree(root, Path(folder, "lake")))
@@ -167,7 +167,7 @@ def readable(root: str) -> Iterator[Path]:  # noqa: F811
     "closed",
     ["", "_lakelog", "orders", "orders/bronze", "orders/silver", "orders/silver/_delta_log", "orders/silver/bucket=0"],
 )
-def test_what_nobody_may_look_at_is_not_told_as_lost(closed: str, readable: Path) -> None:
+def test_permission_error_is_not_reported_as_damage(closed: str, readable: Path) -> None:
     (readable / closed).chmod(0)
     other = ["nobody"] if os.geteuid() == 0 else []
     environment = {**os.environ, "PYTHONPATH": str(REPOSITORY), "LAKELOG_CACHE": str(readable.parent)}
@@ -185,7 +185,7 @@ def test_what_nobody_may_look_at_is_not_told_as_lost(closed: str, readable: Path
         if command == "doctor":
             assert "Permission denied" in told
             continue
-        # These two look elsewhere.
+        # These two commands do not read the inaccessible directory.
         needless = (command == "topic list" and closed.startswith("orders")) or (
             command == "lag" and "silver" in closed
         )
@@ -196,7 +196,7 @@ def test_what_nobody_may_look_at_is_not_told_as_lost(closed: str, readable: Path
     (readable / closed).chmod(0o755)
 
 
-def test_a_folder_that_is_no_lake_says_what_is_missing(lake: Path, cli: Cli) -> None:
+def test_non_lake_directory_gets_specific_advice(lake: Path, cli: Cli) -> None:
     for folder, says in (
         (lake / "nowhere", "is not a lake: there is no such folder. `lakelog topic create` makes it one."),
         (lake.parent, f"is not a lake; lake in it is one: name {lake}"),
@@ -219,7 +219,7 @@ def test_a_folder_that_is_no_lake_says_what_is_missing(lake: Path, cli: Cli) -> 
     assert "medallion is not a lake, and not empty. Name the root of a lake, or a new or empty folder." in answer.err
 
 
-def test_the_remedy_is_told_by_the_table_and_not_by_the_name_of_a_folder() -> None:
+def test_rebuild_advice_depends_on_table_not_path() -> None:
     for table, found, advised in (
         (TableRef.of("/data/silver/lake", "t", "bronze"), "/data/silver/lake/t/bronze/x.parquet is missing", False),
         (TableRef.of("main.silver", "t", "silver"), "x", True),
@@ -231,7 +231,7 @@ def test_the_remedy_is_told_by_the_table_and_not_by_the_name_of_a_folder() -> No
         assert ("run merge with rebuild once" in str(damaged(table, found))) is advised, table
 
 
-# What somebody does to the log of orders before it is restored to a time, and what is wrong with it then, of each partition.
+# External changes to the log before a RESTORE to a timestamp, and the problem that each causes.
 BY_HAND: dict[str, tuple[Callable[[Path], None], str]] = {
     "nothing": (lambda bronze: None, ""),
     "a record is gone": (
@@ -265,8 +265,8 @@ BY_HAND: dict[str, tuple[Callable[[Path], None], str]] = {
 LEFT = r"another writer changed the log: version \d+ of .* by delta-rs.*A RESTORE to a time came after it, and may have left it\."
 
 
-def test_what_a_log_restored_by_hand_to_a_time_may_have_left_is_named(lake: Path, cli: Cli) -> None:
-    """That RESTORE took back nothing that gave offsets, but a DELETE of before stands, and no time hides it."""
+def test_restore_to_timestamp_does_not_hide_damage(lake: Path, cli: Cli) -> None:
+    """The RESTORE undoes no append, but leaves an earlier external DELETE in place."""
     bronze = lake / "orders" / "bronze"
     restored_to_now(bronze)
     assert Lake(str(lake)).topic("orders").ends() == {0: 3, 1: 2}
@@ -278,7 +278,7 @@ def test_what_a_log_restored_by_hand_to_a_time_may_have_left_is_named(lake: Path
 
 
 @pytest.mark.long
-def test_what_is_wrong_with_a_log_is_told_as_through_spark(root: str, tmp_path: Path, spark: SparkSession) -> None:  # noqa: F811
+def test_engines_agree_on_log_problems(root: str, tmp_path: Path, spark: SparkSession) -> None:  # noqa: F811
     for number, (damage, wrong) in enumerate(BY_HAND.values()):
         copy = Path(shutil.copytree(root, tmp_path / f"lake{number}"))
         topic = Lake(spark, str(copy)).topic("orders")

@@ -1,4 +1,4 @@
-"""Reading without a JVM: from Python without a session, and as commands that start no Java."""
+"""Reading without a JVM, from Python and from the CLI."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ SCRIPT = "status orders\nSELECT count(*) AS n FROM orders_log;\nlag orders\n"
 
 @pytest.fixture(scope="module")
 def root(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> str:
-    """A lake with one topic: two live keys, a deleted one, and a record that waits for a merge."""
+    """A lake with one topic: two live keys, a deleted key and an unmerged record."""
     folder = str(tmp_path_factory.mktemp("native") / "lake")
     orders = Lake(spark, folder, clock=lambda: NOON).create_topic(
         "orders", key="id INT", value="price DECIMAL(5,2), at TIMESTAMP", partitions=2
@@ -71,7 +71,7 @@ def root(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> str:
     return folder
 
 
-def test_a_lake_without_a_session_answers_what_one_with_a_session_does(spark: SparkSession, root: str) -> None:
+def test_results_match_spark(spark: SparkSession, root: str) -> None:
     native, through_spark = Lake(root, clock=lambda: NOON + 5), Lake(spark, root, clock=lambda: NOON + 5)
     assert native.topics() == through_spark.topics() == ["orders"]
     assert native.describe() == through_spark.describe()
@@ -90,17 +90,17 @@ def test_a_lake_without_a_session_answers_what_one_with_a_session_does(spark: Sp
     )
 
 
-def test_a_status_tells_the_last_verdict_as_through_spark(spark: SparkSession, root: str) -> None:
+def test_status_includes_last_verdict(spark: SparkSession, root: str) -> None:
     through_spark = Lake(spark, root, clock=lambda: NOON + 5).topic("orders")
     verdict = through_spark.check()
     found = Lake(root, clock=lambda: NOON + 5).topic("orders").status()
     assert found == through_spark.status()
     assert found.to_json() == through_spark.status().to_json()
     assert (found.last_verdict or {})["run"] == verdict.run
-    assert (found.good_version, verdict.outcome) == (2, "passed"), "a snapshot that is kept is a version too"
+    assert (found.good_version, verdict.outcome) == (2, "passed"), "keeping a snapshot adds a table version"
 
 
-def test_what_needs_spark_says_how_to_give_one(root: str) -> None:
+def test_needs_spark_error_suggests_session(root: str) -> None:
     lake = Lake(root)
     topic = lake.topic("orders")
     for verb in (
@@ -115,14 +115,14 @@ def test_what_needs_spark_says_how_to_give_one(root: str) -> None:
     assert lake.sql("SELECT id FROM orders ORDER BY id", engine="duckdb").collect() == [(0,), (1,)]
 
 
-def test_what_no_topic_has_is_no_matter_of_spark(root: str) -> None:
+def test_unknown_attributes_and_frame_conversions(root: str) -> None:
     topic = Lake(root).topic("orders")
     with pytest.raises(AttributeError, match="no attribute 'nonsense'"):
         topic.nonsense  # noqa: B018
     assert getattr(topic, "nonsense", 5) == 5
     found = topic.to_pandas()
     assert (found.dtypes["id"].name, found.dtypes["_version"].name) == ("Int32", "Int64"), (
-        "the same whether a value is missing or not"
+        "dtypes do not depend on the presence of NULLs"
     )
     assert topic.latest().toPandas().equals(found)
     assert topic.to_polars().to_dicts() == topic.to_arrow().to_pylist()
@@ -132,7 +132,7 @@ def test_what_no_topic_has_is_no_matter_of_spark(root: str) -> None:
         topic.latest().nonsense  # noqa: B018
 
 
-def test_a_lake_is_opened_at_a_path_of_python_and_asked_at_whatever_is_a_point(
+def test_pathlib_roots_and_at_types(
     root: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(Path(root).parent)
@@ -150,7 +150,7 @@ def test_a_lake_is_opened_at_a_path_of_python_and_asked_at_whatever_is_a_point(
         topic.latest(at=datetime.date(2020, 1, 2))
 
 
-def test_what_is_not_there_is_named_as_through_spark(root: str, tmp_path: Path) -> None:
+def test_not_found_errors_match_spark(root: str, tmp_path: Path) -> None:
     with pytest.raises(TopicNotFound, match="Did you mean orders"):
         Lake(root).topic("order")
     with pytest.raises(NotFound) as error:
@@ -166,7 +166,7 @@ def test_what_is_not_there_is_named_as_through_spark(root: str, tmp_path: Path) 
         Lake(None)
 
 
-def test_a_latest_table_without_its_control_rows_is_damaged(root: str, tmp_path: Path) -> None:
+def test_missing_control_rows_are_damage(root: str, tmp_path: Path) -> None:
     shutil.copytree(root, tmp_path / "lake")
     DeltaTable(str(tmp_path / "lake" / "orders" / "silver")).delete("bucket = -1")
     topic = Lake(str(tmp_path / "lake")).topic("orders")
@@ -175,7 +175,7 @@ def test_a_latest_table_without_its_control_rows_is_damaged(root: str, tmp_path:
     assert topic.latest(at=1).count() == 2
 
 
-def test_a_version_whose_files_a_vacuum_may_take_is_refused_and_a_snapshot_is_read(root: str, tmp_path: Path) -> None:
+def test_expired_version_is_rejected_but_snapshot_is_readable(root: str, tmp_path: Path) -> None:
     shutil.copytree(root, tmp_path / "lake")
     silver = tmp_path / "lake/orders/silver"
     DeltaTable(str(silver)).alter.set_table_properties({"delta.deletedFileRetentionDuration": "interval 1 days"})
@@ -198,14 +198,14 @@ def test_a_version_whose_files_a_vacuum_may_take_is_refused_and_a_snapshot_is_re
     for file in data_files(silver):
         if file.parent.name != "bucket=-1":
             file.unlink()
-    # The newest version needs them as well.
+    # The current version needs these files too.
     for at in ("first", newest):
         with pytest.raises(Damaged, match="missing or broken"):
             topic.latest(at=at).collect()
 
 
 def test_reading_commands_start_no_java(root: str, tmp_path: Path) -> None:
-    """Not one process is started; and where no Java can be found, they answer all the same."""
+    """The commands start no child process and work without Java installed."""
     environment = {**os.environ, "PATH": "/nonexistent", "JAVA_HOME": "/nonexistent"}
     script = f"import io, shlex, sys; sys.stdin = io.StringIO({SCRIPT!r})\nfrom lakelog.cli.main import main"
     script += f"\nfor one in {READING!r}: assert main(['--root', {root!r}, *shlex.split(one)]) == 0"
@@ -229,11 +229,11 @@ def test_reading_commands_start_no_java(root: str, tmp_path: Path) -> None:
         assert running.returncode == 0, running.stderr.read().decode()
     assert not children
     assert (tmp_path / "page.html").stat().st_size > 0
-    # The script's SELECT, behind its status and before its lag.
+    # The result of the shell script's SELECT.
     assert re.search(r"\nn\n─+\n5\n", out.read_text()), out.read_text()[-2000:]
 
 
-def test_the_engine_is_chosen_by_hand_or_by_what_can_be_read(cli: Callable[..., Answer], root: str) -> None:
+def test_engine_option_is_validated(cli: Callable[..., Answer], root: str) -> None:
     assert cli(f"--root {root} topic list --engine fast").code == 2
     assert cli("--root main.lakelog topic list --engine native").code == 2
     assert cli(f"--root {root} sql --engine native 'SELECT 1'").code == 2
@@ -284,7 +284,7 @@ def test_sql_in_duckdb(cli: Callable[..., Answer], root: str) -> None:
     )
 
 
-def test_columns_that_another_process_added_are_shown_by_a_topic_that_was_open(root: str, tmp_path: Path) -> None:
+def test_open_topic_sees_added_columns(root: str, tmp_path: Path) -> None:
     shutil.copytree(root, tmp_path / "lake")
     opened = [Lake(str(tmp_path / "lake")).topic("orders") for _ in range(5)]
     bronze = DeltaTable(str(tmp_path / "lake/orders/bronze"))
@@ -302,8 +302,8 @@ def test_columns_that_another_process_added_are_shown_by_a_topic_that_was_open(r
         assert columns(topic) == ["id", "price", "at", "later", "_partition", "_offset", "_timestamp", "_version"]
 
 
-def test_what_tells_of_views_reads_no_rows(root: str, tmp_path: Path) -> None:
-    """The data files are taken away, but for those that tell how far the latest table is."""
+def test_show_and_describe_read_no_rows(root: str, tmp_path: Path) -> None:
+    """All data files are deleted, except those with the latest table's control rows."""
     sound = Lake(root)
     topic = sound.topic("orders")
     for rows in (topic.latest(), topic.deleted(), topic.read()):
@@ -321,7 +321,7 @@ def test_what_tells_of_views_reads_no_rows(root: str, tmp_path: Path) -> None:
         lake.sql("SELECT * FROM orders", engine="duckdb")
 
 
-def test_what_tells_of_views_passes_over_a_topic_that_is_damaged_and_not_named(root: str, tmp_path: Path) -> None:
+def test_show_skips_unreferenced_damaged_topic(root: str, tmp_path: Path) -> None:
     shutil.copytree(root, tmp_path / "lake")
     DeltaTable(str(tmp_path / "lake/orders/silver")).delete("bucket = -1")
     lake = Lake(str(tmp_path / "lake"))
@@ -329,13 +329,13 @@ def test_what_tells_of_views_passes_over_a_topic_that_is_damaged_and_not_named(r
     assert lake.sql("DESCRIBE SELECT 1 AS a", engine="duckdb").collect()[0][0] == "a"
     with pytest.raises(Damaged, match="control rows"):
         lake.sql("DESCRIBE orders", engine="duckdb")
-    assert len(lake.sql("SHOW TABLES", engine="duckdb", at=1).collect()) == 3, "the version before is sound"
+    assert len(lake.sql("SHOW TABLES", engine="duckdb", at=1).collect()) == 3, "the previous version is intact"
     with pytest.raises(InvalidRequest, match="neither a version"):
         lake.sql("SHOW TABLES", engine="duckdb", at="2026-99-99")
 
 
 @pytest.mark.parametrize("at", [None, 1, "first"])
-def test_a_query_reads_both_views_of_the_latest_table_at_one_version(
+def test_latest_views_share_one_version(
     root: str, monkeypatch: pytest.MonkeyPatch, at: int | str | None
 ) -> None:
     opened: list[tuple[str, int | None]] = []
@@ -351,8 +351,8 @@ def test_a_query_reads_both_views_of_the_latest_table_at_one_version(
     assert opened.count((f"{root}/orders/silver", None if at is None else 1)) == 1
 
 
-def test_the_slices_of_a_log_hold_every_place_once_and_in_order() -> None:
-    """Whatever files overlap: whoever reads slice by slice reads the log in order, and of a long log only its beginning."""
+def test_slices_cover_log_once_and_in_order() -> None:
+    """This holds for overlapping files too, and a small limit reads only the start of a long log."""
     connection = duckdb_connection()
     for seed in range(40):
         dice = random.Random(seed)
@@ -374,5 +374,5 @@ def test_the_slices_of_a_log_hold_every_place_once_and_in_order() -> None:
     assert len(list(log.slices([(0, number, 1, 1) for number in range(10_000)], 20))) < 8
     assert next(iter(log.slices([(0, number, 1, 1) for number in range(10_000)], 20))).endswith('"offset" < 40))')
     assert len(list(log.slices([(0, number, 1, 40 << 20) for number in range(10)], None))) == 5, (
-        "large records, in few at once"
+        "slices are also limited by size"
     )

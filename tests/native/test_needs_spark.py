@@ -1,4 +1,4 @@
-"""Verbs that Spark carries out, of a Lake without a session: each says NEEDS_SPARK before it looks at the call, the lake or the topic."""
+"""Without a session, methods that need Spark raise NEEDS_SPARK before any other validation."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from lakelog.lake.lake_table import LISTED
 from lakelog.native.topic import NativeTopic
 from lakelog.reader_results import Position
 
-# Calls that are right, and calls with which something else is wrong too.
+# Valid calls, and calls that have other errors too.
 NEEDS_SPARK: dict[str, list[Callable[[Any], Any]]] = {
     "configure": [lambda lake: lake.configure({"log.roll.ms": 1}), lambda lake: lake.configure({"no.such.name": 1})],
     "upgrade": [lambda lake: lake.upgrade()],
@@ -48,7 +48,7 @@ def public(owner: Any) -> set[str]:
 
 @pytest.fixture
 def lake(tmp_path: Path) -> Lake:
-    """A lake that lists one topic, by its properties alone; written without Spark."""
+    """A lake with one topic, built from table properties without Spark."""
     types = StructType().add("key", StringType()).add("value", StringType()).json()
     of_topic = {IDENTITY: "u", f"{PREFIX}topic.types": types, f"{PREFIX}topic.partitions": "1"}
     kept = {"_lakelog/runs": {f"{LISTED}t": "u"}, "t/bronze": of_topic}
@@ -71,22 +71,22 @@ def refusal(call: Callable[[], Any]) -> NotReady:
     return refused.value
 
 
-def test_every_verb_of_a_lake_is_answered_or_says_that_it_needs_spark() -> None:
+def test_every_lake_method_is_covered() -> None:
     assert public(Lake) == {*NEEDS_SPARK, *ANSWERED}
 
 
 @pytest.mark.parametrize(
     ("verb", "number"), [(verb, number) for verb, calls in NEEDS_SPARK.items() for number in range(len(calls))]
 )
-def test_a_verb_of_a_lake_says_first_that_it_needs_spark(lake: Lake, tmp_path: Path, verb: str, number: int) -> None:
-    """Where there is a lake with a topic, and where there is none; nothing is made there."""
+def test_lake_methods_raise_needs_spark_first(lake: Lake, tmp_path: Path, verb: str, number: int) -> None:
+    """This holds for existing and missing lakes, and nothing is created."""
     for one in (lake, Lake(str(tmp_path / "none"))):
         said = str(refusal(lambda one=one: NEEDS_SPARK[verb][number](one)))
         assert said.startswith("This verb" if verb == "spark" else f"lake.{verb}"), said
     assert not (tmp_path / "none").exists()
 
 
-def test_every_verb_of_a_topic_is_answered_or_says_first_that_it_needs_spark(lake: Lake) -> None:
+def test_topic_methods_work_or_raise_needs_spark(lake: Lake) -> None:
     topic = lake.topic("t")
     assert isinstance(topic, NativeTopic)
     verbs = public(Topic) | {"spark"}
@@ -99,7 +99,7 @@ def test_every_verb_of_a_topic_is_answered_or_says_first_that_it_needs_spark(lak
         topic.no_such_verb  # type: ignore[attr-defined]  # noqa: B018
 
 
-def test_a_read_since_a_position_needs_spark(lake: Lake) -> None:
+def test_read_since_position_needs_spark(lake: Lake) -> None:
     topic = lake.topic("t")
     for more in (
         {"since": Position({0: 0}, 0, "u")},
@@ -111,7 +111,7 @@ def test_a_read_since_a_position_needs_spark(lake: Lake) -> None:
         )
 
 
-def test_what_python_cannot_hold_of_rows_is_told_as_through_spark(lake: Lake) -> None:
+def test_out_of_range_date_error_matches_spark(lake: Lake) -> None:
     for reading in (lake.topic("t").reading, lake.reading):
         with pytest.raises(InvalidRequest, match="outside of the years 1 to 9999"), reading():
             datetime.date(10_000, 1, 1)

@@ -1,4 +1,4 @@
-"""Rows in an order and in a limited number: the same rows as through Spark, whichever of the two is asked for first."""
+"""`Rows.orderBy` and `Rows.limit` behave as in Spark, in either order."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ KEY, VALUE = (
 
 @pytest.fixture(scope="module")
 def silver(tmp_path_factory: pytest.TempPathFactory) -> Table:
-    """Five live rows; of the values the field ``later`` was not there yet."""
+    """Five live rows, written before the field ``later`` was added."""
     path = str(tmp_path_factory.mktemp("order") / "silver")
     texts: list[str | None] = ["open", None, "done", "void", "ready"]
     values = [None if text is None else {"status": text, "tags": [text]} for text in texts]
@@ -59,7 +59,7 @@ def live(silver: Table) -> Rows:
 
 @pytest.fixture(scope="module")
 def bronze(tmp_path_factory: pytest.TempPathFactory) -> Table:
-    """A log of two partitions in a file for every two records; the later the offset, the earlier the time. Two rows are none of the log's records."""
+    """A log with two partitions, two records per file, descending timestamps and two control rows."""
     path = str(tmp_path_factory.mktemp("order") / "bronze")
     kinds = {
         "partition": pyarrow.int32(),
@@ -105,24 +105,24 @@ def records(bronze: Table) -> Rows:
     return log.records(bronze, TEXT).orderBy("partition", "offset")
 
 
-def test_the_latest_table_is_ordered_by_any_column_it_shows(live: Rows) -> None:
+def test_order_latest_by_any_column(live: Rows) -> None:
     assert [row["status"] for row in live.orderBy("status").collect()] == [None, "done", "open", "ready", "void"]
     assert [row["id"] for row in live.orderBy("later", "id").collect()] == [6, 7, 8, 9, 10], (
-        "a field that was added is NULL in all of them"
+        "an added field is NULL in every row"
     )
     assert [row["_offset"] for row in live.orderBy("_version", "_offset").limit(2).collect()] == [0, 1]
     assert [row["status"] for row in live.orderBy("status").limit(2).collect()] == [None, "done"]
 
 
 @pytest.mark.parametrize("name", ["nope", "Status", "value", "key.id", "tags", 'x" DESC, "offset'])
-def test_an_order_by_what_is_no_column_names_those_there_are(live: Rows, name: str) -> None:
+def test_invalid_sort_column_lists_valid_ones(live: Rows, name: str) -> None:
     with pytest.raises(InvalidRequest) as refused:
         live.orderBy("_offset", name)
     assert name in str(refused.value)
     assert "id, status, later, _partition, _offset, _timestamp, _version" in str(refused.value)
 
 
-def test_a_limit_that_stands_before_an_order_chooses_the_rows(records: Rows) -> None:
+def test_limit_applies_before_later_sort(records: Rows) -> None:
     first = records.limit(4)
     assert [row["offset"] for row in first.collect()] == [0, 1, 2, 3]
     by_time = first.orderBy("timestamp")
@@ -137,7 +137,7 @@ def test_a_limit_that_stands_before_an_order_chooses_the_rows(records: Rows) -> 
     )
 
 
-def test_what_duckdb_answers_is_ordered_with_null_first_and_nan_last() -> None:
+def test_duckdb_rows_sort_null_first_and_nan_last() -> None:
     found = asked(
         connection(),
         "SELECT * FROM (VALUES ('nan'::DOUBLE, 1), (NULL, 2), (1.5, NULL), ('-inf'::DOUBLE, 4), (1.5, 0)) t(a, b)",
@@ -150,7 +150,7 @@ def test_what_duckdb_answers_is_ordered_with_null_first_and_nan_last() -> None:
     assert nothing.orderBy("n", "t").collect() == [(None, None), (None, "a")]
 
 
-def test_a_whole_log_is_read_in_slices_that_are_ordered_one_by_one(
+def test_log_is_sorted_slice_by_slice(
     bronze: Table, records: Rows, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked_for: list[str] = []
@@ -164,7 +164,7 @@ def test_a_whole_log_is_read_in_slices_that_are_ordered_one_by_one(
     monkeypatch.setattr(log, "SLICE", 2, raising=False)
     found = [(row["partition"], row["offset"]) for row in records.collect()]
     assert found == [(partition, offset) for partition in (0, 1) for offset in range(6)]
-    assert len(asked_for) == 6, "a query for the files of each slice"
+    assert len(asked_for) == 6, "one query per slice"
     asked_for.clear()
     assert [
         row["offset"]
@@ -172,7 +172,7 @@ def test_a_whole_log_is_read_in_slices_that_are_ordered_one_by_one(
     ] == [2, 3, 4, 5]
     assert len(asked_for) == 2
     asked_for.clear()
-    assert (len(records.orderBy("offset").collect()), len(asked_for)) == (12, 1), "in another order, all at once"
+    assert (len(records.orderBy("offset").collect()), len(asked_for)) == (12, 1), "any other order uses a single query"
     monkeypatch.setattr(log, "SLICE", 1_000_000)
     asked_for.clear()
     assert (len(records.collect()), len(asked_for)) == (12, 1)

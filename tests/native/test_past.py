@@ -1,4 +1,4 @@
-"""Earlier versions of the latest table without a JVM: read while their files are kept, and then refused as through Spark."""
+"""Time travel without a JVM follows the same retention rules as Spark."""
 
 from __future__ import annotations
 
@@ -49,26 +49,26 @@ def now() -> int:
         ("interval", None),
     ],
 )
-def test_the_length_of_an_interval(text: str, expected: int | None) -> None:
+def test_parse_interval(text: str, expected: int | None) -> None:
     assert past.seconds(text) == expected
 
 
-def test_a_version_older_than_removed_files_are_kept_is_refused_unless_it_is_the_newest(table: TableRef) -> None:
+def test_past_version_beyond_retention_is_rejected(table: TableRef) -> None:
     day_and_more = datetime.datetime.now(datetime.timezone.utc) - datetime.timedelta(hours=30)
     for point in (0, 1, day_and_more):
         with pytest.raises(NotFound, match="cannot be read any more or does not exist.*86400 seconds") as refused:
             past.table_at(table, point, now=now())
         assert refused.value.name == "SNAPSHOT_NOT_FOUND"
     assert past.table_at(table, 1, now=now() - 3 * DAY // 2).records("SELECT n FROM t") == [{"n": 1}], (
-        "as it was half a day after the commit"
+        "still readable half a day after the commit"
     )
     for point in (2, datetime.datetime.now(datetime.timezone.utc)):
         assert past.table_at(table, point, now=now() + 90 * DAY).version == 2
-    # A snapshot that is registered is opened without a look at the retention.
+    # Registered snapshots are opened like this, without the retention check.
     assert Table(table, 0).records("SELECT n FROM t") == [{"n": 0}]
 
 
-def test_a_file_that_is_missing_is_damage_of_the_newest_version_alone(table: TableRef) -> None:
+def test_missing_file_is_damage_only_in_current_version(table: TableRef) -> None:
     for file in data_files(Path(table.path or "")):
         file.unlink()
     for at in (0, 1):
@@ -82,7 +82,7 @@ def test_a_file_that_is_missing_is_damage_of_the_newest_version_alone(table: Tab
             Table(table, newest).records("SELECT n FROM t")
 
 
-def test_a_file_that_the_newest_version_needs_as_well_is_damage_of_the_older_ones(table: TableRef) -> None:
+def test_missing_file_shared_with_current_version_is_damage(table: TableRef) -> None:
     write_deltalake(table.path or "", pyarrow.table({"n": [3]}), mode="append")
     for file in data_files(Path(table.path or "")):
         file.unlink()
@@ -91,18 +91,18 @@ def test_a_file_that_the_newest_version_needs_as_well_is_damage_of_the_older_one
             Table(table, at).records("SELECT n FROM t")
 
 
-def test_a_version_whose_commit_file_is_gone_is_read_from_its_checkpoint(table: TableRef) -> None:
+def test_version_without_commit_file_uses_checkpoint(table: TableRef) -> None:
     DeltaTable(table.path or "", version=1).create_checkpoint()
     for version in (0, 1):
         Path(table.path or "", "_delta_log", f"{version:020}.json").unlink()
     assert past.table_at(table, 1, now=now()).records("SELECT n FROM t") == [{"n": 1}], (
-        "when it was committed is not known"
+        "the commit time is unknown, so retention does not apply"
     )
 
 
 @pytest.mark.parametrize("begun", [None, 1])
-def test_a_table_that_keeps_the_times_of_its_commits_goes_by_them(table: TableRef, begun: int | None) -> None:
-    """From the version on at which that was turned on; its files have the times at which they were copied."""
+def test_in_commit_timestamps_override_file_times(table: TableRef, begun: int | None) -> None:
+    """They apply from the version that enabled them. The file times simulate a copied table."""
     path, now = Path(table.path or ""), round(1000 * time.time())
     times = {version: now - (3 - version) * DAY + 7 for version in range(3)}
     for file in commits(path):
@@ -135,8 +135,8 @@ def test_a_table_that_keeps_the_times_of_its_commits_goes_by_them(table: TableRe
 
 
 @pytest.mark.long
-def test_both_engines_go_by_the_times_that_commits_keep(lake: Lake, cli: Callable[..., Answer], tmp_path: Path) -> None:
-    """Kept from a version in the middle on, in a lake that was copied with other times of its files."""
+def test_engines_agree_on_in_commit_timestamps(lake: Lake, cli: Callable[..., Answer], tmp_path: Path) -> None:
+    """The feature is enabled mid-history, and the lake is copied with new file times."""
     orders = topic(lake)
     put(orders, a="1")
     orders.merge()
@@ -163,7 +163,7 @@ def test_both_engines_go_by_the_times_that_commits_keep(lake: Lake, cli: Callabl
 
 
 @pytest.mark.long
-def test_both_engines_refuse_the_same_versions(lake: Lake, clock: Clock, cli: Callable[..., Answer]) -> None:
+def test_engines_agree_on_expired_versions(lake: Lake, clock: Clock, cli: Callable[..., Answer]) -> None:
     orders = topic(lake, **{"snapshot.retention.ms": DAY})
     put(orders, a="1")
     orders.snapshot("kept", keep="9000 days")
@@ -190,7 +190,7 @@ def test_both_engines_refuse_the_same_versions(lake: Lake, clock: Clock, cli: Ca
     for at in (1, newest - 1):
         with pytest.raises(NotFound, match="cannot be read any more"):
             orders.latest(at=at).collect()
-    # Rows of a kept one may be asked for later.
+    # A snapshot's DataFrame can still be evaluated later.
     assert [row["value"] for row in (*kept.collect(), *kept.filter("value > 0").collect(), *asked.collect())] == [
         "1"
     ] * 3

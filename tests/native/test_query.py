@@ -1,4 +1,4 @@
-"""Queries that DuckDB answers: nothing that writes is run, however it is wrapped."""
+"""DuckDB queries: statements that write are never run, however they are wrapped."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from lakelog.native.query import ask
 from lakelog.native.rows import Rows
 
 COPY = "COPY (SELECT 1 AS a) TO '{file}'"
-# DuckDB before 2 knows no COPY within another statement: the query is wrong to it.
+# Before DuckDB 2, a nested COPY is a syntax error.
 WITHIN = [f"WITH x AS ({COPY}) SELECT 1", f"EXPLAIN (ANALYZE) WITH x AS ({COPY}) SELECT 1"]
 WRITES = [
     COPY,
@@ -29,7 +29,7 @@ WRITES = [
     f"SELECT 1; {COPY}",
     f"EXPLAIN SELECT 1; {COPY}",
 ]
-# Where one word is not understood, all is refused too.
+# These may be rejected as invalid instead of as writes.
 UNREADABLE = [
     f"EXPLAIN (/* so */ ANALYZE) {COPY}",
     f"EXPLAIN (FORMAT 'json', ANALYZE) {COPY}",
@@ -60,7 +60,7 @@ def asked(query: str) -> Rows:
 
 
 @pytest.mark.parametrize("text", [*WRITES, *UNREADABLE])
-def test_what_writes_is_refused_and_not_run(text: str, tmp_path: Path) -> None:
+def test_writes_are_rejected(text: str, tmp_path: Path) -> None:
     file = tmp_path / "written.csv"
     with pytest.raises(InvalidRequest) as refused:
         asked(text.format(file=file))
@@ -70,19 +70,19 @@ def test_what_writes_is_refused_and_not_run(text: str, tmp_path: Path) -> None:
     assert not file.exists()
 
 
-def test_no_comment_hides_what_is_explained(tmp_path: Path) -> None:
-    """DuckDB nests comments: to it, COPY would be what this text explains."""
+def test_nested_comment_cannot_hide_write(tmp_path: Path) -> None:
+    """DuckDB nests comments, so it would parse this text as EXPLAIN (ANALYZE) COPY."""
     file = tmp_path / "written.csv"
     asked(f"EXPLAIN /* /* */ SELECT 1 -- */ (ANALYZE) {COPY.format(file=file)}")
     assert not file.exists()
 
 
-# The views of DuckDB's own that it answers SHOW and DESCRIBE with.
+# Internal views that DuckDB uses for SHOW and DESCRIBE.
 OF_DUCKDB = ("duckdb_columns", "duckdb_databases", "duckdb_tables", "duckdb_views", "sqlite_master", "pg_tables")
 
 
 @pytest.mark.parametrize("query", ["SHOW TABLES", "SHOW ALL TABLES", "DESCRIBE", "SHOW DATABASES"])
-def test_topics_may_be_called_as_views_of_duckdb_are(query: str) -> None:
+def test_topics_may_share_duckdb_view_names(query: str) -> None:
     def opened(name: str) -> Any:
         return SimpleNamespace(views_of=lambda names, at: {one: asked(f"SELECT 1 AS of_{name}") for one in names})
 
@@ -95,7 +95,7 @@ def test_topics_may_be_called_as_views_of_duckdb_are(query: str) -> None:
         assert ask((*OF_DUCKDB, "orders"), opened, f"SELECT * FROM {name}", None).columns == [f"of_{name}"]
 
 
-def test_show_lists_the_views_of_a_topic_whose_name_the_statement_holds() -> None:
+def test_show_lists_topic_named_in_statement() -> None:
     def opened(name: str) -> Any:
         return SimpleNamespace(views_of=lambda names, at: {one: asked("SELECT 1 AS n") for one in names})
 
@@ -106,7 +106,7 @@ def test_show_lists_the_views_of_a_topic_whose_name_the_statement_holds() -> Non
         ], query
 
 
-def test_views_whose_names_are_computed_are_known() -> None:
+def test_computed_view_names_resolve() -> None:
     topic = SimpleNamespace(views_of=lambda names, at: {one: asked(f"SELECT '{one}' AS name") for one in names})
     for table in (
         "query_table('orders' || '_log')",
@@ -125,5 +125,5 @@ def test_views_whose_names_are_computed_are_known() -> None:
 
 
 @pytest.mark.parametrize("text", QUERIES)
-def test_what_only_asks_is_answered(text: str) -> None:
+def test_read_only_statements_run(text: str) -> None:
     assert asked(text).columns

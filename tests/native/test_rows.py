@@ -1,4 +1,4 @@
-"""Rows of Arrow as Python's values."""
+"""Converting Arrow rows to Python values."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ WHOLE = AT.replace(microsecond=0)
 
 
 @pytest.mark.parametrize("kind", ["TIMESTAMP_S", "TIMESTAMP_MS", "TIMESTAMP", "TIMESTAMP_NS", "TIMESTAMPTZ"])
-def test_a_time_is_the_same_in_any_unit(kind: str) -> None:
+def test_timestamp_in_any_unit(kind: str) -> None:
     """Alone, in a STRUCT, a LIST and a MAP."""
     query = f"SELECT t AS a, {{'t': t}} AS s, [t, NULL] AS l, MAP {{'k': t}} AS m, NULL::{kind} AS n FROM (SELECT '{AT}'::{kind} AS t)"
     found = asked(connection(), query, ()).collect()
@@ -30,7 +30,7 @@ def test_a_time_is_the_same_in_any_unit(kind: str) -> None:
     assert found == [(at, (at,), [at, None], {"k": at}, None)]
 
 
-def test_what_python_has_no_value_for_is_a_text() -> None:
+def test_unsupported_types_become_strings() -> None:
     query = "SELECT INTERVAL 90 MINUTE AS \"a \"\" b\", '10:00:00+02'::TIMETZ AS z, '101'::BIT AS b, [1, 2]::INT[2] AS l, 1 AS n"
     assert asked(connection(), query, ()).collect() == [("01:30:00", "10:00:00+02", "101", [1, 2], 1)]
     assert asked(connection(), f"SELECT {2**128 - 1}::UHUGEINT AS a, {2**127 - 1}::HUGEINT AS b", ()).collect() == [
@@ -49,8 +49,8 @@ def test_what_python_has_no_value_for_is_a_text() -> None:
         ("'12:00:00.123456789'::TIME_NS", "12:00:00.123456789"),
     ],
 )
-def test_what_python_has_no_value_for_is_a_text_however_deep_it_lies(value: str, text: str) -> None:
-    """Fields that are called as such a type is, and types with words of their own, stay as they are."""
+def test_nested_unsupported_types_become_strings(value: str, text: str) -> None:
+    """Fields that are merely named like such a type, and ENUM and JSON values, are unchanged."""
     kind = value.split("::")[-1].split()[0]
     query = f"""SELECT [v, NULL] AS l, {{'interval': 1, 'a b"c': [v]}} AS s, MAP {{v: {{'x': v}}}} AS m, [v]::{kind}[1] AS f,
         ['b'::ENUM('a', 'b')] AS e, {{'bit': 1, 'j': '{{}}'::JSON}} AS j, union_value(u := v) AS u FROM (SELECT {value} AS v)"""
@@ -59,7 +59,7 @@ def test_what_python_has_no_value_for_is_a_text_however_deep_it_lies(value: str,
     ]
 
 
-def test_a_map_whose_keys_are_nested_has_tuples_as_keys(capsys: pytest.CaptureFixture[str]) -> None:
+def test_nested_map_keys_become_tuples(capsys: pytest.CaptureFixture[str]) -> None:
     query = "SELECT MAP {[2, NULL]: 1, [1]: 2} AS a, MAP {{'x': [1]}: 3} AS b, MAP {MAP {[1]: 2}: 4} AS c"
     rows = asked(connection(), query, ())
     assert rows.collect() == [({(2, None): 1, (1,): 2}, {((1,),): 3}, {(((1,), 2),): 4})]
@@ -72,7 +72,7 @@ def test_a_map_whose_keys_are_nested_has_tuples_as_keys(capsys: pytest.CaptureFi
         assert shown in capsys.readouterr().out, form
 
 
-def test_a_limit_is_a_whole_number_of_rows() -> None:
+def test_limit_must_be_non_negative_integer() -> None:
     rows = asked(connection(), "SELECT * FROM range(3)", ())
     assert [rows.limit(number).count() for number in (0, 2, 2**63, 10**30)] == [0, 2, 3, 3]
     for wrong in (-1, 1.5, True, "1 OFFSET 2"):
@@ -80,20 +80,20 @@ def test_a_limit_is_a_whole_number_of_rows() -> None:
             rows.limit(wrong)  # type: ignore[arg-type]
 
 
-def test_a_row_can_be_copied_and_sent_to_another_process() -> None:
+def test_record_can_be_copied_and_pickled() -> None:
     (row,) = asked(connection(), "SELECT 1 AS a, {'b': 2} AS s", ()).collect()
     for again in (copy.copy(row), copy.deepcopy(row), pickle.loads(pickle.dumps(row))):
         assert (again, again.a, again["s"].b, again.asDict()) == (row, 1, 2, row.asDict())
 
 
-def test_nanoseconds_are_cut_off() -> None:
+def test_nanoseconds_are_truncated() -> None:
     query = "SELECT t, [t] AS l FROM (SELECT '2026-05-06 10:00:00.123456789'::TIMESTAMP_NS AS t)"
     at = datetime.datetime(2026, 5, 6, 10, 0, 0, 123456)
     assert asked(connection(), query, ()).collect() == [(at, [at])]
 
 
-def test_a_limit_that_spark_does_not_take_is_its_largest(capsys: pytest.CaptureFixture[str]) -> None:
-    """Py4J takes a number of 32 bits for the limit of a frame."""
+def test_limit_is_clamped_for_spark(capsys: pytest.CaptureFixture[str]) -> None:
+    """Spark's limit is a 32-bit integer."""
     taken: list[int] = []
 
     class Limited(Rows):
@@ -109,8 +109,8 @@ def test_a_limit_that_spark_does_not_take_is_its_largest(capsys: pytest.CaptureF
 
 
 @pytest.mark.parametrize("form", ["table", "json", "csv"])
-def test_rows_that_cannot_be_read_print_nothing(form: str, capsys: pytest.CaptureFixture[str]) -> None:
-    """So that Spark can print them in place of this lane."""
+def test_unreadable_rows_print_nothing(form: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """This allows a clean fallback to Spark."""
 
     def read(*_: Any) -> Iterator[Any]:
         raise NotReady("beyond delta-rs", name=UNSUPPORTED_FEATURE)
@@ -121,6 +121,6 @@ def test_rows_that_cannot_be_read_print_nothing(form: str, capsys: pytest.Captur
     assert capsys.readouterr().out == ""
 
 
-def test_csv_without_rows_has_its_header(capsys: pytest.CaptureFixture[str]) -> None:
+def test_empty_csv_has_header(capsys: pytest.CaptureFixture[str]) -> None:
     frame(Rows(struct([("a", Kind("long")), ("b", Kind("long"))]), lambda *_: iter(())), "csv")  # type: ignore[arg-type]
     assert capsys.readouterr().out == "a,b\n"

@@ -1,4 +1,4 @@
-"""Delta tables through delta-rs while others write them, and what their commits say."""
+"""Reading Delta tables and their history with delta-rs."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def commit(path: str, number: int) -> None:
 
 @pytest.fixture
 def ref(tmp_path: Path) -> TableRef:
-    """Four commits, each with a note."""
+    """A table with four commits, each with user metadata."""
     path = str(tmp_path / "table")
     for number in range(4):
         commit(path, number)
@@ -49,14 +49,14 @@ def notes(table: Table, limit: int) -> list[tuple[int, str | None]]:
     return [(one["version"], one["userMetadata"]) for one in table.history(limit)]
 
 
-def test_commits_are_told_by_the_names_of_their_files(ref: TableRef) -> None:
-    """Whatever was committed since the table was opened, or is none of this version's."""
+def test_history_versions_come_from_file_names(ref: TableRef) -> None:
+    """Commits after the opened version must not shift the numbering."""
     newest, older = Table(ref), Table(ref, 1)
     commit(ref.path or "", 4)
     assert notes(newest, 2) == [(3, "note 3"), (2, "note 2")] and notes(older, 9) == [(1, "note 1"), (0, "note 0")]
     file_of(ref, 5).write_text(json.dumps({"txn": {"appId": "another", "version": 1}}) + "\n")
     silent = Table(ref)
-    assert notes(silent, 2) == [(5, None), (4, "note 4")], "a commit need not say anything"
+    assert notes(silent, 2) == [(5, None), (4, "note 4")], "commitInfo is optional"
     assert (silent.history(1)[0]["operation"], silent.committed()) == (
         "",
         file_of(ref, 5).stat().st_mtime_ns // 1_000_000 / 1000,
@@ -64,21 +64,21 @@ def test_commits_are_told_by_the_names_of_their_files(ref: TableRef) -> None:
     DeltaTable(ref.path or "").create_checkpoint()
     file_of(ref, 5).unlink()
     assert (notes(Table(ref), 3), Table(ref).committed()) == ([(5, None)], None), (
-        "its file is no more, its checkpoint is"
+        "only the checkpoint remains"
     )
 
 
 @pytest.mark.parametrize("version", [4, 1_795_725_600, 2**70])
-def test_a_version_beyond_the_newest_is_refused_at_once(ref: TableRef, version: int) -> None:
-    """A time in seconds, say. delta-rs looked for all those before it."""
+def test_future_version_is_rejected_immediately(ref: TableRef, version: int) -> None:
+    """For example, epoch seconds passed as a version. delta-rs would probe every version below it."""
     with pytest.raises(NotFound, match=f"there is no version {version}.") as refused:
         Table(ref, version)
     assert (" Its versions are 0 to 3." in str(refused.value)) == (version < 1 << 63), "as through Spark"
     assert ("A time is written 2026-" in str(refused.value)) == (version > 4)
 
 
-def test_a_checksum_without_its_commit_is_no_damage(ref: TableRef) -> None:
-    """A listing of the folder sees it in this way while the commit is written; for good where the commit was taken away."""
+def test_orphan_checksum_is_not_damage(ref: TableRef) -> None:
+    """A listing can show this briefly during a commit, or permanently if the commit file was removed."""
     info = DeltaTable(ref.path or "")
     lines = [json.loads(line) for line in file_of(ref, 0).read_text().splitlines()]
     said = {name: next(line[name] for line in lines if name in line) for name in ("metaData", "protocol")}
@@ -89,8 +89,8 @@ def test_a_checksum_without_its_commit_is_no_damage(ref: TableRef) -> None:
     assert info.version() == Table(ref).version == 3
 
 
-def test_a_lost_checkpoint_is_left_to_spark_and_a_broken_one_is_damage(ref: TableRef) -> None:
-    """Spark goes on with an older one, or with the commits alone."""
+def test_missing_checkpoint_needs_spark_and_corrupt_one_is_damage(ref: TableRef) -> None:
+    """Spark falls back to an older checkpoint or to the commit files."""
     DeltaTable(ref.path or "").create_checkpoint()
     (file,) = Path(ref.path or "", "_delta_log").glob("*.checkpoint.parquet")
     file.write_bytes(file.read_bytes()[:100])
@@ -109,8 +109,8 @@ def test_a_lost_checkpoint_is_left_to_spark_and_a_broken_one_is_damage(ref: Tabl
 
 
 @pytest.mark.long
-def test_the_command_line_asks_spark_for_what_delta_rs_cannot_read(lake: Lake, cli: Callable[..., Answer]) -> None:
-    """A checkpoint that is gone, of which all commits are there; a text that is none, from a writer who cast octets."""
+def test_cli_falls_back_to_spark(lake: Lake, cli: Callable[..., Answer]) -> None:
+    """Covers a missing checkpoint, and invalid UTF-8 in a string column."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
     topic.merge()
@@ -126,13 +126,13 @@ def test_the_command_line_asks_spark_for_what_delta_rs_cannot_read(lake: Lake, c
     assert (refused.code, UNSUPPORTED_FEATURE in refused.err) == (2, True), refused
     texts = lake.create_topic("texts", key="STRING", value="STRING")
     texts.append([{"key": "a", "value": "A"}])
-    # As an append of before did that checked no texts.
+    # Older versions did not validate strings on append.
     lake.spark.sql(f"UPDATE delta.`{lake.root}/texts/bronze` SET value = CAST(X'41FF' AS STRING) WHERE control IS NULL")
     shown = cli(f"--root {lake.root} read texts --format json")
     assert (shown.code, shown.out.count("A\ufffd")) == (0, 1), shown
 
 
-def test_how_much_lies_within_thousands_of_spans(tmp_path: Path) -> None:
+def test_count_in_thousands_of_ranges(tmp_path: Path) -> None:
     dice, partitions = random.Random(5), 7_000
     rows = [(index, dice.randrange(20)) for index in range(partitions) for _ in range(3)]
     times = [BEGUN + datetime.timedelta(milliseconds=dice.randrange(10_000)) for _ in rows]
@@ -166,17 +166,17 @@ def test_how_much_lies_within_thousands_of_spans(tmp_path: Path) -> None:
     assert found == {name: (len(times), round(min(times).timestamp() * 1000)) for name, times in wanted.items()}
 
 
-def test_what_a_link_stands_for_counts(tmp_path: Path) -> None:
+def test_symlink_target_is_checked(tmp_path: Path) -> None:
     (tmp_path / "a%20b").mkdir()
     (tmp_path / "link").symlink_to(tmp_path / "a%20b")
     assert why_not(str(tmp_path / "link")).startswith("delta-rs takes % in the name of a folder")
 
 
 @pytest.mark.parametrize("name", ["v%31", "b\\s"])
-def test_a_table_behind_a_link_to_a_folder_that_delta_rs_reads_otherwise_is_left_to_spark(
+def test_symlink_to_url_like_path_needs_spark(
     tmp_path: Path, name: str
 ) -> None:
-    """It followed the link, and read the table of another folder, or found none."""
+    """delta-rs would follow the link and read a different table, or none."""
     commit(str(tmp_path / "v1"), 1)
     commit(str(tmp_path / "made"), 2)
     (tmp_path / "made").rename(tmp_path / name)
@@ -188,19 +188,19 @@ def test_a_table_behind_a_link_to_a_folder_that_delta_rs_reads_otherwise_is_left
 
 
 @pytest.mark.parametrize("sign", ["#", "?", "%20", "\\"])
-def test_folders_whose_names_delta_rs_reads_otherwise_are_left_to_spark(sign: str) -> None:
+def test_url_characters_in_path_need_spark(sign: str) -> None:
     assert why_not(f"/lakes/a{sign}b").startswith(f"delta-rs takes {sign[0]} in the name of a folder")
     assert why_not(f"s3://bucket/a{sign}b") == why_not("/lakes/a b") == ""
 
 
-def test_an_error_that_is_none_of_ours_needs_no_spark(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A reader of the output that went away, say."""
+def test_unrelated_error_does_not_import_spark(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For example, a closed output pipe."""
     for name in ("delta", "delta.exceptions", "pyspark"):
         monkeypatch.setitem(sys.modules, name, None)
     with pytest.raises(BrokenPipeError), errors.door("table"):
         raise BrokenPipeError
 
 
-def test_a_record_has_its_values_by_name() -> None:
+def test_record_fields_by_name() -> None:
     record = Record((1, "x"), ["a", "b c"])
     assert (record.a, record["b c"], hasattr(record, "c"), record.asDict()) == (1, "x", False, {"a": 1, "b c": "x"})

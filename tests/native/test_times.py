@@ -1,4 +1,4 @@
-"""Times of every year that Spark has, however a file holds them: 64 bits as lakelog writes them, 96 bits as an OPTIMIZE by hand does."""
+"""Timestamps over Spark's full range, stored as INT64 (by lakelog) or INT96 (by a manual OPTIMIZE)."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.native.damages import data_files
 from tests.tables import with_times_of_96_bits
 
 UTC = datetime.timezone.utc
-# The first time and the last one there are, and such as 64 bits of nanoseconds do not hold.
+# The extremes, and values that overflow 64-bit nanoseconds.
 TIMES = [
     datetime.datetime(1, 1, 1, tzinfo=UTC),
     datetime.datetime(1600, 1, 1, 0, 0, 0, 1, UTC),
@@ -33,7 +33,7 @@ TIMES = [
 NESTED = "z TIMESTAMP, r ARRAY<TIMESTAMP>, g MAP<STRING, TIMESTAMP>, e STRUCT<u: ARRAY<STRUCT<w: TIMESTAMP>>>"
 
 
-def test_times_of_96_bits_are_read_as_they_are(tmp_path: Path) -> None:
+def test_int96_timestamps(tmp_path: Path) -> None:
     kind = pyarrow.timestamp("us", "UTC")
     within = pyarrow.struct([("u", pyarrow.list_(pyarrow.struct([("w", kind)])))])
     rows = pyarrow.table(
@@ -59,7 +59,7 @@ def test_times_of_96_bits_are_read_as_they_are(tmp_path: Path) -> None:
     assert table.records(f"SELECT count(*) AS n FROM t WHERE {later}") == [{"n": 2}]
 
 
-def test_what_read_prints_is_appended_again_wherever_the_machine_is(
+def test_read_output_round_trips_in_any_time_zone(
     lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     topic = lake.create_topic("contracts", key="INT", value=f"{NESTED}, n DOUBLE, f ARRAY<FLOAT>")
@@ -101,10 +101,10 @@ def test_what_read_prints_is_appended_again_wherever_the_machine_is(
 
 
 @pytest.mark.long
-def test_whoever_wrote_the_files_both_engines_tell_the_same_times(
+def test_engines_agree_on_timestamps_after_optimize(
     lake: Lake, clock: Clock, cli: Callable[..., Answer], tmp_path: Path
 ) -> None:
-    """Spark's sessions write 96 bits by default; lakelog writes 64, whatever it writes."""
+    """Spark writes INT96 by default. lakelog always writes INT64."""
     config = {
         "deletion.vectors": True,
         "segment.bytes": 14,

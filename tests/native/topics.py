@@ -1,4 +1,4 @@
-"""A lake with topics of every type and layout, for asking the two engines about the same files."""
+"""Build a lake with topics of every type and layout, for comparing the two engines."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ HEADERS = [["seq", 7], ["trace", "é"], ["trace", None], ["", {"hex": "00ff"}]]
 
 
 def build(lake: Lake, clock: Any) -> None:
-    """Fill an empty lake; ``clock`` is its clock, which is moved on."""
+    """Populate an empty lake, advancing its ``clock``."""
     every = lake.create_topic("every", key="k INT", value=EVERY, partitions=2)
     every.append(
         [
@@ -108,18 +108,18 @@ def build(lake: Lake, clock: Any) -> None:
 
 
 def _registered(lake: Lake, clock: Any) -> None:
-    """Snapshots of each form, and groups of readers."""
+    """Add snapshots in both storage forms, and consumer groups."""
     many = lake.topic("many")
     many.commit("started", many.start())
     many.snapshot("first", keep="400 days")
-    # A table of its own, as maintain gives it to a snapshot that is older than silver's retention.
+    # Promote the snapshot to a separate table, as maintain does when it outlives the retention.
     brief = TopicConfig({"snapshot.retention.ms": "1"}, {})
     assert maintain.promote(dataclasses.replace(many.log, config=brief), now=clock()) == ["first"]
     many.append([{"key": "k1", "value": "later"}, {"key": "k2", "tombstone": True}])
     many.snapshot()
     many.commit("up-to-date", many.position())
     many.append([{"key": "k3", "value": "unmerged"}])
-    assert [one.form for one in many.snapshots()] == ["table", "version"], "both forms are there"
+    assert [one.form for one in many.snapshots()] == ["table", "version"], "both forms exist"
 
 
 def _rules(lake: Lake, clock: Any) -> None:
@@ -157,7 +157,7 @@ def _rules(lake: Lake, clock: Any) -> None:
 
 
 def _grown(lake: Lake) -> None:
-    """A topic to whose values fields were added at two depths, before and behind those there were."""
+    """Add a topic whose value gained fields at two depths, before and after the existing ones."""
     grown = lake.create_topic(
         "grown", key="INT", value="n INT, s STRUCT<u: STRING, t: STRUCT<x: INT>>, l ARRAY<STRUCT<y: INT>>", partitions=2
     )

@@ -1,4 +1,4 @@
-"""Folders of suites, as tests write them."""
+"""Helpers that build and write suites."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 
 def rows(name: str, expression: str, severity: str = "critical", **more: Any) -> dict[str, Any]:
-    """A rule about single rows."""
+    """Build a row rule."""
     return {
         "type": "expect_rows_to_satisfy",
         "kwargs": {"name": name, "expression": expression, **more},
@@ -18,7 +18,7 @@ def rows(name: str, expression: str, severity: str = "critical", **more: Any) ->
 
 
 def figure(name: str, of: str, **bounds: float) -> dict[str, Any]:
-    """A rule about a figure."""
+    """Build a metric rule."""
     return {
         "type": "expect_figure_to_be_between",
         "kwargs": {"name": name, "figure": of, **bounds},
@@ -27,12 +27,12 @@ def figure(name: str, of: str, **bounds: float) -> dict[str, Any]:
 
 
 def stock(kind: str, severity: str = "critical", **kwargs: Any) -> dict[str, Any]:
-    """One of Great Expectations' own."""
+    """Build one of Great Expectations' built-in expectations."""
     return {"type": kind, "kwargs": kwargs, "severity": severity, "description": kind}
 
 
 def write(folder: Path, topic: str, **doors: list[dict[str, Any]]) -> str:
-    """Write suites of a topic; gives the folder."""
+    """Write a topic's suites and return the directory."""
     (folder / topic).mkdir(parents=True, exist_ok=True)
     for door, expectations in doors.items():
         (folder / topic / f"{door}.json").write_text(

@@ -1,4 +1,4 @@
-"""The gate before the log: refusing, splitting, rules that cannot be evaluated, and what is recorded of it."""
+"""The append gate: rejection, quarantine, broken rules and recorded verdicts."""
 
 from __future__ import annotations
 
@@ -60,8 +60,8 @@ def aside(found: Topic) -> list[tuple[Any, ...]]:
     )
 
 
-def test_records_that_break_rules_are_put_aside_and_the_others_flow(lake: Lake, tmp_path: Path, clock: Clock) -> None:
-    """Rules and invariants split the batch; a warning is counted and flows; offsets are dense; a repeat answers and puts nothing aside again."""
+def test_failing_records_are_quarantined(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+    """Warnings are only counted, offsets have no gaps, and a repeated token quarantines nothing new."""
     orders = topic(lake, tmp_path)
     done = orders.append(MIXED, token="day-1")
     assert (done.offsets, done.records, done.quarantined) == ({0: (0, 2)}, 2, 5)
@@ -78,7 +78,7 @@ def test_records_that_break_rules_are_put_aside_and_the_others_flow(lake: Lake, 
     )
     raw = [json.loads(row["raw"]) for row in orders.quarantined().filter("raw IS NOT NULL").collect()]
     assert [one["key"] for one in raw] == [5], (
-        "a line that cannot be read is kept as it was; one that can be has its columns"
+        "only an unparseable line keeps its raw input"
     )
     before = versions(lake.root, "orders")
     again = orders.append(MIXED, token="day-1")
@@ -96,11 +96,11 @@ def test_records_that_break_rules_are_put_aside_and_the_others_flow(lake: Lake, 
     assert found["status_known"] == ("quarantined", "critical", 2, 5)
     assert found[between] == ("quarantined", "critical", 2, 5)
     assert found["lakelog_record"] == ("quarantined", "critical", 2, 7)
-    assert found["header_names"] == ("passed", "warning", 0, 5), "lakelog's own suite holds beside the topic's"
+    assert found["header_names"] == ("passed", "warning", 0, 5), "the default suite applies too"
     assert orders.status().last_verdict is not None and orders.status().last_verdict["outcome"] == "passed"
 
 
-def test_a_batch_is_refused_as_a_whole_where_that_is_configured_or_it_expects_offsets(
+def test_refuse_mode_and_expected_offsets_reject_entire_batch(
     lake: Lake, tmp_path: Path
 ) -> None:
     orders = topic(lake, tmp_path)
@@ -126,7 +126,7 @@ def test_a_batch_is_refused_as_a_whole_where_that_is_configured_or_it_expects_of
     for refused, kind in ((MIXED[:2], GateFailed), (MIXED, InvalidRecords)):
         with pytest.raises(kind):
             orders.append(refused, token="day-2")
-    # Of a file the rules are evaluated by the write alone, until that finds a record that breaks one.
+    # For files, rule evaluation is deferred to the write until a record fails.
     source = str(tmp_path / "orders.parquet")
     frame = lake.spark.sql(
         "SELECT id AS key, named_struct('status', if(id = 2, 'lost', 'new'), 'amount', 2000) AS value FROM range(4)"
@@ -142,8 +142,8 @@ def test_a_batch_is_refused_as_a_whole_where_that_is_configured_or_it_expects_of
     assert [one.outcome for one in orders.verdicts(door="append")].count("passed") == 2
 
 
-def test_mostly_is_a_share_of_the_rows_that_a_rule_is_about(lake: Lake, tmp_path: Path) -> None:
-    """Records without the value are not among them, as with Great Expectations; a NULL in a set is no member."""
+def test_mostly_counts_only_applicable_rows(lake: Lake, tmp_path: Path) -> None:
+    """As in Great Expectations, NULL values are skipped and a NULL in a value set matches nothing."""
     orders = topic(
         lake,
         tmp_path,
@@ -161,8 +161,8 @@ def test_mostly_is_a_share_of_the_rows_that_a_rule_is_about(lake: Lake, tmp_path
 
 
 @pytest.mark.long
-def test_rules_about_the_batch_as_a_whole_refuse_it(lake: Lake, tmp_path: Path, clock: Clock) -> None:
-    """Counts, uniqueness, a query and the share put aside: nothing is appended and nothing put aside; an empty batch is no batch of one record."""
+def test_batch_level_rules_reject_batch(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+    """Count, uniqueness, query and quarantined-share rules neither append nor quarantine anything."""
     orders = topic(
         lake,
         tmp_path,
@@ -199,10 +199,10 @@ def test_rules_about_the_batch_as_a_whole_refuse_it(lake: Lake, tmp_path: Path, 
     assert {one.rule: one.outcome for one in orders.verdicts(limit=1)[0].findings}["keys_once"] == "passed"
 
 
-def test_what_failed_and_passes_is_no_rule_that_is_broken(
+def test_transient_error_is_not_a_broken_rule(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, clock: Clock
 ) -> None:
-    """As where a source did not answer for a moment."""
+    """For example, the source was briefly unavailable."""
     orders, stage, tries = topic(lake, tmp_path), staging.staged, []
 
     def once(*given: Any, **more: Any) -> Any:
@@ -213,12 +213,12 @@ def test_what_failed_and_passes_is_no_rule_that_is_broken(
 
     monkeypatch.setattr(staging, "staged", once)
     assert (orders.append(GOOD).records, len(tries)) == (3, 1 + 1 + 5 + 1), (
-        "once more without rules, with each of the five, with all"
+        "retried without rules, with each of the five, and with all"
     )
     assert [one.outcome for one in orders.verdicts()] == ["passed"]
     tries.clear()
     assert orders.append([*GOOD, record(None)]).quarantined == 1, (
-        "a record that is none is put aside, as where nothing failed"
+        "a malformed record is still quarantined"
     )
 
 
@@ -254,10 +254,10 @@ BROKEN = [
 ]
 
 
-def test_a_rule_that_cannot_be_evaluated_is_broken_and_one_that_is_not_known_a_mistake(
+def test_broken_and_unknown_rules_stop_append(
     lake: Lake, tmp_path: Path, clock: Clock
 ) -> None:
-    """Whatever its severity: nothing is written but the verdict. So is a suite's folder that is gone a mistake, not an open gate."""
+    """At any severity, only the verdict is written. A missing suites directory is an error too."""
     orders = topic(lake, tmp_path)
     before = versions(lake.root, "orders")
     for rule, name, says in BROKEN:
@@ -283,10 +283,10 @@ def test_a_rule_that_cannot_be_evaluated_is_broken_and_one_that_is_not_known_a_m
 
 @pytest.mark.long
 @pytest.mark.parametrize("kept", [False, True])
-def test_a_batch_of_several_files_and_tasks_is_split_and_numbered_without_gaps(
+def test_multi_task_batch_has_contiguous_offsets(
     kept: bool, lake: Lake, tmp_path: Path
 ) -> None:
-    """Files are read again by the write, a frame of unknown kind is kept: the order is the input's, and every place is known."""
+    """Input order and positions are kept both for files, which are reread, and for a materialized DataFrame."""
     orders = topic(lake, tmp_path, rows("not_seventh", "key % 7 <> 3"))
     frame = lake.spark.range(1, 1001, 1, 5).selectExpr(
         "CAST(id AS INT) AS key", "'new' AS status", "CAST(id AS INT) AS amount"
@@ -304,7 +304,7 @@ def test_a_batch_of_several_files_and_tasks_is_split_and_numbered_without_gaps(
     assert sorted(row["key"] for row in found) == [key for key in range(1, 1001) if key % 7 == 3]
     assert len({row["record"] for row in found}) == len(found)
     for row in found:
-        # Within a file the order is that of the keys: who stood before is told by the record next to it in the log.
+        # Keys are sorted within a file, so the preceding log record must have the preceding key.
         assert (
             row["position"] == 0
             or not 1 < row["key"] <= 1000
@@ -316,8 +316,8 @@ def test_a_batch_of_several_files_and_tasks_is_split_and_numbered_without_gaps(
 
 
 @pytest.mark.long
-def test_a_bulk_load_is_judged_and_told_as_an_append_is(lake: Lake, tmp_path: Path, clock: Clock) -> None:
-    """Refused, corrected, loaded: the newest verdict is that of what was loaded. Of what is there already nothing is said again."""
+def test_bulk_load_is_validated_like_append(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+    """The latest verdict describes the successful load. Repeating the load records no new verdict."""
     orders = topic(lake, tmp_path)
     for name, records in (("bad", [record(1), record(2, "lost")]), ("good", GOOD)):
         (tmp_path / f"{name}.ndjson").write_text("\n".join(map(json.dumps, records)), encoding="utf-8")
@@ -334,7 +334,7 @@ def test_a_bulk_load_is_judged_and_told_as_an_append_is(lake: Lake, tmp_path: Pa
 
 
 @pytest.mark.long
-def test_a_batch_that_is_written_stands_where_its_verdict_cannot_be_recorded(
+def test_append_succeeds_if_verdict_cannot_be_recorded(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     orders = topic(lake, tmp_path)
@@ -349,7 +349,7 @@ def test_a_batch_that_is_written_stands_where_its_verdict_cannot_be_recorded(
 
 
 @pytest.mark.long
-def test_an_expectation_that_answers_nothing_but_whether_it_holds_is_judged_by_that(
+def test_expectation_without_result_details(
     lake: Lake, tmp_path: Path, clock: Clock
 ) -> None:
     orders = topic(lake, tmp_path, stock("expect_column_to_exist", column="key"))

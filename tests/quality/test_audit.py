@@ -1,4 +1,4 @@
-"""The audit: at one version whatever others write meanwhile, and each of lakelog's own rules at the door that it stands at."""
+"""Audits read a pinned version, and the default rules apply at their stages."""
 
 from __future__ import annotations
 
@@ -34,10 +34,10 @@ def outcomes(verdict: Verdict) -> dict[str, str]:
 
 
 @pytest.mark.long
-def test_a_merge_beside_an_audit_changes_nothing_of_what_it_says(
+def test_audit_ignores_concurrent_merge(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It looks at the version that it found, whether the other one is there before the rows are read or before the rules are evaluated."""
+    """The merge commits before the rows are read in one case, and before the rules run in the other."""
     topic = lake.create_topic(
         "t", key="STRING", value="INT", config={"quality.suites": write(tmp_path / "suites", "t", table=TABLE)}
     )
@@ -69,8 +69,8 @@ def test_a_merge_beside_an_audit_changes_nothing_of_what_it_says(
 APPEND = [rows("any", "true")]
 
 
-def test_lakelogs_own_rules_of_records_are_counted_and_let_them_in(lake: Lake, tmp_path: Path) -> None:
-    """They are warnings: a header without a name, a time before 1990 or after 2200."""
+def test_default_append_rules_only_warn(lake: Lake, tmp_path: Path) -> None:
+    """They flag unnamed headers and timestamps outside 1990 to 2200."""
     suites = write(tmp_path / "suites", "t", append=APPEND)
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     topic = lake.create_topic("t", key="STRING", value="INT", config=config)
@@ -85,15 +85,15 @@ def test_lakelogs_own_rules_of_records_are_counted_and_let_them_in(lake: Lake, t
 
 
 def damage(topic: Topic, statement: str) -> None:
-    """Change silver by SQL, as somebody else would."""
+    """Modify the latest table with SQL, bypassing lakelog."""
     topic.log.spark.sql(statement.format(silver=f"delta.`{topic.log.silver.path}`"))
 
 
 @pytest.mark.long
-def test_a_row_that_somebody_else_wrote_into_the_table_fails_the_rule_that_it_breaks(
+def test_audit_detects_external_changes(
     lake: Lake, tmp_path: Path, clock: Clock
 ) -> None:
-    """Without a suite of the topic's too: lakelog's own rules of the table are audited always."""
+    """The default table rules run even if the topic has no suite."""
     for name, statement, rules, keys in (
         ("moved", "UPDATE {silver} SET offset = -1 WHERE key = 'b'", {"position_present"}, set[str]()),
         ("emptied", "UPDATE {silver} SET value = NULL WHERE key = 'b'", {"tombstone_flag"}, set[str]()),

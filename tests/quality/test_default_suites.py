@@ -1,4 +1,4 @@
-"""lakelog's own suites say no: each of their rules has rows that it refuses, and rows that it lets pass."""
+"""Every rule in the default suites can both pass and fail."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ DDL = (
 
 
 @pytest.mark.long
-def test_each_rule_of_the_default_suites_refuses_and_lets_pass(lake: Lake) -> None:
+def test_default_rules_pass_good_rows_and_fail_bad_rows(lake: Lake) -> None:
     import datetime
 
     log = lake.create_topic("orders", key="STRING", value="STRING").log

@@ -1,4 +1,4 @@
-"""Which files gate a door: the topic's own, with the default ones of the folder or else lakelog's. No Spark."""
+"""Which suite files apply at each stage. No Spark."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ def log(suites: str, name: str = "orders") -> TopicLog:
     return TopicLog(name, "/lake", "u", nothing, table, table, nothing, 1, config, OrderingRule.from_config(config))
 
 
-def test_a_door_is_gated_by_the_topics_own_file_and_audited_always(tmp_path: Path) -> None:
+def test_gates_need_a_topic_suite_but_audits_do_not(tmp_path: Path) -> None:
     assert folder.gating(log(""), "append") is None
-    assert [one.name for one in folder.auditing(log("")).checks][0] == "one_row_per_key", "lakelog's own"
+    assert [one.name for one in folder.auditing(log("")).checks][0] == "one_row_per_key", "the built-in suite"
     suites = write(tmp_path, "orders", append=[rows("own", "true")])
     gate = folder.gating(log(suites), "append")
     assert gate is not None
@@ -48,8 +48,8 @@ def test_a_door_is_gated_by_the_topics_own_file_and_audited_always(tmp_path: Pat
         folder.gating(log(f"{suites}/missing"), "append")
 
 
-def test_a_relative_folder_is_made_absolute_when_it_is_set(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """So that a job started elsewhere finds the same suites, and not a folder of that name which holds none."""
+def test_relative_folder_is_stored_as_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A job with a different working directory must find the same suites."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", "/home/ann")
     for text, kept in (
@@ -75,10 +75,10 @@ def test_a_relative_folder_is_made_absolute_when_it_is_set(tmp_path: Path, monke
     )
 
 
-def test_a_relative_folder_of_before_never_leaves_a_topic_without_its_gate(
+def test_legacy_relative_folder_never_disables_gate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A topic that was set to it keeps the text: from the folder where it lies it works as it did, elsewhere it says so."""
+    """It works from the original working directory, and raises an error elsewhere."""
     write(tmp_path / "expectations", "orders", append=[rows("own", "true")])
     (tmp_path / "elsewhere" / "expectations" / "default").mkdir(parents=True)
     monkeypatch.chdir(tmp_path)
@@ -95,8 +95,8 @@ def test_a_relative_folder_of_before_never_leaves_a_topic_without_its_gate(
     assert folder.gating(log(f"{tmp_path}/elsewhere/expectations"), "append") is None
 
 
-def test_lakelogs_own_suites_are_found_within_a_zip(tmp_path: Path) -> None:
-    """As spark-submit gives the package to its driver."""
+def test_builtin_suites_load_from_zip(tmp_path: Path) -> None:
+    """This is how spark-submit ships the package."""
     archive = tmp_path / "lakelog.zip"
     with zipfile.ZipFile(archive, "w") as written:
         for path in sorted((ROOT / "lakelog").rglob("*.py")):

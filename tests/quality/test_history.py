@@ -1,4 +1,4 @@
-"""Real histories with damaged records: each is put aside with exactly its rules, the rest flows, and the true values come back in their place."""
+"""Quarantine and requeue corrupted records in real Git histories."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def valued(**changes: Any) -> Callable[[Record], None]:
     return lambda record: record["value"].update(changes)
 
 
-# Ten ways to damage a record, and the rules that it then breaks.
+# Ten corruptions, and the rules that each violates.
 DAMAGES: list[tuple[Callable[[Record], None], set[str]]] = [
     (lambda record: record.update(key=None), {INVALID}),
     (lambda record: record.update(key=f"/{record['key']}"), {"key_form"}),
@@ -59,9 +59,9 @@ OF_TOMBSTONES = 4
 
 
 def damaged(records: list[Record], chance: random.Random) -> tuple[list[Record], dict[int, int]]:
-    """A history with one record in a hundred damaged, the ways in turn, and which (line to the way, of `DAMAGES`).
+    """Corrupt 1% of a history. Return the records, and the index into `DAMAGES` for each corrupted line.
 
-    Records that share key and time with another are left out: which of them is the latest depends on the order of arrival by definition.
+    Records that share a key and timestamp are skipped, because their winner depends on arrival order.
     """
     times = Counter((record["key"], record["timestamp"]) for record in records)
     alone = [line for line, record in enumerate(records) if times[record["key"], record["timestamp"]] == 1]
@@ -84,7 +84,7 @@ def damaged(records: list[Record], chance: random.Random) -> tuple[list[Record],
 
 
 def appended(topic: Topic, records: list[Record], clock: Clock, folder: Path, steps: int = 3) -> list[int]:
-    """Append a history in some files; gives where they begin."""
+    """Append a history as several files, and return the first line of each."""
     size = -(-len(records) // steps)
     starts = list(range(0, len(records), size))
     for start in starts:
@@ -110,7 +110,7 @@ def appended(topic: Topic, records: list[Record], clock: Clock, folder: Path, st
         ],
     ],
 )
-def test_a_damaged_history_is_put_aside_and_comes_back_in_its_right_order(
+def test_corrupted_history_is_quarantined_and_requeued(
     repository: str, strategy: str, lake: Lake, clock: Clock, tmp_path: Path
 ) -> None:
     history = _history(repository)
@@ -127,7 +127,7 @@ def test_a_damaged_history_is_put_aside_and_comes_back_in_its_right_order(
     assert {begin[row["time"]] + row["record"]: set(row["rules"]) for row in aside} == {
         line: DAMAGES[way][1] for line, way in wrong.items()
     }
-    assert set(wrong.values()) == set(range(10)), "each of the ten ways occurred"
+    assert set(wrong.values()) == set(range(10)), "all ten corruptions occurred"
     assert (len(aside), topic.ends()) == (len(wrong), {0: len(records) - len(wrong)})
     topic.merge()
     good = [record for line, record in enumerate(records) if line not in wrong]
@@ -162,7 +162,7 @@ def test_a_damaged_history_is_put_aside_and_comes_back_in_its_right_order(
 
 
 def held(lake: Lake, topic: Topic) -> DataFrame:
-    """All that a latest table says of each key, of its deletes too, but where in the log it stands."""
+    """Select all live rows and tombstones, without their log positions."""
     said = "key, commit, blob, mode, _timestamp"
     return lake.sql(
         f"SELECT {said}, false AS deleted FROM {topic.name} UNION ALL SELECT {said}, true FROM {topic.name}_deleted"
@@ -170,10 +170,10 @@ def held(lake: Lake, topic: Topic) -> DataFrame:
 
 
 @pytest.mark.long
-def test_a_copy_of_a_record_is_a_new_record_and_a_rule_about_the_whole_refuses_it(
+def test_duplicates_fail_only_a_uniqueness_rule(
     lake: Lake, clock: Clock, tmp_path: Path
 ) -> None:
-    """No rule about single records sees it: the copy flows, and nothing of the latest table changes. Groups that must be unique refuse the batch."""
+    """Row rules accept a duplicate record. A uniqueness rule rejects its batch."""
     records = _history("requests").records[:40]
     twice = [*records[:20], records[7], *records[20:], records[7]]
     config = {"quality.suites": write(tmp_path / "suites", "history", append=RULES), "quality.on.failure": "quarantine"}
@@ -196,11 +196,11 @@ def test_a_copy_of_a_record_is_a_new_record_and_a_rule_about_the_whole_refuses_i
     assert (error.value.details["rules"], error.value.details["keys"]) == (["once"], [records[7]["key"]])
     assert "once (1 groups have several rows: " in str(error.value)
     assert (versions(lake.root, "history"), topic.quarantined().count()) == (before, 0)
-    assert topic.append(records).records == 40, "a copy in another batch is beside what the rule sees"
+    assert topic.append(records).records == 40, "uniqueness is checked only within a batch"
 
 
 def tree(records: list[Record], strategy: str) -> dict[str, str]:
-    """The live files of a history by plain Python."""
+    """Compute the expected live files of a history in plain Python."""
     best: dict[str, tuple[Any, Record]] = {}
     for place, record in enumerate(records):
         rank = (

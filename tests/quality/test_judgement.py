@@ -1,4 +1,4 @@
-"""The decision as values: what a finding is, what a run comes to, what its refusal says, and the page that shows it."""
+"""Findings, run outcomes, gate errors and the verdicts page."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def verdict(*findings: Finding, outcome: str | None = None, door: str = "append"
     return Verdict("f" * 32, "orders", door, outcome or judgement.outcome(findings), list(findings), "d" * 64, NOW, 7)
 
 
-def test_rows_that_break_a_rule_fail_it_are_put_aside_or_are_few_enough() -> None:
+def test_row_rule_outcomes() -> None:
     assert judgement.of_rows(check(), checked=10, failing=0, aside=False).outcome == "passed"
     assert judgement.of_rows(check(), checked=0, failing=0, aside=False).outcome == "passed"
     assert judgement.of_rows(check(), checked=10, failing=1, aside=False).outcome == "failed"
@@ -30,7 +30,7 @@ def test_rows_that_break_a_rule_fail_it_are_put_aside_or_are_few_enough() -> Non
     assert judgement.of_rows(check(mostly=0.9), checked=10, failing=2, aside=True).outcome == "failed"
 
 
-def test_a_figure_lies_between_its_bounds_and_one_that_nobody_knows_is_broken() -> None:
+def test_metric_rule_outcomes() -> None:
     few = check(figure="deleted", max_value=3)
     assert judgement.of_figure(few, {"deleted": 3}).outcome == "passed"
     failed = judgement.of_figure(few, {"deleted": 4})
@@ -38,7 +38,7 @@ def test_a_figure_lies_between_its_bounds_and_one_that_nobody_knows_is_broken() 
     assert judgement.of_figure(few, {}).outcome == "broken"
 
 
-def test_a_broken_rule_stops_a_run_whatever_its_severity_and_a_warning_does_not() -> None:
+def test_broken_rule_stops_run_but_warning_does_not() -> None:
     good, warned = judgement.of_rows(check("a"), checked=1, failing=0, aside=False), check("w", "warning")
     assert judgement.outcome([good]) == "passed"
     assert judgement.outcome([good, judgement.of_rows(warned, checked=1, failing=1, aside=False)]) == "passed"
@@ -47,7 +47,7 @@ def test_a_broken_rule_stops_a_run_whatever_its_severity_and_a_warning_does_not(
     assert judgement.outcome([good, judgement.broken(warned, "why")]) == "broken"
 
 
-def test_the_refusal_names_rules_and_keys_and_exits_with_3() -> None:
+def test_gate_error_lists_rules_and_keys() -> None:
     finding = Finding(
         "few_deletes", "expect_figure_to_be_between", "critical", "failed", "few", "deleted is 4", keys=["a", "b"]
     )
@@ -64,7 +64,7 @@ def test_the_refusal_names_rules_and_keys_and_exits_with_3() -> None:
     assert judgement.refusal(verdict(judgement.broken(check(), "no column")), what="", remedy="").name == "GATE_BROKEN"
 
 
-def test_a_page_shows_severities_outcomes_and_counts_and_needs_no_network() -> None:
+def test_page_is_escaped_and_self_contained() -> None:
     bad = Finding(
         "<b>", "expect_rows_to_satisfy", "critical", "failed", 'it\'s "so"', "5 of 9 break it", 9, 5, ["k<1>"]
     )

@@ -1,4 +1,4 @@
-"""The gate before the latest table, the audit of it, and the verdicts that are kept."""
+"""The merge gate, audits and their verdicts."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def gone(key: int) -> dict[str, Any]:
     return {"key": key, "tombstone": True}
 
 
-def test_a_merge_that_fails_leaves_silver_and_goes_on_after_the_fix_or_is_accepted(
+def test_failed_merge_can_be_corrected_or_accepted(
     lake: Lake, tmp_path: Path, clock: Clock
 ) -> None:
     suites = write(tmp_path / "suites", "orders", merge=MERGE)
@@ -60,7 +60,7 @@ def test_a_merge_that_fails_leaves_silver_and_goes_on_after_the_fix_or_is_accept
         {0: 8},
     )
 
-    # Corrected records, and the next merge goes on from where silver is.
+    # After corrected records are appended, the merge resumes from the same offsets.
     orders.append([record(1), record(2)])
     merged = orders.merge()
     assert (merged.from_offsets, merged.to_offsets, merged.deleted) == ({0: 4}, {0: 10}, 1)
@@ -68,7 +68,7 @@ def test_a_merge_that_fails_leaves_silver_and_goes_on_after_the_fix_or_is_accept
         orders.merge(accept=failed.run, reason="as ordered")
     assert outdated.value.name == "RUN_OUTDATED"
 
-    # Two that lose their amounts, then all that is deleted: the first rule holds for a share, the second run is accepted.
+    # Delete all keys and accept that run. A later record without an amount must still fail.
     orders.append([gone(1), gone(2), gone(3), gone(9)])
     clock.tick(1)
     with pytest.raises(GateFailed) as error:
@@ -80,7 +80,7 @@ def test_a_merge_that_fails_leaves_silver_and_goes_on_after_the_fix_or_is_accept
     with pytest.raises(NotFound):
         orders.merge(accept="nothing", reason="x")
     accepted = orders.merge(accept=run[:8], reason="the shop closed")
-    assert (accepted.to_offsets, accepted.remaining) == ({0: 14}, 1), "exactly what was refused, not what came after it"
+    assert (accepted.to_offsets, accepted.remaining) == ({0: 14}, 1), "only the rejected range is merged"
     clock.tick(1)
     with pytest.raises(GateFailed) as error:
         orders.merge()
@@ -97,7 +97,7 @@ def query(name: str, text: str) -> dict[str, Any]:
     return {"type": "expect_query_to_return_no_rows", "kwargs": {"name": name, "query": text}, "description": name}
 
 
-# Of the table 0, 1, 2, 3 three are deleted, 3 loses its amount, 9 comes: what a suite says of that merge, and the keys that it names.
+# (rule, message, keys) for a merge that deletes keys 0 to 2, clears the amount of key 3 and inserts key 9.
 FAILING: list[tuple[dict[str, Any], str, list[str]]] = [
     (
         figure("few_lost", "drop_share", max_value=0.4),
@@ -166,7 +166,7 @@ BROKEN = [
 
 
 @pytest.mark.long
-def test_each_rule_that_fails_at_the_merge_door_leaves_silver_and_says_what_and_which_keys(
+def test_merge_failures_report_rule_and_keys(
     lake: Lake, tmp_path: Path, clock: Clock
 ) -> None:
     suites = write(tmp_path / "suites", "orders", merge=[])
@@ -191,7 +191,7 @@ def test_each_rule_that_fails_at_the_merge_door_leaves_silver_and_says_what_and_
         )
         runs.append(run)
     for rule, says in BROKEN:
-        # Whatever its severity, and whatever else fails.
+        # A broken rule takes precedence at any severity.
         write(tmp_path / "suites", "orders", merge=[FAILING[0][0], {**rule, "severity": "warning"}])
         with pytest.raises(GateFailed) as error:
             orders.merge()
@@ -214,7 +214,7 @@ def test_each_rule_that_fails_at_the_merge_door_leaves_silver_and_says_what_and_
         assert mistake.value.exit_code == 2
     assert versions(lake.root, "orders") == before
     assert {one.run for one in orders.verdicts(door="merge") if one.outcome == "failed"} == set(runs)
-    # Every one of these rules holds, or its failure is a warning: the merge goes on from where silver was.
+    # As warnings, the same rules let the merge proceed.
     write(tmp_path / "suites", "orders", merge=[{**rule, "severity": "warning"} for rule, _, _ in FAILING])
     merged = orders.merge()
     assert (merged.version, merged.from_offsets, merged.to_offsets) == (before["silver"] + 1, {0: 4}, {0: 9})
@@ -223,8 +223,8 @@ def test_each_rule_that_fails_at_the_merge_door_leaves_silver_and_says_what_and_
 
 
 @pytest.mark.long
-def test_a_rebuild_that_would_lose_keys_is_refused_and_names_them(lake: Lake, tmp_path: Path, clock: Clock) -> None:
-    """Under another rule older deletes win; a rebuild is compared with the table that it would replace."""
+def test_rebuild_that_loses_keys_is_rejected(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+    """The older deletes win under the new ordering rule. A rebuild is compared with the table it replaces."""
     suites = write(tmp_path / "suites", "orders", merge=[figure("few_lost", "drop_share", max_value=0.5)])
     config = {"quality.suites": suites, "compaction.strategy": "timestamp"}
     orders = lake.create_topic("orders", key="INT", value="status STRING, amount INT", config=config)
@@ -248,16 +248,16 @@ def test_a_rebuild_that_would_lose_keys_is_refused_and_names_them(lake: Lake, tm
     with pytest.raises(GateFailed) as error:
         orders.merge(rebuild=True)
     assert (error.value.details["rules"], error.value.details["keys"]) == (["few_deletes", "kept"], ["1", "2", "3"])
-    # Records of the missing keys, and the rebuild goes through.
+    # The rebuild passes once the missing keys are appended again.
     orders.append([record(1), record(2)])
     assert orders.merge(rebuild=True).version == before["silver"] + 1
     assert sorted(row["key"] for row in orders.latest().collect()) == [0, 1, 2]
 
 
-def test_a_run_is_accepted_for_the_very_records_that_it_refused(
+def test_acceptance_covers_only_the_rejected_records(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After a restore the same offsets are other records'."""
+    """After a restore, the same offsets hold different records."""
     suites = write(tmp_path / "suites", "orders", merge=MERGE)
     orders = lake.create_topic(
         "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
@@ -267,7 +267,7 @@ def test_a_run_is_accepted_for_the_very_records_that_it_refused(
     orders.append([gone(0), gone(1), gone(2)])
     with pytest.raises(GateFailed) as error:
         orders.merge()
-    # Nor for what the same rule refuses since it was edited.
+    # Editing the rule also invalidates the acceptance.
     write(tmp_path / "suites", "orders", merge=[figure("few_deletes", "deleted", max_value=0)])
     clock.tick(1)
     with pytest.raises(GateFailed, match="did not refuse just this: other rules fail, or the suite was edited"):
@@ -286,10 +286,10 @@ def test_a_run_is_accepted_for_the_very_records_that_it_refused(
     orders.append([record(0), record(1), record(3)])
     monkeypatch.setattr(verdicts, "record", full)
     done = orders.merge()
-    assert (done.records, done.run) == (6, None), "a merge that is written stands where its verdict cannot be recorded"
+    assert (done.records, done.run) == (6, None), "the merge succeeds even if its verdict cannot be recorded"
 
 
-def test_the_audit_runs_the_table_suite_at_a_version_and_is_shown_by_status(
+def test_audit_result_appears_in_status(
     lake: Lake, tmp_path: Path, clock: Clock
 ) -> None:
     suites = write(tmp_path / "suites", "orders", table=TABLE)

@@ -1,4 +1,4 @@
-"""The starting set of suites: what it proposes is understood, says what the table shows, and is kept by the records that it was made of."""
+"""Starter suites are valid, reflect the profile, and accept the data they were generated from."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ FOUND = {
 
 
 def common(**own: list[dict[str, Any]]) -> dict[str, Suite]:
-    """The default suites: lakelog's, or a folder's own."""
+    """Parse the default suites, with optional replacements for the built-in ones."""
     texts = {
         door: json.dumps({"name": door, "expectations": own[door]}) if door in own else shipped(door)[1]
         for door in DOORS
@@ -53,7 +53,7 @@ def proposed(columns: Columns, found: dict[str, Any], **own: list[dict[str, Any]
 
 
 def loaded(made: Proposal) -> dict[str, Suite]:
-    """The proposed suites, each with lakelog's own beside it, as a door reads them."""
+    """Parse each proposed suite together with the built-in one."""
     return {door: suite("orders", door, [shipped(door), (door, json.dumps(made.documents[door]))]) for door in DOORS}
 
 
@@ -62,7 +62,7 @@ def own_rules(made: Proposal, door: str) -> list[str]:
     return [one["kwargs"]["name"] for one in listed if "expression" in one["kwargs"]]
 
 
-def test_what_is_proposed_is_understood_and_says_what_the_table_shows() -> None:
+def test_proposed_rules_reflect_profile() -> None:
     made = proposed(COLUMNS, FOUND)
     suites = loaded(made)
     assert {one.name: one.condition for one in suites["append"].row_checks if one.where.startswith("append,")} == {
@@ -79,7 +79,7 @@ def test_what_is_proposed_is_understood_and_says_what_the_table_shows() -> None:
     assert made.left_out == []
 
 
-def test_of_an_empty_table_nothing_is_guessed_beyond_its_types() -> None:
+def test_empty_table_gets_no_column_rules() -> None:
     made = proposed(COLUMNS, {"rows": 0, "columns": {}})
     assert [one["kwargs"]["name"] for one in made.documents["append"]["expectations"]] == [
         "key_present",
@@ -88,16 +88,16 @@ def test_of_an_empty_table_nothing_is_guessed_beyond_its_types() -> None:
     assert own_rules(made, "table") == ["key_present"]
 
 
-def test_of_many_columns_the_most_useful_rules_are_written_and_the_others_named() -> None:
-    """A door takes 60 rules about rows, lakelog's own two among them; the loader takes what was written."""
+def test_wide_table_keeps_highest_priority_rules() -> None:
+    """A stage allows 60 row rules, including the two built-in ones."""
     columns: Columns = {f"f{number}": ("value", "int") for number in range(39)} | {"id": ("key", "int")}
     found = {"rows": 9, "columns": dict.fromkeys(columns, {"nulls": 0, "least": 0.0})}
     made = proposed(columns, found)
     for one in ("append", "table"):
         written = own_rules(made, one)
         assert (len(written), len(loaded(made)[one].row_checks)) == (58, 60), one
-        assert {f"{name}_present" for name in columns} <= set(written), "a NULL is the commonest damage"
-        assert "id_not_negative" in written, "the key's before those of values"
+        assert {f"{name}_present" for name in columns} <= set(written), "not-null rules come first"
+        assert "id_not_negative" in written, "key columns come before value columns"
         assert written == sorted(written, key=lambda name: list(columns).index(name.split("_")[0])), (
             "in the order of the columns"
         )
@@ -105,7 +105,7 @@ def test_of_many_columns_the_most_useful_rules_are_written_and_the_others_named(
         own_rules(made, "append")
     )
     assert len(made.left_out) == 80 - 58
-    # Beside default suites of one's own there is as much room as they leave, a share of rows counting twice.
+    # Custom default suites reduce the capacity. A rule with `mostly` counts twice.
     mine = [rows("mine", "true"), {**rows("share", "true"), "type": "expect_column_values_to_be_between"}]
     mine[1]["kwargs"] = {"column": "f1", "min_value": 0, "mostly": 0.5}
     assert len(own_rules(proposed(columns, found, append=mine), "append")) == 57
@@ -113,14 +113,14 @@ def test_of_many_columns_the_most_useful_rules_are_written_and_the_others_named(
         proposed(columns, found, append=[rows(f"rule_{number}", "true") for number in range(61)])
 
 
-def test_no_rule_has_the_name_of_one_of_the_default_suites() -> None:
-    """Whatever fields are called: ``position`` makes no second position_present."""
+def test_rule_names_avoid_default_names() -> None:
+    """A column named ``position`` must not produce a second position_present."""
     columns: Columns = {"position": ("value", "int"), "rows": ("value", "int"), "id": ("key", "int")}
     found = {"rows": 9, "columns": dict.fromkeys(columns, {"nulls": 0, "least": 0.0})}
     made = proposed(columns, found)
     names = [one.name for one in loaded(made)["table"].row_checks]
     assert set(names) >= {"position_present", "position_present_2", "position_not_negative", "rows_present"}
-    assert own_rules(made, "append") == own_rules(made, "table"), "one name for one rule, at every door"
+    assert own_rules(made, "append") == own_rules(made, "table"), "a rule has the same name at every stage"
     mine = [rows("id_present", "true"), rows("id_present_2", "true"), rows("few_quarantined", "true")]
     made = proposed(columns, found, append=mine)
     taken = {"name": "d", "expectations": mine}
@@ -149,10 +149,10 @@ def order(number: int) -> dict[str, Any]:
 
 
 @pytest.mark.long
-def test_a_topic_keeps_the_suites_that_were_made_of_it(
+def test_generated_suites_accept_their_source_data(
     lake: Lake, tmp_path: Path, clock: Clock, cli: Callable[..., Answer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The same records append, merge and pass the audit; a bad one is refused by the rule of its column; a second time every file stays."""
+    """They also reject bad records, and a second run keeps existing files."""
     value = "rows INT, position INT, status STRING, digest STRING, word STRING, note STRING"
     orders = lake.create_topic("orders", key="INT", value=value)
     records = [*map(order, range(12)), {"key": 3, "tombstone": True}]
@@ -228,8 +228,8 @@ def test_a_topic_keeps_the_suites_that_were_made_of_it(
 
 
 @pytest.mark.long
-def test_a_topic_called_default_gets_rules_of_its_own(lake: Lake, tmp_path: Path) -> None:
-    """Its suites are the default ones; a default suite that is there and is not understood stops all."""
+def test_init_suites_for_topic_named_default(lake: Lake, tmp_path: Path) -> None:
+    """Its suites are the default files. An invalid default suite prevents any file from being written."""
     topic = lake.create_topic("default", key="INT", value="position INT")
     topic.append([{"key": 1, "value": {"position": 1}}])
     topic.merge()

@@ -1,4 +1,4 @@
-"""Records that a gate puts aside: none is lost, none is there twice, whatever is appended again after an append was cut off or was not."""
+"""Retried and concurrent appends never lose or duplicate a quarantined record."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ POSITIVE = rows("positive", "_tombstone OR value > 0")
 
 
 class CutOff(BaseException):
-    """The process is gone."""
+    """Simulates the process being killed."""
 
 
 def gated(lake: Lake, folder: Path, name: str = "t", **config: Any) -> Topic:
@@ -40,7 +40,7 @@ def aside(topic: Topic) -> list[str]:
 
 
 def cut_off(topic: Topic, patch: pytest.MonkeyPatch, records: list[dict[str, Any]], token: str | None = None) -> None:
-    """An append that ends between its commit on the quarantine and the one on the log."""
+    """Interrupt an append between its quarantine commit and its log commit."""
 
     def gone(*_: Any) -> Any:
         raise CutOff
@@ -51,8 +51,8 @@ def cut_off(topic: Topic, patch: pytest.MonkeyPatch, records: list[dict[str, Any
 
 
 @pytest.mark.long
-def test_a_copy_of_a_batch_is_new_whatever_became_of_the_first(lake: Lake, tmp_path: Path, clock: Clock) -> None:
-    """Nothing of it was let in; it was dropped; a part was let in, and a restore or retention took that; equal records make no batches equal."""
+def test_identical_batch_is_not_a_retry(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+    """This holds whether the first batch was fully quarantined, dropped, or removed by a restore."""
     topic = gated(lake, tmp_path)
     assert topic.append(some(pear=-5)).quarantined == 1
     assert topic.append(some(pear=-5)).quarantined == 1
@@ -66,7 +66,7 @@ def test_a_copy_of_a_batch_is_new_whatever_became_of_the_first(lake: Lake, tmp_p
     assert aside(topic) == ["p", "p", "pear", "q", "q"]
     topic.drop("known")
 
-    # The same records aside, others let in: another batch. Then the log is emptied, and the same batch comes again.
+    # Same failing record, different accepted ones. Then empty the log and repeat the first batch.
     topic.snapshot("empty")
     topic.append(some(a=1, bad=-1))
     topic.append(some(b=1, bad=-1))
@@ -77,10 +77,10 @@ def test_a_copy_of_a_batch_is_new_whatever_became_of_the_first(lake: Lake, tmp_p
 
 
 @pytest.mark.long
-def test_an_append_that_was_cut_off_goes_on_by_the_same_and_puts_nothing_aside_twice(
+def test_retry_does_not_quarantine_twice(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With a token and without; what was decided of a record meanwhile: under the token it stays so, else the copy is a new record."""
+    """With a token, a record requeued in between stays closed. Without one, it is quarantined again."""
     topic = gated(lake, tmp_path)
     cut_off(topic, monkeypatch, some(bad=-1))
     assert (topic.append(some(bad=-1)).quarantined, aside(topic)) == (1, ["bad"])
@@ -95,21 +95,21 @@ def test_an_append_that_was_cut_off_goes_on_by_the_same_and_puts_nothing_aside_t
     cut_off(topic, monkeypatch, some(good=1, worse=-1, mended=-2), "day")
     assert topic.requeue(key="worse", fix={"value": "abs(value)"}).records == 1
     assert topic.append(some(good=1, worse=-1, mended=2), token="day").offsets == {0: (3, 5)}
-    assert aside(topic) == ["bad"], "one was appended before, the other is let in now"
+    assert aside(topic) == ["bad"], "one was requeued and the other now passes"
     cut_off(topic, monkeypatch, some(fine=1, late=-3), "night")
     assert aside(topic) == ["bad", "late"]
     assert topic.append(some(fine=1, late=3), token="night").offsets == {0: (5, 7)}
-    assert aside(topic) == ["bad"], "nothing is put aside any more, and nothing stays of what was"
+    assert aside(topic) == ["bad"], "the earlier attempt's record is removed"
     clock.tick(topic.config.number("producer.id.expiration.ms"))
     topic.append(some(bad=-2), token="day")
-    assert aside(topic) == ["bad", "bad"], "a token that is forgotten names another batch"
+    assert aside(topic) == ["bad", "bad"], "an expired token starts a new batch"
 
 
 @pytest.mark.long
-def test_what_is_put_aside_again_has_the_place_and_the_rules_of_the_later_try(
+def test_retry_updates_position_and_rules(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Where it stands decides whether a requeue would overwrite a newer record of its key."""
+    """The position determines whether a requeue would overwrite a newer record."""
     topic = gated(lake, tmp_path)
     for token, first in (("day", [*some(k=1), *some(k=-2)]), (None, [*some(k=3), *some(k=-2)])):
         cut_off(topic, monkeypatch, first, token)
@@ -126,10 +126,10 @@ def test_what_is_put_aside_again_has_the_place_and_the_rules_of_the_later_try(
         write(tmp_path / "suites", "t", append=[POSITIVE])
 
 
-def test_what_was_put_aside_goes_when_the_batch_is_let_in_as_a_whole(
+def test_passing_retry_clears_quarantine(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The rule was relaxed, and records are put aside no longer, by the topic or by the append; or the topic has no suite any more."""
+    """The retry runs in refuse mode, with expected offsets, or after the suite was removed."""
     records = some(good=1, bad=-1)
     for name, ends in (("refuses", None), ("expects", {0: 0}), ("open", None)):
         topic = gated(lake, tmp_path, name)
@@ -146,10 +146,10 @@ def test_what_was_put_aside_goes_when_the_batch_is_let_in_as_a_whole(
 
 
 @pytest.mark.long
-def test_an_append_that_was_slow_and_not_cut_off_is_a_batch_of_its_own(
+def test_slow_append_remains_a_separate_batch(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An equal append went on with what it had put aside, and was first."""
+    """An identical append adopts its quarantined records and commits first."""
     topic, other, written = gated(lake, tmp_path), lake.topic("t"), append._written
 
     def slow(*given: Any) -> Any:
@@ -164,10 +164,10 @@ def test_an_append_that_was_slow_and_not_cut_off_is_a_batch_of_its_own(
 
 @pytest.mark.soak
 @pytest.mark.parametrize("token", ["day", None])
-def test_what_another_try_goes_on_with_stays_when_the_first_one_fails(
+def test_adopted_records_survive_first_attempts_failure(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch, token: str | None
 ) -> None:
-    """The first one fails between the other's commits on the quarantine and on the log, or after both."""
+    """The first attempt fails between the second one's two commits, or after both."""
     topic, other, records = gated(lake, tmp_path), lake.topic("t"), some(good=1, bad=-1)
     failed: list[tuple[AppendGate, str]] = []
 
@@ -182,7 +182,7 @@ def test_what_another_try_goes_on_with_stays_when_the_first_one_fails(
             topic.append(records, token=token)
 
     failing(slow=False)
-    assert aside(topic) == [], "nobody else goes on with it"
+    assert aside(topic) == [], "no other attempt adopted the record"
     failing(slow=True)
     [(gate, batch_id)] = failed
     late(monkeypatch, append, "_written", lambda: gate.withdraw(batch_id))
@@ -192,10 +192,10 @@ def test_what_another_try_goes_on_with_stays_when_the_first_one_fails(
 
 
 @pytest.mark.long
-def test_a_record_that_is_put_aside_for_its_time_is_the_same_a_moment_later(
+def test_retry_recognizes_record_with_invalid_timestamp(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The reason names the time of the append."""
+    """The quarantine reason contains the append time, which differs between attempts."""
     topic = gated(lake, tmp_path, **{"message.timestamp.after.max.ms": 3_600_000})
     times = (clock.now + 7_200_000, clock.now + 7_200_001)
     batch = [*some(good=1), *({"key": "early", "value": 2, "timestamp": time} for time in times)]
@@ -207,10 +207,10 @@ def test_a_record_that_is_put_aside_for_its_time_is_the_same_a_moment_later(
 
 
 @pytest.mark.soak
-def test_what_a_slow_append_put_aside_is_not_lost_to_another_with_other_records(
+def test_slow_append_survives_retry_with_other_records(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The other one, under the same token, takes back what it does not put aside itself. Then it is cut off; or it is first."""
+    """The retry has the same token and removes a quarantined record. It is then interrupted, or commits first."""
     topic, other = gated(lake, tmp_path), lake.topic("t")
     late(monkeypatch, append, "_written", lambda: cut_off(other, monkeypatch, some(good=1, mended=1, bad=-2), "day"))
     done = topic.append(some(good=1, mended=-1, bad=-2), token="day")
@@ -223,7 +223,7 @@ def test_what_a_slow_append_put_aside_is_not_lost_to_another_with_other_records(
         {0: 3},
         ["bad", "mended", "worse"],
     )
-    # Nothing of it is let in, and it is written while the other one reads its records.
+    # A fully quarantined batch commits while the other attempt is reading its input.
     late(monkeypatch, AppendGate, "admit", lambda: other.append(some(worst=-4), token="dawn"))
     done = topic.append(some(worst=-4), token="dawn")
     assert (done.quarantined, done.repeated, aside(topic)) == (1, True, ["bad", "mended", "worse", "worst"])

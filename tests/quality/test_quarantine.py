@@ -1,4 +1,4 @@
-"""The quarantine as a table: chosen by time, mended by a file, dropped with a reason; what it takes and what it does not."""
+"""List, correct and drop quarantined records."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def at(ms: int) -> datetime.datetime:
 def answer(
     lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Callable[[str], Answer]:
-    """The command line over the test's lake and clock."""
+    """The CLI, using the test's lake and clock."""
     monkeypatch.setattr("lakelog.terminal.settings.Settings.open_lake", lambda self: lake)
     monkeypatch.setenv("LAKELOG_ROOT", lake.root)
     monkeypatch.chdir(tmp_path)
@@ -48,10 +48,10 @@ def answer(
 
 
 @pytest.mark.long
-def test_records_are_listed_by_the_time_at_which_they_were_put_there(
+def test_list_filters_by_quarantine_time(
     lake: Lake, tmp_path: Path, clock: Clock, answer: Callable[[str], Answer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """From ``since`` on, up to and without ``until``, to the millisecond; in any zone."""
+    """The range is [since, until), to the millisecond, in any time zone."""
     topic = gated(lake, tmp_path)
     for day in range(3):
         topic.append([record(f"day-{day}", -day)])
@@ -74,7 +74,7 @@ def test_records_are_listed_by_the_time_at_which_they_were_put_there(
         time.tzset()
         naive = at(second).replace(tzinfo=None)
         assert keys(since=naive, until=naive + datetime.timedelta(milliseconds=1)) == ["day-1"], (
-            "one without a zone is in UTC"
+            "a naive datetime means UTC"
         )
     time.tzset()
 
@@ -95,10 +95,10 @@ def test_records_are_listed_by_the_time_at_which_they_were_put_there(
 
 
 @pytest.mark.long
-def test_a_corrected_file_stands_in_the_place_of_the_chosen_records(
+def test_corrected_file_replaces_selected_records(
     lake: Lake, tmp_path: Path, clock: Clock, answer: Callable[[str], Answer]
 ) -> None:
-    """From Python and on the command line: one record for each, in the order of the list; the file is recorded."""
+    """The file needs one record per selected record, in listing order. Its path is recorded."""
     topic = gated(lake, tmp_path)
     topic.append([record("a", -1), record("b", 2), record("c", -3), {"key": "d", "value": {"n": "many"}}])
     clock.tick(1)
@@ -134,7 +134,7 @@ def test_a_corrected_file_stands_in_the_place_of_the_chosen_records(
     assert sorted(notes) == sorted([f"corrected by {mended}"] * 3 + [f"corrected by {tmp_path / 'd.ndjson'}"])
 
 
-def test_a_drop_takes_a_reason(lake: Lake, tmp_path: Path, answer: Callable[[str], Answer]) -> None:
+def test_drop_requires_reason(lake: Lake, tmp_path: Path, answer: Callable[[str], Answer]) -> None:
     topic = gated(lake, tmp_path)
     topic.append([record("a", -1)])
     for reason in ("", " \t"):
@@ -147,8 +147,8 @@ def test_a_drop_takes_a_reason(lake: Lake, tmp_path: Path, answer: Callable[[str
     assert (topic.quarantined().count(), topic.quarantined(closed=True).count()) == (1, 0)
 
 
-def test_a_record_that_is_too_large_is_put_aside(lake: Lake, tmp_path: Path) -> None:
-    """As every invariant, and whole: it can be mended."""
+def test_oversized_record_is_quarantined(lake: Lake, tmp_path: Path) -> None:
+    """It is stored in full, so that it can be corrected."""
     topic = gated(lake, tmp_path, **{"max.message.bytes": 300})
     done = topic.append([record("a", 1), record("b", 2, "x" * 400), record("c", -3, "x" * 400), record("d", 4)])
     assert (done.records, done.quarantined) == (2, 2)

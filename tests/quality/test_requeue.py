@@ -1,4 +1,4 @@
-"""The way back: records that were put aside are mended, appended again or dropped, once whatever happens in between."""
+"""Quarantined records are requeued or dropped exactly once."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def topic(lake: Lake, folder: Path) -> Topic:
 
 
 @pytest.mark.long
-def test_requeued_records_are_mended_and_never_overwrite_newer_ones_unasked(
+def test_requeue_applies_fix_and_protects_newer_records(
     lake: Lake, tmp_path: Path, clock: Clock
 ) -> None:
     orders = topic(lake, tmp_path)
@@ -57,7 +57,7 @@ def test_requeued_records_are_mended_and_never_overwrite_newer_ones_unasked(
     with pytest.raises(Refused) as error:
         orders.requeue(rule="status_known", fix={"status": "lower(status)"})
     assert (error.value.name, error.value.details["keys"]) == ("WOULD_OVERWRITE", ["2"]), (
-        "key 1 has no record behind the one put aside"
+        "key 1 has no newer record"
     )
     assert (orders.ends(), orders.quarantined().count()) == ({0: 2}, 4)
 
@@ -86,8 +86,8 @@ def test_requeued_records_are_mended_and_never_overwrite_newer_ones_unasked(
 
 
 @pytest.mark.long
-def test_a_requeue_that_was_cut_off_or_is_slow_never_appends_twice(lake: Lake, tmp_path: Path) -> None:
-    """Cut off before its append: the records are free again, and what is slow can no longer append them. Cut off behind it: they are closed."""
+def test_interrupted_requeue_never_appends_twice(lake: Lake, tmp_path: Path) -> None:
+    """Before the append, recovery releases the records and fences the requeue. After it, recovery closes them."""
     orders = topic(lake, tmp_path)
     orders.append([record(1, amount=-1), record(2, amount=-2), record(3)])
     log = orders.log
@@ -95,7 +95,7 @@ def test_a_requeue_that_was_cut_off_or_is_slow_never_appends_twice(lake: Lake, t
     done = orders.requeue(key=1, fix={"amount": "abs(amount)"})
     assert (done.records, done.offsets) == (1, {0: (1, 2)})
     late = orders._requeued([record(1, amount=1), record(2, amount=2)], AppendOptions(token="requeue-slow"))
-    assert (late.repeated, late.records) == (True, 0), "the log knows the token, with no records"
+    assert (late.repeated, late.records) == (True, 0), "the token was used by an empty batch"
 
     assert quarantine.claim(log, quarantine.rows(log), "requeue-cut-off") == 1
     orders._requeued([record(2, amount=2)], AppendOptions(token="requeue-cut-off"))
@@ -106,10 +106,10 @@ def test_a_requeue_that_was_cut_off_or_is_slow_never_appends_twice(lake: Lake, t
 
 
 @pytest.mark.soak
-def test_a_restore_that_cuts_what_a_requeue_appended_leaves_each_record_once(
+def test_restore_after_interrupted_requeue_keeps_one_copy(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The requeue was killed before it closed what it had in hand, and the restore takes its token out of the log."""
+    """The requeue dies before closing its claim, and the restore removes its token from the log."""
     orders = topic(lake, tmp_path)
     orders.append([record(1, amount=-1), record(3)])
     orders.merge()
@@ -129,7 +129,7 @@ def test_a_restore_that_cuts_what_a_requeue_appended_leaves_each_record_once(
     assert [(row["key"], row["offset"]) for row in orders.read().collect()] == [(3, 0), (1, 1)]
 
 
-def test_a_drop_leaves_what_a_requeue_has_in_hand(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_drop_skips_claimed_records(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     orders = topic(lake, tmp_path)
     orders.append([record(1, amount=-1), record(2, amount=-2), record(3)])
     log = orders.log
@@ -141,14 +141,14 @@ def test_a_drop_leaves_what_a_requeue_has_in_hand(lake: Lake, tmp_path: Path, mo
     late(monkeypatch, quarantine, "close", requeues)
     assert orders.drop("never in the log").records == 1
     assert (orders.requeue().records, orders.quarantined().count()) == (1, 0), (
-        "the requeue was cut off before its close"
+        "the requeue was interrupted before closing its claim"
     )
     assert sorted(row["outcome"] for row in orders.quarantined(closed=True).collect()) == ["dropped", "requeued"]
     assert [(row["key"], row["offset"]) for row in orders.read().collect()] == [(3, 0), (1, 1)]
 
 
 @pytest.mark.soak
-def test_in_several_partitions_newer_is_what_stands_behind_in_the_same_one(lake: Lake, tmp_path: Path) -> None:
+def test_overwrite_check_is_per_partition(lake: Lake, tmp_path: Path) -> None:
     suites = write(tmp_path / "suites", "orders", append=RULES)
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     orders = lake.create_topic("orders", key="INT", value="status STRING, amount INT", partitions=2, config=config)
@@ -166,7 +166,7 @@ def test_in_several_partitions_newer_is_what_stands_behind_in_the_same_one(lake:
     assert error.value.details["keys"] == ["10", "20"]
     assert orders.requeue(key=30, fix={"amount": "3"}).offsets == {0: (4, 5)}
 
-    # A fix brings records of several partitions to one key: they come in the order of the batch.
+    # A fix maps records from several partitions to one key. They keep their batch order.
     words = [f"{number:03b}".translate({48: "a", 49: "A"}) for number in range(1, 8)]
     folder = write(tmp_path / "suites", "words", append=[rows("lower", "key = lower(key)")])
     topic = lake.create_topic(
@@ -179,8 +179,8 @@ def test_in_several_partitions_newer_is_what_stands_behind_in_the_same_one(lake:
 
 
 @pytest.mark.long
-def test_what_could_not_be_read_never_comes_back_as_what_was_left_of_it(lake: Lake, tmp_path: Path) -> None:
-    """A text where a number belongs is no delete, and 1.5 is not 1: such records are given anew, or all of each is said."""
+def test_unparseable_record_must_be_fully_replaced(lake: Lake, tmp_path: Path) -> None:
+    """Otherwise a string in a numeric field would become a delete, and 1.5 would become 1."""
     suites = write(tmp_path / "suites", "stock", append=[rows("positive", "_tombstone OR value > 0")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     topic = lake.create_topic("stock", key="STRING", value="INT", config=config)
@@ -210,7 +210,7 @@ def test_what_could_not_be_read_never_comes_back_as_what_was_left_of_it(lake: La
         topic.requeue(rule="INVALID_RECORD", corrected=[{"key": "fig", "value": 2}, {"key": "new", "value": 1}]).records
         == 2
     )
-    # One that could be read, and has no key, takes no more than that.
+    # A record that was parsed but has no key needs only the key fixed.
     assert topic.append([{"key": None, "value": 8}]).quarantined == 1
     assert [(row["value"], row["tombstone"]) for row in topic.quarantined().collect()] == [(8, False)]
     assert topic.requeue(rule="INVALID_RECORD", fix={"key": "'pear'"}).records == 1
@@ -226,8 +226,8 @@ def test_what_could_not_be_read_never_comes_back_as_what_was_left_of_it(lake: La
 
 
 @pytest.mark.long
-def test_a_fix_never_rounds_or_cuts_a_value(lake: Lake, tmp_path: Path) -> None:
-    """What the expression gives must be one of its column's type; how it is rounded is the caller's to say."""
+def test_fix_never_rounds_or_truncates(lake: Lake, tmp_path: Path) -> None:
+    """Rounding must be explicit in the expression."""
     suites = write(tmp_path / "suites", "prices", append=[rows("positive", "_tombstone OR price > 0")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     topic = lake.create_topic(
@@ -236,7 +236,7 @@ def test_a_fix_never_rounds_or_cuts_a_value(lake: Lake, tmp_path: Path) -> None:
     assert topic.append([{"key": "empty", "value": {"price": None, "n": None}}]).quarantined == 1
     write(tmp_path / "suites", "prices", append=[rows("any", "true")])
     assert topic.requeue(fix={"n": "n + 1"}).records == 1
-    assert [row["tombstone"] for row in topic.read().collect()] == [False], "a fix makes no delete unasked"
+    assert [row["tombstone"] for row in topic.read().collect()] == [False], "a fix must not create a tombstone implicitly"
     write(tmp_path / "suites", "prices", append=[rows("positive", "_tombstone OR price > 0")])
     topic.append(
         [{"key": key, "value": {"price": f"-{number}", "n": 3}} for key, number in (("a", "1.25"), ("b", "2.00"))]
@@ -273,7 +273,7 @@ def test_a_fix_never_rounds_or_cuts_a_value(lake: Lake, tmp_path: Path) -> None:
     assert found == {"a": ("1.88", -5, "2026-05-06"), "b": ("3.00", -8, "2026-05-06")}
 
 
-def test_a_fix_names_every_column_that_a_topic_may_have(lake: Lake, tmp_path: Path) -> None:
+def test_fix_supports_special_column_names(lake: Lake, tmp_path: Path) -> None:
     suites = write(tmp_path / "suites", "odd", append=[rows("positive", "_tombstone OR `a.b` > 0")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     odd = lake.create_topic("odd", key="STRING", value="`a.b` INT, `c``d` INT, `_RAW` STRING", config=config)
@@ -286,7 +286,7 @@ def test_a_fix_names_every_column_that_a_topic_may_have(lake: Lake, tmp_path: Pa
 
 
 @pytest.mark.long
-def test_a_few_records_are_not_held_to_what_is_a_share_of_a_delivery(lake: Lake, tmp_path: Path) -> None:
+def test_requeue_ignores_mostly_rules(lake: Lake, tmp_path: Path) -> None:
     note = {
         "type": "expect_column_values_to_not_be_null",
         "kwargs": {"column": "note", "mostly": 0.5},

@@ -1,4 +1,4 @@
-"""What a requeue would overwrite, whatever decides between two records of a key; and what changes while it is under way."""
+"""Which records a requeue would overwrite, by ordering rule and under concurrent changes."""
 
 from __future__ import annotations
 
@@ -40,8 +40,8 @@ MENDED = {"fix": {"amount": "abs(amount)"}}
 
 
 @pytest.mark.soak
-def test_of_a_log_that_was_restored_what_came_later_is_newer(lake: Lake, tmp_path: Path, clock: Clock) -> None:
-    """Offsets say nothing of records of two generations. A refusal of the gate leaves the tables as they were."""
+def test_later_epoch_is_newer(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+    """Offsets are not comparable across epochs. A gate failure leaves the log unchanged."""
     topic = gated(lake, tmp_path)
     topic.append([record("x")])
     topic.snapshot("s")
@@ -61,8 +61,8 @@ def test_of_a_log_that_was_restored_what_came_later_is_newer(lake: Lake, tmp_pat
 
 
 @pytest.mark.long
-def test_under_versions_where_the_offset_still_decides(lake: Lake, tmp_path: Path, clock: Clock) -> None:
-    """A delete without a version that came later; a record without one; an equal version. A greater version wins by itself."""
+def test_versioned_rule_conflicts_when_offset_decides(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+    """Offsets decide against an unversioned delete, and between missing or equal versions."""
     topic = gated(lake, tmp_path, config={"compaction.strategy": "column", "compaction.strategy.column": "at"})
     aside = [
         record("deleted", -1, 5),
@@ -95,8 +95,8 @@ def test_under_versions_where_the_offset_still_decides(lake: Lake, tmp_path: Pat
 
 
 @pytest.mark.long
-def test_a_key_that_is_mended_takes_its_record_to_its_partition(lake: Lake, tmp_path: Path, clock: Clock) -> None:
-    """One key has one live row. Then a field is added to the value: what was put aside before can be looked at and requeued."""
+def test_fixed_key_moves_to_its_partition(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+    """The key ends up with one live row. Requeuing also works after a field is added to the value."""
     topic = gated(lake, tmp_path, rows("trimmed", "key = trim(key)"), partitions=4)
     elsewhere = (named(lake.spark, " plum", topic.types.key).hash + 1) % 4
     topic.append([record(" apple", 2), {**record(" plum"), "partition": elsewhere}])
@@ -106,7 +106,7 @@ def test_a_key_that_is_mended_takes_its_record_to_its_partition(lake: Lake, tmp_
     topic.configure(value="amount INT, at INT, note STRING")
     assert topic.requeue(key=" apple", dry_run=True, fix={**fix, "note": "concat(key, note)"}).overwritten == ["apple"]
     assert topic.requeue(key=" apple", fix={**fix, "note": "'mended'"}, overwrite=True).records == 1
-    assert list(topic.requeue(fix=fix).offsets) == [elsewhere], "it was appended to a partition of its own"
+    assert list(topic.requeue(fix=fix).offsets) == [elsewhere], "an explicit partition is kept"
     topic.merge()
     assert {(row["key"], row["amount"], row["note"]) for row in topic.latest().collect()} == {
         ("apple", 2, "mended"),
@@ -115,7 +115,7 @@ def test_a_key_that_is_mended_takes_its_record_to_its_partition(lake: Lake, tmp_
 
 
 @pytest.mark.soak
-def test_a_key_that_is_erased_while_a_requeue_is_under_way_does_not_come_back(
+def test_key_erased_during_requeue_stays_erased(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     topic, other, real = gated(lake, tmp_path), lake.topic("t"), bronze.append

@@ -1,4 +1,4 @@
-"""Each row-wise expectation says of every row, as an SQL condition, what Great Expectations says; so do lakelog's own when it runs them."""
+"""The SQL translation of each row-level expectation agrees with Great Expectations."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ CASES: list[tuple[str, dict[str, Any]]] = [
         {"column_A": "m", "column_B": "n", "or_equal": True, "ignore_row_if": "neither"},
     ),
     ("expect_column_pair_values_to_be_equal", {"column_A": "a", "column_B": "b", "ignore_row_if": "neither"}),
-    # Too many of the rows that it is about break it, but not of all.
+    # These are sensitive to whether `mostly` counts the applicable rows or all rows.
     ("expect_column_values_to_be_in_set", {"column": "b", "value_set": ["abc", "y", ""], "mostly": 0.8}),
     (
         "expect_column_values_to_be_between",
@@ -68,12 +68,12 @@ CASES: list[tuple[str, dict[str, Any]]] = [
         {"column_A": "m", "column_B": "n", "ignore_row_if": "either_value_is_missing", "mostly": 0.4},
     ),
 ]
-# Of these Great Expectations says nothing with Spark: there they are conditions alone.
+# Great Expectations cannot evaluate these on Spark.
 CONDITIONS_ALONE = {"expect_column_values_to_match_like_pattern", "expect_column_values_to_be_json_parseable"}
 
 
 @pytest.mark.long
-def test_conditions_and_great_expectations_count_the_same_rows(spark: SparkSession) -> None:
+def test_sql_conditions_match_great_expectations(spark: SparkSession) -> None:
     from pyspark.sql import functions as F
 
     assert {kind for kind, _ in CASES} | CONDITIONS_ALONE == set(ROW_WISE)

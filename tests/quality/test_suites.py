@@ -1,4 +1,4 @@
-"""Suites are read whole or refused: what is understood, and what every mistake in a file is told as. No Spark."""
+"""Suite parsing and its error messages."""
 
 from __future__ import annotations
 
@@ -114,14 +114,14 @@ def without(member: str) -> dict[str, Any]:
         (stock("expect_column_value_lengths_to_equal", column="a", value="3"), "value is a number"),
     ],
 )
-def test_what_is_not_understood_is_refused_and_named(expectation: Any, says: str) -> None:
+def test_invalid_expectation_is_rejected(expectation: Any, says: str) -> None:
     with pytest.raises(InvalidConfig) as error:
         made(GOOD, expectation)
     assert says in str(error.value)
     assert "orders/append.json, expectation 2" in str(error.value)
 
 
-def test_a_document_that_is_no_suite_is_refused() -> None:
+def test_invalid_document_is_rejected() -> None:
     one = '{"type": "expect_rows_to_satisfy", "kwargs": {"name": "a", "expression": "true"}, "description": "a"'
     bound = '{"type": "expect_figure_to_be_between", "kwargs": {"name": "a", "figure": "records", "max_value": %s}, "description": "a"}'
     for text, says in (
@@ -156,7 +156,7 @@ def test_a_document_that_is_no_suite_is_refused() -> None:
         made(*[rows(f"rule_{number}", "true") for number in range(61)])
 
 
-def test_checks_are_rules_about_rows_or_figures_or_left_to_great_expectations() -> None:
+def test_checks_are_classified() -> None:
     found = made(
         GOOD,
         rows("warned", "true", "warning"),
@@ -199,11 +199,11 @@ def test_checks_are_rules_about_rows_or_figures_or_left_to_great_expectations() 
         ),
     ],
 )
-def test_stock_expectations_of_single_rows_are_conditions(kind: str, kwargs: dict[str, Any], condition: str) -> None:
+def test_row_expectations_translate_to_sql(kind: str, kwargs: dict[str, Any], condition: str) -> None:
     assert rowwise.condition(kind, kwargs) == condition
 
 
-def test_the_default_suites_are_understood_and_come_with_lakelog() -> None:
+def test_builtin_suites_are_valid() -> None:
     for door in DOORS:
         where, text = shipped(door)
         assert suite("orders", door, [(where, text)]).checks
@@ -212,7 +212,7 @@ def test_the_default_suites_are_understood_and_come_with_lakelog() -> None:
         ) == json.loads(text)
 
 
-def test_great_expectations_is_imported_when_a_suite_has_something_for_it_and_not_before() -> None:
+def test_great_expectations_is_imported_lazily() -> None:
     text = (
         "import sys, lakelog.topic, lakelog.quality.engine as engine\n"
         "from lakelog.quality import suites\n"
@@ -250,7 +250,7 @@ spark.stop()
 
 
 @pytest.mark.long
-def test_an_append_without_rules_about_the_whole_imports_nothing_of_great_expectations(tmp_path: Path) -> None:
+def test_row_rules_do_not_import_great_expectations(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-c", IMPORTED, str(tmp_path)], cwd=ROOT, capture_output=True, text=True, check=False
     )

@@ -1,4 +1,4 @@
-"""The table of verdicts as anyone reads it, what an empty batch comes to, and expectations about types."""
+"""The verdicts table, empty batches and type expectations."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def some(**values: int) -> list[dict[str, Any]]:
     return [{"key": key, "value": value} for key, value in values.items()]
 
 
-def test_the_table_has_a_row_for_each_rule_and_one_for_the_verdict(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+def test_table_has_summary_row_and_one_row_per_rule(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     topic = gated(lake, tmp_path, *RULES, **{"quality.on.failure": "quarantine"})
     done = topic.append(some(a=1, b=-2, c=200, d=4))
     table = lake.spark.read.format("delta").load(f"{lake.root}/_lakelog/verdicts")
@@ -85,8 +85,8 @@ def test_the_table_has_a_row_for_each_rule_and_one_for_the_verdict(lake: Lake, t
 
 
 @pytest.mark.long
-def test_the_digest_of_a_suite_is_that_of_its_files(lake: Lake, tmp_path: Path, clock: Clock) -> None:
-    """Equal while the files are, wherever they lie; another one after an edit of the topic's or of the default suite, then undone."""
+def test_suite_digest_depends_on_file_content(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+    """Moving the files keeps the digest. Editing the topic's suite or the default suite changes it."""
     topic, digests = gated(lake, tmp_path, RULES[0]), list[str]()
 
     def digest() -> str:
@@ -111,10 +111,10 @@ def test_the_digest_of_a_suite_is_that_of_its_files(lake: Lake, tmp_path: Path, 
 
 
 @pytest.mark.long
-def test_of_no_records_every_rule_about_rows_holds_and_of_a_column_there_is_no_maximum(
+def test_empty_batch_passes_row_rules_but_has_no_maximum(
     lake: Lake, tmp_path: Path, clock: Clock
 ) -> None:
-    """Nothing is written of an empty batch but its verdict. A stock expectation about a column that has no values fails, as Great Expectations says."""
+    """Only the verdict is written. As in Great Expectations, an aggregate over no values fails."""
     topic = gated(lake, tmp_path, RULES[0], stock("expect_column_values_to_not_be_null", column="value", mostly=0.9))
     topic.append(some(a=1))
     before = versions(lake.root, "t")
@@ -134,8 +134,8 @@ def test_of_no_records_every_rule_about_rows_holds_and_of_a_column_there_is_no_m
 
 
 @pytest.mark.long
-def test_an_expectation_about_a_type_is_about_the_batch_as_a_whole(lake: Lake, tmp_path: Path, clock: Clock) -> None:
-    """Types are the topic's: no record alone can break it, none is put aside for it, and where it fails every batch is refused."""
+def test_type_expectation_applies_to_entire_batch(lake: Lake, tmp_path: Path, clock: Clock) -> None:
+    """Types belong to the topic, so a failure rejects the batch and quarantines nothing."""
     of_type = "expect_column_values_to_be_of_type"
     topic = gated(
         lake, tmp_path, stock(of_type, column="value", type_="IntegerType"), **{"quality.on.failure": "quarantine"}
