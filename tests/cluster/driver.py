@@ -52,7 +52,7 @@ def main() -> None:
             lake.create_topic("orders", key="STRING", value="STRING")
         else:
             append(lake, plan["name"], plan["count"])
-    say({"warnings": [str(one.message) for one in told if "arbitrate" in str(one.message)]})
+    say({"warnings": [str(one.message) for one in told if "concurrent writers" in str(one.message)]})
     say({"end": plan["name"]})
 
 

@@ -57,7 +57,7 @@ def test_end_to_end_on_cluster(
 
     assert registered.count("Registering worker") == 2
     (told,) = [line["warnings"] for line in said["path"] if "warnings" in line]
-    assert len(told) == 1 and "cannot arbitrate two writers" in told[0]
+    assert len(told) == 1 and "does not support concurrent writers" in told[0]
     # The same lake without a JVM, the store's settings from lakelog.toml.
     settings = "\n".join(f'"{name}" = "{value}"' for name, value in store.spark.items())
     (tmp_path / "lakelog.toml").write_text(

@@ -120,7 +120,7 @@ def test_read_s3_without_jvm(
         Lake(f"s3://{BUCKET}/nowhere").topics()
 
 
-@pytest.mark.classic("what commits to S3 for a session elsewhere is not known")
+@pytest.mark.classic("the LogStore of a remote session is unknown")
 def test_interrupted_run_is_recorded_on_s3_without_spark(
     store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spark: SparkSession
 ) -> None:
@@ -145,9 +145,12 @@ def test_interrupted_run_is_recorded_on_s3_without_spark(
     finally:
         spark.conf.unset("spark.delta.logStore.s3a.impl")
     beside = not_begun(store.root, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0)
-    assert beside.recorded == "there is no Spark, and S3DynamoDBLogStore does not see what delta-rs commits to S3"
+    assert (
+        beside.recorded
+        == "Spark is not running, and S3DynamoDBLogStore does not coordinate with delta-rs commits to S3"
+    )
 
     use_settings({**store.spark, "spark.hadoop.fs.s3a.endpoint": "http://127.0.0.1:1"}, s3_writer="")
     monkeypatch.setattr("lakelog.running.runs.PATIENCE", 1.0)
     silent = not_begun(store.root, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0)
-    assert "within 1 seconds" in str(silent.recorded)
+    assert "timed out after 1 seconds" in str(silent.recorded)

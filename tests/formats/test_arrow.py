@@ -40,10 +40,8 @@ def _read(*tables: dict[str, Any]) -> list[dict[str, Any]]:
         ([{"a": 1}], [{"a": "1"}], "column x: STRUCT<`a`: BIGINT> and STRUCT<`a`: STRING>"),
     ],
 )
-def test_conflicting_column_types_are_rejected(
-    first: Any, second: Any, kinds: str
-) -> None:
-    with pytest.raises(InvalidRequest, match="Parquet files of one append have columns of the same types") as refused:
+def test_conflicting_column_types_are_rejected(first: Any, second: Any, kinds: str) -> None:
+    with pytest.raises(InvalidRequest, match="The Parquet files have conflicting column types") as refused:
         _read({"at": AT, "x": first}, {"at": AT, "x": second})
     assert kinds in str(refused.value)
 

@@ -17,12 +17,20 @@ from lakelog.formats.files import stream
 
 
 def rows(data: Any, *names: str, encoding: str = "utf-8") -> list[dict[str, Any]]:
-    said = CsvOptions(encoding=encoding)
-    how = SimpleNamespace(
-        delimiter=",", encoding=encoding, codec=said.codec, octets=said.octets, errors=said.errors, null=""
+    options = CsvOptions(encoding=encoding)
+    task_options = SimpleNamespace(
+        delimiter=",",
+        encoding=encoding,
+        encoding_hint=options.encoding_hint,
+        codec=options.codec,
+        octets=options.octets,
+        errors=options.errors,
+        null="",
     )
     return [
-        row for one in batches("b.csv", data, names=list(names), of="a.csv", options=how) for row in one.to_pylist()
+        row
+        for one in batches("b.csv", data, names=list(names), of="a.csv", options=task_options)
+        for row in one.to_pylist()
     ]
 
 
@@ -32,7 +40,7 @@ def test_wrongly_encoded_header_is_reported() -> None:
         {
             "src": "b.csv",
             "line": 1,
-            "problem": "is not utf-8 text: name the encoding (encoding='cp1252', for example)",
+            "problem": "is not utf-8 text: specify the encoding, for example encoding='cp1252'",
             "rest": True,
             "raw": None,
             "c0": None,
@@ -56,9 +64,9 @@ def test_reading_continues_after_malformed_record() -> None:
 
 
 REST: dict[str, tuple[bytes, str, str]] = {
-    "text behind a quote": (b'key,value\nk1,v1\nk2,"v2" oops\nk3,v3\n', "utf-8", "is not CSV"),
+    "text after a quote": (b'key,value\nk1,v1\nk2,"v2" oops\nk3,v3\n', "utf-8", "is not CSV"),
     "a quote that is not closed": (b'key,value\nk1,v1\nk2,"v2\nk3,v3\n', "utf-8", "not closed"),
-    "an encoding of pairs of octets": (
+    "a two-byte encoding": (
         "key,value\nk1,v1\n".encode("utf-16") + b"\x80\xdck,v\n",
         "utf-16",
         "is not utf-16 text",
@@ -66,17 +74,17 @@ REST: dict[str, tuple[bytes, str, str]] = {
     "other columns": (
         b"value,key\nv1,k1\nv2,k2\n",
         "utf-8",
-        "names the columns value, key, but a.csv names key, value: append it alone",
+        "has the columns value, key, but a.csv has key, value: append it separately",
     ),
 }
 
 
 @pytest.mark.parametrize("what", REST)
 def test_unrecoverable_error_ends_file(what: str) -> None:
-    data, encoding, says = REST[what]
+    data, encoding, message = REST[what]
     *before, last = rows(io.BytesIO(data), "key", "value", encoding=encoding)
     assert [row["c0"] for row in before] in ([], ["k1"])
-    assert (last["rest"], last["c0"], says in last["problem"]) == (True, None, True), last["problem"]
+    assert (last["rest"], last["c0"], message in last["problem"]) == (True, None, True), last["problem"]
 
 
 def test_truncated_gzip_is_reported(tmp_path: Path) -> None:
@@ -110,7 +118,7 @@ def test_invalid_bytes_are_kept_if_encoding_round_trips(encoding: str, errors: s
     "encoding", ["hex", "rot13", "base64", "zlib", "undefined", "punycode", "idna", "klingon", "", "a\0b"]
 )
 def test_non_text_encoding_is_rejected(encoding: str) -> None:
-    with pytest.raises(InvalidRequest, match="no such encoding of text") as refused:
+    with pytest.raises(InvalidRequest, match="no such text encoding") as refused:
         CsvOptions(encoding=encoding).check()
     assert repr(encoding) in str(refused.value)
 

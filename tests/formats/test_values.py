@@ -36,26 +36,26 @@ def test_datetime64_in_any_unit() -> None:
 
 
 @pytest.mark.parametrize(
-    ("value", "says"),
+    ("value", "message"),
     [
         (numpy.datetime64("NaT"), "value is NaT"),
         (numpy.datetime64("NaT", "ns"), "value is NaT"),
         (numpy.array(["2026-05-06", "NaT"], "datetime64[D]"), r"value\[\] is NaT"),
         (
             numpy.datetime64("2026-05-06T10:00:00.123456789"),
-            "value is 2026-05-06T10:00:00.123456789: a timestamp has a value, and micro",
+            "value is 2026-05-06T10:00:00.123456789: expected a valid timestamp with at most micro",
         ),
-        (numpy.datetime64(2**60, "s"), "value is .*: a timestamp has a value"),
+        (numpy.datetime64(2**60, "s"), "value is .*: expected a valid timestamp"),
         (numpy.ma.masked, "value is masked"),
         (numpy.ma.array([1, 2], mask=[False, True]), "value is masked"),
-        (numpy.timedelta64(5, "ns"), r"value is a timedelta64\[ns\], which no record can hold"),
-        (numpy.timedelta64("NaT"), "value is a timedelta64, which no record can hold"),
-        (datetime.timedelta(1), "value is a timedelta, which no record can hold"),
-        (numpy.array((1, MOMENT), "i8, datetime64[ns]")[()], "which no record can hold"),
+        (numpy.timedelta64(5, "ns"), r"value is a timedelta64\[ns\], which is not a supported type"),
+        (numpy.timedelta64("NaT"), "value is a timedelta64, which is not a supported type"),
+        (datetime.timedelta(1), "value is a timedelta, which is not a supported type"),
+        (numpy.array((1, MOMENT), "i8, datetime64[ns]")[()], "which is not a supported type"),
     ],
 )
-def test_missing_lossy_and_unsupported_values_are_rejected(value: Any, says: str) -> None:
-    with pytest.raises(InvalidRecords, match=says):
+def test_missing_lossy_and_unsupported_values_are_rejected(value: Any, message: str) -> None:
+    with pytest.raises(InvalidRecords, match=message):
         _value(value, LongType())
 
 

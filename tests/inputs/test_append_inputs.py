@@ -79,10 +79,12 @@ def test_dict_records_keep_every_field(house: Lake) -> None:
 def test_record_and_flat_frames_are_equivalent(orders: Topic, spark: SparkSession) -> None:
     """A DataFrame with a ``key`` column holds records. Otherwise its columns are matched to fields by name."""
     flat = spark.sql(
-        "SELECT 7L AS order_id, 'EU' AS region, 'paid' AS status, CAST(9.5 AS DECIMAL(10,2)) AS amount, TIMESTAMP_MILLIS(5) AS _timestamp"
+        "SELECT 7L AS order_id, 'EU' AS region, 'paid' AS status, CAST(9.5 AS DECIMAL(10,2)) AS amount,"
+        " TIMESTAMP_MILLIS(5) AS _timestamp"
     )
     records = spark.sql(
-        "SELECT named_struct('order_id', 7L, 'region', 'EU') AS key, named_struct('status', 'paid', 'amount', CAST(9.5 AS DECIMAL(10,2))) AS value,"
+        "SELECT named_struct('order_id', 7L, 'region', 'EU') AS key, named_struct('status', 'paid',"
+        " 'amount', CAST(9.5 AS DECIMAL(10,2))) AS value,"
         " TIMESTAMP_MILLIS(5) AS timestamp"
     )
     orders.append(flat)
@@ -105,8 +107,10 @@ def test_kafka_source_frame_is_accepted(house: Lake, spark: SparkSession) -> Non
     """The topic, offset and timestampType columns of Spark's Kafka source are ignored."""
     topic = house.create_topic("from_kafka", partitions=2)
     frame = spark.sql(
-        "SELECT CAST('k' AS BINARY) AS key, CAST('v' AS BINARY) AS value, 'other' AS topic, 1 AS partition, 4711L AS offset,"
-        " TIMESTAMP_MILLIS(12345) AS timestamp, 0 AS timestampType, array(named_struct('key', 'h', 'value', CAST('x' AS BINARY))) AS headers"
+        "SELECT CAST('k' AS BINARY) AS key, CAST('v' AS BINARY) AS value, 'other' AS topic,"
+        " 1 AS partition, 4711L AS offset,"
+        " TIMESTAMP_MILLIS(12345) AS timestamp, 0 AS timestampType, array(named_struct('key', 'h',"
+        " 'value', CAST('x' AS BINARY))) AS headers"
         " UNION ALL SELECT CAST('k' AS BINARY), NULL, 'other', 1, 4712L, TIMESTAMP_MILLIS(12346), 0, NULL"
     )
     assert topic.append(frame).offsets == {1: (0, 2)}
@@ -147,9 +151,7 @@ def test_file_formats_are_equivalent(house: Lake, spark: SparkSession, tmp_path:
     assert sorted(row[1:] for row in logs[0]) == rows
 
 
-def test_offsets_follow_file_order(
-    house: Lake, spark: SparkSession, tmp_path: Path
-) -> None:
+def test_offsets_follow_file_order(house: Lake, spark: SparkSession, tmp_path: Path) -> None:
     """Offsets follow path and line order without gaps, however Spark splits and schedules the files."""
     topic = house.create_topic("splits", key="STRING", value="BIGINT", partitions=2)
     expected: dict[int, list[int]] = {0: [], 1: []}
@@ -227,12 +229,14 @@ def test_large_append_with_small_driver(tmp_path: Path) -> None:
         from lakelog import Lake, local_session
         spark = local_session(memory="2g", master="local[2]")
         folder = sys.argv[1]
-        spark.range(5_000_000).selectExpr("'key-' || id % 1000000 AS key", "repeat('v', 100) AS value").write.parquet(folder + "/in.parquet")
+        rows = spark.range(5_000_000).selectExpr("'key-' || id % 1000000 AS key", "repeat('v', 100) AS value")
+        rows.write.parquet(folder + "/in.parquet")
         topic = Lake(spark, folder + "/lake").create_topic("big", key="STRING", value="STRING", partitions=4)
         answer = topic.append(folder + "/in.parquet")
         assert answer.records == 5_000_000, answer
         assert sum(end - first for first, end in answer.offsets.values()) == 5_000_000, answer
-        assert topic.read().groupBy("partition").agg({"offset": "max", "*": "count"}).filter("`max(offset)` + 1 <> `count(1)`").count() == 0
+        totals = topic.read().groupBy("partition").agg({"offset": "max", "*": "count"})
+        assert totals.filter("`max(offset)` + 1 <> `count(1)`").count() == 0
         """
     )
     done = subprocess.run(
@@ -268,7 +272,7 @@ def test_dropped_source_table_is_reported(house: Lake, tmp_path: Path, by: str) 
         house.spark.sql("DROP TABLE of_a_source")
     with pytest.raises(
         (NotFound, InvalidRequest),
-        match="The source of the records cannot be read|The table that the frame of the records reads|/src: there is no Delta table or file",
+        match="The input cannot be read|The input DataFrame reads a table|/src: there is no Delta table or file",
     ):
         topic.append(frame)
     assert topic.ends() == {0: 0}
@@ -284,7 +288,7 @@ def test_unresolvable_source_frame_is_reported() -> None:
         def isStreaming(self) -> bool:
             raise RuntimeError("[TABLE_OR_VIEW_NOT_FOUND] The table or view `src` cannot be found.")
 
-    with pytest.raises(NotFound, match="The source of the records cannot be read: .*`src` cannot be found"):
+    with pytest.raises(NotFound, match="The input cannot be read: .*`src` cannot be found"):
         requested(Gone.sparkSession, Gone(), None, Types(StringType(), StringType()))  # type: ignore[arg-type]
 
 
@@ -296,7 +300,10 @@ def test_variant_null_becomes_sql_null(house: Lake) -> None:
     fields = "v VARIANT, l ARRAY<VARIANT>, m MAP<STRING, VARIANT>, s STRUCT<v: VARIANT>, i INT"
     types = Types(*(frames.declared(house.spark, text, what="value") for text in ("k STRING", fields)))
     null, one = "parse_json('null')", "parse_json('[null]')"
-    flat = f"{null} AS v, array({one}, {null}) AS l, map('x', {null}, 'y', {one}) AS m, named_struct('v', {null}) AS s, 1 AS i"
+    flat = (
+        f"{null} AS v, array({one}, {null}) AS l, map('x', {null}, 'y', {one}) AS m,"
+        f" named_struct('v', {null}) AS s, 1 AS i"
+    )
     told = (
         "value.v IS NULL",
         "to_json(value.l)",

@@ -81,7 +81,7 @@ def test_invalid_directories_are_rejected(tmp_path: Path) -> None:
         listed(str(tmp_path), recursive=True)
     with open(os.fsencode(tmp_path / "in") + b"/\xff.ndjson", "w"):
         pass
-    with pytest.raises(InvalidRequest, match="no UTF-8 text"):
+    with pytest.raises(InvalidRequest, match="not valid UTF-8"):
         listed(str(tmp_path / "in"), recursive=False)
 
 
@@ -191,7 +191,7 @@ def test_glob_expands_to_matching_files(tmp_path: Path, monkeypatch: pytest.Monk
         "in/g*",
     ):
         assert matched(path) == [path]
-    with pytest.raises(NotFound, match="there is no such file. Patterns are matched on this machine's disk alone"):
+    with pytest.raises(NotFound, match="there is no such file. Patterns are expanded only on the local disk"):
         of_files(["in/{a,b}.ndjson"])
 
 

@@ -55,7 +55,7 @@ def test_changed_files_are_rejected(tmp_path: Path) -> None:
     found.require_unchanged()
     with open(inside, "a") as more:
         more.write("\n")
-    with pytest.raises(Refused, match=r"in/b\.ndjson was changed while it was read") as refused:
+    with pytest.raises(Refused, match=r"in/b\.ndjson changed while it was being read") as refused:
         found.require_unchanged()
     assert (refused.value.name, refused.value.details["file"]) == ("SOURCE_CHANGED", inside)
     found = of_files([first, str(folder)])
@@ -87,9 +87,7 @@ def test_hidden_files_may_change(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_growing_file_is_appended_once(
-    lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_growing_file_is_appended_once(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     path = file(tmp_path / "grows.ndjson", "a")
     before = versions(lake.root, "t")
@@ -107,10 +105,10 @@ def test_growing_file_is_appended_once(
 
     with monkeypatch.context() as patch:
         patch.setattr(identity, "of_files", growing)
-        with pytest.raises(Refused, match="was changed while it was read"):
+        with pytest.raises(Refused, match="changed while it was being read"):
             job(path)
         file(Path(path), "a")
-        with pytest.raises(Refused, match="was changed while it was read"):
+        with pytest.raises(Refused, match="changed while it was being read"):
             topic.load(path, identity=growing([path]))
     assert versions(lake.root, "t") == before
     for repeated in (False, True):

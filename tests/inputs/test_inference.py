@@ -22,7 +22,8 @@ CSV = """order_id,zip,amount,ratio,paid,day,updated_at,note,empty,_tombstone,big
 3,,,,,,,,,true,,
 """
 WANTED = (
-    "zip STRING, amount DECIMAL(5,3), ratio DOUBLE, paid BOOLEAN, day DATE, updated_at TIMESTAMP, note STRING, empty STRING,"
+    "zip STRING, amount DECIMAL(5,3), ratio DOUBLE, paid BOOLEAN, day DATE,"
+    " updated_at TIMESTAMP, note STRING, empty STRING,"
     " big DECIMAL(20,0), mixed DECIMAL(2,1)"
 )
 
@@ -119,37 +120,37 @@ def test_inference_ignores_session_timestamp_type(lake: Lake, tmp_path: Path) ->
 
 BAD = [
     ("id,v\n1,2\n", ["Id"], r"has no column Id\. Did you mean id\?"),
-    ("id,v\n1,2\n", [], r"Name the columns that are the key \(key_columns=\[…\]\)\. Columns: id, v\."),
-    ("id\n1\n", ["id"], r"a topic has a value too"),
+    ("id,v\n1,2\n", [], r"Name the key columns \(key_columns=\[…\]\)\. Columns: id, v\."),
+    ("id\n1\n", ["id"], r"needs at least one value column"),
     ("key,value\n1,2\n", ["key"], r"Leave out key_columns\."),
     ("key,valeu\n1,2\n", [], r"Unknown column valeu beside key\. Did you mean value\?"),
     ('id,v\n1,"x\n', ["id"], r"line 2: "),
-    ("", ["id"], r"begins with a line of column names"),
+    ("", ["id"], r"must start with a line of column names"),
 ]
 
 
-@pytest.mark.parametrize(("text", "columns", "says"), BAD)
+@pytest.mark.parametrize(("text", "columns", "message"), BAD)
 def test_invalid_sample_creates_nothing(
-    lake: Lake, tmp_path: Path, text: str, columns: list[str], says: str
+    lake: Lake, tmp_path: Path, text: str, columns: list[str], message: str
 ) -> None:
     file = tmp_path / "bad.csv"
     file.write_text(text)
-    with pytest.raises(InvalidRequest, match=says):
+    with pytest.raises(InvalidRequest, match=message):
         lake.create_topic("t", like=file, key_columns=columns)
     assert not lake.is_lake()
 
 
 def test_invalid_like_arguments(lake: Lake, tmp_path: Path) -> None:
     lines = tmp_path / "bad.ndjson"
-    for text, says in [
-        ("[1]\n", "a JSON object a line"),
-        ('{"id": 1}\n', "has a field key"),
+    for text, message in [
+        ("[1]\n", "one JSON object per line"),
+        ('{"id": 1}\n', "needs a field named key"),
         ("{no\n", "is not a line of JSON"),
     ]:
         lines.write_text(text)
-        with pytest.raises(InvalidRequest, match=says):
+        with pytest.raises(InvalidRequest, match=message):
             types_like(lake.spark, str(lines))
     with pytest.raises(InvalidRequest, match="takes a file or a frame"):
         types_like(lake.spark, [{"key": 1}])
-    with pytest.raises(InvalidRequest, match="Without it, declare the key"):
+    with pytest.raises(InvalidRequest, match="key_columns requires like=.* or declare the key"):
         lake.create_topic("t", key_columns=["a"])

@@ -119,11 +119,11 @@ def test_python_value_types(house: Lake, clock: Any) -> None:
 
 WRONG: dict[str, tuple[dict[str, Any], str]] = {
     "NaN for text": ({"u": float("nan")}, "value.u is nan"),
-    "NaN for a whole number": ({"i": float("nan")}, "value.i is nan"),
+    "NaN for an integer": ({"i": float("nan")}, "value.i is nan"),
     "a decimal for text": ({"u": Decimal("1.5")}, "value.u should be string"),
     "octets for text": ({"u": b"x"}, "value.u should be string"),
     "a decimal with more digits": ({"d": Decimal("1.555")}, "value.d should be decimal"),
-    "a float for a whole number": ({"i": 5.0}, "value.i should be int"),
+    "a float for an integer": ({"i": 5.0}, "value.i should be int"),
     "a set": ({"xs": {1, 2}}, "value.xs is a set"),
     "a zone for a time without": ({"n": WHEN.replace(tzinfo=UTC)}, "value.n has a time zone"),
     "no time at all": ({"t": pandas.NaT}, "value.t is NaT"),
@@ -134,8 +134,8 @@ WRONG: dict[str, tuple[dict[str, Any], str]] = {
 
 def test_invalid_values_are_reported_by_record(house: Lake) -> None:
     topic = house.create_topic("wrong_values", key="STRING", value=FIELDS)
-    for value, says in WRONG.values():
-        assert _refused(topic, [{"key": "a"}, {"key": "b", "value": value}], says).records == [1]
+    for value, message in WRONG.values():
+        assert _refused(topic, [{"key": "a"}, {"key": "b", "value": value}], message).records == [1]
 
 
 def test_pandas_and_arrow_inputs(house: Lake, spark: Any, tmp_path: Path) -> None:
@@ -190,8 +190,8 @@ def test_invalid_frames_are_rejected(house: Lake, text: Topic, tmp_path: Path) -
     assert error.problems[0]["row"] == 2
     nanos.assign(id=["1", "2"]).to_parquet(tmp_path / "b.parquet")
     both = [str(tmp_path / name) for name in ("a.parquet", "b.parquet")]
-    _refused(topic, both, "columns of the same types; these have column id: BIGINT and STRING", kind=InvalidRequest)
-    _refused(text, pandas.DataFrame({"key": ["a", "b"], "value": ["x", float("nan")]}), "a delete is not guessed")
+    _refused(topic, both, "conflicting column types: column id: BIGINT and STRING", kind=InvalidRequest)
+    _refused(text, pandas.DataFrame({"key": ["a", "b"], "value": ["x", float("nan")]}), "is not treated as a delete")
     _refused(
         text,
         pandas.DataFrame({"key": ["a"], "value": [datetime.timedelta(1)]}),
@@ -200,7 +200,10 @@ def test_invalid_frames_are_rejected(house: Lake, text: Topic, tmp_path: Path) -
     )
     _refused(text, pandas.DataFrame({"key": ["a"], "valeu": ["x"]}), "Did you mean value?", kind=InvalidRequest)
     _refused(
-        text, pandas.DataFrame({"key": ["a", 5], "value": ["x", "y"]}), "cannot be taken over", kind=InvalidRequest
+        text,
+        pandas.DataFrame({"key": ["a", 5], "value": ["x", "y"]}),
+        "Cannot convert the input to Arrow",
+        kind=InvalidRequest,
     )
     text.append(pandas.DataFrame({"key": ["a"], "value": [None]}))
 
@@ -290,8 +293,8 @@ def test_all_input_kinds_produce_same_log(
 def test_non_string_dict_keys_are_rejected(house: Lake) -> None:
     topic = house.create_topic("named", key="STRING", value="MAP<STRING, STRING>")
     for value, name in (({1: "x"}, "1"), ({"a": "x", None: "y"}, "None"), ({True: "z"}, "True")):
-        _refused(topic, [{"key": "a", "value": value}], f"value has a name that is no text: {name}")
-    _refused(topic, [{"key": "a", 1: "x"}], "has a name that is no text: 1")
+        _refused(topic, [{"key": "a", "value": value}], f"value has a field name that is not a string: {name}")
+    _refused(topic, [{"key": "a", 1: "x"}], "has a field name that is not a string: 1")
     assert topic.append([{"key": "a", "value": {"1": "x"}}]).records == 1
 
 
@@ -300,7 +303,7 @@ def test_non_string_map_keys_require_frame(house: Lake, tmp_path: Path) -> None:
     file = tmp_path / "a.ndjson"
     file.write_text('{"key": "a", "value": {"m": {"1": "x"}}}\n')
     for source in ([{"key": "a", "value": {"m": {1: "x"}}}], str(file)):
-        _refused(topic, source, "value.m is a map<int,string>", "Append a DataFrame", kind=InvalidRequest)
+        _refused(topic, source, "value.m is a map<int,string>", "Append Parquet, or a Spark", kind=InvalidRequest)
     frame = house.spark.sql("SELECT 'a' AS key, named_struct('m', map(1, 'x')) AS value")
     assert topic.append(frame).records == 1
 
@@ -310,4 +313,4 @@ def test_duplicate_columns_are_rejected(house: Lake) -> None:
     spark_frame = house.spark.sql("SELECT 'k' AS k, '1' AS a, '2' AS A")
     arrow_table = pyarrow.Table.from_arrays([pyarrow.array([text]) for text in ("k", "1", "2")], ["k", "a", "a"])
     for source in (pandas.DataFrame([["k", "1", "2"]], columns=["k", "a", "a"]), arrow_table, spark_frame):
-        _refused(topic, source, "Two columns have one name: a and", kind=InvalidRequest)
+        _refused(topic, source, "Two columns have the same name: a and", kind=InvalidRequest)

@@ -41,7 +41,7 @@ def test_file_that_gained_records_is_rejected(lake: Lake, tmp_path: Path) -> Non
     _replaced(path, 3)
     _replaced(tmp_path / "b.parquet", 3)
     before = versions(lake.root, topic.name)
-    with pytest.raises(Refused, match="changed while it was appended") as caught:
+    with pytest.raises(Refused, match="the source changed during the append") as caught:
         _append_while_replaced(topic, path, 5)
     assert caught.value.name == "SOURCE_CHANGED"
     assert versions(lake.root, topic.name) == before
@@ -57,16 +57,14 @@ def test_file_that_lost_records_is_reported_and_recoverable(lake: Lake, tmp_path
         _append_while_replaced(topic, path, 2)
     assert (caught.value.details["expected"], caught.value.details["actual"]) == (7, 6)
     lake.spark.sql(f"RESTORE TABLE {topic.log.table.sql()} TO VERSION AS OF 0")
-    with pytest.raises(Damaged, match="restored by hand"):
+    with pytest.raises(Damaged, match="restored manually"):
         topic.append([{"key": "x"}])
     assert (topic.repair().epoch, topic.ends()) == (1, {0: 0})
     assert topic.append([str(tmp_path / name) for name in ("a.parquet", "b.parquet")]).offsets == {0: (0, 5)}
     assert topic.verify().ok
 
 
-def test_file_with_changed_partitions_is_rejected(
-    lake: Lake, tmp_path: Path
-) -> None:
+def test_file_with_changed_partitions_is_rejected(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("moves", key="STRING", value="STRING", partitions=2)
 
     def write(name: str, partitions: list[int]) -> Path:
@@ -84,7 +82,7 @@ def test_file_with_changed_partitions_is_rejected(
     )
     before = versions(lake.root, topic.name)
     write("a.parquet", [1, 0, 1])
-    with pytest.raises(Refused, match="changed while it was appended"):
+    with pytest.raises(Refused, match="the source changed during the append"):
         bronze.append(topic.log, batch, batch_id="b", now=1, terms=bronze.Terms(), captured=log_end(topic.log))
     assert versions(lake.root, topic.name) == before
 

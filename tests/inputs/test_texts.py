@@ -183,13 +183,13 @@ def test_parquet_files_with_different_columns(lake: Lake, tmp_path: Path) -> Non
     before = versions(lake.root, "files")
     with pytest.raises(InvalidRequest, match="Unknown column other"):
         topic.append(files("ac"))
-    with pytest.raises(InvalidRequest, match="columns of the same types"):
+    with pytest.raises(InvalidRequest, match="conflicting column types"):
         topic.append(files("ad"))
     (tmp_path / "none").mkdir()
     parquet.write_table(pyarrow.table([["a"], ["b"], ["c"]], names=["key", "value", "VALUE"]), tmp_path / "e.parquet")
     with pytest.raises(InvalidRequest, match="none: there is no Parquet file"):
         topic.append(str(tmp_path / "none"), format="parquet")
-    with pytest.raises(InvalidRequest, match="two columns have one name, or names that differ in case alone: value"):
+    with pytest.raises(InvalidRequest, match="two columns have the same name, ignoring case: value"):
         topic.append(files("e"))
     assert versions(lake.root, "files") == before
     topic.append(files("ab"))
@@ -203,13 +203,13 @@ def test_non_string_and_duplicate_names_are_rejected(lake: Lake) -> None:
     texts = lake.create_topic("maps", key="STRING", value="MAP<STRING, STRING>")
     numbers = lake.create_topic("numbers", key="STRING", value="MAP<INT, STRING>")
     for value in ({1: "x", "1": "y"}, {None: "x"}):
-        with pytest.raises(InvalidRecords, match="a name that is no text"):
+        with pytest.raises(InvalidRecords, match="a field name that is not a string"):
             texts.append([{"key": "a", "value": value}])
-    with pytest.raises(InvalidRequest, match="names in JSON and in dicts of records are text"):
+    with pytest.raises(InvalidRequest, match="JSON and dict records support only string map keys"):
         numbers.append([{"key": "a", "value": {"1": "x"}}])
     twice = pyarrow.table([["a"], ["x"], ["y"]], names=["key", "value", "Value"])
     for frame in (twice, lake.spark.sql("SELECT 'a' AS key, 'x' AS value, 'y' AS value"), twice.to_pandas()):
-        with pytest.raises(InvalidRequest, match="Two columns have one name"):
+        with pytest.raises(InvalidRequest, match="Two columns have the same name"):
             lake.topic("maps").append(frame)
     numbers.append(lake.spark.sql("SELECT 'a' AS key, map(1, 'x') AS value"))
     assert [row["value"] for row in numbers.read().collect()] == [{1: "x"}]
@@ -226,7 +226,7 @@ def test_pandas_missing_value_is_not_a_delete(lake: Lake) -> None:
         pandas.DataFrame({"key": ["a"], "value": [float("nan")]}, dtype=object),
     ]
     for frame in frames:
-        with pytest.raises(InvalidRecords, match="a delete is not guessed"):
+        with pytest.raises(InvalidRecords, match="is not treated as a delete"):
             topic.append(frame)
     assert versions(lake.root, "frames") == before
     topic.append(pandas.DataFrame({"key": ["a"], **missing, "tombstone": [True]}))
@@ -277,7 +277,8 @@ def test_invalid_utf8_is_rejected_at_any_depth(lake: Lake) -> None:
     )
     bad, good = "CAST(X'41FF' AS STRING)", "'é'"
     row = (
-        "SELECT {0} AS k, {1} AS s, array(NULL, {2}) AS l, map({3}, {4}) AS m, named_struct('a', 1, 'b', array(NULL, named_struct('c', {5}))) AS r,"
+        "SELECT {0} AS k, {1} AS s, array(NULL, {2}) AS l, map({3}, {4}) AS m, named_struct('a', 1, 'b',"
+        " array(NULL, named_struct('c', {5}))) AS r,"
         " array(named_struct('key', {6}, 'value', X'FF')) AS _headers"
     )
     rows = [row.format(*[bad if place == wrong else good for place in range(7)]) for wrong in range(8)]

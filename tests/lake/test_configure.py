@@ -81,7 +81,7 @@ def test_rule_change_can_always_be_reverted(lake: Lake, monkeypatch: pytest.Monk
     topic = lake.topic("t")
     topic.append([{"key": "b", "value": "2"}])
     before = versions(lake.root, "t")
-    with pytest.raises(Refused, match="made under the rule offset, the topic now says timestamp") as changed:
+    with pytest.raises(Refused, match="built with the rule offset, but the topic now uses timestamp") as changed:
         topic.merge()
     assert changed.value.name == "RULE_CHANGED"
     for verb in (lambda: topic.merge(rebuild=True), topic.repair):
@@ -125,9 +125,9 @@ def test_create_completes_unregistered_topic(lake: Lake) -> None:
     topic = lake.create_topic("t")
     lake._own.list_topic("t", None)
     assert lake.topics() == []
-    with pytest.raises(TopicNotFound, match="create_topic completes it"):
+    with pytest.raises(TopicNotFound, match=r"Run create_topic\(\) to complete the topic"):
         lake.topic("t")
-    with pytest.raises(InvalidRequest, match="exists already"):
+    with pytest.raises(InvalidRequest, match="already exists"):
         lake.create_topic("t")
     assert (lake.topics(), lake.topic("t").uuid) == (["t"], topic.uuid)
 
@@ -145,7 +145,7 @@ def test_first_log_defines_topic(lake: Lake) -> None:
     assert not create.make_log(lake.spark, lake.root, "t", types, partitions=3, settings={}, now=1)
     with pytest.raises(Damaged, match="latest table of another log"):
         lake._topic("t").merge()
-    with pytest.raises(InvalidRequest, match="exists already"):
+    with pytest.raises(InvalidRequest, match="already exists"):
         lake.create_topic("t", key="INT", value="a INT")
     topic = lake.topic("t")
     topic.append([{"key": "a", "value": "b", "partition": 1}])
@@ -179,14 +179,16 @@ def test_create_reports_leftover_files(lake: Lake) -> None:
     for topic, table in (("t", "silver"), ("u", "bronze")):
         (Path(lake.root) / topic / table / "x").mkdir(parents=True)
         (Path(lake.root) / topic / table / "x" / "part-0.parquet").write_bytes(b"cut off")
-        with pytest.raises(Conflict, match=f"{topic}/{table}: another process is creating it, or was cut off"):
+        with pytest.raises(
+            Conflict, match=f"{topic}/{table}: another process is creating this table, or was interrupted"
+        ):
             lake.create_topic(topic)
     assert lake.topics() == ["other"]
     shutil.rmtree(Path(lake.root) / "t" / "silver")
-    with pytest.raises(InvalidRequest, match="exists already"):
+    with pytest.raises(InvalidRequest, match="already exists"):
         lake.create_topic("t")
     table_properties.change(lake.spark, lake.topic("t").silver, {table_properties.IDENTITY: None})
-    with pytest.raises(InvalidRequest, match=r"t/silver is there already and is not lakelog's"):
+    with pytest.raises(InvalidRequest, match=r"t/silver, which already exists and does not belong to lakelog"):
         create.complete(lake.topic("t").log, now=1)
 
 

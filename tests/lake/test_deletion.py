@@ -48,7 +48,7 @@ def test_next_write_completes_interrupted_deletion(lake: Lake, monkeypatch: pyte
         if write == "delete":
             lake.delete_topic(name)
         else:
-            with pytest.raises(TopicNotFound, match="is deleted now"):
+            with pytest.raises(TopicNotFound, match="The deletion is now complete"):
                 topic.append([{"key": "b"}]) if write == "append" else topic.merge()
         assert not Path(lake.root, name).exists()
         with pytest.raises(TopicNotFound):
@@ -57,9 +57,7 @@ def test_next_write_completes_interrupted_deletion(lake: Lake, monkeypatch: pyte
 
 
 @pytest.mark.long
-def test_running_writers_do_not_recreate_deleted_topic(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_running_writers_do_not_recreate_deleted_topic(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """A rebuild, merge or append that is about to commit creates no table, and the name can be reused."""
     for module, name, write in (
         (upsert.tables, "overwrite", lambda topic: topic.merge(rebuild=True)),
@@ -90,9 +88,7 @@ def test_running_writers_do_not_recreate_deleted_topic(
 
 
 @pytest.mark.soak
-def test_slow_deletion_spares_recreated_topic(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_slow_deletion_spares_recreated_topic(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """The topic is recreated before the intent, before the drop, between two tables, or during recovery."""
     for number, (step, by) in enumerate(
         (("require_droppable", "delete"), ("drop", "delete"), ("remove", "delete"), ("drop", "append"))
@@ -125,7 +121,7 @@ def test_slow_deletion_spares_recreated_topic(
             if by == "delete":
                 lake.delete_topic(name)
             else:
-                with pytest.raises(TopicNotFound, match="is deleted now"):
+                with pytest.raises(TopicNotFound, match="The deletion is now complete"):
                     topic.append([{"key": "b", "value": "1"}])
         assert seen
         again = lake.topic(name)
@@ -148,7 +144,8 @@ def test_create_does_not_overwrite_topic_with_lost_log(lost: str, lake: Lake, tm
     before = sorted(Path(again.root, "t").rglob("*"))
     for _ in range(2):
         with pytest.raises(
-            Damaged, match="the Delta log of .*/bronze is gone, and what it held is not: .*silver.*delete_topic removes"
+            Damaged,
+            match="the Delta log of .*/bronze is missing, but data remains in .*silver.*remove it with delete_topic",
         ):
             again.create_topic("t", key="STRING", value="STRING")
     assert sorted(Path(again.root, "t").rglob("*")) == before

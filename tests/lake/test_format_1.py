@@ -61,7 +61,7 @@ def test_format_1_is_read_only(old: Lake) -> None:
         lambda: old.create_topic("new"),
     )
     for write in writes:
-        with pytest.raises(InvalidConfig, match="has format 1.*lake upgrade") as refused:
+        with pytest.raises(InvalidConfig, match=r"has format 1.*Lake\.upgrade\(\)") as refused:
             write()
         assert refused.value.name == "UNSUPPORTED_VERSION"
     assert {name: versions(old.root, name) for name in TOPICS} == before

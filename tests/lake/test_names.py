@@ -80,13 +80,13 @@ def test_file_names_are_literal(lake: Lake, tmp_path: Path) -> None:
     (tmp_path / "c.ndjson.gz").write_bytes(gzip.compress(b'{"key": "cut off"}\n' * 1000)[:-20])
     (tmp_path / "d.parquet").write_bytes(b"no Parquet")
     before = versions(lake.root, "t")
-    for name, form, says in (
+    for name, form, message in (
         ("_b.ndjson", None, "names begin with _"),
         ("f.ndjson._COPYING_", "ndjson", "end in ._COPYING_"),
         ("c.ndjson.gz", None, "cannot be read"),
         ("d.parquet", None, "d.parquet"),
     ):
-        with pytest.raises(InvalidRequest, match=says):
+        with pytest.raises(InvalidRequest, match=message):
             topic.append(str(tmp_path / name), format=form)
     assert versions(lake.root, "t") == before
     topic.append(str(tmp_path / "a[1].ndjson"))
@@ -94,9 +94,7 @@ def test_file_names_are_literal(lake: Lake, tmp_path: Path) -> None:
     assert sorted(row["key"] for row in topic.read().collect()) == ["mine", "of a partition"]
 
 
-def test_relative_roots(
-    lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_relative_roots(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     assert [Lake(lake.spark, root).root for root in ("lake/", "./lake", "a/../lake", "s3a://bucket/lake/", "lake")] == [
         str(tmp_path / "lake"),
@@ -126,9 +124,9 @@ def test_foreign_tables_are_never_replaced(schema: str, lake: Lake) -> None:
     spark.sql(f"CREATE TABLE {schema}.b USING delta AS SELECT 2 AS x")
     spark.sql(f"CREATE VIEW {schema}.c_deleted AS SELECT 3 AS x")
     for topic, table in (("a", "a_silver"), ("b", "b"), ("c", "c_deleted")):
-        with pytest.raises(InvalidRequest, match=f"{table}.* is not lakelog's"):
+        with pytest.raises(InvalidRequest, match=f"{table}.* does not belong to lakelog"):
             mine.create_topic(topic)
-    with pytest.raises(Invalid, match=r"a_silver is not lakelog's"):
+    with pytest.raises(Invalid, match=r"a_silver does not belong to lakelog"):
         mine.delete_topic("a")
     assert [spark.table(f"{schema}.{name}").collect()[0][0] for name in ("a_silver", "b", "c_deleted")] == [1, 2, 3]
     assert mine.topics() == ["fine"]
@@ -159,19 +157,18 @@ def test_catalog_falls_back_to_spark_silently(
     for verb in verbs:
         answers = [cli(f"{verb}{engine}") for engine in ("", " --engine spark")]
         assert [(one.code, one.err) for one in answers] == [(0, "")] * 2, verb
-        assert answers[0].out == answers[1].out != "" or verb == "status"
+        assert answers[0].out == answers[1].out != "", verb
         refused = cli(f"{verb} --engine native")
         assert (refused.code, refused.out) == (2, "")
         assert (
-            f"{schema} cannot be read without Spark: a catalog is known to Spark alone. Ask with --engine spark."
-            in refused.err
+            f"{schema} cannot be read without Spark: catalog tables require Spark. Use --engine spark." in refused.err
         )
     assert cli("read orders --format json").out.startswith('{"key": "a", "value": 1, ')
     shell = cli("shell", stdin="topic list\nSELECT value + 1 AS n FROM orders;\n")
     assert (shell.code, shell.out.split()[0], shell.out.split()[-1], shell.err) == (0, "orders", "2", ""), (
         "the shell queries with Spark"
     )
-    assert "a catalog is known to Spark alone" in cli(["sql", "SELECT 1", "--engine", "duckdb"]).err
+    assert "catalog tables require Spark" in cli(["sql", "SELECT 1", "--engine", "duckdb"]).err
 
 
 @pytest.mark.long

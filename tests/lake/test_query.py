@@ -30,7 +30,8 @@ QUERIES = [
     "DESC orders;",
     "EXPLAIN SELECT key FROM orders",
     "SELECT key FROM IDENTIFIER('orders' || '_log')",
-    "WITH a AS (SELECT * FROM IDENTIFIER('orders_' || 'log')) SELECT a.key FROM a JOIN IDENTIFIER('ord' || 'ers') o ON a.key = o.key",
+    "WITH a AS (SELECT * FROM IDENTIFIER('orders_' || 'log')) SELECT a.key FROM a JOIN"
+    " IDENTIFIER('ord' || 'ers') o ON a.key = o.key",
     "EXPLAIN EXTENDED /* all of it */ SELECT key FROM orders;",
 ]
 # {silver} is replaced with the topic's latest table.
@@ -101,14 +102,14 @@ def test_non_queries_are_rejected(asked: Lake, text: str) -> None:
 
 
 def test_misspelled_keyword_gets_suggestion() -> None:
-    with pytest.raises(InvalidRequest, match="SELEC begins no query. Did you mean SELECT?"):
+    with pytest.raises(InvalidRequest, match="A query cannot start with SELEC. Did you mean SELECT?"):
         begun("-- ask\nselec 1")
-    with pytest.raises(InvalidRequest, match="DELETE begins no query. One statement can be asked: SELECT, "):
+    with pytest.raises(InvalidRequest, match="cannot start with DELETE. Nothing was run. Use a single SELECT, "):
         begun("DELETE FROM x")
 
 
 def test_syntax_error_hides_generated_sql(asked: Lake) -> None:
-    with pytest.raises(InvalidRequest, match="The query is wrong: .*near 'orders'") as refused:
+    with pytest.raises(InvalidRequest, match="Invalid query: .*near 'orders'") as refused:
         asked.sql("SELECT key FRM orders WHERE")
     assert "EXPLAIN" not in str(refused.value)
     assert "lakelog_query" not in str(refused.value)
@@ -146,7 +147,10 @@ def test_damaged_topic_does_not_affect_others(lake: Lake) -> None:
 def test_snapshot_is_queryable_beyond_retention(lake: Lake) -> None:
     """Delta normally rejects a past version that is older than its file retention."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    kept = "'delta.logRetentionDuration' = 'interval 1 seconds', 'delta.deletedFileRetentionDuration' = 'interval 1 seconds'"
+    kept = (
+        "'delta.logRetentionDuration' = 'interval 1 seconds',"
+        " 'delta.deletedFileRetentionDuration' = 'interval 1 seconds'"
+    )
     lake.spark.sql(f"ALTER TABLE {topic.silver.sql()} SET TBLPROPERTIES ({kept})").collect()
     topic.append([{"key": "a", "value": "1"}])
     topic.merge()

@@ -30,7 +30,10 @@ def test_session_views_are_preserved(lake: Lake) -> None:
         # The query sees the session's other views, and its own CTEs take precedence.
         joined = "SELECT o.value, m.key FROM Orders o CROSS JOIN mine m;"
         assert lake.sql(joined).collect()[0][:] == ("lake", "mine")
-        own = "/* who */ WITH mine AS (SELECT 1 AS n), orders_log AS (SELECT 2 AS n)\nSELECT * FROM mine UNION ALL SELECT * FROM orders_log; -- so"
+        own = (
+            "/* who */ WITH mine AS (SELECT 1 AS n), orders_log AS (SELECT 2 AS n)\nSELECT * FROM mine UNION"
+            " ALL SELECT * FROM orders_log; -- so"
+        )
         assert sorted(row.n for row in lake.sql(own).collect()) == [1, 2]
         assert lake.sql("FROM orders_log SELECT count(*) AS n").collect()[0].n == 1
         assert lake.sql("(SELECT key FROM orders) ORDER BY key").columns == ["key"]
@@ -39,9 +42,9 @@ def test_session_views_are_preserved(lake: Lake) -> None:
         assert lake.sql("SELECT value FROM orders", at=0).collect() == []
         with pytest.raises(NotFound, match=r"Views: orders, orders_deleted, orders_log\."):
             lake.sql("SELECT * FROM order")
-        with pytest.raises(InvalidRequest, match="The query is wrong"):
+        with pytest.raises(InvalidRequest, match="Invalid query"):
             lake.sql("SELECT nothing FROM orders")
-        with pytest.raises(InvalidRequest, match="DROP begins no query"):
+        with pytest.raises(InvalidRequest, match="A query cannot start with DROP"):
             lake.sql("DROP VIEW orders")
         lake.delete_topic("orders")
         for name in ("orders", "orders_deleted", "orders_log", "mine"):
@@ -54,7 +57,10 @@ def test_session_views_are_preserved(lake: Lake) -> None:
 
 def test_session_leaves_no_files_behind(tmp_path: Path) -> None:
     repository = Path(__file__).parent.parent.parent
-    lines = "from lakelog import local_session; s = local_session(master='local[1]', memory='1g'); s.sql('SHOW TABLES').collect(); s.stop()"
+    lines = (
+        "from lakelog import local_session; s = local_session(master='local[1]', memory='1g');"
+        " s.sql('SHOW TABLES').collect(); s.stop()"
+    )
     environment = {name: value for name, value in os.environ.items() if not name.startswith("SPARK_")}
     environment |= {"PYTHONPATH": str(repository), "TMPDIR": str(tmp_path)}
     (tmp_path / "here").mkdir()

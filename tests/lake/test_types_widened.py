@@ -104,7 +104,7 @@ def test_next_write_completes_interrupted_type_change(
         status = topic.status()
         assert status.intent == "configure"
         standing.status([status])
-        assert f"t{number}: the operation configure was begun and is not finished" in capsys.readouterr().err
+        assert f"t{number}: the configure operation is unfinished" in capsys.readouterr().err
         assert live(lake.topic(topic.name)) == {"a": 1}, "the topic stays readable"
         topic.append([order("a", 2**40, note="x")])
         assert topic.merge().updated == 1
@@ -141,7 +141,10 @@ def test_add_nested_fields_with_quoted_names(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="v INT, `a-b` STRUCT<c: INT>")
     topic.append([order("a", 1)])
     topic.merge()
-    added = "`a-b` STRUCT<c: INT, `d.e`: ARRAY<STRUCT<`x-y`: INT>>>, more STRUCT<`x-y`: INT, `select`: MAP<STRING, STRUCT<`1`: INT>>>"
+    added = (
+        "`a-b` STRUCT<c: INT, `d.e`: ARRAY<STRUCT<`x-y`: INT>>>, more STRUCT<`x-y`: INT,"
+        " `select`: MAP<STRING, STRUCT<`1`: INT>>>"
+    )
     topic.configure(value=f"v INT, {added}")
     topic.append(
         [order("b", 2, **{"a-b": {"c": 1, "d.e": [{"x-y": 7}]}, "more": {"x-y": 8, "select": {"m": {"1": 9}}}})]
@@ -160,7 +163,7 @@ def test_rule_change_requires_complete_log(lake: Lake) -> None:
     # Mark the log as cleaned.
     assert change_state(topic.log, end, {0: end.tails[0].state.next("x", cleaned=1)}, "clean", now=lake.clock())
     before = versions(lake.root, "t") | versions(lake.root, "_lakelog")
-    with pytest.raises(LogIncomplete, match="records below 1 were removed"):
+    with pytest.raises(LogIncomplete, match="records below offset 1 were removed"):
         lake.configure({"log.cleaner.compaction.strategy": "timestamp"})
     with pytest.raises(LogIncomplete):
         topic.configure({"compaction.strategy": "timestamp"})
@@ -192,9 +195,7 @@ def test_log_with_nonzero_origin(lake: Lake, monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.soak
-def test_concurrent_type_change_is_revalidated(
-    lake: Lake, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_concurrent_type_change_is_revalidated(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", key="STRING", value="v INT")
     topic.append([{"key": "a", "value": {"v": 1}}])
     with monkeypatch.context() as patch:

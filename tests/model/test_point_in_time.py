@@ -10,7 +10,7 @@ from lakelog.model.point_in_time import moment
 
 @pytest.mark.parametrize("text", ["²", "1²", "①", "", "-1"])
 def test_non_numeric_version_is_rejected(text: str) -> None:
-    with pytest.raises(InvalidRequest, match="neither a version"):
+    with pytest.raises(InvalidRequest, match="not a version"):
         moment(text)
 
 

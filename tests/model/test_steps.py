@@ -73,7 +73,9 @@ def test_concurrent_commits_keep_causal_order(chance: random.Random) -> None:
     for ends in steps(made, most):
         inside = taken(made, ends)
         for version, commit in enumerate(made):
-            assert not inside[version] or all(inside[: commit[0].after + 1]), "a commit was taken before one that its writer had seen"
+            assert not inside[version] or all(inside[: commit[0].after + 1]), (
+                "a commit was taken before one that its writer had seen"
+            )
 
 
 def test_step_takes_no_extra_commits() -> None:

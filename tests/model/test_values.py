@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 
     from lakelog import Lake
 
-VALUE = "xs ARRAY<INT>, ss ARRAY<STRUCT<a: INT>>, m MAP<STRING, DECIMAL(4,1)>, d DECIMAL(38,0), e DECIMAL(10,2), f DECIMAL(30,20)"
+VALUE = (
+    "xs ARRAY<INT>, ss ARRAY<STRUCT<a: INT>>, m MAP<STRING, DECIMAL(4,1)>, d DECIMAL(38,0),"
+    " e DECIMAL(10,2), f DECIMAL(30,20)"
+)
 EXACT = [
     {
         "xs": [1, None, 3],
@@ -94,7 +97,7 @@ def test_values_round_trip_exactly_or_are_rejected(lake: Lake, tmp_path: Path) -
     before = versions(lake.root, "t")
     with pytest.raises(InvalidRecords) as caught:
         topic.append([{"key": "x", "value": value} for value, _ in WRONG])
-    assert [problem["reason"] for problem in caught.value.details["problems"]] == [says for _, says in WRONG]
+    assert [problem["reason"] for problem in caught.value.details["problems"]] == [message for _, message in WRONG]
 
     prices = lake.create_topic("prices", key="sku STRING", value="price DECIMAL(10,2)")
     file = tmp_path / "prices.csv"

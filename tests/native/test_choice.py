@@ -17,11 +17,11 @@ from lakelog.terminal.settings import Settings
 from tests.conftest import Answer
 
 ELSEWHERE = {"spark.hadoop.fs.defaultFS": "hdfs://names:8020"}
-CATALOG, UNKNOWN = "a catalog is known to Spark alone", "delta-rs does not know {}://"
+CATALOG, UNKNOWN = "catalog tables require Spark", "delta-rs does not support {}://"
 # (root, Spark settings, the engine that auto selects, why the native engine is unavailable)
 ROOTS: list[tuple[str, dict[str, str], str, str]] = [
     ("/data/lake", {}, "native", ""),
-    ("/data/lake", ELSEWHERE, "spark", "lies in Spark's default file system, which the settings say is another"),
+    ("/data/lake", ELSEWHERE, "spark", "Spark's default file system is not the local one"),
     ("file:///data/lake", {}, "native", ""),
     ("file:///data/lake", ELSEWHERE, "native", ""),
     ("s3a://bucket/lake", {}, "spark", ""),
@@ -30,7 +30,7 @@ ROOTS: list[tuple[str, dict[str, str], str, str]] = [
     ("gs://bucket/lake", {}, "spark", ""),
     ("hdfs://names/lake", {}, "spark", UNKNOWN.format("hdfs")),
     ("dbfs-like://x/lake", {}, "spark", UNKNOWN.format("dbfs-like")),
-    ("/data/50%25", {}, "spark", "delta-rs takes % in the name of a folder for part of an address"),
+    ("/data/50%25", {}, "spark", "delta-rs interprets % in a directory name as URL syntax"),
     ("main.sales", {}, "spark", CATALOG),
     ("sales", {}, "spark", CATALOG),
 ]
@@ -59,12 +59,12 @@ def test_root_determines_engine(root: str, spark: dict[str, str], auto: str, why
     with pytest.raises(NotReady) as refused:
         chosen_engine(settings, "native")
     assert str(refused.value).startswith(f"{root} cannot be read without Spark: ") and why in str(refused.value)
-    assert str(refused.value).endswith(" Ask with --engine spark.")
+    assert str(refused.value).endswith(" Use --engine spark.")
 
 
 @pytest.mark.parametrize("engine", ["auto", "native", "spark"])
 def test_invalid_root_or_engine_is_rejected(engine: str) -> None:
-    with pytest.raises(InvalidRequest, match="is no root"):
+    with pytest.raises(InvalidRequest, match="is not a valid root"):
         chosen_engine(Settings(root="my lake"), engine)
     with pytest.raises(InvalidRequest, match="--engine fast: must be one of auto, native, spark"):
         chosen_engine(Settings(root="/data/lake"), "fast")
@@ -77,7 +77,7 @@ def test_spark_is_used_without_delta_rs(monkeypatch: pytest.MonkeyPatch) -> None
     )
     settings = Settings(root="/data/lake")
     assert chosen_engine(settings, "auto") == "spark"
-    with pytest.raises(NotReady, match=r"deltalake is not installed \(pip install 'lakelog\[native\]'\)"):
+    with pytest.raises(NotReady, match=r"deltalake is not installed \(run `pip install '\.\[native\]'`"):
         chosen_engine(settings, "native")
 
 

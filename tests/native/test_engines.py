@@ -218,7 +218,8 @@ def test_engines_agree_on_damage(cli: Callable[..., Answer], many_topics: Path, 
         native, through_spark = both(cli, root, command)
         if named(native) != named(through_spark) or native.code not in (0, 2, 5, 70):
             wrong.append(
-                f"{command}: native {named(native)} {native.out[:300]}, spark {named(through_spark)} {through_spark.out[:300]}"
+                f"{command}: native {named(native)} {native.out[:300]},"
+                f" spark {named(through_spark)} {through_spark.out[:300]}"
             )
         elif native.code == 0 and told(native) != told(through_spark):
             wrong.append(

@@ -173,9 +173,7 @@ DIFFERENT = (
 )
 
 
-def test_engines_agree_on_edge_case_values(
-    lake: Lake, cli: Callable[..., Answer]
-) -> None:
+def test_engines_agree_on_edge_case_values(lake: Lake, cli: Callable[..., Answer]) -> None:
     """Covers decimals in scientific notation, unhashable map keys, and limits beyond Py4J's 32 bits."""
     topic = lake.create_topic(f"t{next(NUMBERS)}", key="k INT", value=DIFFERENT)
     topic.append(
@@ -183,7 +181,8 @@ def test_engines_agree_on_edge_case_values(
         SELECT 1 AS k, CAST(0.00000001 AS DECIMAL(10,8)) AS d, CAST('1E-38' AS DECIMAL(38,38)) AS e,
             map('k', TIMESTAMP '2026-05-06 10:00:00', 'n', NULL, '', TIMESTAMP '1969-12-31 23:59:59') AS m,
             map(array(2, NULL), CAST(0.00000001 AS DECIMAL(10,8)), array(1), NULL) AS a,
-            array(named_struct('x', map(named_struct('y', array('b', NULL)), map(array('c'), 1))), named_struct('x', NULL), NULL) AS n
+            array(named_struct('x', map(named_struct('y', array('b', NULL)), map(array('c'), 1))),
+                named_struct('x', NULL), NULL) AS n
         UNION ALL SELECT 2, 1.5, CAST(0 AS DECIMAL(38,38)), NULL, NULL, NULL""")
     )
     topic.merge()

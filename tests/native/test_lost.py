@@ -63,7 +63,7 @@ def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
         answer = cli(f"--root {lake} {command}")
         assert answer.code == 5, (command, answer)
         assert "Error (UNKNOWN_TOPIC): The topic orders is listed in " in answer.err, command
-        assert "Put it back from a copy, or take it off the list: `lakelog topic delete`." in answer.err, command
+        assert "Restore it from a backup, or remove the topic with `lakelog topic delete`." in answer.err, command
     for query in ("SELECT * FROM orders", "DESCRIBE orders_log"):
         answer = cli(["--root", str(lake), "sql", "--engine", "duckdb", query])
         assert (answer.code, "(UNKNOWN_TOPIC): The topic orders is listed in " in answer.err) == (5, True), answer
@@ -76,11 +76,11 @@ def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
     with pytest.raises(TopicNotFound, match="is listed in"):
         Lake(str(lake)).topic("orders")
     state, told = checks(cli, lake)["topic orders"]
-    assert state == "fail" and "is listed in" in told and "Put it back from a copy" in told
+    assert state == "fail" and "is listed in" in told and "Restore it from a backup" in told
     assert cli(f"--root {lake} doctor").code == 2
 
 
-@pytest.mark.parametrize(("table", "remedy"), [("bronze", ""), ("silver", "run `lakelog merge orders --rebuild` once")])
+@pytest.mark.parametrize(("table", "remedy"), [("bronze", ""), ("silver", "with `lakelog merge orders --rebuild`")])
 def test_missing_data_file_is_reported_with_advice(lake: Path, table: str, remedy: str, cli: Cli) -> None:
     lost = [file for file in data_files(lake / "orders" / table) if "=-" not in file.parent.name][0]
     lost.unlink()
@@ -88,10 +88,10 @@ def test_missing_data_file_is_reported_with_advice(lake: Path, table: str, remed
     answer = cli(f"--root {lake} {verb} orders")
     assert answer.code == 70
     assert (
-        f"orders/{table}: {lost.relative_to(lake / 'orders' / table)} is missing. A file of the table is missing or broken: "
-        in answer.err
+        f"orders/{table}: {lost.relative_to(lake / 'orders' / table)} is missing."
+        " A file of the table is missing or corrupt. " in answer.err
     )
-    assert "put it back from a copy before going on." in answer.err and remedy in answer.err
+    assert "Restore it from a backup before continuing." in answer.err and remedy in answer.err
     with pytest.raises(Damaged, match="is missing"):
         Lake(str(lake)).topic("orders").require_whole()  # type: ignore[attr-defined]
     state, told = checks(cli, lake)["topic orders"]
@@ -103,7 +103,7 @@ def test_doctor_finds_corrupt_file_and_truncated_log(lake: Path, cli: Cli) -> No
     whole = broken.read_bytes()
     broken.write_bytes(whole[:-1])
     state, told = checks(cli, lake)["topic orders"]
-    assert (state, f"{broken.name} is broken: it has {len(whole) - 1} octets of {len(whole)}" in told) == (
+    assert (state, f"{broken.name} is corrupt: expected {len(whole)} bytes, found {len(whole) - 1}" in told) == (
         "fail",
         True,
     ), told
@@ -113,7 +113,7 @@ def test_doctor_finds_corrupt_file_and_truncated_log(lake: Path, cli: Cli) -> No
     for file in commits(lake / "orders" / "bronze")[1:]:
         file.unlink()
     state, told = checks(cli, Path(f"file://{lake}"))["topic orders"]
-    assert (state, "its log ends at 0: the log lost records. Run `lakelog verify orders --repair`" in told) == (
+    assert (state, "log ends at 0: the log lost records. Run `lakelog verify orders --repair`" in told) == (
         "fail",
         True,
     ), told
@@ -197,26 +197,32 @@ def test_permission_error_is_not_reported_as_damage(closed: str, readable: Path)
 
 
 def test_non_lake_directory_gets_specific_advice(lake: Path, cli: Cli) -> None:
-    for folder, says in (
-        (lake / "nowhere", "is not a lake: there is no such folder. `lakelog topic create` makes it one."),
-        (lake.parent, f"is not a lake; lake in it is one: name {lake}"),
-        (lake / "orders", f"is not a lake, but within one: name {lake}"),
+    for folder, message in (
+        (
+            lake / "nowhere",
+            "is not a lake: the directory does not exist. Run `lakelog topic create` to create a lake there.",
+        ),
+        (lake.parent, f"is not a lake, but its subdirectory lake is. Use {lake} as the root."),
+        (lake / "orders", f"is not a lake, but is inside one. Use {lake} as the root."),
     ):
         answer = cli(f"--root {folder} topic list")
-        assert (answer.code, answer.err) == (5, f"Error (NOT_A_LAKE): {folder} {says}\n")
+        assert (answer.code, answer.err) == (5, f"Error (NOT_A_LAKE): {folder} {message}\n")
     assert checks(cli, lake.parent)["root"] == (
         "fail",
-        f"{lake.parent} is not a lake; lake in it is one: name {lake}. ",
+        f"{lake.parent} is not a lake, but its subdirectory lake is. Use {lake} as the root. ",
     )
     shutil.rmtree(lake / "_lakelog" / "runs")
     answer = cli(f"--root {lake} topic list")
     assert (
         answer.code,
-        f"{lake} is not a lake any more: it holds the topic orders, but not _lakelog/runs" in answer.err,
+        f"{lake} is no longer a lake: it contains the topic orders, but _lakelog/runs" in answer.err,
     ) == (5, True)
     write_deltalake(str(lake.parent / "medallion" / "sales" / "bronze"), pyarrow.table({"n": [1]}))
     answer = cli(f"--root {lake.parent / 'medallion'} topic list")
-    assert "medallion is not a lake, and not empty. Name the root of a lake, or a new or empty folder." in answer.err
+    assert (
+        "medallion is not a lake and is not empty. Use the root of an existing lake, or a new or empty directory."
+        in answer.err
+    )
 
 
 def test_rebuild_advice_depends_on_table_not_path() -> None:
@@ -228,7 +234,7 @@ def test_rebuild_advice_depends_on_table_not_path() -> None:
         ("/data/silver", "x", False),
         ("orders", "/data/bronze/orders/silver/bucket=0/x.parquet is missing", True),
     ):
-        assert ("run merge with rebuild once" in str(damaged(table, found))) is advised, table
+        assert ("merge(rebuild=True)" in str(damaged(table, found))) is advised, table
 
 
 # External changes to the log before a RESTORE to a timestamp, and the problem that each causes.
@@ -236,33 +242,36 @@ BY_HAND: dict[str, tuple[Callable[[Path], None], str]] = {
     "nothing": (lambda bronze: None, ""),
     "a record is gone": (
         lambda bronze: deleted(bronze, 'partition = 0 AND "offset" = 1 AND control IS NULL'),
-        "records of its batches are missing",
+        "missing from committed batches",
     ),
     "an append is gone": (
         lambda bronze: deleted(bronze, 'partition = 1 AND segment >= 0 AND "offset" = 0'),
-        "whole appends are missing",
+        "entire batches are missing",
     ),
     "a batch row is gone": (
         lambda bronze: deleted(bronze, 'partition = 1 AND "offset" = 0 AND control IS NOT NULL'),
-        "whose batch rows are missing",
+        "without a batch row",
     ),
     "a record without a batch": (
         lambda bronze: rows_like(bronze, partition=0, segment=0, offset=1, tombstone=False),
-        "carry no batch",
+        "added by another writer",
     ),
     "an offset given twice": (
         lambda bronze: rows_like(bronze, partition=0, segment=0, offset=1, epoch=0, batch="x"),
-        "1 offsets were given twice",
+        "1 offset given twice",
     ),
     "another partition": (
         lambda bronze: rows_like(bronze, partition=7, segment=0, offset=0, epoch=0, batch="x"),
-        "there is no such partition",
+        "the topic has no such partition",
     ),
     "no state": (lambda bronze: deleted(bronze, "partition = 1 AND segment = -1"), "there is no state row"),
 }
 
 
-LEFT = r"another writer changed the log: version \d+ of .* by delta-rs.*A RESTORE to a time came after it, and may have left it\."
+LEFT = (
+    r"another writer changed the log: version \d+ of .* by delta-rs.*A later RESTORE by"
+    r" timestamp may not have reverted it\."
+)
 
 
 def test_restore_to_timestamp_does_not_hide_damage(lake: Path, cli: Cli) -> None:

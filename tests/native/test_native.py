@@ -126,25 +126,23 @@ def test_unknown_attributes_and_frame_conversions(root: str) -> None:
     )
     assert topic.latest().toPandas().equals(found)
     assert topic.to_polars().to_dicts() == topic.to_arrow().to_pylist()
-    with pytest.raises(AttributeError, match="not a DataFrame of Spark's and have no select: ask in SQL"):
+    with pytest.raises(AttributeError, match="not a Spark DataFrame and has no attribute 'select'. Use lake.sql"):
         topic.latest().select("id")
     with pytest.raises(AttributeError, match="'Rows' object has no attribute 'nonsense'"):
         topic.latest().nonsense  # noqa: B018
 
 
-def test_pathlib_roots_and_at_types(
-    root: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_pathlib_roots_and_at_types(root: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(Path(root).parent)
     for place in (Path(root), Path("lake")):
         assert Lake(place).root == root
         assert Lake(None, place).topics() == ["orders"]
     for lost in (Path("s3://bucket/lake"), Path("file:///lake"), Path("dbfs:/mnt/lake")):
-        with pytest.raises(InvalidRequest, match="lost a / of its address"):
+        with pytest.raises(InvalidRequest, match="pathlib collapses the // in a URI"):
             Lake(lost)
     topic = Lake(root).topic("orders")
     for wrong in (1.5, True, [1], object(), pandas.NaT):
-        with pytest.raises(InvalidRequest, match="neither a version .a whole number, 0 or above., nor a time like"):
+        with pytest.raises(InvalidRequest, match="not a version .a non-negative integer., a timestamp such as"):
             topic.latest(at=wrong)  # type: ignore[arg-type]
     with pytest.raises(NotFound, match="there is nothing to read at 2020-01-02T00:00:00"):
         topic.latest(at=datetime.date(2020, 1, 2))
@@ -200,7 +198,7 @@ def test_expired_version_is_rejected_but_snapshot_is_readable(root: str, tmp_pat
             file.unlink()
     # The current version needs these files too.
     for at in ("first", newest):
-        with pytest.raises(Damaged, match="missing or broken"):
+        with pytest.raises(Damaged, match="missing or corrupt"):
             topic.latest(at=at).collect()
 
 
@@ -245,7 +243,8 @@ def test_sql_in_duckdb(cli: Callable[..., Answer], root: str) -> None:
         return cli(["--root", root, "sql", "--engine", "duckdb", *more, query])
 
     counted = asked(
-        "SELECT (SELECT count(*) FROM orders) + 10 * (SELECT count(*) FROM orders_deleted) + 100 * (SELECT count(*) FROM orders_log) AS n",
+        "SELECT (SELECT count(*) FROM orders) + 10 * (SELECT count(*) FROM orders_deleted) + 100 *"
+        " (SELECT count(*) FROM orders_log) AS n",
         "--format",
         "csv",
     )
@@ -280,7 +279,7 @@ def test_sql_in_duckdb(cli: Callable[..., Answer], root: str) -> None:
     plan = asked("EXPLAIN SELECT id FROM orders WHERE id > 1").out
     assert plan.count("\n") > 5 and "\\n" not in plan
     assert cli(["--root", root, "sql", "--engine", "duckdb", "SELECT '\udcff'"]).err.startswith(
-        "Error (NOT_A_QUERY): A text that is not UTF-8 ("
+        "Error (NOT_A_QUERY): The SQL text is not valid UTF-8 ("
     )
 
 
@@ -330,14 +329,12 @@ def test_show_skips_unreferenced_damaged_topic(root: str, tmp_path: Path) -> Non
     with pytest.raises(Damaged, match="control rows"):
         lake.sql("DESCRIBE orders", engine="duckdb")
     assert len(lake.sql("SHOW TABLES", engine="duckdb", at=1).collect()) == 3, "the previous version is intact"
-    with pytest.raises(InvalidRequest, match="neither a version"):
+    with pytest.raises(InvalidRequest, match="not a version"):
         lake.sql("SHOW TABLES", engine="duckdb", at="2026-99-99")
 
 
 @pytest.mark.parametrize("at", [None, 1, "first"])
-def test_latest_views_share_one_version(
-    root: str, monkeypatch: pytest.MonkeyPatch, at: int | str | None
-) -> None:
+def test_latest_views_share_one_version(root: str, monkeypatch: pytest.MonkeyPatch, at: int | str | None) -> None:
     opened: list[tuple[str, int | None]] = []
 
     def counted(ref: TableRef, version: int | None) -> DeltaTable:

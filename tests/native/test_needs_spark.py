@@ -67,7 +67,7 @@ def refusal(call: Callable[[], Any]) -> NotReady:
     with pytest.raises(NotReady) as refused:
         call()
     assert refused.value.name == "NEEDS_SPARK", str(refused.value)
-    assert "Give it one: Lake(local_session(), " in str(refused.value)
+    assert "Use Lake(local_session(), " in str(refused.value)
     return refused.value
 
 
@@ -82,7 +82,7 @@ def test_lake_methods_raise_needs_spark_first(lake: Lake, tmp_path: Path, verb: 
     """This holds for existing and missing lakes, and nothing is created."""
     for one in (lake, Lake(str(tmp_path / "none"))):
         said = str(refusal(lambda one=one: NEEDS_SPARK[verb][number](one)))
-        assert said.startswith("This verb" if verb == "spark" else f"lake.{verb}"), said
+        assert said.startswith("This operation" if verb == "spark" else f"lake.{verb}"), said
     assert not (tmp_path / "none").exists()
 
 
@@ -94,7 +94,7 @@ def test_topic_methods_work_or_raise_needs_spark(lake: Lake) -> None:
         assert str(refusal(lambda verb=verb: getattr(topic, verb))).startswith(f"topic.{verb} needs Spark"), verb
     for verb in sorted(verbs & public(NativeTopic)):
         mine, other = (inspect.signature(getattr(one, verb)).parameters for one in (NativeTopic, Topic))
-        assert list(mine) == list(other), f"{verb}: an argument that needs Spark is taken, and refused with NEEDS_SPARK"
+        assert list(mine) == list(other), f"{verb}: the signatures must match, including arguments that need Spark"
     with pytest.raises(AttributeError, match="'Topic' object has no attribute 'no_such_verb'"):
         topic.no_such_verb  # type: ignore[attr-defined]  # noqa: B018
 
@@ -113,5 +113,5 @@ def test_read_since_position_needs_spark(lake: Lake) -> None:
 
 def test_out_of_range_date_error_matches_spark(lake: Lake) -> None:
     for reading in (lake.topic("t").reading, lake.reading):
-        with pytest.raises(InvalidRequest, match="outside of the years 1 to 9999"), reading():
+        with pytest.raises(InvalidRequest, match="outside the years 1 to 9999"), reading():
             datetime.date(10_000, 1, 1)

@@ -150,9 +150,7 @@ def test_duckdb_rows_sort_null_first_and_nan_last() -> None:
     assert nothing.orderBy("n", "t").collect() == [(None, None), (None, "a")]
 
 
-def test_log_is_sorted_slice_by_slice(
-    bronze: Table, records: Rows, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_log_is_sorted_slice_by_slice(bronze: Table, records: Rows, monkeypatch: pytest.MonkeyPatch) -> None:
     asked_for: list[str] = []
 
     def batches(table: Table, query: str) -> Iterator[pyarrow.RecordBatch]:
@@ -161,7 +159,7 @@ def test_log_is_sorted_slice_by_slice(
 
     read = Table.batches
     monkeypatch.setattr(Table, "batches", batches)
-    monkeypatch.setattr(log, "SLICE", 2, raising=False)
+    monkeypatch.setattr(log, "SLICE", 2)
     found = [(row["partition"], row["offset"]) for row in records.collect()]
     assert found == [(partition, offset) for partition in (0, 1) for offset in range(6)]
     assert len(asked_for) == 6, "one query per slice"

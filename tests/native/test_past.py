@@ -78,7 +78,7 @@ def test_missing_file_is_damage_only_in_current_version(table: TableRef) -> None
             Table(table, at).records("SELECT n FROM t")
         assert refused.value.name == "SNAPSHOT_NOT_FOUND"
     for newest in (None, 2):
-        with pytest.raises(Damaged, match="missing or broken"):
+        with pytest.raises(Damaged, match="missing or corrupt"):
             Table(table, newest).records("SELECT n FROM t")
 
 

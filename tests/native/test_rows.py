@@ -23,7 +23,10 @@ WHOLE = AT.replace(microsecond=0)
 @pytest.mark.parametrize("kind", ["TIMESTAMP_S", "TIMESTAMP_MS", "TIMESTAMP", "TIMESTAMP_NS", "TIMESTAMPTZ"])
 def test_timestamp_in_any_unit(kind: str) -> None:
     """Alone, in a STRUCT, a LIST and a MAP."""
-    query = f"SELECT t AS a, {{'t': t}} AS s, [t, NULL] AS l, MAP {{'k': t}} AS m, NULL::{kind} AS n FROM (SELECT '{AT}'::{kind} AS t)"
+    query = (
+        f"SELECT t AS a, {{'t': t}} AS s, [t, NULL] AS l, MAP {{'k': t}} AS m,"
+        f" NULL::{kind} AS n FROM (SELECT '{AT}'::{kind} AS t)"
+    )
     found = asked(connection(), query, ()).collect()
     at = WHOLE if kind == "TIMESTAMP_S" else AT
     at = at.replace(tzinfo=datetime.timezone.utc) if kind == "TIMESTAMPTZ" else at
@@ -31,7 +34,10 @@ def test_timestamp_in_any_unit(kind: str) -> None:
 
 
 def test_unsupported_types_become_strings() -> None:
-    query = "SELECT INTERVAL 90 MINUTE AS \"a \"\" b\", '10:00:00+02'::TIMETZ AS z, '101'::BIT AS b, [1, 2]::INT[2] AS l, 1 AS n"
+    query = (
+        'SELECT INTERVAL 90 MINUTE AS "a "" b", \'10:00:00+02\'::TIMETZ AS z,'
+        " '101'::BIT AS b, [1, 2]::INT[2] AS l, 1 AS n"
+    )
     assert asked(connection(), query, ()).collect() == [("01:30:00", "10:00:00+02", "101", [1, 2], 1)]
     assert asked(connection(), f"SELECT {2**128 - 1}::UHUGEINT AS a, {2**127 - 1}::HUGEINT AS b", ()).collect() == [
         (str(2**128 - 1), 2**127 - 1)
@@ -52,8 +58,10 @@ def test_unsupported_types_become_strings() -> None:
 def test_nested_unsupported_types_become_strings(value: str, text: str) -> None:
     """Fields that are merely named like such a type, and ENUM and JSON values, are unchanged."""
     kind = value.split("::")[-1].split()[0]
-    query = f"""SELECT [v, NULL] AS l, {{'interval': 1, 'a b"c': [v]}} AS s, MAP {{v: {{'x': v}}}} AS m, [v]::{kind}[1] AS f,
-        ['b'::ENUM('a', 'b')] AS e, {{'bit': 1, 'j': '{{}}'::JSON}} AS j, union_value(u := v) AS u FROM (SELECT {value} AS v)"""
+    query = f"""SELECT [v, NULL] AS l, {{'interval': 1, 'a b"c': [v]}} AS s, MAP {{v: {{'x': v}}}} AS m,
+        [v]::{kind}[1] AS f,
+        ['b'::ENUM('a', 'b')] AS e, {{'bit': 1, 'j': '{{}}'::JSON}} AS j,
+        union_value(u := v) AS u FROM (SELECT {value} AS v)"""
     assert asked(connection(), query, ()).collect() == [
         ([text, None], (1, [text]), {text: (text,)}, [text], ["b"], (1, "{}"), text)
     ]
@@ -76,7 +84,7 @@ def test_limit_must_be_non_negative_integer() -> None:
     rows = asked(connection(), "SELECT * FROM range(3)", ())
     assert [rows.limit(number).count() for number in (0, 2, 2**63, 10**30)] == [0, 2, 3, 3]
     for wrong in (-1, 1.5, True, "1 OFFSET 2"):
-        with pytest.raises(InvalidRequest, match=": it is a whole number, at least 0"):
+        with pytest.raises(InvalidRequest, match=": must be an integer, at least 0"):
             rows.limit(wrong)  # type: ignore[arg-type]
 
 

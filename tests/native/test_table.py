@@ -63,9 +63,7 @@ def test_history_versions_come_from_file_names(ref: TableRef) -> None:
     )
     DeltaTable(ref.path or "").create_checkpoint()
     file_of(ref, 5).unlink()
-    assert (notes(Table(ref), 3), Table(ref).committed()) == ([(5, None)], None), (
-        "only the checkpoint remains"
-    )
+    assert (notes(Table(ref), 3), Table(ref).committed()) == ([(5, None)], None), "only the checkpoint remains"
 
 
 @pytest.mark.parametrize("version", [4, 1_795_725_600, 2**70])
@@ -74,7 +72,7 @@ def test_future_version_is_rejected_immediately(ref: TableRef, version: int) -> 
     with pytest.raises(NotFound, match=f"there is no version {version}.") as refused:
         Table(ref, version)
     assert (" Its versions are 0 to 3." in str(refused.value)) == (version < 1 << 63), "as through Spark"
-    assert ("A time is written 2026-" in str(refused.value)) == (version > 4)
+    assert ("To specify a time, use the format 2026-" in str(refused.value)) == (version > 4)
 
 
 def test_orphan_checksum_is_not_damage(ref: TableRef) -> None:
@@ -94,12 +92,10 @@ def test_missing_checkpoint_needs_spark_and_corrupt_one_is_damage(ref: TableRef)
     DeltaTable(ref.path or "").create_checkpoint()
     (file,) = Path(ref.path or "", "_delta_log").glob("*.checkpoint.parquet")
     file.write_bytes(file.read_bytes()[:100])
-    with pytest.raises(Damaged, match="missing or broken"):
+    with pytest.raises(Damaged, match="missing or corrupt"):
         Table(ref)
     file.unlink()
-    with pytest.raises(
-        NotReady, match="_last_checkpoint in its Delta log names a checkpoint that is not there"
-    ) as refused:
+    with pytest.raises(NotReady, match="_last_checkpoint in its Delta log refers to a missing checkpoint") as refused:
         Table(ref)
     assert refused.value.name == UNSUPPORTED_FEATURE
     file_of(ref, 2).unlink()
@@ -169,27 +165,25 @@ def test_count_in_thousands_of_ranges(tmp_path: Path) -> None:
 def test_symlink_target_is_checked(tmp_path: Path) -> None:
     (tmp_path / "a%20b").mkdir()
     (tmp_path / "link").symlink_to(tmp_path / "a%20b")
-    assert why_not(str(tmp_path / "link")).startswith("delta-rs takes % in the name of a folder")
+    assert why_not(str(tmp_path / "link")).startswith("delta-rs interprets % in a directory name")
 
 
 @pytest.mark.parametrize("name", ["v%31", "b\\s"])
-def test_symlink_to_url_like_path_needs_spark(
-    tmp_path: Path, name: str
-) -> None:
+def test_symlink_to_url_like_path_needs_spark(tmp_path: Path, name: str) -> None:
     """delta-rs would follow the link and read a different table, or none."""
     commit(str(tmp_path / "v1"), 1)
     commit(str(tmp_path / "made"), 2)
     (tmp_path / "made").rename(tmp_path / name)
     (tmp_path / "lake" / "orders").parent.mkdir()
     (tmp_path / "lake" / "orders").symlink_to(tmp_path / name)
-    with pytest.raises(NotReady, match=f"delta-rs takes {re.escape(name[1])} in the name of a folder") as refused:
+    with pytest.raises(NotReady, match=f"delta-rs interprets {re.escape(name[1])} in a directory name") as refused:
         Table(TableRef(str(tmp_path / "lake" / "orders")))
     assert refused.value.name == UNSUPPORTED_FEATURE
 
 
 @pytest.mark.parametrize("sign", ["#", "?", "%20", "\\"])
 def test_url_characters_in_path_need_spark(sign: str) -> None:
-    assert why_not(f"/lakes/a{sign}b").startswith(f"delta-rs takes {sign[0]} in the name of a folder")
+    assert why_not(f"/lakes/a{sign}b").startswith(f"delta-rs interprets {sign[0]} in a directory name")
     assert why_not(f"s3://bucket/a{sign}b") == why_not("/lakes/a b") == ""
 
 

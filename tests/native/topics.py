@@ -17,8 +17,10 @@ from tests.native.damages import commits
 
 UTC = datetime.timezone.utc
 EVERY = (
-    "b BOOLEAN, t TINYINT, s SMALLINT, i INT, l BIGINT, f FLOAT, d DOUBLE, n DECIMAL(10,2), m DECIMAL(38,10), x STRING, y BINARY, a DATE,"
-    " z TIMESTAMP, q TIMESTAMP_NTZ, r ARRAY<INT>, g MAP<STRING, BIGINT>, e STRUCT<u: STRING, v: ARRAY<STRUCT<w: DECIMAL(5,1)>>>"
+    "b BOOLEAN, t TINYINT, s SMALLINT, i INT, l BIGINT, f FLOAT, d DOUBLE, n DECIMAL(10,2),"
+    " m DECIMAL(38,10), x STRING, y BINARY, a DATE,"
+    " z TIMESTAMP, q TIMESTAMP_NTZ, r ARRAY<INT>, g MAP<STRING, BIGINT>, e STRUCT<u: STRING,"
+    " v: ARRAY<STRUCT<w: DECIMAL(5,1)>>>"
 )
 FULL: dict[str, Any] = {
     "b": True,

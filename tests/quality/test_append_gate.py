@@ -77,9 +77,7 @@ def test_failing_records_are_quarantined(lake: Lake, tmp_path: Path, clock: Cloc
         key=repr,
     )
     raw = [json.loads(row["raw"]) for row in orders.quarantined().filter("raw IS NOT NULL").collect()]
-    assert [one["key"] for one in raw] == [5], (
-        "only an unparseable line keeps its raw input"
-    )
+    assert [one["key"] for one in raw] == [5], "only an unparseable line keeps its raw input"
     before = versions(lake.root, "orders")
     again = orders.append(MIXED, token="day-1")
     assert (again.repeated, again.records, again.quarantined) == (True, 2, 5)
@@ -100,9 +98,7 @@ def test_failing_records_are_quarantined(lake: Lake, tmp_path: Path, clock: Cloc
     assert orders.status().last_verdict is not None and orders.status().last_verdict["outcome"] == "passed"
 
 
-def test_refuse_mode_and_expected_offsets_reject_entire_batch(
-    lake: Lake, tmp_path: Path
-) -> None:
+def test_refuse_mode_and_expected_offsets_reject_entire_batch(lake: Lake, tmp_path: Path) -> None:
     orders = topic(lake, tmp_path)
     orders.append(GOOD)
     before = versions(lake.root, "orders")
@@ -110,7 +106,7 @@ def test_refuse_mode_and_expected_offsets_reject_entire_batch(
         orders.append(MIXED[:3], expected_offset={0: 3})
     assert (error.value.name, error.value.exit_code) == ("GATE_FAILED", 3)
     assert error.value.details["records"] == [1, 2]
-    assert "a batch on expected offsets is let in or refused as a whole" in str(error.value)
+    assert "A batch with expected offsets is accepted or rejected as a whole" in str(error.value)
     assert [one["reason"] for one in error.value.details["problems"]] == [
         "breaks status_known",
         "breaks column_values_to_be_between(amount)",
@@ -135,7 +131,7 @@ def test_refuse_mode_and_expected_offsets_reject_entire_batch(
     with pytest.raises(GateFailed) as error:
         orders.append(source)
     assert [one["reason"] for one in error.value.details["problems"]] == ["breaks status_known"]
-    assert "with quality.on.failure=quarantine records that break row rules are put aside" in str(error.value)
+    assert "set quality.on.failure=quarantine to quarantine failing records" in str(error.value)
     assert (versions(lake.root, "orders"), orders.quarantined().count()) == (before, 0)
     done = orders.append(GOOD, token="day-2")
     assert (done.offsets, done.warnings) == ({0: (3, 6)}, {"amount_usual": 1})
@@ -192,7 +188,7 @@ def test_batch_level_rules_reject_batch(lake: Lake, tmp_path: Path, clock: Clock
         with pytest.raises(GateFailed) as error:
             orders.append(batch)
         assert error.value.details["rules"] == rules
-        assert "of which no record can be put aside: deliver it anew, or correct the suite" in str(error.value)
+        assert "so no record can be quarantined. Correct the batch or the suite" in str(error.value)
     assert versions(lake.root, "orders") == before
     clock.tick(1)
     assert orders.append([record(1), record(2), record(3), record(4), record(5, "lost")]).quarantined == 1
@@ -217,26 +213,24 @@ def test_transient_error_is_not_a_broken_rule(
     )
     assert [one.outcome for one in orders.verdicts()] == ["passed"]
     tries.clear()
-    assert orders.append([*GOOD, record(None)]).quarantined == 1, (
-        "a malformed record is still quarantined"
-    )
+    assert orders.append([*GOOD, record(None)]).quarantined == 1, "a malformed record is still quarantined"
 
 
 BROKEN = [
     (rows("raises", "CAST(status AS INT) = 1"), "GATE_BROKEN", "CAST_INVALID_INPUT"),
     (rows("column", "statsu = 'new'"), "GATE_BROKEN", "statsu"),
-    (rows("number", "amount + 1"), "GATE_BROKEN", "not a condition"),
+    (rows("number", "amount + 1"), "GATE_BROKEN", "it returns int, not boolean"),
     (rows("text", "amount >"), "GATE_BROKEN", "PARSE_SYNTAX_ERROR"),
     (rows("all", "count(*) > 0"), "GATE_BROKEN", "GROUP_BY"),
-    (rows("others", "count(*) OVER (PARTITION BY key) = 1"), "GATE_BROKEN", "looks at other rows"),
+    (rows("others", "count(*) OVER (PARTITION BY key) = 1"), "GATE_BROKEN", "depends on other rows"),
     (
         rows("fresh", "_timestamp >= NOW() - INTERVAL 30 SECONDS"),
         "GATE_BROKEN",
-        "NOW gives another result at each evaluation",
+        "NOW is nondeterministic",
     ),
-    (rows("past", "_timestamp < current_timestamp"), "GATE_BROKEN", "or check write _now"),
-    (rows("coin", "rand (7) < 2"), "GATE_BROKEN", "rand gives another result"),
-    (rows("seconds", "unix_timestamp( ) > 0"), "GATE_BROKEN", "unix_timestamp gives another result"),
+    (rows("past", "_timestamp < current_timestamp"), "GATE_BROKEN", "or check, use _now"),
+    (rows("coin", "rand (7) < 2"), "GATE_BROKEN", "rand is nondeterministic"),
+    (rows("seconds", "unix_timestamp( ) > 0"), "GATE_BROKEN", "unix_timestamp is nondeterministic"),
     (
         stock(
             "expect_column_values_to_not_be_null",
@@ -245,27 +239,25 @@ BROKEN = [
             condition_parser="spark",
         ),
         "GATE_BROKEN",
-        "now gives another result",
+        "now is nondeterministic",
     ),
     (stock("expect_column_values_to_be_unique", column="sku"), "GATE_BROKEN", "no column `sku`"),
     (stock("expect_column_valeus_to_be_unique", column="key"), "INVALID_CONFIG", "expect_column_values_to_be_unique"),
-    (stock("expect_column_values_to_be_unique", colunm="key"), "INVALID_CONFIG", "not understood"),
+    (stock("expect_column_values_to_be_unique", colunm="key"), "INVALID_CONFIG", "is invalid"),
     (stock("expect_column_values_to_be_increasing", column="key"), "INVALID_CONFIG", "lag() over"),
 ]
 
 
-def test_broken_and_unknown_rules_stop_append(
-    lake: Lake, tmp_path: Path, clock: Clock
-) -> None:
+def test_broken_and_unknown_rules_stop_append(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """At any severity, only the verdict is written. A missing suites directory is an error too."""
     orders = topic(lake, tmp_path)
     before = versions(lake.root, "orders")
-    for rule, name, says in BROKEN:
+    for rule, name, message in BROKEN:
         write(tmp_path / "suites", "orders", append=[RULES[0], {**rule, "severity": "warning"}])
         clock.tick(1)
         with pytest.raises((GateFailed, InvalidConfig)) as refused:
             orders.append([*GOOD, record(None)])
-        assert (refused.value.name, says in str(refused.value)) == (name, True), str(refused.value)
+        assert (refused.value.name, message in str(refused.value)) == (name, True), str(refused.value)
         if name == "GATE_BROKEN":
             assert (refused.value.exit_code, "Correct the suite, then append again" in str(refused.value)) == (3, True)
         else:
@@ -283,9 +275,7 @@ def test_broken_and_unknown_rules_stop_append(
 
 @pytest.mark.long
 @pytest.mark.parametrize("kept", [False, True])
-def test_multi_task_batch_has_contiguous_offsets(
-    kept: bool, lake: Lake, tmp_path: Path
-) -> None:
+def test_multi_task_batch_has_contiguous_offsets(kept: bool, lake: Lake, tmp_path: Path) -> None:
     """Input order and positions are kept both for files, which are reread, and for a materialized DataFrame."""
     orders = topic(lake, tmp_path, rows("not_seventh", "key % 7 <> 3"))
     frame = lake.spark.range(1, 1001, 1, 5).selectExpr(
@@ -345,13 +335,11 @@ def test_append_succeeds_if_verdict_cannot_be_recorded(
     monkeypatch.setattr(verdicts, "record", full)
     done = orders.append(GOOD)
     assert (done.records, done.run, done.warnings) == (3, None, {"amount_usual": 1})
-    assert "the batch is written, but its verdict could not be recorded" in caplog.text
+    assert "the batch was written, but its verdict could not be recorded" in caplog.text
 
 
 @pytest.mark.long
-def test_expectation_without_result_details(
-    lake: Lake, tmp_path: Path, clock: Clock
-) -> None:
+def test_expectation_without_result_details(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     orders = topic(lake, tmp_path, stock("expect_column_to_exist", column="key"))
     assert orders.append(GOOD).records == 3
     orders = topic(lake, tmp_path, stock("expect_column_to_exist", column="sku"), name="others")

@@ -75,9 +75,11 @@ def test_default_append_rules_only_warn(lake: Lake, tmp_path: Path) -> None:
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     topic = lake.create_topic("t", key="STRING", value="INT", config=config)
     frame = lake.spark.sql(
-        "SELECT * FROM VALUES ('a', 1, TIMESTAMP '1989-12-31 23:59:59', array(named_struct('key', 'h', 'value', X'00'))),"
+        "SELECT * FROM VALUES ('a', 1, TIMESTAMP '1989-12-31 23:59:59',"
+        " array(named_struct('key', 'h', 'value', X'00'))),"
         " ('b', 2, TIMESTAMP '1990-01-01', array(named_struct('key', CAST(NULL AS STRING), 'value', X'00'))),"
-        " ('c', 3, TIMESTAMP '2200-01-01 00:00:01', array()), ('d', 4, TIMESTAMP '2200-01-01', NULL) AS t (key, value, timestamp, headers)"
+        " ('c', 3, TIMESTAMP '2200-01-01 00:00:01', array()), ('d', 4, TIMESTAMP '2200-01-01',"
+        " NULL) AS t (key, value, timestamp, headers)"
     )
     done = topic.append(frame)
     assert (done.records, done.quarantined, done.warnings) == (4, 0, {"header_names": 1, "timestamp_plausible": 2})
@@ -90,9 +92,7 @@ def damage(topic: Topic, statement: str) -> None:
 
 
 @pytest.mark.long
-def test_audit_detects_external_changes(
-    lake: Lake, tmp_path: Path, clock: Clock
-) -> None:
+def test_audit_detects_external_changes(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """The default table rules run even if the topic has no suite."""
     for name, statement, rules, keys in (
         ("moved", "UPDATE {silver} SET offset = -1 WHERE key = 'b'", {"position_present"}, set[str]()),

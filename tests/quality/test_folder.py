@@ -75,9 +75,7 @@ def test_relative_folder_is_stored_as_absolute(tmp_path: Path, monkeypatch: pyte
     )
 
 
-def test_legacy_relative_folder_never_disables_gate(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_legacy_relative_folder_never_disables_gate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It works from the original working directory, and raises an error elsewhere."""
     write(tmp_path / "expectations", "orders", append=[rows("own", "true")])
     (tmp_path / "elsewhere" / "expectations" / "default").mkdir(parents=True)
@@ -87,10 +85,10 @@ def test_legacy_relative_folder_never_disables_gate(
     monkeypatch.chdir(tmp_path / "elsewhere")
     for door in ("append", "merge"):
         with pytest.raises(
-            InvalidConfig, match=f"{tmp_path}/elsewhere/expectations holds no suites of orders.* configure it again"
+            InvalidConfig, match=f"{tmp_path}/elsewhere/expectations contains no suites for orders.* Set it again"
         ):
             folder.gating(log("expectations"), door)
-    with pytest.raises(InvalidConfig, match="holds no suites of orders"):
+    with pytest.raises(InvalidConfig, match="contains no suites for orders"):
         folder.auditing(log("expectations"))
     assert folder.gating(log(f"{tmp_path}/elsewhere/expectations"), "append") is None
 
@@ -103,7 +101,10 @@ def test_builtin_suites_load_from_zip(tmp_path: Path) -> None:
             written.write(path, path.relative_to(ROOT))
         for path in sorted((ROOT / "expectations" / "default").iterdir()):
             written.write(path, Path("lakelog/quality/default", path.name))
-    code = "from lakelog.quality.folder import shipped; from lakelog.quality.suites import DOORS; print([shipped(one)[0] for one in DOORS])"
+    code = (
+        "from lakelog.quality.folder import shipped; from lakelog.quality.suites import DOORS;"
+        " print([shipped(one)[0] for one in DOORS])"
+    )
     told = subprocess.run(
         [sys.executable, "-c", code],
         cwd=tmp_path,

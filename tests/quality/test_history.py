@@ -170,9 +170,7 @@ def held(lake: Lake, topic: Topic) -> DataFrame:
 
 
 @pytest.mark.long
-def test_duplicates_fail_only_a_uniqueness_rule(
-    lake: Lake, clock: Clock, tmp_path: Path
-) -> None:
+def test_duplicates_fail_only_a_uniqueness_rule(lake: Lake, clock: Clock, tmp_path: Path) -> None:
     """Row rules accept a duplicate record. A uniqueness rule rejects its batch."""
     records = _history("requests").records[:40]
     twice = [*records[:20], records[7], *records[20:], records[7]]

@@ -51,7 +51,7 @@ def test_gate_error_lists_rules_and_keys() -> None:
     finding = Finding(
         "few_deletes", "expect_figure_to_be_between", "critical", "failed", "few", "deleted is 4", keys=["a", "b"]
     )
-    error = judgement.refusal(verdict(finding), what="the latest table is as it was", remedy="Do this.")
+    error = judgement.refusal(verdict(finding), what="the latest table was not changed", remedy="Do this.")
     assert (error.name, error.exit_code, error.details["rules"], error.details["keys"]) == (
         "GATE_FAILED",
         3,
@@ -59,7 +59,8 @@ def test_gate_error_lists_rules_and_keys() -> None:
         ["a", "b"],
     )
     assert (
-        str(error) == "orders: the latest table is as it was: few_deletes (deleted is 4) failed. Keys: a, b. Do this."
+        str(error)
+        == "orders: the latest table was not changed: few_deletes (deleted is 4) failed. Keys: a, b. Do this."
     )
     assert judgement.refusal(verdict(judgement.broken(check(), "no column")), what="", remedy="").name == "GATE_BROKEN"
 

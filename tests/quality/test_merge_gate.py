@@ -36,9 +36,7 @@ def gone(key: int) -> dict[str, Any]:
     return {"key": key, "tombstone": True}
 
 
-def test_failed_merge_can_be_corrected_or_accepted(
-    lake: Lake, tmp_path: Path, clock: Clock
-) -> None:
+def test_failed_merge_can_be_corrected_or_accepted(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     suites = write(tmp_path / "suites", "orders", merge=MERGE)
     orders = lake.create_topic(
         "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
@@ -159,16 +157,14 @@ BROKEN = [
     (rows("column", "statsu = 'new'"), "statsu"),
     (
         stock("expect_column_max_to_be_between", column="sku", max_value=1),
-        "there is no column `sku`; there are key, status, amount",
+        "there is no column `sku`; available columns: key, status, amount",
     ),
-    (rows("others", "count(*) OVER (PARTITION BY status) = 1"), "it looks at other rows"),
+    (rows("others", "count(*) OVER (PARTITION BY status) = 1"), "it depends on other rows"),
 ]
 
 
 @pytest.mark.long
-def test_merge_failures_report_rule_and_keys(
-    lake: Lake, tmp_path: Path, clock: Clock
-) -> None:
+def test_merge_failures_report_rule_and_keys(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     suites = write(tmp_path / "suites", "orders", merge=[])
     orders = lake.create_topic(
         "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
@@ -185,7 +181,7 @@ def test_merge_failures_report_rule_and_keys(
         assert (refused.name, refused.exit_code, len(refused.details["rules"])) == ("GATE_FAILED", 3, 1)
         assert says in str(refused), str(refused)
         assert refused.details["keys"] == keys, says
-        assert str(refused).startswith("orders: the latest table is as it was: ")
+        assert str(refused).startswith("orders: the latest table was not changed: ")
         assert str(refused).endswith(
             f"Append corrected records and merge again, or accept it: merge(accept='{run}', reason=…)."
         )
@@ -198,7 +194,7 @@ def test_merge_failures_report_rule_and_keys(
         refused, name = error.value, rule["kwargs"].get("name", "column_max_to_be_between(sku)")
         assert (refused.name, refused.exit_code, refused.details["rules"]) == ("GATE_BROKEN", 3, [name])
         assert says in str(refused), str(refused)
-        assert str(refused).endswith("Correct the suite, then merge again: whether the rule holds is not known.")
+        assert str(refused).endswith("Correct the suite, then merge again.")
         with pytest.raises(Refused) as unknown:
             orders.merge(accept=refused.details["run"], reason="it will be right")
         assert unknown.value.name == "NOT_ACCEPTABLE"
@@ -270,7 +266,7 @@ def test_acceptance_covers_only_the_rejected_records(
     # Editing the rule also invalidates the acceptance.
     write(tmp_path / "suites", "orders", merge=[figure("few_deletes", "deleted", max_value=0)])
     clock.tick(1)
-    with pytest.raises(GateFailed, match="did not refuse just this: other rules fail, or the suite was edited"):
+    with pytest.raises(GateFailed, match="does not cover this failure: other rules fail, or the suite was edited"):
         orders.merge(accept=error.value.details["run"], reason="these three")
     write(tmp_path / "suites", "orders", merge=MERGE)
     orders.restore("s")
@@ -289,9 +285,7 @@ def test_acceptance_covers_only_the_rejected_records(
     assert (done.records, done.run) == (6, None), "the merge succeeds even if its verdict cannot be recorded"
 
 
-def test_audit_result_appears_in_status(
-    lake: Lake, tmp_path: Path, clock: Clock
-) -> None:
+def test_audit_result_appears_in_status(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     suites = write(tmp_path / "suites", "orders", table=TABLE)
     orders = lake.create_topic(
         "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}

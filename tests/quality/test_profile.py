@@ -209,20 +209,21 @@ def test_generated_suites_accept_their_source_data(
     assert again.files == [str(folder / "orders" / "merge.json")]
     assert sorted([*again.files, *again.kept]) == sorted(made.files)
     assert (folder / "orders" / "append.json").read_text(encoding="utf-8") == "mine"
-    with pytest.raises(InvalidRequest, match="s3://bucket/suites is no folder of this machine"):
+    with pytest.raises(InvalidRequest, match="s3://bucket/suites is not a local folder"):
         orders.init_suites("s3://bucket/suites")
 
     monkeypatch.setattr("lakelog.terminal.settings.Settings.open_lake", lambda self: lake)
     told = cli(["--root", lake.root, "check", "--init", "orders", "--folder", f"file:{tmp_path}/other"])
-    assert (told.code, told.out.splitlines()[0]) == (0, f"orders: wrote 6 files with suites to {tmp_path}/other"), (
-        told.err
-    )
+    assert (told.code, told.out.splitlines()[0]) == (0, f"orders: wrote 6 suite files to {tmp_path}/other"), told.err
     assert (tmp_path / "other" / "orders" / "table.json").is_file() and not Path("file:").exists()
     wide = lake.create_topic("wide", key="INT", value=", ".join(f"f{number} INT" for number in range(40)))
     wide.append([{"key": 1, "value": {f"f{number}": number for number in range(40)}}])
     wide.merge()
     told = cli(["--root", lake.root, "check", "--init", "wide", "--folder", str(folder)])
-    assert "no room at a door for 24 rules more, join some with AND: f16_not_negative, f17_not_negative, " in told.out
+    assert (
+        "omitted 24 rules over the limit per stage; combine rules with AND: f16_not_negative, f17_not_negative, "
+        in told.out
+    )
     wide.configure({"quality.suites": str(folder)})
     assert wide.check().ok
 

@@ -90,7 +90,7 @@ def test_list_filters_by_quarantine_time(
     for wrong in ("--since yesterday", "--until 5"):
         assert (
             answer(f"quarantine list t {wrong}").code,
-            "is no time like" in answer(f"quarantine list t {wrong}").err,
+            "is not a timestamp such as" in answer(f"quarantine list t {wrong}").err,
         ) == (2, True)
 
 
@@ -107,15 +107,19 @@ def test_corrected_file_replaces_selected_records(
     def file(name: str, *records: dict[str, Any]) -> str:
         return lines(tmp_path / f"{name}.ndjson", *map(json.dumps, records))
 
-    for named, code, says in (
-        (file("few", record("a", 1), record("c", 3)), 2, "2 corrected records for 3 chosen ones: give one for each"),
+    for named, code, message in (
+        (
+            file("few", record("a", 1), record("c", 3)),
+            2,
+            "2 corrected records for 3 selected records. Nothing was written. Supply one for each",
+        ),
         (file("bad", record("a", 1), record("c", 0), record("e", 5)), 3, "positive (1 of 3 break it) failed"),
         (file("none", record("a", 1), {"key": None, "value": None}, record("e", 5)), 2, "line 2"),
         (str(tmp_path / "missing.ndjson"), 5, "missing.ndjson"),
     ):
         refused = answer(f"quarantine requeue t --rule positive --corrected {named}")
-        assert (refused.code, says in refused.err) == (code, True), refused.err
-    with pytest.raises(InvalidRequest, match="2 corrected records for 3 chosen ones"):
+        assert (refused.code, message in refused.err) == (code, True), refused.err
+    with pytest.raises(InvalidRequest, match="2 corrected records for 3 selected records"):
         topic.requeue(rule="positive", corrected=str(tmp_path / "few.ndjson"))
     assert (topic.ends(), topic.quarantined().count()) == ({0: 1}, 4)
     mended = file("all", record("a", 1, "first"), record("c", 3), record("e", 5))
@@ -139,10 +143,10 @@ def test_drop_requires_reason(lake: Lake, tmp_path: Path, answer: Callable[[str]
     topic.append([record("a", -1)])
     for reason in ("", " \t"):
         for dry_run in (False, True):
-            with pytest.raises(InvalidRequest, match="to drop records takes a reason, which is recorded"):
+            with pytest.raises(InvalidRequest, match="dropping records requires a reason, which is stored"):
                 topic.drop(reason, dry_run=dry_run)
     told = answer("quarantine drop t --reason '' --yes")
-    assert (told.code, "takes a reason, which is recorded" in told.err) == (2, True)
+    assert (told.code, "requires a reason, which is stored" in told.err) == (2, True)
     assert answer("quarantine drop t --yes").code == 2
     assert (topic.quarantined().count(), topic.quarantined(closed=True).count()) == (1, 0)
 

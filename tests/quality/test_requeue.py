@@ -34,9 +34,7 @@ def topic(lake: Lake, folder: Path) -> Topic:
 
 
 @pytest.mark.long
-def test_requeue_applies_fix_and_protects_newer_records(
-    lake: Lake, tmp_path: Path, clock: Clock
-) -> None:
+def test_requeue_applies_fix_and_protects_newer_records(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     orders = topic(lake, tmp_path)
     first = [
         record(1),
@@ -50,22 +48,20 @@ def test_requeue_applies_fix_and_protects_newer_records(
     orders.merge()
     with pytest.raises(InvalidRequest, match="Did you mean status"):
         orders.requeue(rule="status_known", fix={"statsu": "lower(status)"})
-    with pytest.raises(GateFailed, match="The records are in the quarantine as before: mend them"):
+    with pytest.raises(GateFailed, match="The records remain in quarantine. Requeue them with a fix"):
         orders.requeue(rule="status_known", overwrite=True)
     assert [row["value"]["status"] for row in orders.quarantined(key=2, source="append").collect()] == ["SHIPPED"]
     assert orders.quarantined(key=9).count() + orders.quarantined(token="none").count() == 0
     with pytest.raises(Refused) as error:
         orders.requeue(rule="status_known", fix={"status": "lower(status)"})
-    assert (error.value.name, error.value.details["keys"]) == ("WOULD_OVERWRITE", ["2"]), (
-        "key 1 has no newer record"
-    )
+    assert (error.value.name, error.value.details["keys"]) == ("WOULD_OVERWRITE", ["2"]), "key 1 has no newer record"
     assert (orders.ends(), orders.quarantined().count()) == ({0: 2}, 4)
 
     done = orders.requeue(key=1, fix={"status": "lower(status)"})
     assert (done.records, done.offsets) == (1, {0: (2, 3)})
     asked = orders.requeue(key=2, fix={"status": "lower(status)"}, overwrite=True)
     assert (asked.offsets, asked.overwritten) == ({0: (3, 4)}, ["2"])
-    with pytest.raises(InvalidRequest, match="2 corrected records for 1 chosen"):
+    with pytest.raises(InvalidRequest, match="2 corrected records for 1 selected record"):
         orders.requeue(key=3, corrected=[record(3), record(3)])
     with pytest.raises(InvalidRequest, match="1 of the corrected records expect an offset"):
         orders.requeue(key=3, corrected=[{**record(3), "expected_offset": 99}])
@@ -157,7 +153,7 @@ def test_overwrite_check_is_per_partition(lake: Lake, tmp_path: Path) -> None:
     orders.append([{**record(10 * key, amount=amount), "partition": partition} for partition, key, amount in batch])
     assert orders.requeue(dry_run=True).overwritten == ["20"]
     for dry_run in (True, False):
-        with pytest.raises(InvalidRequest, match="the records cannot be mended so: .*CAST_INVALID_INPUT"):
+        with pytest.raises(InvalidRequest, match="the records could not be corrected: .*CAST_INVALID_INPUT"):
             orders.requeue(fix={"key": "CAST(status AS INT)"}, dry_run=dry_run)
     orders.append([{**record(10), "partition": 0}])
     orders.merge()
@@ -195,10 +191,10 @@ def test_unparseable_record_must_be_fully_replaced(lake: Lake, tmp_path: Path) -
         for dry_run in (True, False):
             with pytest.raises(
                 InvalidRequest,
-                match=r"3 of the chosen records could not be read, .* sets every column \(_tombstone, key, value\)",
+                match=r"3 of the selected records could not be parsed, .* sets every column \(_tombstone, key, value\)",
             ):
                 topic.requeue(rule="INVALID_RECORD", fix=fix, dry_run=dry_run)
-    with pytest.raises(InvalidRequest, match="1 of the chosen records could not be read"):
+    with pytest.raises(InvalidRequest, match="1 of the selected records could not be parsed"):
         topic.requeue(rule="INVALID_TIMESTAMP", fix={"value": "3"})
     assert topic.requeue(rule="INVALID_TIMESTAMP", fix={"_timestamp": "timestamp_millis(5)"}).records == 1
     known = {"key": "get_json_object(_raw, '$.key')", "value": "6", "_tombstone": "false"}
@@ -236,7 +232,9 @@ def test_fix_never_rounds_or_truncates(lake: Lake, tmp_path: Path) -> None:
     assert topic.append([{"key": "empty", "value": {"price": None, "n": None}}]).quarantined == 1
     write(tmp_path / "suites", "prices", append=[rows("any", "true")])
     assert topic.requeue(fix={"n": "n + 1"}).records == 1
-    assert [row["tombstone"] for row in topic.read().collect()] == [False], "a fix must not create a tombstone implicitly"
+    assert [row["tombstone"] for row in topic.read().collect()] == [False], (
+        "a fix must not create a tombstone implicitly"
+    )
     write(tmp_path / "suites", "prices", append=[rows("positive", "_tombstone OR price > 0")])
     topic.append(
         [{"key": key, "value": {"price": f"-{number}", "n": 3}} for key, number in (("a", "1.25"), ("b", "2.00"))]
@@ -245,15 +243,16 @@ def test_fix_never_rounds_or_truncates(lake: Lake, tmp_path: Path) -> None:
         for dry_run in (True, False):
             with pytest.raises(
                 InvalidRequest,
-                match=r"^fix: price would be [0-9.]+, which is no DECIMAL\(10,2\): it would be rounded or cut",
+                match=r"^fix: price would be [0-9.]+, which does not fit DECIMAL\(10,2\)"
+                r" without rounding or truncation",
             ):
                 topic.requeue(fix={"price": fix}, dry_run=dry_run)
     for column, fix, told in (
-        ("n", "price * 2", "n would be -2.50, which is no INT"),
-        ("n", "1.5D", "n would be 1.5, which is no INT"),
-        ("day", "TIMESTAMP '2026-05-06 07:00:00'", "day would be 2026-05-06 07:00:00, which is no DATE"),
-        ("day", "'2026-05-06 07:00:00'", "day would be 2026-05-06 07:00:00, which is no DATE"),
-        ("_partition", "0.5", "_partition would be 0.5, which is no INT"),
+        ("n", "price * 2", "n would be -2.50, which does not fit INT"),
+        ("n", "1.5D", "n would be 1.5, which does not fit INT"),
+        ("day", "TIMESTAMP '2026-05-06 07:00:00'", "day would be 2026-05-06 07:00:00, which does not fit DATE"),
+        ("day", "'2026-05-06 07:00:00'", "day would be 2026-05-06 07:00:00, which does not fit DATE"),
+        ("_partition", "0.5", "_partition would be 0.5, which does not fit INT"),
     ):
         with pytest.raises(InvalidRequest, match=told):
             topic.requeue(fix={"price": "abs(price)", column: fix})
@@ -279,7 +278,7 @@ def test_fix_supports_special_column_names(lake: Lake, tmp_path: Path) -> None:
     odd = lake.create_topic("odd", key="STRING", value="`a.b` INT, `c``d` INT, `_RAW` STRING", config=config)
     assert odd.append([{"key": "k", "value": {"a.b": -5, "c`d": 1, "_RAW": "r"}}]).quarantined == 1
     fix = {"a.b": "abs(`a.b`)", "c`d": "`c``d` + 1", "_RAW": "concat(_raw, '!')"}
-    with pytest.raises(InvalidRequest, match="^fix: c`d would be 1.5, which is no INT"):
+    with pytest.raises(InvalidRequest, match="^fix: c`d would be 1.5, which does not fit INT"):
         odd.requeue(fix={**fix, "c`d": "1.5"}, dry_run=True)
     assert odd.requeue(fix=fix).records == 1
     assert [row["value"].asDict() for row in odd.read().collect()] == [{"a.b": 5, "c`d": 2, "_RAW": "r!"}]

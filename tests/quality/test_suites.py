@@ -31,18 +31,18 @@ def without(member: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(
-    ("expectation", "says"),
+    ("expectation", "message"),
     [
         ({**GOOD, "severity": "fatal"}, "severity 'fatal' must be one of critical, warning, info"),
         (without("description"), "the description is missing"),
-        ({**GOOD, "id": "1"}, "has no id"),
+        ({**GOOD, "id": "1"}, "must not contain an id"),
         ({**GOOD, "descripton": "x"}, "Did you mean description?"),
         ({**GOOD, "kwargs": {"name": "a", "expresion": "true"}}, "Did you mean expression?"),
         ({**GOOD, "kwargs": {"name": "a"}}, "the argument 'expression' is missing"),
-        ({**GOOD, "kwargs": {"name": "", "expression": "true"}}, "name is a text"),
+        ({**GOOD, "kwargs": {"name": "", "expression": "true"}}, "name must be a non-empty string"),
         (rows("a", "true", mostly=2), "mostly=2"),
         (figure("a", "record", max_value=1), "Did you mean records?"),
-        (figure("a", "records"), "at least one of them"),
+        (figure("a", "records"), "at least one is required"),
         (
             stock("expect_column_values_to_be_in_set", column="status", valueset=["a"]),
             "There is no argument 'valueset'",
@@ -56,16 +56,16 @@ def without(member: str) -> dict[str, Any]:
                 row_condition="b",
                 condition_parser="great_expectations",
             ),
-            "row_condition is SQL",
+            "row_condition must be a SQL string",
         ),
-        ("expect_rows_to_satisfy", 'it is {"type"'),
-        ({**GOOD, "meta": "why"}, "meta is an object"),
-        ({**GOOD, "meta": ["why"]}, "meta is an object"),
+        ("expect_rows_to_satisfy", 'must have the form {"type"'),
+        ({**GOOD, "meta": "why"}, "meta must be an object"),
+        ({**GOOD, "meta": ["why"]}, "meta must be an object"),
         (
             {**stock("expect_column_values_to_not_be_null", column="a"), "meta": {"name": 5}},
-            "the name is a text, not 5",
+            "the name must be a string, not 5",
         ),
-        (stock("expect_groups_to_be_unique", columns=["a"], name=[1]), "the name is a text, not [1]"),
+        (stock("expect_groups_to_be_unique", columns=["a"], name=[1]), "the name must be a string, not [1]"),
         (figure("a", "records", min_value=5, max_value=1), "min_value=5 is greater than max_value=1"),
         (
             stock("expect_column_values_to_be_between", column="a", min_value=2, max_value=1.5),
@@ -77,72 +77,78 @@ def without(member: str) -> dict[str, Any]:
         ),
         (
             stock("expect_column_values_to_be_between", column="a", min_value=0, strict_min="false"),
-            "strict_min is true or false",
+            "strict_min must be true or false",
         ),
         (
             stock("expect_column_values_to_be_between", column="a", max_value=0, strict_max=1),
-            "strict_max is true or false",
+            "strict_max must be true or false",
         ),
         (
             stock("expect_column_pair_values_a_to_be_greater_than_b", column_A="a", column_B="b", or_equal="no"),
-            "or_equal is true or false",
+            "or_equal must be true or false",
         ),
         (
             stock("expect_column_pair_values_to_be_equal", column_A="a", column_B="b", ignore_row_if=["neither"]),
-            "ignore_row_if is a text",
+            "ignore_row_if must be a string",
         ),
-        (stock("expect_column_values_to_match_regex", column="a", regex=5), "regex is a text"),
-        (stock("expect_column_values_to_not_match_regex", column="a", regex=None), "regex is a text"),
+        (stock("expect_column_values_to_match_regex", column="a", regex=5), "regex must be a string"),
+        (stock("expect_column_values_to_not_match_regex", column="a", regex=None), "regex must be a string"),
         (
             stock("expect_column_values_to_match_regex_list", column="a", regex_list="abc"),
-            "regex_list is a list of texts, at least one",
+            "regex_list must be a non-empty list of strings",
         ),
         (
             stock("expect_column_values_to_match_regex_list", column="a", regex_list=5),
-            "regex_list is a list of texts, at least one",
+            "regex_list must be a non-empty list of strings",
         ),
         (
             stock("expect_column_values_to_not_match_regex_list", column="a", regex_list=[]),
-            "regex_list is a list of texts, at least one",
+            "regex_list must be a non-empty list of strings",
         ),
         (
             stock("expect_column_values_to_match_regex_list", column="a", regex_list=["b"], match_on="every"),
-            "match_on is any or all",
+            "match_on must be any or all",
         ),
-        (stock("expect_column_values_to_match_like_pattern", column="a", like_pattern=5), "like_pattern is a text"),
-        (stock("expect_column_values_to_not_be_null", column=None), "column is a text"),
-        (stock("expect_column_value_lengths_to_equal", column="a", value="3"), "value is a number"),
+        (
+            stock("expect_column_values_to_match_like_pattern", column="a", like_pattern=5),
+            "like_pattern must be a string",
+        ),
+        (stock("expect_column_values_to_not_be_null", column=None), "column must be a string"),
+        (stock("expect_column_value_lengths_to_equal", column="a", value="3"), "value must be a number"),
     ],
 )
-def test_invalid_expectation_is_rejected(expectation: Any, says: str) -> None:
+def test_invalid_expectation_is_rejected(expectation: Any, message: str) -> None:
     with pytest.raises(InvalidConfig) as error:
         made(GOOD, expectation)
-    assert says in str(error.value)
+    assert message in str(error.value)
     assert "orders/append.json, expectation 2" in str(error.value)
 
 
 def test_invalid_document_is_rejected() -> None:
     one = '{"type": "expect_rows_to_satisfy", "kwargs": {"name": "a", "expression": "true"}, "description": "a"'
-    bound = '{"type": "expect_figure_to_be_between", "kwargs": {"name": "a", "figure": "records", "max_value": %s}, "description": "a"}'
-    for text, says in (
+    bound = (
+        '{"type": "expect_figure_to_be_between", "kwargs": {"name": "a", "figure": "records",'
+        ' "max_value": %s}, "description": "a"}'
+    )
+    for text, message in (
         ("{", "is not JSON"),
-        ("[]", "a suite is"),
-        ('{"name": "s", "expectations": [], "data": 1}', "there is no 'data'"),
+        ("[]", "a suite must have the form"),
+        ('{"name": "s", "expectations": [], "data": 1}', "unknown field 'data'"),
         (
             f'{{"name": "s", "expectations": [{one}}}], "expectations": []}}',
-            "'expectations' stands twice in one object: leave one out",
+            "duplicate key 'expectations'",
         ),
         (
             f'{{"name": "s", "expectations": [{one}, "severity": "critical", "severity": "info"}}]}}',
-            "'severity' stands twice",
+            "duplicate key 'severity'",
         ),
         *(
-            (f'{{"name": "s", "expectations": [{bound % value}]}}', f"is not JSON: {value} is no number")
+            (f'{{"name": "s", "expectations": [{bound % value}]}}', f"is not JSON: {value} is not a finite number")
             for value in ("NaN", "-Infinity", "1e999")
         ),
         ("[" * 100_000, "is nested too deeply"),
     ):
-        with pytest.raises(InvalidConfig, match=says):
+        with pytest.raises(InvalidConfig, match=message):
             suite("orders", "append", [("orders/append.json", text)])
     with pytest.raises(InvalidConfig, match="two rules called key_present"):
         made(GOOD, GOOD)

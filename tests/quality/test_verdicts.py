@@ -111,9 +111,7 @@ def test_suite_digest_depends_on_file_content(lake: Lake, tmp_path: Path, clock:
 
 
 @pytest.mark.long
-def test_empty_batch_passes_row_rules_but_has_no_maximum(
-    lake: Lake, tmp_path: Path, clock: Clock
-) -> None:
+def test_empty_batch_passes_row_rules_but_has_no_maximum(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """Only the verdict is written. As in Great Expectations, an aggregate over no values fails."""
     topic = gated(lake, tmp_path, RULES[0], stock("expect_column_values_to_not_be_null", column="value", mostly=0.9))
     topic.append(some(a=1))
@@ -129,7 +127,7 @@ def test_empty_batch_passes_row_rules_but_has_no_maximum(
         with pytest.raises(GateFailed) as error:
             topic.append(batch)
         assert (error.value.name, error.value.details["rules"]) == ("GATE_FAILED", ["column_max_to_be_between(value)"])
-        assert "column_max_to_be_between(value) (there is no value to look at) failed" in str(error.value)
+        assert "column_max_to_be_between(value) (there are no values to check) failed" in str(error.value)
     assert versions(lake.root, "t") == before
 
 
@@ -153,5 +151,5 @@ def test_type_expectation_applies_to_entire_batch(lake: Lake, tmp_path: Path, cl
         with pytest.raises(GateFailed) as error:
             topic.append(some(a=1))
         assert (error.value.name, error.value.exit_code, error.value.details["rules"]) == ("GATE_FAILED", 3, [name])
-        assert "of which no record can be put aside" in str(error.value)
+        assert "so no record can be quarantined" in str(error.value)
     assert (versions(lake.root, "t"), topic.quarantined().count()) == (before, 0)
