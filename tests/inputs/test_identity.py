@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-from argparse import Namespace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -13,6 +12,7 @@ import pytest
 from lakelog.errors import Refused
 from lakelog.inputs import identity
 from lakelog.inputs.identity import InputIdentity, of_files
+from lakelog.job.parameters import parse
 from lakelog.job.verbs import _VERBS, Work
 from lakelog.log.ledger import InputToken
 from tests.tables import versions, write
@@ -98,10 +98,7 @@ def test_growing_file_is_appended_once(lake: Lake, tmp_path: Path, monkeypatch: 
         return found
 
     def job(*files: str) -> str:
-        given = Namespace(
-            topic="t", files=list(files), token=None, format=None, delimiter=None, encoding=None, null=None
-        )
-        return _VERBS["append"](Work(given, lake)).report
+        return _VERBS["append"](Work(parse(["append", "t", *files]), lake)).report
 
     with monkeypatch.context() as patch:
         patch.setattr(identity, "of_files", growing)

@@ -195,7 +195,7 @@ def test_invalid_frames_are_rejected(house: Lake, text: Topic, tmp_path: Path) -
     _refused(
         text,
         pandas.DataFrame({"key": ["a"], "value": [datetime.timedelta(1)]}),
-        "Column value is duration",
+        "Column value has the unsupported type duration",
         kind=InvalidRequest,
     )
     _refused(text, pandas.DataFrame({"key": ["a"], "valeu": ["x"]}), "Did you mean value?", kind=InvalidRequest)

@@ -42,7 +42,11 @@ WRONG = [
     ({"xs": [1, "x"]}, "value.xs[] should be int but is string"),
     ({"xs": [2.7]}, "value.xs[] should be int but is decimal(2,1)"),
     ({"xs": {"a": 1}}, "value.xs should be array<int> but is object<a: bigint>"),
-    ({"ss": [{"b": 1}]}, "value.ss[] has an unknown field b"),
+    (
+        {"ss": [{"b": 1}]},
+        "value.ss[] has an unknown field b; set the topic's unknown.columns=add to add it,"
+        " or unknown.columns=ignore to drop it",
+    ),
     ({"ss": [{"a": 2**40}]}, "value.ss[].a should be int but is bigint"),
     ({"m": {"x": 1.25}}, "value.m[] should be decimal(4,1) but is decimal(3,2): it has more decimal places than that"),
     ({"m": [1]}, "value.m should be map<string,decimal(4,1)> but is array<bigint>"),

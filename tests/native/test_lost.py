@@ -209,7 +209,7 @@ def test_non_lake_directory_gets_specific_advice(lake: Path, cli: Cli) -> None:
         assert (answer.code, answer.err) == (5, f"Error (NOT_A_LAKE): {folder} {message}\n")
     assert checks(cli, lake.parent)["root"] == (
         "fail",
-        f"{lake.parent} is not a lake, but its subdirectory lake is. Use {lake} as the root. ",
+        f"{lake.parent} is not a lake, but its subdirectory lake is. Use {lake} as the root.",
     )
     shutil.rmtree(lake / "_lakelog" / "runs")
     answer = cli(f"--root {lake} topic list")

@@ -235,7 +235,7 @@ def test_engine_option_is_validated(cli: Callable[..., Answer], root: str) -> No
     assert cli(f"--root {root} topic list --engine fast").code == 2
     assert cli("--root main.lakelog topic list --engine native").code == 2
     assert cli(f"--root {root} sql --engine native 'SELECT 1'").code == 2
-    assert re.search(r"in\s+DuckDB's\s+dialect", cli("sql --help").out)
+    assert re.search(r"its\s+own\s+dialect", cli("sql --help").out)
 
 
 def test_sql_in_duckdb(cli: Callable[..., Answer], root: str) -> None:
