@@ -98,7 +98,7 @@ def test_growing_file_is_appended_once(lake: Lake, tmp_path: Path, monkeypatch: 
         return found
 
     def job(*files: str) -> str:
-        return _VERBS["append"](Work(parse(["append", "t", *files]), lake)).report
+        return _VERBS["append"](Work(parse(["append", "--topic", "t", *files]), lake)).report
 
     with monkeypatch.context() as patch:
         patch.setattr(identity, "of_files", growing)
