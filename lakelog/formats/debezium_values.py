@@ -122,7 +122,7 @@ class ConverterFactory:
         """Return a converter whose `ValueError` or `ArithmeticError` the caller must pass to `_explain`."""
         builders: dict[str, Callable[[Field], Converter]] = {
             **dict.fromkeys(INTEGER_BITS, _build_integer),
-            "boolean": lambda _: _convert_boolean,
+            "boolean": self._build_boolean,
             "float": _build_float,
             "double": _build_float,
             "decimal": self._build_decimal,
@@ -218,6 +218,15 @@ class ConverterFactory:
                 raise Mismatch
             variant = VariantVal.parseJson(value if is_json_text and type(value) is str else format_json(value))
             return {"value": variant.value, "metadata": variant.metadata}
+
+        return convert
+
+    def _build_boolean(self, field: Field) -> Converter:
+        def convert(value: Any) -> bool:
+            # MySQL's BOOLEAN is an alias of TINYINT(1).
+            if type(value) is bool or (type(value) is int and value in (0, 1) and not self._plain):
+                return bool(value)
+            raise Mismatch
 
         return convert
 
@@ -411,12 +420,6 @@ def _spell_placeholder(data: bytes) -> frozenset[str]:
 
 def _reject_value(value: Any) -> None:
     raise Mismatch
-
-
-def _convert_boolean(value: Any) -> bool:
-    if type(value) is not bool:
-        raise Mismatch
-    return value
 
 
 def _build_integer(field: Field) -> Converter:

@@ -1,10 +1,12 @@
-"""``python -m tests.benchmarks [first|merge|append|snapshot|gate|clean|read|all]``: what lakelog costs next to the recipes, in one table of one run."""
+"""Compare lakelog with plain Spark and Delta code: ``python -m tests.benchmarks [NAME]``."""
 
 from __future__ import annotations
 
 import argparse
+import multiprocessing
+from concurrent.futures import ProcessPoolExecutor
 
-from tests.benchmarks import append, clean, first, gate, merge, reads, snapshots
+from tests.benchmarks import append, clean, debezium, first, gate, merge, reads, snapshots
 from tests.benchmarks.table import head
 
 
@@ -15,14 +17,14 @@ def main() -> None:
         "what",
         nargs="?",
         default="all",
-        choices=["first", "merge", "append", "snapshot", "gate", "clean", "read", "all"],
+        choices=["first", "merge", "append", "snapshot", "gate", "clean", "read", "debezium", "all"],
     )
     loads = parser.add_argument_group("first")
     loads.add_argument("--records", default="4", help="million records of the first load (default 4)")
     loads.add_argument("--loads", type=int, default=3, help="first loads of each kind (default 3)")
     merges = parser.add_argument_group("merge")
     merges.add_argument("--keys", default="1,4", help="million keys (default 1,4)")
-    merges.add_argument("--sizes", default="10000,100000", help="records a batch")
+    merges.add_argument("--sizes", default="10000,100000", help="records per batch")
     merges.add_argument("--batches", type=int, default=4, help="batches of each size")
     merges.add_argument("--contenders", default=",".join(merge.CONTENDERS))
     appends = parser.add_argument_group("append")
@@ -32,12 +34,19 @@ def main() -> None:
     restores.add_argument("--tables", default="0.1,10", help="million keys of the tables compared (default 0.1,10)")
     restores.add_argument("--restores", type=int, default=3, help="restores of each kind (default 3)")
     cleans = parser.add_argument_group("clean")
-    cleans.add_argument("--scale", type=float, default=1.0, help="of five million records (default 1)")
+    cleans.add_argument("--scale", type=float, default=1.0, help="multiple of five million records (default 1)")
     cleans.add_argument("--cleans", type=int, default=2, help="cleans that are measured (default 2)")
     asks = parser.add_argument_group("read")
-    asks.add_argument("--asks", type=int, default=5, help="times that each is asked (default 5)")
+    asks.add_argument("--asks", type=int, default=5, help="repetitions of each read (default 5)")
+    changes = parser.add_argument_group("debezium")
+    changes.add_argument("--messages", type=int, default=1_000_000, help="messages to decode (default 1000000)")
+    changes.add_argument("--repeats", type=int, default=3, help="loads of each kind (default 3)")
     options = parser.parse_args()
     head()
+    if options.what in ("debezium", "all"):
+        # The driver's memory is fixed when its JVM starts, so this benchmark gets its own process.
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            pool.submit(debezium.main, options.messages, options.repeats).result()
     if options.what in ("first", "all"):
         first.main(int(float(options.records) * 1_000_000), options.loads)
     if options.what in ("merge", "all"):

@@ -1,7 +1,7 @@
-"""``python -m tests.benchmarks clean``: five million records with 1.25 million winners cleaned, next to a copy of the same Parquet files.
+"""Compare cleaning 5 million records of 1.25 million keys with copying them: ``python -m tests.benchmarks clean``.
 
-The question is what the rewriting step takes (its merge is not counted, nor the plan, which is shown beside it), at most 1.3 times the CPU of
-reading and writing these files once in the same engine. Each round has a topic of its own in one process; the first is not counted.
+The rewrite step should cost at most 1.3 times the CPU of reading and writing the same Parquet files in Spark. Planning
+is reported separately, and the merge is excluded. Each round uses a new topic, and the first is a warm-up.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ KEYS, COPIES, APPENDS = 1_250_000, 4, 8
 
 
 def run(folder: Path, rounds: int, scale: float) -> dict[str, list[float]]:
-    """Seconds of CPU of each part, by round, and the peak of memory."""
+    """Return the CPU seconds of each step and the peak memory, per round."""
     from lakelog import Lake, local_session
     from lakelog.cleaning import clean, dropping
     from lakelog.latest.progress import progress
@@ -30,7 +30,7 @@ def run(folder: Path, rounds: int, scale: float) -> dict[str, list[float]]:
     spark = local_session(master="local[2]", memory="4g")
     keys = int(KEYS * scale)
     lake = Lake(spark, str(folder / "lake"))
-    found: dict[str, list[float]] = {
+    samples: dict[str, list[float]] = {
         "copy": [],
         "rewrite": [],
         "plan": [],
@@ -58,50 +58,52 @@ def run(folder: Path, rounds: int, scale: float) -> dict[str, list[float]]:
         records = [
             str(path) for path in sorted(table.glob("partition=0/segment=*")) if int(path.name.partition("=")[2]) >= 0
         ][:-1]
-        figures: dict[str, dict[str, float]] = {name: {} for name in ("copy", "plan", "rewrite")}
-        with measured(table, figures["copy"]):
+        metrics: dict[str, dict[str, float]] = {name: {} for name in ("copy", "plan", "rewrite")}
+        with measured(table, metrics["copy"]):
             spark.read.parquet(*records).write.option("compression", "zstd").parquet(str(folder / f"copy{number}"))
         peak = Peak()
         log, now = topic.log, topic.clock()
-        with measured(table, figures["plan"]):
+        with measured(table, metrics["plan"]):
             end = log_end(log, pin=True)
             state = progress(log, from_rows=True)
             rows = clean.winners_of(log, state, end, ahead=False)
-            made = clean.plan(log, end, rows, merged=state.next, force=True, max_bytes=None, now=now)
-        done = clean.groups(made.going, clean.GROUP_OCTETS, clean.GROUP_SEGMENTS)
-        with measured(table, figures["rewrite"]):
-            for group in done:
-                dropping.rewrite(log, rows, end, group, made.to, now=now)
+            plan = clean.plan(log, end, rows, merged=state.next, force=True, max_bytes=None, now=now)
+        groups = clean.groups(plan.going, clean.GROUP_OCTETS, clean.GROUP_SEGMENTS)
+        with measured(table, metrics["rewrite"]):
+            for group in groups:
+                dropping.rewrite(log, rows, end, group, plan.to, now=now)
         top = peak.stop()
         left = topic.read().count()
         assert left == keys + 1, left
         if number:
             for name in ("copy", "plan", "rewrite"):
-                found[name].append(figures[name]["cpu_s"])
-            found["wall"].append(figures["rewrite"]["wall_s"])
-            found["whole"].append(figures["rewrite"]["cpu_s"] + figures["plan"]["cpu_s"])
-            found["left"].append(left)
-            found["peak"].append(top / 2**20)
+                samples[name].append(metrics[name]["cpu_s"])
+            samples["wall"].append(metrics["rewrite"]["wall_s"])
+            samples["whole"].append(metrics["rewrite"]["cpu_s"] + metrics["plan"]["cpu_s"])
+            samples["left"].append(left)
+            samples["peak"].append(top / 2**20)
         lake.delete_topic(f"t{number}")
         shutil.rmtree(folder / f"copy{number}")
-    return found
+    return samples
 
 
 def main(rounds: int, scale: float) -> None:
-    """Run in a process of its own, and print."""
+    """Run the benchmark in a separate process and print the results."""
     root = Path(tempfile.mkdtemp(prefix="lakelog-bench-"))
     try:
         command = [sys.executable, "-m", "tests.benchmarks.clean", str(root), str(rounds), str(scale)]
-        answer = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
-        found = {name: statistics.median(values) for name, values in json.loads(answer.stdout.splitlines()[-1]).items()}
-        copy = found["copy"]
-        peak = f"peak {found['peak']:.0f} MiB of all processes"
+        process = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
+        medians = {
+            name: statistics.median(values) for name, values in json.loads(process.stdout.splitlines()[-1]).items()
+        }
+        copy = medians["copy"]
+        peak = f"peak {medians['peak']:.0f} MiB of all processes"
         show(
             f"A clean of {int(KEYS * COPIES * scale):,} records of which {int(KEYS * scale):,} stay",
             [
                 Line("the same Parquet files copied", copy, copy),
-                Line("the rewriting step", found["rewrite"], found["wall"], copy, None, peak),
-                Line("its plan", found["plan"], found["plan"], copy),
+                Line("the rewriting step", medians["rewrite"], medians["wall"], copy, None, peak),
+                Line("its plan", medians["plan"], medians["plan"], copy),
             ],
         )
     finally:

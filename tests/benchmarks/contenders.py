@@ -1,7 +1,7 @@
-"""The contenders of the merge benchmark, one process each: the naive recipe, the expert recipe, lakelog with and without deletion vectors.
+"""The variants of the merge benchmark: a naive MERGE, a tuned MERGE, and lakelog with and without deletion vectors.
 
-Every contender holds the same table (key STRING, value STRUCT<payload STRING, version BIGINT> or flat), takes the same batches, and leaves
-its final table as Parquet (key, payload, version), which the parent compares before it prints any figure.
+Each runs in its own process on the same table and batches. It saves its final table as Parquet, and the parent process
+compares those before it prints any result.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ NAIVE = "WHEN MATCHED AND s.version > t.version THEN UPDATE SET * WHEN NOT MATCH
 
 
 def say(line: str) -> None:
-    """Progress, to stderr."""
+    """Print progress to stderr."""
     sys.stderr.write(f"  {sys.argv[1]} {line}\n")
 
 
 def recipe(spark, data: Path, work: Path, batches: list[str], *, expert: bool) -> list[dict]:
-    """row_number, then MERGE; as an expert with deletion vectors, a broadcast source, few shuffle and snapshot partitions."""
+    """Deduplicate with row_number, then MERGE. ``expert`` adds deletion vectors, a broadcast and fewer partitions."""
     table = work / "table"
     writer = spark.read.parquet(str(data / "base")).select("key", "payload", "version").write.format("delta")
     if expert:
@@ -31,9 +31,9 @@ def recipe(spark, data: Path, work: Path, batches: list[str], *, expert: bool) -
     writer.save(str(table))
     results, previous = [], ""
     for name in batches:
-        figures: dict = {"batch": name}
+        metrics: dict = {"batch": name}
         previous = previous if name == "again" else name
-        with measured(table, figures):
+        with measured(table, metrics):
             spark.read.parquet(str(data / previous)).createOrReplaceTempView("batch")
             numbered = "SELECT *, row_number() OVER (PARTITION BY key ORDER BY version DESC, id DESC) r FROM batch"
             source = f"SELECT key, payload, version FROM ({numbered}) WHERE r = 1"
@@ -42,14 +42,14 @@ def recipe(spark, data: Path, work: Path, batches: list[str], *, expert: bool) -
             else:
                 spark.sql(source).createOrReplaceTempView("winners")
             spark.sql(f"MERGE INTO delta.`{table}` t USING winners s ON t.key = s.key {NAIVE}").collect()
-        results.append(figures)
-        say(f"{name}: {figures['cpu_s']} CPU-s")
+        results.append(metrics)
+        say(f"{name}: {metrics['cpu_s']} CPU-s")
     spark.read.format("delta").load(str(table)).select("key", "payload", "version").write.parquet(str(work / "final"))
     return results
 
 
 def lakelog(spark, data: Path, work: Path, batches: list[str], *, vectors: bool) -> list[dict]:
-    """lakelog: the append is measured apart from the merge step."""
+    """Measure lakelog's append and merge separately."""
     lake = Lake(spark, str(work / "lake"))
     config = {"compaction.strategy": "column", "compaction.strategy.column": "version", "deletion.vectors": vectors}
     topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", config=config)
@@ -59,20 +59,20 @@ def lakelog(spark, data: Path, work: Path, batches: list[str], *, vectors: bool)
     silver = work / "lake" / "t" / "silver"
     results, previous = [], ""
     for name in batches:
-        figures: dict = {"batch": name}
+        metrics: dict = {"batch": name}
         appended: dict = {}
-        # The last batch again is the same call again, with the same token.
+        # "again" repeats the previous call with the same token.
         previous = previous if name == "again" else name
         with measured(work / "lake" / "t" / "bronze", appended):
-            answer = topic.append(
+            result = topic.append(
                 spark.read.parquet(str(data / previous)).orderBy("id").selectExpr(*shape), token=previous
             )
-        assert answer.repeated == (name == "again") and bool(appended["written_mb"]) != answer.repeated
-        figures["append_cpu_s"] = appended["cpu_s"]
-        with measured(silver, figures):
-            figures["merged"] = topic.merge().to_dict()
-        results.append(figures)
-        say(f"{name}: {figures['cpu_s']} CPU-s")
+        assert result.repeated == (name == "again") and bool(appended["written_mb"]) != result.repeated
+        metrics["append_cpu_s"] = appended["cpu_s"]
+        with measured(silver, metrics):
+            metrics["merged"] = topic.merge().to_dict()
+        results.append(metrics)
+        say(f"{name}: {metrics['cpu_s']} CPU-s")
     topic.rows().filter("NOT tombstone").selectExpr("key", "value.payload", "value.version").write.parquet(
         str(work / "final")
     )
@@ -80,7 +80,7 @@ def lakelog(spark, data: Path, work: Path, batches: list[str], *, vectors: bool)
 
 
 def main() -> None:
-    """``contenders.py NAME DATA WORK BATCH…``; prints the figures as one line of JSON."""
+    """Run ``contenders.py NAME DATA WORK BATCH…`` and print the metrics as one line of JSON."""
     name, data, work, *batches = sys.argv[1:]
     plain = (
         {"spark.sql.shuffle.partitions": "200", "spark.databricks.delta.snapshotPartitions": "50"}

@@ -1,18 +1,17 @@
-"""``python -m tests.benchmarks first``: four million records from Parquet into a new topic, append and merge, next to one plain Delta write.
+"""Compare the first load of 4 million records with a plain Delta write: ``python -m tests.benchmarks first``.
 
-Each round is three processes: the plain write, twice; a lakelog append and merge, twice, each time into a new topic; and the plain write with
-Zstandard. The first time Java compiles Spark's planner and the tasks, which a scheduled job pays each time; the second time shows the work alone.
-The frame is ``spark.read.parquet``; silver must hold what the plain table holds.
+Each round starts three processes: a plain write, lakelog's append and merge, and a plain write with Zstandard. Each
+loads twice. The first load includes JIT compilation, as a scheduled job does. All resulting tables must be equal.
 
-What was found:
+Findings:
 
-- A frame that only selects from files is read twice; a copy of whole rows (``localCheckpoint``) took 4 to 6 CPU-s.
-- Zstandard at level 1 takes less CPU than Snappy (6.3 instead of 7.3 CPU-s for the plain write) and half of the octets; level 3 takes 9.8.
-- A first merge compares with nothing: a hash of each key is counted (6 CPU-s), the log is read again and written (11). A sort of whole rows
-  under a window, a copy of them and a MERGE with an empty table took 54.
-- Bronze's twelve columns and silver's thirteen take 3 to 4 CPU-s more as Parquet than the frame's four.
-- Tried and not taken: the aggregation kept for the second reading (3.5 CPU-s more than to make it again where keys repeat), a shuffle by the hash
-  before the aggregation (1 less where all keys differ, more where they repeat), the keys themselves in its place (the same for short ones).
+- A DataFrame that only selects from files is read twice, because ``localCheckpoint`` costs 4 to 6 CPU-s.
+- Zstandard level 1 needs less CPU than Snappy (6.3 against 7.3 CPU-s) and half the bytes. Level 3 needs 9.8.
+- A first merge counts key hashes (6 CPU-s), then reads the log again and writes it (11). A window over complete rows
+  followed by a MERGE into the empty table needs 54.
+- Bronze's twelve columns and silver's thirteen cost 3 to 4 CPU-s more as Parquet than the input's four.
+- These do not help: caching the aggregation (3.5 CPU-s more if keys repeat), shuffling by hash first (1 less if keys
+  are unique, more otherwise), and aggregating keys instead of hashes (equal for short keys).
 """
 
 from __future__ import annotations
@@ -35,23 +34,23 @@ DIGEST = "count(*) AS records", "sum(CAST(xxhash64(key, payload, version) AS DEC
 
 
 def run(kind: str, data: Path, work: Path) -> dict[str, dict[str, float]]:
-    """One process: what each statement took and wrote, and what the table holds in the end."""
+    """Run one variant, and return each step's metrics and a digest of the final table."""
     from lakelog import Lake, local_session
 
     spark = local_session(master="local[2]", memory="6g")
     frame = spark.read.parquet(str(data / "base"))
-    figures: dict[str, dict[str, float]] = {}
+    metrics: dict[str, dict[str, float]] = {}
 
     def step(name: str, folder: Path, action: Callable[[], object]) -> None:
         folder.mkdir(parents=True, exist_ok=True)
-        figures[name] = {}
-        with measured(folder, figures[name]):
+        metrics[name] = {}
+        with measured(folder, metrics[name]):
             action()
-        figures[name]["mb"] = sum(size for path, size in tree_bytes(folder).items() if path.endswith(".parquet")) / 1e6
+        metrics[name]["mb"] = sum(size for path, size in tree_bytes(folder).items() if path.endswith(".parquet")) / 1e6
 
     def held(table: object) -> None:
         row = table.selectExpr("key", *fields).selectExpr(*DIGEST).collect()[0]  # type: ignore[attr-defined]
-        figures["held"] = {"records": row["records"], "digest": str(row["digest"])}
+        metrics["held"] = {"records": row["records"], "digest": str(row["digest"])}
 
     fields = ["payload", "version"]
     if kind == "lakelog":
@@ -62,7 +61,7 @@ def run(kind: str, data: Path, work: Path) -> dict[str, dict[str, float]]:
             step(f"append {time}", work / "lake" / time / "bronze", lambda topic=topic: topic.append(shaped))
             step(f"merge {time}", work / "lake" / time / "silver", topic.merge)
         held(topic.latest())
-        return figures
+        return metrics
     options = {"compression": "zstd"} if kind == "zstd" else {}
     for time in ("first", "again"):
         table = work / time
@@ -72,38 +71,38 @@ def run(kind: str, data: Path, work: Path) -> dict[str, dict[str, float]]:
             lambda table=table: frame.write.format("delta").mode("append").options(**options).save(str(table)),
         )
     held(spark.read.format("delta").load(str(work / "again")))
-    return figures
+    return metrics
 
 
 def main(keys: int, rounds: int) -> None:
-    """Run each kind in processes of its own, in turn, and print."""
+    """Run the variants alternately in separate processes and print the results."""
     root = Path(tempfile.mkdtemp(prefix="lakelog-bench-"))
     try:
         make_data(root / "data", keys, [10], 1)
-        found: dict[tuple[str, str], list[dict[str, float]]] = {}
+        samples: dict[tuple[str, str], list[dict[str, float]]] = {}
         for _ in range(rounds):
-            holds = []
+            digests = []
             for kind in KINDS:
                 command = [sys.executable, "-m", "tests.benchmarks.first", kind, str(root / "data"), str(root / "work")]
-                answer = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
+                process = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
                 shutil.rmtree(root / "work")
-                figures = json.loads(answer.stdout.splitlines()[-1])
-                holds.append(figures.pop("held"))
-                for name, one in figures.items():
-                    found.setdefault((kind, name), []).append(one)
-                sys.stderr.write(f"  {kind}: { ({name: one['cpu_s'] for name, one in figures.items()}) }\n")
-            if any(one != holds[0] for one in holds):
-                raise SystemExit(f"The tables differ: {holds}")
-        for time, title in (("first", "in a process of its own"), ("again", "again in that process")):
-            show(f"First load of {keys:,} records, {title}", _lines(found, time))
+                metrics = json.loads(process.stdout.splitlines()[-1])
+                digests.append(metrics.pop("held"))
+                for name, entry in metrics.items():
+                    samples.setdefault((kind, name), []).append(entry)
+                sys.stderr.write(f"  {kind}: { ({name: entry['cpu_s'] for name, entry in metrics.items()}) }\n")
+            if any(entry != digests[0] for entry in digests):
+                raise SystemExit(f"The tables differ: {digests}")
+        for time, title in (("first", "in a new process"), ("again", "again in that process")):
+            show(f"First load of {keys:,} records, {title}", _lines(samples, time))
     finally:
         shutil.rmtree(root, ignore_errors=True)
 
 
-def _lines(found: dict[tuple[str, str], list[dict[str, float]]], time: str) -> list[Line]:
+def _lines(samples: dict[tuple[str, str], list[dict[str, float]]], time: str) -> list[Line]:
     def middle(kind: str, name: str) -> tuple[float, float, float]:
-        runs = found[kind, f"{name} {time}"]
-        cpu, wall, mb = (statistics.median(one[field] for one in runs) for field in ("cpu_s", "wall_s", "mb"))
+        runs = samples[kind, f"{name} {time}"]
+        cpu, wall, mb = (statistics.median(sample[field] for sample in runs) for field in ("cpu_s", "wall_s", "mb"))
         return cpu, wall, mb
 
     plain, append, merge, zstd = (

@@ -1,15 +1,13 @@
-"""``python -m tests.benchmarks gate``: an append of a million records without a gate, and past one with eight row rules.
+"""Measure what eight row rules add to an append of a million records: ``python -m tests.benchmarks gate``.
 
-The question is what the gate adds to the CPU of an append, at most 40 % (all processes; Parquet files of key and value, one partition): where no
-record breaks a rule, and where one in a hundred does and is put aside. One of the rules is a regular expression over 96 characters, which takes
-Java a second for a million records, however it is asked; what the others take is shown beside it. The ways are taken in turn, the first
-rounds are not counted.
+They should add at most 40% CPU, both when all records pass and when 1% are quarantined. One rule is a regular
+expression over 96 characters, which costs the JVM a second per million records, so the others are also measured alone.
 
-What was found:
+Findings:
 
-- Under ``quality.on.failure=refuse`` the rules are evaluated once, by the write; where records may be put aside, twice: by the summary and by
-  the write, since files are read twice and what is written must be what was checked.
-- A higher-order function (``forall``) in one rule takes the generated code from all of them.
+- Under ``quality.on.failure=refuse``, only the write evaluates the rules. With quarantine, the batch summary does too,
+  because files are read twice and the write must match what was checked.
+- A higher-order function such as ``forall`` in one rule disables code generation for all of them.
 """
 
 from __future__ import annotations
@@ -44,7 +42,7 @@ RULES = [
 
 
 def measured(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
-    """Median (CPU, wall) of each way."""
+    """Return the median CPU and wall seconds of each variant."""
     from lakelog import Lake, local_session
 
     spark = local_session(master="local[2]", memory="4g")
@@ -69,8 +67,8 @@ def measured(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
         "without a gate": (topic("free"), "good"),
         "eight row rules": (topic("gated", **{"quality.suites": suites}), "good"),
         "the same without the regular expression": (topic("plain", **{"quality.suites": suites}), "good"),
-        "eight row rules, records may be put aside": (topic("aside", **quarantine), "good"),
-        "eight row rules, one record in a hundred put aside": (topic("split", **quarantine), "damaged"),
+        "eight row rules, records may be quarantined": (topic("aside", **quarantine), "good"),
+        "eight row rules, one record in a hundred quarantined": (topic("split", **quarantine), "damaged"),
     }
     ways: dict[str, Callable[[], object]] = {
         name: lambda one=one, source=source: one.append(str(folder / source), format="parquet")
@@ -80,7 +78,7 @@ def measured(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
 
 
 def main(rounds: int) -> None:
-    """Run in a process of its own, and print."""
+    """Run the benchmark in a separate process and print the results."""
     root = Path(tempfile.mkdtemp(prefix="lakelog-bench-"))
     try:
         command = [sys.executable, "-m", "tests.benchmarks.gate", str(root), str(rounds)]

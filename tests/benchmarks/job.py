@@ -1,7 +1,6 @@
-"""A million records appended by a job of its own, as schedulers run it: Python's, Java's and Spark's start are part of the cost.
+"""Measure an append of a million records as a scheduled job, including the startup of Python, the JVM and Spark.
 
-A script that appends a frame with ``df.write.format("delta").mode("append")``, one that appends the same frame with ``topic.append(df)``, and
-``jobs/append.py`` with a token and the files behind the frame.
+The variants are a plain Delta append, ``topic.append(df)``, and ``jobs/append.py`` with a token.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ RECORDS = 1_000_000
 
 
 def write_input(folder: Path) -> None:
-    """Two Parquet files with half of the records each: keys of 16 characters, values of 96."""
+    """Write the records as two Parquet files, with keys of 16 characters and values of 96."""
     folder.mkdir()
     for half in (0, 1):
         numbers = range(half * RECORDS // 2, (half + 1) * RECORDS // 2)
@@ -33,7 +32,7 @@ def write_input(folder: Path) -> None:
 
 
 def run(kind: str, folder: Path) -> None:
-    """One job, in this process."""
+    """Run one job in this process."""
     source = str(folder / "input")
     if kind == "plain":
         from lakelog import local_session
@@ -56,22 +55,22 @@ def run(kind: str, folder: Path) -> None:
 
 
 def measured(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
-    """Median (CPU, wall) of the three jobs, taken in turn."""
+    """Run the three jobs alternately, and return their median CPU and wall seconds."""
     write_input(folder / "input")
-    found: dict[str, list[tuple[float, float]]] = {"plain": [], "frame": [], "files": []}
-    for kind in ["topics", *list(found) * rounds]:
+    samples: dict[str, list[tuple[float, float]]] = {"plain": [], "frame": [], "files": []}
+    for kind in ["topics", *list(samples) * rounds]:
         command = [sys.executable, "-m", "tests.benchmarks.job", kind, str(folder)]
-        answer = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
-        if kind in found:
-            found[kind].append(tuple(json.loads(answer.stdout.splitlines()[-1])))
+        process = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
+        if kind in samples:
+            samples[kind].append(tuple(json.loads(process.stdout.splitlines()[-1])))
     names = {
         "plain": "plain Delta append, a job",
         "frame": "lakelog append, a job",
         "files": "jobs/append.py of the files",
     }
     return {
-        names[kind]: tuple(statistics.median(one[place] for one in runs) for place in (0, 1))
-        for kind, runs in found.items()
+        names[kind]: tuple(statistics.median(times[index] for times in runs) for index in (0, 1))
+        for kind, runs in samples.items()
     }
 
 

@@ -1,4 +1,4 @@
-"""What a piece of work costs: wall, CPU of this process and its children, bytes written below a folder, files removed, peak memory."""
+"""Measure wall time, CPU time of this process tree, bytes written, files rewritten and peak memory."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import psutil
 
 
 def cpu_seconds() -> float:
-    """CPU time of this process and all that it started, ended ones included."""
+    """Return the CPU time of this process and its descendants, including those that have exited."""
     own = os.times()
     total = own.user + own.system + own.children_user + own.children_system
     for child in psutil.Process().children(recursive=True):
@@ -25,7 +25,7 @@ def cpu_seconds() -> float:
 
 
 def tree_bytes(folder: Path) -> dict[str, int]:
-    """Size of every file below a folder."""
+    """Return the size of every file under a directory."""
     sizes = {}
     for path, _, files in os.walk(folder):
         for name in files:
@@ -35,7 +35,7 @@ def tree_bytes(folder: Path) -> dict[str, int]:
 
 
 def removed_files(table: Path, after: set[str]) -> int:
-    """Data files that the commits since then took out of a table (rewritten files); control rows' folder not counted."""
+    """Count the data files removed by commits that are not in ``after``, excluding files of control rows."""
     count = 0
     for log in table.glob("_delta_log/*.json"):
         if log.name not in after and len(log.name) == 25:
@@ -72,19 +72,19 @@ class Peak:
             self.bytes = max(self.bytes, total)
 
     def stop(self) -> int:
-        """The peak in bytes."""
+        """Stop sampling and return the peak in bytes."""
         self._stop.set()
         return self.bytes
 
 
 @contextlib.contextmanager
-def measured(table: Path, figures: dict[str, float]) -> Iterator[None]:
-    """Measure the body's work on a table into ``figures``."""
+def measured(table: Path, metrics: dict[str, float]) -> Iterator[None]:
+    """Measure the block's work on a table and store the results in ``metrics``."""
     before, logs = tree_bytes(table), {log.name for log in table.glob("_delta_log/*.json")}
     cpu, wall = cpu_seconds(), time.perf_counter()
     yield
-    figures["wall_s"] = round(time.perf_counter() - wall, 2)
-    figures["cpu_s"] = round(cpu_seconds() - cpu, 2)
+    metrics["wall_s"] = round(time.perf_counter() - wall, 2)
+    metrics["cpu_s"] = round(cpu_seconds() - cpu, 2)
     after = tree_bytes(table)
-    figures["written_mb"] = round(sum(size for path, size in after.items() if path not in before) / 1e6, 2)
-    figures["files_rewritten"] = removed_files(table, logs)
+    metrics["written_mb"] = round(sum(size for path, size in after.items() if path not in before) / 1e6, 2)
+    metrics["files_rewritten"] = removed_files(table, logs)

@@ -1,8 +1,7 @@
-"""``python -m tests.benchmarks read``: from Enter to the answer, without Java and through Spark, a process for each.
+"""Compare CLI latency with the native engine and with Spark: ``python -m tests.benchmarks read``.
 
-``topic list``, ``status``, ``latest`` and ``read`` of a topic of ten thousand keys, of one of four million keys, and of one whose log has ten
-thousand commits. Each line without Java is compared with the same command through Spark: CPU as everywhere, and the time a person waits as
-a remark.
+Runs ``topic list``, ``status``, ``latest`` and ``read``, each in a new process, on topics with 10,000 keys, 4 million
+keys, and 10,000 commits.
 """
 
 from __future__ import annotations
@@ -31,27 +30,27 @@ COMMANDS = ("topic list", "status {0}", "latest {0}", "read {0}")
 
 
 def build(folder: Path, commits: int) -> list[tuple[str, Path, str]]:
-    """The lakes: (title, root, topic) each."""
+    """Create the lakes, and return the title, root and topic of each."""
     from lakelog import Lake, local_session
 
     spark = local_session(master="local[2]", memory="6g")
-    found = []
+    lakes = []
     for size in (SMALL, LARGE):
         lake = Lake(spark, str(folder / f"lake_{size}"))
         topic = lake.create_topic("t", key="BIGINT", value="text STRING", partitions=2)
         topic.append(spark.range(size).selectExpr("id AS key", "struct(concat('value ', id) AS text) AS value"))
         topic.merge()
-        found.append((f"{size:,} keys", folder / f"lake_{size}", "t"))
+        lakes.append((f"{size:,} keys", folder / f"lake_{size}", "t"))
     lake = Lake(spark, str(folder / "lake_long"))
     topic = lake.create_topic("t", key="STRING", value="STRING")
     long_log(folder / "lake_long" / "t" / "bronze", commits, 1_700_000_000_000)
     topic.merge()
     spark.stop()
-    return [*found, (f"a log of {commits:,} commits", folder / "lake_long", "t")]
+    return [*lakes, (f"a log of {commits:,} commits", folder / "lake_long", "t")]
 
 
 def asked(root: Path, command: str, engine: str) -> tuple[float, float]:
-    """(CPU, wall) of a command; the CPU of the Java that it leaves behind, too, which is waited for."""
+    """Return a command's CPU and wall seconds. The CPU time includes a JVM that exits after the command."""
     words = [sys.executable, "-m", "lakelog.cli.main", "--root", str(root), *command.split(), "--engine", engine]
     known = {child.pid for child in psutil.Process().children()}
     cpu, start = cpu_seconds(), time.perf_counter()
@@ -62,10 +61,10 @@ def asked(root: Path, command: str, engine: str) -> tuple[float, float]:
 
 
 def main(times: int, commits: int) -> None:
-    """Build the lakes, ask, and print."""
-    # As an installed package is, whatever this process may write.
+    """Create the lakes, run the commands and print the results."""
+    # An installed package has compiled bytecode.
     compileall.compile_dir(str(Path(lakelog.__file__).parent), quiet=1)
-    # Of processes whose parent has ended, such as Java's, this one becomes the parent.
+    # Adopt orphaned JVMs, so that their CPU time is counted.
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1)
     folder = Path(tempfile.mkdtemp(prefix="lakelog-bench-"))
     try:
@@ -75,13 +74,13 @@ def main(times: int, commits: int) -> None:
                 text = command.format(topic)
                 medians = {}
                 for engine in ("spark", "native"):
-                    figures = [asked(root, text, engine) for _ in range(times)]
-                    medians[engine] = tuple(statistics.median(one[place] for one in figures) for place in (0, 1))
+                    samples = [asked(root, text, engine) for _ in range(times)]
+                    medians[engine] = tuple(statistics.median(sample[index] for sample in samples) for index in (0, 1))
                 (base, slow), (cpu, quick) = medians["spark"], medians["native"]
                 lines += [
                     Line(f"{text}, Spark", base, slow),
                     Line(text, cpu, quick, base, None, f"answers in 1/{slow / quick:.2f} of the time"),
                 ]
-            show(f"From Enter to the answer, {title}, medians of {times}", lines)
+            show(f"Command latency, {title}, medians of {times}", lines)
     finally:
         shutil.rmtree(folder, ignore_errors=True)

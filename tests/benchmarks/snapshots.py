@@ -1,7 +1,7 @@
-"""``python -m tests.benchmarks snapshot``: snapshots and restores of a small and a large table beside each other, in one process.
+"""Compare snapshots and restores of a small and a large table: ``python -m tests.benchmarks snapshot``.
 
-What must not grow with the number of keys: taking a snapshot (nothing left to merge), listing and describing, and the execution of a restore, both
-ways, without its dry run. Each restore takes back an append and merge of a thousand records. The dry run compares rows and is shown beside.
+Taking, listing, describing and restoring a snapshot must not get slower with more keys. Each restore undoes an append
+and merge of 1,000 records. The dry run compares rows, so it is reported separately.
 """
 
 from __future__ import annotations
@@ -21,20 +21,20 @@ WARM = 10_000
 
 
 def main(sizes: list[int], rounds: int) -> None:
-    """Measure a warm-up size, then each, and print them beside the first."""
+    """Measure each size after a warm-up, with the first as the baseline."""
     from lakelog import Lake, local_session
 
     root = Path(tempfile.mkdtemp(prefix="lakelog-bench-"))
     try:
         lake = Lake(local_session(master="local[2]", memory="6g"), str(root / "lake"))
-        found = {size: of_size(lake, root / "lake", size, 1 if size == WARM else rounds) for size in [WARM, *sizes]}
-        for step in found[sizes[0]]:
+        samples = {size: of_size(lake, root / "lake", size, 1 if size == WARM else rounds) for size in [WARM, *sizes]}
+        for step in samples[sizes[0]]:
             lines = []
             for size in sizes:
                 cpu, wall = (
-                    statistics.median(one[field] for one in found[size][step]) for field in ("cpu_s", "wall_s")
+                    statistics.median(sample[field] for sample in samples[size][step]) for field in ("cpu_s", "wall_s")
                 )
-                base = statistics.median(one["cpu_s"] for one in found[sizes[0]][step])
+                base = statistics.median(sample["cpu_s"] for sample in samples[sizes[0]][step])
                 lines.append(Line(f"{size:,} keys", cpu, wall, None if size == sizes[0] else base))
             show(step, lines)
     finally:
@@ -42,20 +42,20 @@ def main(sizes: list[int], rounds: int) -> None:
 
 
 def of_size(lake: object, root: Path, size: int, rounds: int) -> dict[str, list[dict[str, float]]]:
-    """The figures of each step over a table of so many keys."""
+    """Return the metrics of each step on a table with ``size`` keys."""
     spark = lake.spark  # type: ignore[attr-defined]
     name = f"keys_{size}"
     topic = lake.create_topic(name, key="BIGINT", value="text STRING", partitions=2)  # type: ignore[attr-defined]
     topic.append(spark.range(size).selectExpr("id AS key", "struct(concat('value ', id) AS text) AS value"))
     topic.merge()
-    found: dict[str, list[dict[str, float]]] = {}
+    samples: dict[str, list[dict[str, float]]] = {}
 
     def step(title: str, action: Callable[[], object]) -> object:
-        figures: dict[str, float] = {}
-        with measured(root / name / "silver", figures):
-            answer = action()
-        found.setdefault(title, []).append(figures)
-        return answer
+        metrics: dict[str, float] = {}
+        with measured(root / name / "silver", metrics):
+            result = action()
+        samples.setdefault(title, []).append(metrics)
+        return result
 
     for number in range(rounds):
         for way in ("truncate", "keep"):
@@ -69,4 +69,4 @@ def of_size(lake: object, root: Path, size: int, rounds: int) -> dict[str, list[
             )
             done = step(f"restore, log={way}", lambda label=label, way=way: topic.restore(label, log=way))
             sys.stderr.write(f"  {size:,} keys: {done}\n")
-    return found
+    return samples

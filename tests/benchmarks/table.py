@@ -1,4 +1,4 @@
-"""The one table of the benchmarks: what was done, CPU and wall seconds, how many times the CPU of the way compared with, octets written."""
+"""Print benchmark results: CPU and wall seconds, CPU relative to the baseline, and bytes written."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ WIDTH = 52
 
 @dataclass(frozen=True)
 class Line:
-    """A line of a group: ``base`` is the CPU of what it is compared with, ``mb`` what was written, ``more`` a remark."""
+    """One result. ``base`` is the baseline's CPU time, ``mb`` the amount written, and ``more`` a remark."""
 
     what: str
     cpu: float
@@ -26,7 +26,7 @@ class Line:
 
 
 def machine() -> str:
-    """What the figures were measured on."""
+    """Describe the hardware and software."""
     import pyspark
 
     cores, memory = os.cpu_count(), psutil.virtual_memory().total / 2**30
@@ -34,15 +34,16 @@ def machine() -> str:
 
 
 def head() -> None:
-    """The machine and the names of the columns."""
+    """Print the machine description and the column headings."""
     sys.stdout.write(
         f"Medians of one run on {machine()}; CPU of all processes, Java's start and compiler included.\n\n"
     )
     sys.stdout.write(f"{'':{WIDTH}} {'CPU s':>8} {'wall s':>8} {'ratio':>7} {'MB':>8}\n")
+    sys.stdout.flush()
 
 
 def show(title: str, lines: Sequence[Line]) -> None:
-    """A group of lines."""
+    """Print a group of results."""
     sys.stdout.write(f"{title}\n")
     for line in lines:
         ratio = f"{line.cpu / line.base:7.2f}" if line.base else f"{'1':>7}"

@@ -15,7 +15,9 @@ from lakelog.formats.debezium_types import convert_to_type
 from lakelog.formats.decoding import Decoding, normalize_decode
 from lakelog.inputs.kafka import KafkaRecords
 
-SCENARIOS = json.loads(lzma.decompress((Path(__file__).parents[1] / "data/debezium/scenarios.json.xz").read_bytes()))
+DATA = Path(__file__).parents[1] / "data" / "debezium"
+SCENARIOS = json.loads(lzma.decompress((DATA / "scenarios.json.xz").read_bytes()))
+MYSQL = json.loads(lzma.decompress((DATA / "mysql.json.xz").read_bytes()))
 # The decode options that a scenario needs.
 OPTIONS = {
     "type_time_noschema": {"time.unit.val": "us"},

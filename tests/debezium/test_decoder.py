@@ -15,12 +15,13 @@ from lakelog import InvalidConfig, InvalidRequest
 from lakelog.formats.debezium import RecordDecoder
 from lakelog.formats.debezium_messages import read_position
 from lakelog.formats.debezium_options import DebeziumOptions
-from lakelog.formats.debezium_types import convert_to_type, merge_shapes
+from lakelog.formats.debezium_types import TypeCollector, convert_to_type, merge_shapes
 from lakelog.formats.decoding import Decoding, normalize_decode
 from lakelog.inputs.debezium import _ship_decoder
 from lakelog.inputs.kafka import derive_topic
 from lakelog.model.changes import POSITION_ORDERING
 from tests.debezium.captures import (
+    MYSQL,
     OPTIONS,
     REMEDIES,
     REPLICABLE,
@@ -75,6 +76,20 @@ def test_key_is_taken_from_the_row(name):
     assert fold(decode_scenario(name, OPTIONS.get(name), list_values(name))) == read_expected(name)
 
 
+def test_mysql_capture_survives_redelivery():
+    collector = TypeCollector(DebeziumOptions({"value": "debezium"}), {}, lines=True)
+    collector.add(None, MYSQL["lines"][0].encode())
+    records = decode_lines(MYSQL["lines"] + MYSQL["lines"][2:10], *collector.shapes.values())
+
+    def format_cell(value):
+        if isinstance(value, bytes):
+            return value.hex().upper()
+        return "NULL" if value is None else str(value).removesuffix("+00:00").replace('":', '": ')
+
+    rows = fold(sorted(records, key=lambda record: record["position"]))
+    assert ["\t".join(map(format_cell, row.values())) for row in rows] == MYSQL["expected"].splitlines()
+
+
 def test_delete_that_is_lost_with_its_key_gets_a_warning():
     record = decode_scenario("flattened", lines=list_values("flattened"))[5]
     assert "delete.tombstone.handling.mode=rewrite" in record["warnings"]
@@ -118,6 +133,7 @@ def test_delete_keeps_a_real_row_and_drops_placeholders():
         ("ZA==", "long", CENTS, 1),
         ("9" * 38, "decimal(38,0)", None, Decimal("9" * 38)),
         (1, "string", NANOS, "1970-01-01T00:00:00.000000001"),
+        (1, "boolean", {"type": "int16"}, True),
         (7, "long", MICROS, 7),
         (9223372036825200000, "string", MICROS, "infinity"),
         (-719162, "date", None, date(1, 1, 1)),
@@ -143,6 +159,7 @@ def test_value_is_converted(value, shape, schema, expected):
         ("2024-02-30", "date", None, "should be date"),
         (2**31, "integer", None, "should be int but is 2147483648"),
         (True, "integer", None, "should be int but is true"),
+        (2, "boolean", None, "should be boolean but is 2"),
         (1e39, "float", None, "should be float"),
         ("\ud800", "string", None, "should be string"),
         ([{"c": 1}], [{"b": "long"}], None, "value.val[] has an unknown field c"),
