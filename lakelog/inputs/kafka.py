@@ -217,7 +217,7 @@ def derive_topic(lines: Iterable[bytes], decoding: Decoding, key: Sequence[str] 
     if key_shape == VOID:
         raise InvalidRequest(
             f"The sample has no message keys. Nothing was written. Name the key columns with"
-            f" {choose_hint('key=', '--key')}. Columns: {', '.join(columns)}."
+            f" {choose_hint('key_columns=', '--key-columns')}. Columns: {', '.join(columns)}."
         )
     warnings = []
     if type(value) is dict:
