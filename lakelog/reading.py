@@ -295,8 +295,9 @@ class LogReading(ABC):
         target = absolute_root(os.fspath(directory))
         self.refresh()
         at = self._place(snapshot).point
-        stored = point.stored(self.log, point.find(self.log, at))
-        merged = plan.control_of(self.log, stored)
+        resolved = point.find(self.log, at)
+        stored = point.stored(self.log, resolved)
+        merged = plan.control_of(self.log, resolved)
         start = bootstrap.place_of(merged, at) if isinstance(at, int) else self._place(at)
         with point.reading(lambda _: [self.log], [at], self.name):
             return export.export(

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import logging
 from abc import abstractmethod
-from dataclasses import replace
 
-from lakelog.cleaning import segments
+from lakelog.cleaning.topic_status import read_lag
 from lakelog.errors import Refused
-from lakelog.latest import status
 from lakelog.log.tail import LogEnd, log_end
 from lakelog.model.ordering import OrderingRule
 from lakelog.operations import truncate
 from lakelog.operations.truncate import Held
 from lakelog.reader_results import Committed, Lag, Position, Truncated
-from lakelog.readers import lag, positions, validate
+from lakelog.readers import positions, validate
 from lakelog.reading import LogReading
 from lakelog.results import Merged
 from lakelog.snapshots import point, registry
@@ -75,14 +73,8 @@ class LogRetention(LogReading):
         Args:
             cleaning: Also report the cleaner's backlog, as `status` does. This costs more than the lag itself.
         """
-        end, now = self._now(), self.clock()
-        found = lag.lag(self.log, end, positions.registered(self.log), now=now)
-        if not cleaning:
-            return found
-        due = status.tombstones_due(self.log, now=now)
-        return replace(
-            found, cleaning=segments.cleaning_status(segments.read(self.log, end), self.log.config, due=due, now=now)
-        )
+        end = self._now()
+        return read_lag(self.log, end, cleaning=cleaning, now=self.clock())
 
     def truncate(self, to_snapshot: str, *, dry_run: bool = False) -> Truncated:
         """Move each partition's log start to a snapshot's end offset and delete the records below it.

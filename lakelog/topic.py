@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.arguments import check_share, check_whole, settings_in
-from lakelog.cleaning import segments
+from lakelog.cleaning.topic_status import read_status
 from lakelog.cleaning.verbs import CleaningVerbs
 from lakelog.delta import frames, table_properties
 from lakelog.delta.lock import LOCKED
@@ -357,7 +357,5 @@ class Topic(LatestTable, LogWriting, LogRetention, SnapshotVerbs, QualityVerbs, 
     def status(self) -> TopicStatus:
         """Return record and key counts, offsets, merge lag, the last quality verdict and the cleaner's backlog."""
         self.refresh()
-        now = self.clock()
-        found, due, self._end = status.status(self.log, self.name, known=self._end, now=now)
-        cleaning = segments.cleaning_status(segments.read(self.log, self._end), self.config, due=due, now=now)
-        return self._with_verdicts(replace(found, cleaning=cleaning))
+        result, self._end = read_status(self.log, known=self._end, now=self.clock())
+        return result

@@ -11,10 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from lakelog.delta import past, tables
-from lakelog.delta.statement import interpreted
+from lakelog.delta.reader import TableReader
 from lakelog.log.rows import CLEANER_SEGMENT, control_row
-from lakelog.model.topic_log import TopicLog
 
 
 @dataclass(frozen=True)
@@ -57,20 +55,13 @@ class Checkpoint:
         return control_row(partition, CLEANER_SEGMENT, -1 - self.sequence, epoch, content, batch)
 
 
-def checkpoints(log: TopicLog, at: int) -> dict[int, tuple[int, Checkpoint]]:
-    """Read the newest (epoch, checkpoint) of each partition that has one, at bronze version ``at``.
-
-    Cost: one small Spark job over the cleaner's control rows.
-    """
-    from pyspark.sql import functions as F
-
-    rows = past.pinned(log.spark, log.table, at).filter(
-        (F.col("segment") == CLEANER_SEGMENT) & (F.col("partition") >= 0)
-    )
-    newest = rows.groupBy("partition").agg(F.min_by(F.struct("epoch", "control"), "offset").alias("newest"))
-    with tables.door(log.table), interpreted(log.spark):
-        collected = newest.collect()
-    return {row["partition"]: (row["newest"]["epoch"], of_control(row["newest"]["control"])) for row in collected}
+def checkpoints(bronze: TableReader) -> dict[int, tuple[int, Checkpoint]]:
+    """Return the epoch and content of the newest checkpoint of each partition that has one."""
+    rows = bronze.select(f"""
+        SELECT `partition`, min_by(epoch, `offset`) AS epoch, min_by(control, `offset`) AS control
+        FROM t WHERE segment = {CLEANER_SEGMENT} AND `partition` >= 0 GROUP BY `partition`
+    """)
+    return {row["partition"]: (row["epoch"], of_control(row["control"])) for row in rows}
 
 
 def of_control(control: str) -> Checkpoint:

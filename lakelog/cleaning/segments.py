@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
+from typing import TypeVar
 
-from lakelog.cleaning.checkpoint import Checkpoint, checkpoints, of_control
+from lakelog.cleaning.checkpoint import Checkpoint, checkpoints
 from lakelog.cleaning.plan import PartitionLog, Segment, decide, retained_from
-from lakelog.delta import frames, past, tables
-from lakelog.delta.statement import interpreted
+from lakelog.delta.reader import TableReader
 from lakelog.errors import LakelogError
-from lakelog.log.rows import CLEANER_SEGMENT
+from lakelog.log.rows import open_log
 from lakelog.log.tail import LogEnd
 from lakelog.model.config import TopicConfig
+from lakelog.model.names import listed
 from lakelog.model.topic_log import TopicLog
 from lakelog.status_results import CleaningStatus
 
@@ -31,18 +30,21 @@ class Segments:
 
 
 def read(log: TopicLog, end: LogEnd) -> Segments:
-    """Read the segments at the version of ``end``.
+    """Read the segments at the version of ``end``. Cost: two metadata queries over the log's control column."""
+    return read_with_count(open_log(log, end.version), end)[0]
 
-    Cost: two small Spark jobs over control rows. Segments written by older lakelog versions have no largest
-    timestamp, so their records' timestamps are scanned.
-    """
-    return assembled(_by_batches(log, end, end.tails), checkpoints(log, end.version), end)
+
+def read_with_count(bronze: TableReader, end: LogEnd) -> tuple[Segments, int]:
+    """Read the segments, and the number of records in them, from a table pinned at the version of ``end``."""
+    appended, records = _by_batches(bronze, end, end.tails)
+    return assembled(appended, checkpoints(bronze), end), records
 
 
 def read_each(log: TopicLog, end: LogEnd) -> tuple[Segments, dict[int, LakelogError]]:
     """Like `read`, but return an error and no segments for each partition that has an unreadable file."""
-    appended, errors = by_partition(end.tails, lambda chosen: _by_batches(log, end, chosen))
-    return assembled(appended, checkpoints(log, end.version), end), errors
+    bronze = open_log(log, end.version)
+    appended, errors = by_partition(end.tails, lambda partitions: _by_batches(bronze, end, partitions)[0])
+    return assembled(appended, checkpoints(bronze), end), errors
 
 
 def by_partition(
@@ -92,90 +94,48 @@ def assembled(
     return Segments(logs, effective)
 
 
-def _by_batches(log: TopicLog, end: LogEnd, chosen: Collection[int]) -> dict[int, list[Segment]]:
-    """Read the chosen partitions' segments as they were appended, ignoring compaction."""
-    from pyspark.sql import functions as F
-
-    rows = past.pinned(log.spark, log.table, end.version)
-    in_partitions = (
-        F.col("partition") >= 0 if len(chosen) == len(end.tails) else F.col("partition").isin(sorted(chosen))
-    )
-    rows = rows.filter(in_partitions & (F.col("segment") >= 0) & F.col("control").isNotNull())
-    batches = rows.select(
-        "partition",
-        "segment",
-        "offset",
-        *[
-            F.get_json_object("control", f"$.{name}").cast("bigint").alias(name)
-            for name in ("records", "octets", "first", "largest")
-        ],
-        F.coalesce(F.get_json_object("control", "$.undated") == "true", F.lit(False)).alias("undated"),
-    )
-    first = F.when(F.col("first").isNotNull(), F.col("offset"))
-    by_segment = batches.groupBy("partition", "segment").agg(
-        (F.max("offset") + 1).alias("end"),
-        F.coalesce(F.sum("records"), F.lit(0)).alias("records"),
-        F.max_by("octets", "offset").alias("octets"),
-        F.min_by("first", first).alias("first"),
-        F.min_by("undated", first).alias("undated"),
-        F.max("largest").alias("largest"),
-        F.count_if(F.col("largest").isNull() & (F.col("records") > 0)).alias("unknown"),
-    )
-    with tables.door(log.table), interpreted(log.spark):
-        collected = by_segment.orderBy("partition", "segment").collect()
-    missing = [(row["partition"], row["segment"]) for row in collected if row["unknown"]]
-    times = _largest_times(log, end.version, missing) if missing else {}
+def _by_batches(bronze: TableReader, end: LogEnd, partitions: Collection[int]) -> tuple[dict[int, list[Segment]], int]:
+    """Return each partition's segments as their batch rows describe them, and the number of records present."""
+    selected = ">= 0" if len(partitions) == len(end.tails) else f"IN ({listed(partitions)})"
+    rows = bronze.select(f"""
+        SELECT `partition`, segment, count(*) - count(batch_offset) AS present, max(batch_offset) + 1 AS end_offset,
+               sum(records) AS records, max_by(size, batch_offset) AS size, max(largest_ms) AS largest_ms,
+               min_by(first_ms, timed_offset) AS first_ms, min_by(undated, timed_offset) AS undated,
+               count(CASE WHEN largest_ms IS NULL AND records > 0 THEN 1 END) AS without_largest
+        FROM (
+            SELECT `partition`, segment, CASE WHEN control IS NOT NULL THEN `offset` END AS batch_offset,
+                   CASE WHEN get_json_object(control, '$.first') IS NOT NULL THEN `offset` END AS timed_offset,
+                   CAST(get_json_object(control, '$.records') AS BIGINT) AS records,
+                   CAST(get_json_object(control, '$.octets') AS BIGINT) AS size,
+                   CAST(get_json_object(control, '$.first') AS BIGINT) AS first_ms,
+                   CAST(get_json_object(control, '$.largest') AS BIGINT) AS largest_ms,
+                   get_json_object(control, '$.undated') = 'true' AS undated
+            FROM t WHERE `partition` {selected} AND segment >= 0
+        ) AS parsed GROUP BY `partition`, segment
+    """)
+    described = {(row["partition"], row["segment"]): row for row in rows if row["end_offset"] is not None}
+    times = _largest_times(bronze, {segment for segment, row in described.items() if row["without_largest"]})
     segments: dict[int, list[Segment]] = {}
-    for row in collected:
-        largest = times.get((row["partition"], row["segment"]), row["largest"])
-        first_ms = None if row["undated"] else row["first"]
-        segment = Segment(row["segment"], row["end"], row["records"], row["octets"] or 0, first_ms, largest or 0)
-        segments.setdefault(row["partition"], []).append(segment)
-    return segments
+    for (partition, base), row in sorted(described.items()):
+        largest_ms = times.get((partition, base), row["largest_ms"]) or 0
+        first_ms = None if row["undated"] else row["first_ms"]
+        segment = Segment(base, row["end_offset"], row["records"] or 0, row["size"] or 0, first_ms, largest_ms)
+        segments.setdefault(partition, []).append(segment)
+    return segments, sum(row["present"] for row in rows)
 
 
-def _largest_times(log: TopicLog, at: int, segments: list[tuple[int, int]]) -> dict[tuple[int, int], int]:
-    """Scan the given (partition, segment) pairs for their largest timestamps, in milliseconds."""
-    from pyspark.sql import functions as F
-
-    limits = frames.small_frame(log.spark, "partition INT, segment BIGINT", segments)
-    rows = (
-        past.pinned(log.spark, log.table, at)
-        .filter(F.col("control").isNull())
-        .join(F.broadcast(limits), ["partition", "segment"])
-    )
-    time = F.when(F.unix_millis("timestamp") == -1, F.unix_millis("appended_at")).otherwise(F.unix_millis("timestamp"))
-    with tables.door(log.table):
-        collected = rows.groupBy("partition", "segment").agg(F.max(time).alias("largest")).collect()
-    return {(row["partition"], row["segment"]): row["largest"] for row in collected}
-
-
-def of_control_rows(rows: Iterable[tuple[int, int, int, int, str]], end: LogEnd) -> Segments:
-    """Like `read`, but from collected control rows: (partition, segment, offset, epoch, control).
-
-    If an older lakelog version recorded no largest timestamp, the first record's is used.
-    """
-    batches: dict[tuple[int, int], list[tuple[int, dict[str, Any]]]] = {}
-    newest_checkpoints: dict[int, tuple[int, int, str]] = {}
-    for partition, segment, offset, epoch, control in rows:
-        if segment >= 0:
-            batches.setdefault((partition, segment), []).append((offset, json.loads(control)))
-        elif segment == CLEANER_SEGMENT and offset < newest_checkpoints.get(partition, (0,))[0]:
-            newest_checkpoints[partition] = (offset, epoch, control)
-    appended: dict[int, list[Segment]] = {}
-    for (partition, base), batch_rows in sorted(batches.items()):
-        ordered = [content for _, content in sorted(batch_rows, key=lambda batch: batch[0])]
-        first = next((batch for batch in ordered if batch.get("first") is not None), {})
-        largest = max((batch.get("largest") or 0 for batch in ordered), default=0) or first.get("first") or 0
-        first_ms = None if str(first.get("undated", False)).lower() == "true" else first.get("first")
-        size = ordered[-1].get("octets") or 0
-        records = sum(batch.get("records") or 0 for batch in ordered)
-        appended.setdefault(partition, []).append(
-            Segment(base, max(offset for offset, _ in batch_rows) + 1, records, size, first_ms, largest)
-        )
-    return assembled(
-        appended, {index: (epoch, of_control(text)) for index, (_, epoch, text) in newest_checkpoints.items()}, end
-    )
+def _largest_times(bronze: TableReader, segments: Collection[tuple[int, int]]) -> dict[tuple[int, int], int]:
+    """Read the largest record time of segments whose batch rows, written by an older release, do not contain it."""
+    if not segments:
+        return {}
+    rows = bronze.select(f"""
+        SELECT `partition`, segment,
+               max(coalesce(nullif(unix_millis(`timestamp`), -1), unix_millis(appended_at))) AS ms
+        FROM t WHERE control IS NULL AND `partition` IN ({listed({partition for partition, _ in segments})})
+          AND segment IN ({listed({base for _, base in segments})})
+        GROUP BY `partition`, segment
+    """)
+    return {key: row["ms"] for row in rows if (key := (row["partition"], row["segment"])) in segments}
 
 
 def cleaning_status(layout: Segments, config: TopicConfig, *, due: int, now: int) -> CleaningStatus:

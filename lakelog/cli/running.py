@@ -234,10 +234,8 @@ def _page(lake: Lake, statuses: Sequence[Any], file: Path) -> None:
     """Write the status page, using the engine that the lake was opened with."""
     from lakelog.page import page
     from lakelog.page.overview import overview
-    from lakelog.page.table_reader import NativeReader, SparkReader
 
-    reader = SparkReader(lake.spark) if lake.has_session else NativeReader()
-    page.write(str(file), overview(lake, reader, {item.topic: getattr(item, "error", item) for item in statuses}))
+    page.write(str(file), overview(lake, {item.topic: getattr(item, "error", item) for item in statuses}))
 
 
 def register(app: typer.Typer) -> None:

@@ -117,10 +117,14 @@ def _first_unsigned(spark: SparkSession, table: TableRef, before: int) -> int | 
 def version_with(spark: SparkSession, table: TableRef, tag: str) -> int | None:
     """Find the version whose user metadata contains ``tag``, or return None if the history has none.
 
-    Cost: up to three Spark jobs, over the latest commit, the latest 100, and then the full history.
+    Cost: up to three Spark jobs, over the latest commit, the latest 100, and then the full history. None for the
+    latest commit of a local table.
     """
     from pyspark.sql import functions as F
 
+    newest = commit_file.told(spark, table)
+    if newest is not None and tag in (newest["userMetadata"] or ""):
+        return int(newest["version"])
     for limit in (" LIMIT 1", " LIMIT 100", ""):
         with door(table), interpreted(spark):
             commits = spark.sql(f"DESCRIBE HISTORY {table.sql()}{limit}")

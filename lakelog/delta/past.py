@@ -5,7 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from lakelog.delta.commits import carries, carrying, signed, version_with
-from lakelog.delta.statement import beyond_retention, committing, during, interpreted, planned_beyond_retention
+from lakelog.delta.statement import (
+    beyond_retention,
+    committing,
+    during,
+    interpreted,
+    plan_once,
+    planned_beyond_retention,
+)
 from lakelog.delta.tables import as_of, door, overwrite, read
 from lakelog.model.names import TableRef
 
@@ -30,11 +37,6 @@ def pinned(spark: SparkSession, table: TableRef, version: int | None) -> DataFra
         # Force analysis, which is lazy over Spark Connect.
         rows.schema  # noqa: B018
         return rows
-
-
-def ages(spark: SparkSession, table: TableRef) -> dict[int, int]:
-    """Return each version's age in milliseconds, by the clock Delta's retention uses. Cost: same as `commits`."""
-    return {int(row["version"]): int(row["age"]) for row in commits(spark, table)}
 
 
 def commits(spark: SparkSession, table: TableRef) -> list[Row]:
@@ -71,7 +73,7 @@ def restore(spark: SparkSession, table: TableRef, version: int) -> int | None:
     Cost: compares the file lists of two versions and reads the latest commit. No data is read or written.
     """
     tag = signed(None)
-    with committing(spark, table), door(table), beyond_retention(spark), during(spark, carrying(tag)):
+    with committing(spark, table), door(table), beyond_retention(spark), plan_once(spark), during(spark, carrying(tag)):
         spark.sql(f"RESTORE TABLE {table.sql()} TO VERSION AS OF {int(version)}").collect()
         return version_with(spark, table, tag) if carries(spark, tag) else None
 

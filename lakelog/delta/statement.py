@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 INTERPRETED = {"spark.sql.codegen.wholeStage": "false", "spark.sql.codegen.factoryMode": "NO_CODEGEN"}
 # Statements over at most this many records run without code generation.
 FEW = 10_000
+# With more shuffle partitions than this, adaptive execution pays for itself by coalescing them.
+FEW_SHUFFLE_PARTITIONS = 16
 # Concurrent writers spare Spark from sorting entire rows by partition, which it does even for a single partition.
 # Spark's default INT96 timestamps are larger and slower, and other engines read them as nanoseconds (1677 to 2262).
 # Zstandard level 1 uses less CPU than Snappy and half the space. Only Delta Kernel has a table property for it.
@@ -73,8 +75,20 @@ def writing(spark: SparkSession) -> Iterator[None]:
 
 @contextlib.contextmanager
 def interpreted(spark: SparkSession, when: bool = True) -> Iterator[None]:
-    """Disable code generation for statements over few rows. Threads that share a session may overlap."""
-    with _together(spark, INTERPRETED) if when else contextlib.nullcontext():
+    """Run statements over few rows without code generation, and as `plan_once` does. Threads may overlap."""
+    with _together(spark, INTERPRETED) if when else contextlib.nullcontext(), plan_once(spark, when):
+        yield
+
+
+@contextlib.contextmanager
+def plan_once(spark: SparkSession, when: bool = True) -> Iterator[None]:
+    """Disable adaptive execution, which replans and starts a job for each shuffle, for statements that shuffle little.
+
+    It stays on in a session with many shuffle partitions. Threads that share a session may overlap.
+    """
+    partitions = (when and setting(spark, "spark.sql.shuffle.partitions")) or ""
+    few = partitions.isdigit() and int(partitions) <= FEW_SHUFFLE_PARTITIONS
+    with _together(spark, {"spark.sql.adaptive.enabled": "false"}) if few else contextlib.nullcontext():
         yield
 
 

@@ -17,7 +17,7 @@ from lakelog.delta.errors import SOURCE_CHANGED as SOURCE_CHANGED
 from lakelog.delta.errors import condition_of
 from lakelog.delta.errors import source_door as source_door
 from lakelog.delta.filesystem import is_cut_off, remove
-from lakelog.delta.statement import committing, during, interpreted, within_retention
+from lakelog.delta.statement import committing, during, interpreted, plan_once, within_retention
 from lakelog.errors import Conflict, NotFound
 from lakelog.model.names import TableRef, literal, quoted, schema_sql
 
@@ -240,7 +240,14 @@ def newest_version(spark: SparkSession, table: TableRef) -> int:
 
 
 def merge(
-    source: DataFrame, table: TableRef, *, on: str, clauses: str, scatter: bool = True, user_metadata: str | None = None
+    source: DataFrame,
+    table: TableRef,
+    *,
+    on: str,
+    clauses: str,
+    scatter: bool = True,
+    adaptive: bool = False,
+    user_metadata: str | None = None,
 ) -> int | None:
     """MERGE a source (alias ``s``) into a table (alias ``t``).
 
@@ -252,6 +259,7 @@ def merge(
         on: The join condition, including literal partition values of ``t``.
         clauses: The WHEN clauses.
         scatter: Repartition by the table's partition columns before writing. Unnecessary for a single partition.
+        adaptive: Keep adaptive execution on, for a MERGE that joins a large target.
         user_metadata: The commit metadata, set on the session while the statement runs.
 
     Returns:
@@ -275,7 +283,7 @@ def merge(
     try:
         with committing(spark, table), door(table):
             forget_version(spark)
-            with during(spark, settings):
+            with during(spark, settings), plan_once(spark, not adaptive):
                 condition = on if carries(spark, tag) else f"{on} AND {marked(f's.{quoted(source.columns[0])}', tag)}"
                 metrics = spark.sql(
                     f"MERGE INTO {table.sql()} t USING {quoted(view)} s ON {condition} {clauses}"

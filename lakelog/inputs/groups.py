@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from lakelog.delta.statement import plan_once
 from lakelog.errors import InvalidRequest
 from lakelog.inputs import screening
 from lakelog.inputs.refusal import file_shown
@@ -25,27 +26,26 @@ def grouped(rows: DataFrame, now: int, rules: RowRules | None = None) -> list[Ro
     time_ms = F.when(F.unix_millis("timestamp") == -1, constant(now, "row_order")).otherwise(F.unix_millis("timestamp"))
     accepted = F.lit(True) if rules is None or not rules.quarantine else screening.let_in(rules)
     order = F.when(accepted, F.col("row_order"))
-    groups = (
-        rows.groupBy("src", "block", F.shiftright("row_order", 33).alias("task"), "partition")
-        .agg(
-            F.count(order).alias("records"),
-            F.count(F.lit(1)).alias("all"),
-            F.sum(F.when(accepted, F.col("octets"))).alias("octets"),
-            F.min("row_order").alias("least"),
-            F.max("row_order").alias("greatest"),
-            F.min_by(time_ms, order).alias("first_ms"),
-            F.min_by(F.unix_millis("timestamp") == -1, order).alias("undated"),
-            F.max(F.when(accepted, time_ms)).alias("largest_ms"),
-            F.count("problem").alias("problems"),
-            F.count_if(of_file()).alias("of_files"),
-            F.count_if(F.col("expected_offset") > UNCONDITIONAL).alias("conditional"),
-            F.count_if(F.col("expected_offset") < UNCONDITIONAL).alias("below"),
-            *[F.struct(F.min(name), F.count(name)).alias(name) for name in list_warning_columns(rows)],
-            *([] if rules is None else screening.figures(rules)),
-        )
-        .collect()
+    groups = rows.groupBy("src", "block", F.shiftright("row_order", 33).alias("task"), "partition").agg(
+        F.count(order).alias("records"),
+        F.count(F.lit(1)).alias("all"),
+        F.sum(F.when(accepted, F.col("octets"))).alias("octets"),
+        F.min("row_order").alias("least"),
+        F.max("row_order").alias("greatest"),
+        F.min_by(time_ms, order).alias("first_ms"),
+        F.min_by(F.unix_millis("timestamp") == -1, order).alias("undated"),
+        F.max(F.when(accepted, time_ms)).alias("largest_ms"),
+        F.count("problem").alias("problems"),
+        F.count_if(of_file()).alias("of_files"),
+        F.count_if(F.col("expected_offset") > UNCONDITIONAL).alias("conditional"),
+        F.count_if(F.col("expected_offset") < UNCONDITIONAL).alias("below"),
+        *[F.struct(F.min(name), F.count(name)).alias(name) for name in list_warning_columns(rows)],
+        *([] if rules is None else screening.figures(rules)),
     )
-    return sorted(groups, key=lambda row: ((row["src"] or "").encode(), row["block"], row["task"], row["least"]))
+    with plan_once(rows.sparkSession):
+        return sorted(
+            groups.collect(), key=lambda row: ((row["src"] or "").encode(), row["block"], row["task"], row["least"])
+        )
 
 
 def count_warnings(rows: DataFrame, groups: list[Row]) -> dict[str, int]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from lakelog.errors import NotFound, Refused
 from lakelog.lake.lake_topics import LakeTopics
 from lakelog.model.snapshot_id import Keep, check_name, keep_ms
-from lakelog.native import snapshots as native
 from lakelog.results import Restored, Snapshot
 from lakelog.snapshots import registry
 from lakelog.snapshots.plan import TRUNCATE
@@ -90,5 +89,5 @@ class LakeSnapshots(LakeTopics):
         Cost: one small Spark job, or none without a session.
         """
         uuids = {topic.uuid for topic in self._there(self.topic)}
-        entries = registry.entries(self.spark, self.root) if self.has_session else native.entries(self.root)
+        entries = registry.entries(self.spark if self.has_session else None, self.root)
         return [entry.result(self.root) for entry in registry.listed(entries) if entry.uuid in uuids]

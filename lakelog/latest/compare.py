@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, past, tables
+from lakelog.delta.statement import FEW, plan_once
 from lakelog.errors import Damaged
 from lakelog.latest.control_rows import CONTROL_BUCKET
 from lakelog.latest.fold import Fold
@@ -64,7 +65,7 @@ def compare(log: TopicLog, folded: Fold, at: int | None) -> Compared:
     """
     from pyspark.sql import functions as F
 
-    with tables.door(log.silver):
+    with tables.door(log.silver), plan_once(log.spark, folded.size <= FEW):
         rows = frames.kept(_beside(log, folded, at)) if at is not None else alone(folded)
         change = folded.winning() & (F.col("old_rank").isNull() | (F.col("rank") > F.col("old_rank")))
         metrics = figures(log, folded, rows, change)

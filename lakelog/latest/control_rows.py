@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import tables
+from lakelog.delta.reader import TableReader, open_table
 from lakelog.model.names import TableRef
 
 if TYPE_CHECKING:
@@ -19,9 +20,11 @@ CONTROL_BUCKET = -1
 CONTROL_COLUMNS = frozenset({"bucket", "partition", "offset", "epoch", "control"})
 
 
-def control_rows(spark: SparkSession, table: TableRef, at: int | None = None) -> list[Row]:
-    """Read the control rows at version ``at`` (default: latest). Cost: two small Spark jobs over one file."""
-    return control_rows_of(tables.read(spark, table, at), table)
+def control_rows(spark: SparkSession, table: TableRef, at: int | None = None) -> list[dict[str, Any]]:
+    """Read silver's control rows, now or at a version that is within the table's retention."""
+    if at is not None:
+        tables.read(spark, table, at)  # Raises NotFound for an expired version.
+    return control_rows_of(open_table(spark, table, at))
 
 
 def has_control(columns: Iterable[str]) -> bool:
@@ -29,21 +32,18 @@ def has_control(columns: Iterable[str]) -> bool:
     return CONTROL_COLUMNS.issubset(columns)
 
 
-def control_rows_of(silver: DataFrame, table: TableRef) -> list[Row]:
-    """Collect the control rows from a DataFrame of the latest table. Cost: two small Spark jobs over one file."""
-    with tables.door(table):
-        if not has_control(silver.columns):
-            return []
-        return list(
-            silver.filter(f"bucket = {CONTROL_BUCKET}").select("partition", "offset", "epoch", "control").collect()
-        )
+def control_rows_of(silver: TableReader) -> list[dict[str, Any]]:
+    """Read the control rows of an opened table."""
+    if not has_control(silver.columns):
+        return []
+    return silver.select(f"SELECT `partition`, `offset`, epoch, control FROM t WHERE bucket = {CONTROL_BUCKET}")
 
 
 def last_merged(spark: SparkSession, table: TableRef, at: int | None = None) -> int | None:
     """Return the time of the last merge in milliseconds, or None if unknown. Cost: same as `control_rows`."""
-    with tables.door(table):
-        rows = tables.read(spark, table, at).filter(f"bucket = {CONTROL_BUCKET}")
-        return rows.selectExpr("unix_millis(max(merged_at)) AS ms").first()["ms"]  # type: ignore[index,no-any-return]
+    query = f"SELECT max(unix_millis(merged_at)) AS ms FROM t WHERE bucket = {CONTROL_BUCKET}"
+    merged_at: int | None = open_table(spark, table, at).select(query)[0]["ms"]
+    return merged_at
 
 
 def said(row: Row | Mapping[str, Any]) -> dict[str, Any]:
@@ -54,9 +54,9 @@ def said(row: Row | Mapping[str, Any]) -> dict[str, Any]:
     return {}
 
 
-def fingerprint(rows: Iterable[Row]) -> str:
+def fingerprint(rows: Iterable[Mapping[str, Any]]) -> str:
     """Hash all control rows, valid or not. `fingerprint_of` computes the same value in Spark."""
-    return hashed(tuple(row) for row in rows)
+    return hashed(tuple(row.values()) for row in rows)
 
 
 def hashed(rows: Iterable[tuple[Any, ...]]) -> str:

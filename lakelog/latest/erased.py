@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, tables
+from lakelog.delta.reader import select_if_exists
 from lakelog.delta.small_table import SmallTable
-from lakelog.delta.statement import interpreted
 from lakelog.model.names import TableRef, literal, quoted
 from lakelog.model.records import as_datetime
 
@@ -97,26 +97,13 @@ def add(spark: SparkSession, root: str, erasure: Erasure) -> None:
 
 
 def entries(spark: SparkSession, root: str, uuid: str) -> list[Erasure]:
-    """Read a topic's erasures, oldest first. Cost: at most one small Spark job."""
-    from pyspark.sql import functions as F
-
-    rows = _table(root).read(spark)
-    if rows is None:
-        return []
-    topic_rows = rows.filter(F.col("uuid") == uuid).withColumn("at", F.unix_millis("erased_at"))
-    with tables.door(_table(root).table), interpreted(spark):
-        collected = topic_rows.orderBy("at", "id").collect()
-    return [
-        Erasure(
-            row["uuid"],
-            row["id"],
-            row["digest"],
-            row["epoch"],
-            {int(index): end for index, end in json.loads(row["ends"]).items()},
-            row["at"],
-        )
-        for row in collected
-    ]
+    """Return the topic's erasures, oldest first."""
+    query = "SELECT id, digest, epoch, ends, unix_millis(erased_at) AS ms FROM t WHERE uuid = :uuid ORDER BY ms, id"
+    erasures = []
+    for row in select_if_exists(spark, _table(root).table, query, uuid=uuid):
+        ends = {int(index): end for index, end in json.loads(row["ends"]).items()}
+        erasures.append(Erasure(uuid, row["id"], row["digest"], row["epoch"], ends, row["ms"]))
+    return erasures
 
 
 def without(rows: DataFrame, uuid: str, erasures: Sequence[Erasure]) -> DataFrame:

@@ -14,8 +14,8 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta import past, tables
 from lakelog.delta.commits import sign_of
+from lakelog.delta.reader import TableReader, open_table
 from lakelog.errors import Damaged, NotFound
 from lakelog.latest.control_rows import control_rows, control_rows_of, hashed
 from lakelog.log.notes import is_harmless, is_restore
@@ -227,31 +227,40 @@ def _mark(position: LogPlace, common: Mapping[str, Any], counts: Mapping[str, in
     )
 
 
-def progress(log: TopicLog, *, from_rows: bool = False, passing_over: Sequence[int] = ()) -> Progress:
-    """Read the merge progress from the latest commit if that is a merge, otherwise from the control rows.
+def progress(
+    log: TopicLog, *, from_rows: bool = False, passing_over: Sequence[int] = (), silver: TableReader | None = None
+) -> Progress:
+    """Read the merge progress from silver's newest commit, or from its control rows if that commit is not a merge.
 
     Args:
         log: The topic's log.
-        from_rows: Always read the control rows.
-        passing_over: Versions that should not count as external commits.
+        from_rows: Ignore the commit metadata and read the control rows.
+        passing_over: Versions that must not be taken for manual changes.
+        silver: The table, if the caller has already opened it.
 
     Raises:
-        Damaged: The latest table is missing, belongs to another log, or has invalid control rows.
-
-    Cost: one read of the latest commit, or four small Spark jobs if the rows are needed.
+        Damaged: Silver is missing, belongs to another topic, or has invalid control rows.
     """
-    spark, table = log.spark, log.silver
+    silver = silver or open_silver(log)
     try:
-        newest = tables.history(spark, table, 1)[0]
+        newest = silver.history(1)[0]
     except NotFound as error:
-        raise build_missing_table_error(table) from error
-    from_commit, version = noted_progress(newest), int(newest["version"])
-    if from_commit is not None and not from_rows:
-        return own(log, from_commit)
-    rows = tables.history(spark, table, LOOK_BACK) if from_commit is None else []
-    state = from_control_rows(table, control_rows_of(past.pinned(spark, table, version), table), version)
-    by_hand = _brought_back([row for row in rows if row["version"] not in passing_over], state.marks)
+        raise build_missing_table_error(log.silver) from error
+    recorded, version = noted_progress(newest), int(newest["version"])
+    if recorded is not None and not from_rows:
+        return own(log, recorded)
+    commits = silver.history(LOOK_BACK) if recorded is None else []
+    state = from_control_rows(log.silver, control_rows_of(silver.at_version(version)), version)
+    by_hand = _brought_back([commit for commit in commits if commit["version"] not in passing_over], state.marks)
     return own(log, replace(state, by_hand=by_hand))
+
+
+def open_silver(log: TopicLog) -> TableReader:
+    """Open the latest table for `progress`. One of the two raises `Damaged` if the table is missing."""
+    try:
+        return open_table(log.spark, log.silver)
+    except NotFound as error:
+        raise build_missing_table_error(log.silver) from error
 
 
 def own(log: TopicLog, state: Progress) -> Progress:
@@ -317,7 +326,7 @@ def stored(spark: SparkSession, table: TableRef, at: int | None = None) -> Progr
 
 
 def from_control_rows(
-    table: object, rows: Sequence[Row], version: int | None = None, *, remedy: str | None = None
+    table: object, rows: Sequence[Mapping[str, Any]], version: int | None = None, *, remedy: str | None = None
 ) -> Progress:
     """Parse and validate control rows. ``remedy`` replaces the default advice in the error.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import table_properties, tables
 from lakelog.delta.errors import door, raised
@@ -22,7 +22,7 @@ from lakelog.model.ordering import OrderingRule
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame, Row
+    from pyspark.sql import DataFrame
 
 
 @dataclass(frozen=True)
@@ -32,7 +32,7 @@ class Unread:
     version: int
 
 
-def found(log: TopicLog) -> list[Row] | Unread | None:
+def found(log: TopicLog) -> list[dict[str, Any]] | Unread | None:
     """Read the raw control rows that guard a rebuild, or None if the table is missing. Cost: two small jobs."""
     try:
         version = tables.newest_version(log.spark, log.silver)
@@ -48,7 +48,7 @@ def rebuild(
     log: TopicLog,
     starts: Mapping[int, int],
     positions: Mapping[int, LogPlace],
-    known: list[Row] | Unread | None,
+    known: list[dict[str, Any]] | Unread | None,
     *,
     bronze_version: int,
     now: int,
@@ -110,7 +110,12 @@ def rebuild(
 
 
 def create(
-    log: TopicLog, positions: Mapping[int, LogPlace], known: list[Row] | Unread | None, *, replace: bool, now: int
+    log: TopicLog,
+    positions: Mapping[int, LogPlace],
+    known: list[dict[str, Any]] | Unread | None,
+    *,
+    replace: bool,
+    now: int,
 ) -> bool:
     """Create an empty latest table whose progress is at the log end.
 
@@ -131,7 +136,7 @@ def _written(
     log: TopicLog,
     after: Progress,
     data: DataFrame | None,
-    known: list[Row] | Unread | None,
+    known: list[dict[str, Any]] | Unread | None,
     *,
     replace: bool,
     ours: bool,
@@ -193,13 +198,13 @@ def _taken_out(log: TopicLog, known: Unread, like: DataFrame) -> bool:
     return version == known.version + 1
 
 
-def _same_rule(log: TopicLog, known: Sequence[Row]) -> bool:
+def _same_rule(log: TopicLog, known: Sequence[dict[str, Any]]) -> bool:
     """Return whether the control rows specify the topic's current ordering rule."""
     rules = {said(row).get("rule") for row in known}
     return all(rule is not None and OrderingRule.from_json(rule) == log.rule for rule in rules)
 
 
-def _generation(log: TopicLog, known: Sequence[Row], now: int) -> tuple[int, bool]:
+def _generation(log: TopicLog, known: Sequence[dict[str, Any]], now: int) -> tuple[int, bool]:
     """Return the rebuilt table's generation, and whether the existing table belongs to this topic.
 
     The generation is the previous one plus 1. If that is unknown, it is the current time in milliseconds, which exceeds

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.delta import tables
 from lakelog.delta.errors import condition_of, raised
 from lakelog.delta.lock import LOCKED
+from lakelog.delta.reader import open_table
 from lakelog.errors import Conflict
 from lakelog.latest import silver
 from lakelog.latest.compare import Compared, compare, more_than_once
@@ -147,7 +148,7 @@ def _mostly_touched(log: TopicLog, table: TableRef, compared: Compared) -> bool:
     if compared.least is None or log.config.flag("deletion.vectors"):
         return False
     fraction = len(compared.buckets) / log.config.number("silver.buckets")
-    return compared.touched >= MOSTLY * fraction * tables.size(log.spark, table)
+    return compared.touched >= MOSTLY * fraction * open_table(log.spark, table).size()
 
 
 @dataclass(frozen=True)
@@ -181,6 +182,7 @@ class Upsert:
             clauses="WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED"
             f" AND s.bucket > {CONTROL_BUCKET} THEN INSERT * {STOP}",
             scatter=self.log.config.number("silver.buckets") > 1,
+            adaptive=True,
             user_metadata=self.after.note(),
         )
 

@@ -7,7 +7,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from lakelog.delta import past, tables
+from lakelog.delta import tables
+from lakelog.delta.reader import open_table
 from lakelog.errors import Damaged, NotFound
 from lakelog.latest import erased, evolution, merge, recompute, silver
 from lakelog.latest.control_rows import control_rows_of
@@ -16,6 +17,7 @@ from lakelog.latest.progress import Progress, from_control_rows
 from lakelog.latest.recompute import Base
 from lakelog.log import inspection
 from lakelog.log.notes import WHOLE_HISTORY, describe_commit, foreign_commits, since_repair
+from lakelog.log.rows import open_log
 from lakelog.log.tail import LogEnd, newest_commit, true_end
 from lakelog.model import positions
 from lakelog.model.hints import rebuild_hint
@@ -61,7 +63,7 @@ class View:
             if tables.newest_version(log.spark, log.silver) == version:
                 break
         # Even if every attempt raced, silver's version was read first, so the log contains all that silver does.
-        rows = control_rows_of(past.pinned(log.spark, log.silver, version), log.silver)
+        rows = control_rows_of(open_table(log.spark, log.silver, version))
         return cls(true_end(log, at=log_version), from_control_rows(log.silver, rows, version), erasures)
 
 
@@ -119,7 +121,7 @@ def verify(log: TopicLog, snapshots: Snapshots, share: float = 1.0) -> Verified:
     Cost: The log's history, one scan of its offsets, one fold of the merged records and a full join with silver. With
     several partitions, one more shuffle of silver's keys.
     """
-    commits = tables.history(log.spark, log.table, WHOLE_HISTORY)
+    commits = open_log(log).history(WHOLE_HISTORY)
     problems = [
         f"another writer changed the log: {describe_commit(row)}" for row in foreign_commits(since_repair(commits))
     ]

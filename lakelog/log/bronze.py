@@ -17,13 +17,12 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING
 
 from lakelog.delta import commit_file, past, table_properties, tables
-from lakelog.delta.statement import interpreted
 from lakelog.errors import Conflict, Damaged, FencedEpoch, InvalidRequest, TopicNotFound
 from lakelog.inputs.staging import Batch
 from lakelog.log import guard
 from lakelog.log.conditions import check
 from lakelog.log.notes import note
-from lakelog.log.rows import RECORD_COLUMNS, control_frame, control_row, schema
+from lakelog.log.rows import RECORD_COLUMNS, control_frame, control_row, open_log, schema
 from lakelog.log.state import require_writable, state_row
 from lakelog.log.tail import LogEnd, log_end
 from lakelog.log.terms import Terms as Terms
@@ -31,7 +30,7 @@ from lakelog.log.terms import require_same_settings
 from lakelog.log.tokens import TokenKnown
 from lakelog.model.log_state import PartitionState
 from lakelog.model.mirroring import placed, require_writer
-from lakelog.model.names import TableRef
+from lakelog.model.names import TableRef, listed
 from lakelog.model.records import Types, instant, looked_up, zero
 from lakelog.model.segments import Piece, Tail
 from lakelog.model.steps import BatchEnd
@@ -308,24 +307,17 @@ def between(log: TopicLog, starts: Mapping[int, int], ends: Mapping[int, int], a
 
 def batch_ends(log: TopicLog, after: Mapping[int, int], at: int) -> list[BatchEnd]:
     """List the ends of the appends beyond ``after`` at table version ``at``, ordered by partition and offset."""
-    from pyspark.sql import functions as F
-
-    rows = (
-        past.pinned(log.spark, log.table, at)
-        .filter(
-            (F.col("segment") >= 0) & (F.col("offset") >= min(after.values(), default=0)) & (F.col("partition") >= 0)
-        )
-        .filter(F.get_json_object("control", "$.type") == "batch")
-        # After a restore truncates the log, the last append has two batch rows.
-        .groupBy("batch", "partition", "offset")
-        .agg(F.max(F.get_json_object("control", "$.after").cast("bigint")).alias("after"))
-        .orderBy("partition", "offset")
-    )
-    with tables.door(log.table):
-        batch_rows = rows.collect()
+    # The last append before a restore point has a second batch row.
+    rows = open_log(log, at).select(f"""
+        SELECT batch, `partition`, `offset`,
+               coalesce(max(CAST(get_json_object(control, '$.after') AS BIGINT)), -1) AS read_version
+        FROM t WHERE `partition` >= 0 AND segment >= 0 AND `offset` >= {min(after.values(), default=0)}
+          AND control IS NOT NULL
+        GROUP BY batch, `partition`, `offset` ORDER BY `partition`, `offset`
+    """)
     return [
-        BatchEnd(row["batch"], row["partition"], row["offset"] + 1, -1 if row["after"] is None else row["after"])
-        for row in batch_rows
+        BatchEnd(row["batch"], row["partition"], row["offset"] + 1, row["read_version"])
+        for row in rows
         if row["offset"] >= after.get(row["partition"], 0)
     ]
 
@@ -337,10 +329,8 @@ def batches_at(log: TopicLog, offsets: Mapping[int, int], at: int) -> dict[int, 
 
     Cost: one small Spark job, with data skipping.
     """
-    from pyspark.sql import functions as F
-
-    table = past.pinned(log.spark, log.table, at).filter((F.col("segment") >= 0) & F.col("control").isNotNull())
-    wanted = F.col("partition").isin(sorted(offsets)) & F.col("offset").isin(sorted(set(offsets.values())))
-    with tables.door(log.table), interpreted(log.spark):
-        rows = table.filter(wanted).select("partition", "offset", "batch").collect()
+    rows = open_log(log, at).select(
+        "SELECT `partition`, `offset`, batch FROM t WHERE segment >= 0 AND control IS NOT NULL"
+        f" AND `partition` IN ({listed(offsets)}) AND `offset` IN ({listed(set(offsets.values()))})"
+    )
     return {row["partition"]: row["batch"] for row in rows if offsets[row["partition"]] == row["offset"]}

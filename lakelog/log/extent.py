@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 
 from lakelog.delta import tables
+from lakelog.delta.reader import TableReader
 from lakelog.delta.statement import interpreted
-from lakelog.log.rows import STATE_SEGMENT
+from lakelog.log.rows import STATE_SEGMENT, open_log
+from lakelog.log.tail import clusters
+from lakelog.model.names import listed
 from lakelog.model.records import looked_up
 from lakelog.model.topic_log import TopicLog
 
 
 def created_at(log: TopicLog) -> int:
-    """Return the log's creation time in milliseconds. Cost: one small Spark job over the state rows."""
-    from pyspark.sql import functions as F
-
-    rows = tables.read(log.spark, log.table).filter(F.col("segment") == STATE_SEGMENT)
-    with tables.door(log.table), interpreted(log.spark):
-        return int(rows.agg(F.coalesce(F.min(F.unix_millis("appended_at")), F.lit(0))).collect()[0][0])
+    """Return the log's creation time in milliseconds, from its first state row."""
+    query = f"SELECT min(unix_millis(appended_at)) AS ms FROM t WHERE segment = {STATE_SEGMENT}"
+    return int(open_log(log).select(query)[0]["ms"] or 0)
 
 
 def octets_between(log: TopicLog, first: Mapping[int, int], ends: Mapping[int, int]) -> int:
@@ -65,3 +65,34 @@ def batch_starts(log: TopicLog, batches: Collection[str]) -> dict[tuple[str, int
     with tables.door(log.table), interpreted(log.spark):
         starts = rows.select("batch", "partition", (F.col("offset") + 1 - records - holes).alias("start")).collect()
     return {(row["batch"], row["partition"]): int(row["start"]) for row in starts if row["start"] is not None}
+
+
+def count_in_ranges(
+    bronze: TableReader, ranges: Sequence[tuple[str, int, int, int]]
+) -> dict[str, tuple[int, int | None]]:
+    """Count the records in named offset ranges, given as (name, partition, first offset, end).
+
+    Returns:
+        For each name that has records, their number and the earliest append time in milliseconds.
+
+    Cost: one query over offsets and append times. Files before the ranges are skipped by their statistics.
+    """
+    if not ranges:
+        return {}
+    names = sorted({name for name, *_ in ranges})
+    numbers = {name: number for number, name in enumerate(names)}
+    starts: dict[int, int] = {}
+    for _, index, start, _ in ranges:
+        starts[index] = min(start, starts.get(index, start))
+    # Skip files with a few conditions: delta-rs cannot plan one for each of thousands of partitions.
+    pruning = " OR ".join(
+        f"(`partition` IN ({listed(group)}) AND `offset` >= {least})" for least, group in clusters(starts)
+    )
+    values = ", ".join(f"({numbers[name]}, {index}, {start}, {stop})" for name, index, start, stop in ranges)
+    rows = bronze.select(f"""
+        SELECT r.id, count(*) AS records, min(unix_millis(appended_at)) AS ms
+        FROM t JOIN (VALUES {values}) AS r(id, part, low, high)
+          ON t.`partition` = r.part AND t.`offset` >= r.low AND t.`offset` < r.high
+        WHERE segment >= 0 AND control IS NULL AND ({pruning}) GROUP BY r.id
+    """)
+    return {names[row["id"]]: (row["records"], row["ms"]) for row in rows}

@@ -14,17 +14,12 @@ import hashlib
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from lakelog.delta import tables
-from lakelog.delta.statement import interpreted
 from lakelog.inputs.identity import InputIdentity
-from lakelog.log.rows import log_rows
-from lakelog.log.tokens import SEGMENTS, TOKEN_PARTITION, Token, answer
+from lakelog.log.tokens import SEGMENTS, TOKEN_PARTITION, Token, answer, read_token_rows
+from lakelog.model.names import listed
 from lakelog.model.topic_log import TopicLog
-
-if TYPE_CHECKING:
-    from pyspark.sql import DataFrame
 
 TYPE = "source"
 
@@ -121,17 +116,13 @@ class SourceToken(Token):
         return control_rows
 
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
-        """Return the result of an append that ingested any of the entries, or None. Cost: one small Spark query."""
-        from pyspark.sql import functions as F
+        """Return the result of an append that ingested any of the entries, or None. Cost: one metadata query."""
 
         row_offsets = self.places
-        rows = (
-            _rows(log, self.source).filter(F.col("offset").isin(list(row_offsets.values()))).select("batch", "control")
-        )
-        with tables.door(log.table), interpreted(log.spark):
-            candidates = rows.collect()
-        for row in candidates:
-            content = json.loads(row["control"])
+        if not row_offsets:
+            return None
+        condition = f"segment = {directory_of(self.source)} AND `offset` IN ({listed(row_offsets.values())})"
+        for row, content in read_token_rows(log, condition):
             if content["digest"] in row_offsets:
                 offsets = {
                     int(index): (int(low), int(high)) for index, (low, high) in content["offsets"].items() if low < high
@@ -171,7 +162,7 @@ class InputToken(Token):
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
         """Return the original result for this token or its legacy form, or None.
 
-        Cost: one extra small Spark query if the files were not listed in the order in which they are read.
+        Cost: one extra metadata query if the files were not listed in the order in which they are read.
         """
         earlier = self.identity.earlier
         return super().remembered(log, now) or (None if earlier is None else Token(earlier).remembered(log, now))
@@ -189,50 +180,34 @@ class InputToken(Token):
 def entries(log: TopicLog, *source: str) -> dict[str, Entry]:
     """Read a source's entries by name. If the source has several IDs, the newest entry for a name wins.
 
-    Cost: one small Spark query over the segments of those IDs.
+    Cost: one metadata query over the segments of those IDs.
     """
-    from pyspark.sql import functions as F
 
-    rows = _rows(log, *source).select("control", F.unix_millis("appended_at").alias("ms"))
-    with tables.door(log.table), interpreted(log.spark):
-        listed = [(json.loads(row["control"]), row["ms"]) for row in rows.collect()]
+    rows = read_token_rows(log, f"segment IN ({listed(map(directory_of, source))})")
     matching = [
         Entry(
             content["name"],
             content["size"],
             content["content"],
             content["modified"],
-            content.get("taken", ms),
+            content.get("taken", row["ms"]),
             content["more"],
         )
-        for content, ms in listed
+        for row, content in rows
         if content["source"] in source
     ]
     return {entry.name: entry for entry in sorted(matching, key=lambda entry: entry.taken_ms)}
 
 
 def sources(log: TopicLog) -> list[str]:
-    """List the sources that have ledger entries, sorted. Cost: one small Spark query over the ledger."""
-    from pyspark.sql import functions as F
-
-    rows = log_rows(log).filter(
-        (F.col("partition") == TOKEN_PARTITION) & F.col("segment").between(SEGMENTS, 2 * SEGMENTS - 1)
-    )
-    with tables.door(log.table), interpreted(log.spark):
-        source_rows = rows.select(F.get_json_object("control", "$.source").alias("source")).distinct().collect()
-    return sorted(str(row["source"]) for row in source_rows)
+    """List the sources that have ledger entries, sorted. Cost: one metadata query over the ledger."""
+    rows = read_token_rows(log, f"segment BETWEEN {SEGMENTS} AND {2 * SEGMENTS - 1}")
+    return sorted({str(content["source"]) for _, content in rows})
 
 
 def directory_of(source: str) -> int:
     """Return the segment that stores a source's entries. Ledger segments follow the token segments."""
     return SEGMENTS + int(hashlib.sha256(source.encode()).hexdigest()[:8], 16) % SEGMENTS
-
-
-def _rows(log: TopicLog, *source: str) -> DataFrame:
-    from pyspark.sql import functions as F
-
-    segments = sorted({directory_of(source_id) for source_id in source})
-    return log_rows(log).filter((F.col("partition") == TOKEN_PARTITION) & F.col("segment").isin(segments))
 
 
 def _digest(source: str, name: str) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, tables
+from lakelog.delta.reader import TableReader, open_table
 from lakelog.model.records import HEADERS, Types, columns, instant
 from lakelog.model.topic_log import TopicLog
 
@@ -25,6 +26,11 @@ WITHDRAWN_SEGMENT = -4
 def log_rows(log: TopicLog) -> DataFrame:
     """Return all rows of the log, including control rows. Each action sees the current table version."""
     return tables.analysed(log.spark, log.table, (log.uuid, log.types))
+
+
+def open_log(log: TopicLog, version: int | None = None) -> TableReader:
+    """Open bronze for metadata reads, optionally at a version."""
+    return open_table(log.spark, log.table, version, identity=(log.uuid, log.types))
 
 
 def in_segments(segments: Mapping[int, Sequence[int]]) -> Column:

@@ -7,21 +7,24 @@ also checks the recent history for external changes.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from lakelog.delta import commit_file, past, tables
+from lakelog.delta import commit_file, tables
 from lakelog.delta.commit_file import CommitFile
-from lakelog.delta.statement import interpreted
+from lakelog.delta.reader import TableReader
 from lakelog.errors import Damaged
 from lakelog.log import inspection
 from lakelog.log.notes import LOOK_BACK, newest_note, parsed
-from lakelog.log.rows import STATE_SEGMENT, log_rows
+from lakelog.log.rows import STATE_SEGMENT, open_log
 from lakelog.model.hints import verify_hint
 from lakelog.model.log_state import Intent, PartitionState
+from lakelog.model.names import listed
 from lakelog.model.segments import Tail
 from lakelog.model.topic_log import TopicLog
+from lakelog.native import inspection as native_inspection
+from lakelog.native.table import Table
 
 
 @dataclass(frozen=True)
@@ -80,7 +83,7 @@ class LogEnd:
         return self.noted | {index: tail.end for index, tail in sorted(self.tails.items())}
 
 
-def newest_commit(log: TopicLog) -> tuple[int, dict[str, Any]]:
+def newest_commit(log: TopicLog, bronze: TableReader | None = None) -> tuple[int, dict[str, Any]]:
     """Return the log's version and latest lakelog metadata (possibly empty), checking for external changes.
 
     Raises:
@@ -89,13 +92,17 @@ def newest_commit(log: TopicLog) -> tuple[int, dict[str, Any]]:
     Cost: reads the latest commit and any unchecked ones, using a small Spark job unless the table is on local disk.
     After a RESTORE by timestamp, also scans the log's offsets.
     """
+    table = bronze or open_log(log)
 
     def is_intact(metadata: Mapping[str, Any]) -> bool:
-        return not inspection.problems(log)[1] and is_newest(
-            _read(log, list(range(log.partitions)), {}, None), metadata
-        )
+        # This scans every record, so it runs on Spark if there is a session.
+        if isinstance(table, Table):
+            problems = native_inspection.problems(table, log.partitions)
+        else:
+            _, problems = inspection.problems(log)
+        return not problems and is_newest(_read(table, list(range(log.partitions)), {}), metadata)
 
-    return newest_note(log.table, lambda limit: tables.history(log.spark, log.table, limit), is_intact)
+    return newest_note(log.table, table.history, is_intact)
 
 
 def is_newest(tails: Mapping[int, Tail], metadata: Mapping[str, Any]) -> bool:
@@ -114,7 +121,12 @@ def is_newest(tails: Mapping[int, Tail], metadata: Mapping[str, Any]) -> bool:
 
 
 def log_end(
-    log: TopicLog, partitions: Sequence[int] | None = None, known: LogEnd | None = None, *, pin: bool = False
+    log: TopicLog,
+    partitions: Sequence[int] | None = None,
+    known: LogEnd | None = None,
+    *,
+    pin: bool = False,
+    bronze: TableReader | None = None,
 ) -> LogEnd:
     """Read the end offset and state of the log's partitions.
 
@@ -123,17 +135,19 @@ def log_end(
         partitions: The partitions to read. Defaults to all.
         known: A cached result, reused if the table version and latest batch are unchanged.
         pin: Read the rows at exactly the returned version. Otherwise they may include later commits.
+        bronze: The table, if the caller has already opened it.
 
     Raises:
         Damaged: An external writer changed the log, or control rows are missing.
 
     Cost: no Spark job if local commit files show that ``known`` is current. Otherwise reads the latest commit and, if
-    ``known`` is stale, runs one small Spark query that skips the files before the recorded log ends.
+    ``known`` is stale, runs one metadata query that skips the files before the recorded log ends.
     """
     wanted = list(partitions) if partitions is not None else list(range(log.partitions))
     if known is not None and known.covers(wanted) and commit_file.is_current(log.spark, log.table, known.file):
         return known
-    version, metadata = newest_commit(log)
+    bronze = bronze or open_log(log)
+    version, metadata = newest_commit(log, bronze)
     commit_id = metadata.get("batch") or metadata.get("id")
     # If no commit has followed, the cached tails are exact for this version. The ID proves it is the same table.
     same = (
@@ -144,11 +158,12 @@ def log_end(
     if known is not None and same and known.covers(wanted):
         return known
     hints = {int(index): int(end) for index, end in metadata.get("ends", {}).items()}
-    at = version if pin else None
-    tails = _read(log, wanted, hints, at)
+    if pin:
+        bronze = bronze.at_version(version)
+    tails = _read(bronze, wanted, hints)
     below_hint = [index for index in wanted if tails[index].end < hints.get(index, 0)]
     if below_hint:
-        tails |= _read(log, below_hint, {}, at)
+        tails |= _read(bronze, below_hint, {})
     return LogEnd(version, tails, hints, commit_id, commit_file.at(log.spark, log.table, version))
 
 
@@ -178,7 +193,7 @@ def true_end(log: TopicLog, damage: Damaged | None = None, *, at: int | None = N
     """
     version = tables.newest_version(log.spark, log.table) if at is None else at
     try:
-        tails = _read(log, list(range(log.partitions)), {}, version, records_beyond=True)
+        tails = _read(open_log(log, version), list(range(log.partitions)), {}, records_beyond=True)
     except Damaged:
         if damage is None:
             raise
@@ -187,85 +202,69 @@ def true_end(log: TopicLog, damage: Damaged | None = None, *, at: int | None = N
 
 
 def _read(
-    log: TopicLog, partitions: list[int], hints: Mapping[int, int], version: int | None, *, records_beyond: bool = False
+    bronze: TableReader, partitions: list[int], hints: Mapping[int, int], *, records_beyond: bool = False
 ) -> dict[int, Tail]:
-    """Read each partition's last batch row and current state row, at ``version`` or the latest version.
-
-    Records after the last batch row count as damage unless ``records_beyond`` is set.
-    """
-    from pyspark.sql import functions as F
-
-    table = log_rows(log) if version is None else past.pinned(log.spark, log.table, version)
-    row_type = "struct<offset:bigint,segment:bigint,batch:string,control:string>"
-    newest = table.filter(F.col("partition").isin(partitions) & (F.col("segment") == STATE_SEGMENT)).groupBy(
-        "partition"
-    )
-    # In format 1 all state rows have offset -1, so the highest epoch breaks the tie.
-    state_row = F.when(
-        F.get_json_object("control", "$.type") != "segment", F.struct(-F.col("offset"), "epoch", "batch", "control")
-    )
-    states = newest.agg(F.max(state_row).alias("state")).select(
-        "partition",
-        F.col("state.epoch").alias("epoch"),
-        F.lit(-1).cast("bigint").alias("top"),
-        F.struct(F.lit(0).cast("bigint"), F.lit(0).cast("bigint"), F.col("state.batch"), F.col("state.control"))
-        .cast(row_type)
-        .alias("last"),
-    )
-    query = states
-    for min_end, group in clusters({index: hints.get(index, 0) for index in partitions}):
-        ends = table.filter(F.col("partition").isin(group) & (F.col("segment") >= 0) & (F.col("offset") >= min_end - 1))
-        batch_row = F.when(F.col("control").isNotNull(), F.struct("offset", "segment", "batch", "control"))
-        last = ends.groupBy("partition").agg(F.max("offset").alias("top"), F.max(batch_row).alias("last"))
-        query = query.unionAll(last.select("partition", F.lit(None).cast("int"), "top", "last"))
-    with tables.door(log.table), interpreted(log.spark):
-        rows = query.collect()
-    return tails_of(log.table, partitions, rows, records_beyond=records_beyond)
-
-
-def tails_of(
-    table: object, partitions: Sequence[int], rows: Iterable[Sequence[Any]], *, records_beyond: bool = False
-) -> dict[int, Tail]:
-    """Build partition tails from the log's latest control rows.
+    """Read each partition's tail from its newest state row, batch row and record.
 
     Args:
-        table: The log table, for use in messages.
-        partitions: The requested partitions.
-        rows: For each partition, (partition, epoch, -1, current state row) and, if the scan found data, (partition,
-            None, highest offset, last batch row). The nested rows have ``offset``, ``segment``, ``batch`` and
-            ``control``.
+        bronze: The log table.
+        partitions: The partitions to read.
+        hints: The expected log ends. Files before them are skipped.
         records_beyond: Let records after the last batch row extend the log instead of counting as damage.
 
     Raises:
         Damaged: A partition has no state row, or has records beyond its end.
     """
-    rows = list(rows)
-    states = {
-        index: PartitionState.from_row(index, epoch, state_row["batch"], state_row["control"])
-        for index, epoch, _, state_row in rows
-        if epoch is not None and state_row["control"] is not None
-    }
-    missing = set(partitions) - set(states)
-    if missing:
-        raise Damaged(f"{table}: partition {min(missing)} has no state row. The log was modified outside lakelog.")
-    tails = {index: Tail.empty(state) for index, state in states.items()}
-    for index, epoch, max_offset, last in rows:
-        if epoch is not None:
-            continue
-        state = states[index]
-        end = max(last["offset"] + 1 if last is not None else 0, state.start)
-        if max_offset >= end and records_beyond:
-            tails[index] = Tail(index, max_offset + 1, 0 if last is None else last["segment"], 0, None, None, state)
-            continue
-        if max_offset >= end:
-            raise Damaged(
-                f"{table}: partition {index} has offset {max_offset} beyond its log end {end}, so another writer"
-                f" changed the log. Run {verify_hint()}."
-            )
-        if last is not None and last["offset"] + 1 == end:
+    newest = _read_newest_rows(bronze, {index: hints.get(index, 0) for index in partitions})
+    tails = {}
+    for index in sorted(partitions):
+        state_row, last, record = (newest.get((index, kind)) for kind in ("state", "batch", "record"))
+        if state_row is None:
+            raise Damaged(f"{bronze.ref}: partition {index} has no state row. The log was modified outside lakelog.")
+        state = PartitionState.from_row(index, state_row["epoch"], state_row["batch"], state_row["control"])
+        end = max(last["top"] + 1 if last else 0, state.start)
+        if record and record["top"] >= end:
+            if not records_beyond:
+                raise Damaged(
+                    f"{bronze.ref}: partition {index} has offset {record['top']} beyond its log end {end}, so another"
+                    f" writer changed the log. Run {verify_hint()}."
+                )
+            tails[index] = Tail(index, record["top"] + 1, last["segment"] if last else 0, 0, None, None, state)
+        elif last and last["top"] + 1 == end:
             content = json.loads(last["control"])
             tails[index] = Tail(index, end, last["segment"], content["octets"], content["first"], last["batch"], state)
+        else:
+            tails[index] = Tail.empty(state)
     return tails
+
+
+def _read_newest_rows(bronze: TableReader, hints: Mapping[int, int]) -> dict[tuple[int, str], dict[str, Any]]:
+    """Return the newest row by partition and kind (``state``, ``batch`` or ``record``). ``top`` is its offset."""
+    scans = " UNION ALL ".join(
+        f"""SELECT `partition`, segment, `offset`, epoch, batch, control FROM t
+            WHERE `partition` IN ({listed(group)}) AND segment >= {STATE_SEGMENT}
+              AND (`offset` < 0 OR `offset` >= {least - 1})"""
+        for least, group in clusters(hints)
+    )
+    # State rows count down from offset -1. In format 1 they all have offset -1, so the epoch decides, and they share
+    # their segment with rows of type "segment".
+    rows = bronze.select(f"""
+        SELECT * FROM (
+            SELECT *, row_number() OVER (
+                PARTITION BY `partition`, kind
+                ORDER BY top DESC, segment DESC, CASE WHEN kind = 'state' THEN epoch END DESC NULLS LAST,
+                         batch DESC NULLS LAST, control DESC
+            ) AS recency
+            FROM (
+                SELECT `partition`, segment, epoch, batch, control, max(abs(`offset`)) AS top,
+                       CASE WHEN segment < 0 THEN 'state' WHEN control IS NULL THEN 'record' ELSE 'batch' END AS kind
+                FROM ({scans}) AS scanned
+                WHERE CASE WHEN segment < 0 THEN control NOT LIKE '%"type": "segment"%' ELSE `offset` >= 0 END
+                GROUP BY `partition`, segment, epoch, batch, control
+            ) AS grouped
+        ) AS ranked WHERE recency = 1
+    """)
+    return {(row["partition"], row["kind"]): row for row in rows}
 
 
 def followed(log: TopicLog, known: LogEnd) -> LogEnd | None:

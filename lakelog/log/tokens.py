@@ -10,17 +10,13 @@ import hashlib
 import json
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from lakelog.arguments import is_text
-from lakelog.delta import tables
-from lakelog.delta.statement import interpreted
 from lakelog.errors import InvalidRequest
-from lakelog.log.rows import log_rows
+from lakelog.log.rows import open_log
+from lakelog.model.names import listed
 from lakelog.model.topic_log import TopicLog
-
-if TYPE_CHECKING:
-    from pyspark.sql import Row
 
 TOKEN_PARTITION = -1
 SEGMENTS = 16
@@ -61,7 +57,7 @@ class Token:
     def guard(self, rows: str, log: TopicLog, now: int) -> str:
         """Build the SQL condition that the log view ``rows`` has no unexpired row for this token."""
         return (
-            f"(SELECT count(*) FROM {rows} WHERE partition = {TOKEN_PARTITION} AND segment = {self.segment}"  # noqa: S608
+            f"(SELECT count(*) FROM {rows} WHERE partition = {TOKEN_PARTITION} AND segment = {self.segment}"
             f" AND offset = {self.hash} AND get_json_object(control, '$.digest') = '{self.digest}'"
             f" AND unix_millis(appended_at) > {remembered_since(log, now)}) = 0"
         )
@@ -88,7 +84,7 @@ class Token:
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
         """Return the original result (``batch``, ``records``, ``offsets``), or None if unknown or expired.
 
-        Cost: one small Spark query.
+        Cost: one metadata query.
         """
         for row in _at(log, self.hash):
             if row.content["digest"] == self.digest and row.appended_ms > remembered_since(log, now):
@@ -102,7 +98,7 @@ def answer(offsets: Mapping[int, tuple[int, int]], records: int) -> dict[str, An
 
 
 def found(log: TopicLog, token: Token) -> TokenRow | None:
-    """Return a token's newest row, even if expired, or None. Cost: one small Spark query."""
+    """Return a token's newest row, even if expired, or None. Cost: one metadata query."""
     rows = [row for row in _at(log, token.hash) if row.content["digest"] == token.digest]
     return max(rows, key=lambda row: row.appended_ms, default=None)
 
@@ -171,7 +167,7 @@ class BatchMark(Token):
     def guard(self, rows: str, log: TopicLog, now: int) -> str:
         """Build the SQL condition that the log has no row for this marker, of any age."""
         return (
-            f"(SELECT count(*) FROM {rows} WHERE partition = {TOKEN_PARTITION} AND segment = {self.segment}"  # noqa: S608
+            f"(SELECT count(*) FROM {rows} WHERE partition = {TOKEN_PARTITION} AND segment = {self.segment}"
             f" AND offset = {self.hash} AND get_json_object(control, '$.digest') = '{self.digest}') = 0"
         )
 
@@ -190,7 +186,7 @@ class BatchMark(Token):
         return (TOKEN_PARTITION, self.segment, self.hash, True, epoch, batch, json.dumps(content, sort_keys=True))
 
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
-        """Return an empty result if a marker or void row exists, otherwise None. Cost: one small Spark query."""
+        """Return an empty result if a marker or void row exists, otherwise None. Cost: one metadata query."""
         return None if found(log, self) is None else {}
 
 
@@ -228,40 +224,27 @@ class MarkedToken(Token):
 
 
 def marked(log: TopicLog, batches: Collection[str]) -> set[str]:
-    """Return the batches that were committed with a `BatchMark`. Cost: at most one small Spark query."""
-    from pyspark.sql import functions as F
-
+    """Return the batches that were committed with a `BatchMark`. Cost: at most one metadata query."""
     marks = {mark.digest: mark for mark in map(BatchMark.of, batches)}
     if not marks:
         return set()
-    locations = sorted({(mark.segment, mark.hash) for mark in marks.values()})
-    in_segments = (F.col("partition") == TOKEN_PARTITION) & F.col("segment").isin(
-        sorted({segment for segment, _ in locations})
-    )
-    rows = (
-        log_rows(log).filter(in_segments & F.col("offset").isin([offset for _, offset in locations])).select("control")
-    )
-    with tables.door(log.table), interpreted(log.spark):
-        contents = [json.loads(row["control"]) for row in rows.collect()]
-    committed = {content["digest"] for content in contents if content["type"] == ASIDE}
+    segments, hashes = {mark.segment for mark in marks.values()}, {mark.hash for mark in marks.values()}
+    rows = read_token_rows(log, f"segment IN ({listed(segments)}) AND `offset` IN ({listed(hashes)})")
+    committed = {content["digest"] for _, content in rows if content["type"] == ASIDE}
     return {mark.batch for digest, mark in marks.items() if digest in committed}
 
 
 def named(log: TopicLog, batch: str) -> bool:
     """Return whether a batch was committed with a token (even an expired one) or a ledger entry.
 
-    Cost: one small Spark query over the token rows.
+    Cost: one metadata query over the token rows.
     """
-    from pyspark.sql import functions as F
-
-    in_segments = (F.col("partition") == TOKEN_PARTITION) & F.col("segment").between(0, 2 * SEGMENTS - 1)
-    rows = log_rows(log).filter(in_segments & (F.col("batch") == batch)).select("control")
-    with tables.door(log.table), interpreted(log.spark):
-        return any(json.loads(row["control"])["type"] not in MARKS for row in rows.collect())
+    rows = read_token_rows(log, f"segment BETWEEN 0 AND {2 * SEGMENTS - 1} AND batch = :batch", batch=batch)
+    return any(content["type"] not in MARKS for _, content in rows)
 
 
 def chunks(log: TopicLog, identity: str) -> list[TokenRow]:
-    """Read a bulk load's chunk tokens in record order, including expired ones. Cost: one small Spark query."""
+    """Read a bulk load's chunk tokens in record order, including expired ones. Cost: one metadata query."""
     load = _digest(identity)
     return sorted(
         (row for row in _at(log, _hash(load)) if row.content.get("load") == load),
@@ -271,21 +254,8 @@ def chunks(log: TopicLog, identity: str) -> list[TokenRow]:
 
 def _at(log: TopicLog, token_hash: int) -> list[TokenRow]:
     """Read the token rows with the given hash."""
-    from pyspark.sql import functions as F
-
-    condition = (
-        (F.col("partition") == TOKEN_PARTITION)
-        & (F.col("segment") == token_hash % SEGMENTS)
-        & (F.col("offset") == token_hash)
-    )
-    with tables.door(log.table), interpreted(log.spark):
-        rows: list[Row] = (
-            log_rows(log)
-            .filter(condition)
-            .select("batch", "control", F.unix_millis("appended_at").alias("ms"))
-            .collect()
-        )
-    return [TokenRow(row["batch"], json.loads(row["control"]), row["ms"]) for row in rows]
+    rows = read_token_rows(log, f"segment = {token_hash % SEGMENTS} AND `offset` = {token_hash}")
+    return [TokenRow(row["batch"], content, row["ms"]) for row, content in rows]
 
 
 def _digest(text: str) -> str:
@@ -311,3 +281,13 @@ class TokenKnown(Exception):  # control flow, not an error
     def __init__(self, answer: dict[str, Any]) -> None:
         super().__init__("the token is already committed")
         self.answer = answer
+
+
+def read_token_rows(log: TopicLog, condition: str, **strings: str) -> list[tuple[dict[str, Any], dict[str, Any]]]:
+    """Read the matching rows of the token partition, each with its parsed content. ``ms`` is the append time."""
+    rows = open_log(log).select(
+        "SELECT segment, `offset`, epoch, batch, control, unix_millis(appended_at) AS ms FROM t"
+        f" WHERE `partition` = {TOKEN_PARTITION} AND ({condition})",
+        **strings,
+    )
+    return [(row, json.loads(row["control"])) for row in rows]

@@ -15,7 +15,7 @@ from lakelog.delta import tables
 from lakelog.delta.statement import interpreted
 from lakelog.log import ledger
 from lakelog.log.rows import WITHDRAWN_SEGMENT, control_row
-from lakelog.log.tokens import TOKEN_PARTITION, remembered_since
+from lakelog.log.tokens import TOKEN_PARTITION, read_token_rows, remembered_since
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
@@ -39,32 +39,18 @@ def changes(log: TopicLog, points: Places, new_epoch: int) -> tuple[list[tuple[i
 
     Cost: reads all tokens, ledger entries and withdrawn entries.
     """
-    from pyspark.sql import functions as F
-
-    rows = tables.read(log.spark, log.table).filter(F.col("partition") == TOKEN_PARTITION)
-    rows = rows.filter((F.col("segment") >= 0) | (F.col("segment") == WITHDRAWN_SEGMENT))
-    with tables.door(log.table), interpreted(log.spark):
-        control_rows = rows.select(
-            "segment", "offset", "epoch", "batch", "control", F.unix_millis("appended_at").alias("ms")
-        ).collect()
-    return decided([(row, json.loads(row["control"])) for row in control_rows], points, new_epoch)
+    return decided(read_token_rows(log, f"segment >= 0 OR segment = {WITHDRAWN_SEGMENT}"), points, new_epoch)
 
 
 def told(log: TopicLog, source: str) -> list[Mapping[str, Any]]:
-    """Read the resume state of a source's withdrawn entries. Cost: one small Spark query."""
+    """Read the resume state of a source's withdrawn entries. Cost: one metadata query."""
     return [entry["more"] for entry in entries(log, source)]
 
 
 def entries(log: TopicLog, source: str) -> list[Mapping[str, Any]]:
-    """Read a source's withdrawn entries. Cost: one small Spark query."""
-    from pyspark.sql import functions as F
-
-    rows = tables.read(log.spark, log.table).filter(
-        (F.col("partition") == TOKEN_PARTITION) & (F.col("segment") == WITHDRAWN_SEGMENT)
-    )
-    with tables.door(log.table), interpreted(log.spark):
-        contents = [json.loads(row["control"]) for row in rows.select("control").collect()]
-    return [content for content in contents if content["type"] == ledger.TYPE and content["source"] == source]
+    """Read a source's withdrawn entries. Cost: one metadata query."""
+    rows = read_token_rows(log, f"segment = {WITHDRAWN_SEGMENT}")
+    return [content for _, content in rows if content["type"] == ledger.TYPE and content["source"] == source]
 
 
 def claimed(log: TopicLog, spans: Mapping[int, tuple[int, int]], *, now: int) -> list[str]:

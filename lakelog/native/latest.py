@@ -1,30 +1,22 @@
-"""Read the latest table (silver) without Spark: merge progress, row counts and rows."""
+"""Read the rows of the latest table without a JVM."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from lakelog.delta import table_properties
 from lakelog.errors import NotFound
 from lakelog.latest.control_rows import CONTROL_BUCKET, has_control
 from lakelog.latest.progress import (
-    Progress,
     build_missing_table_error,
-    from_control_rows,
     not_as_left,
-    noted_progress,
-    own,
 )
 from lakelog.model.kinds import Kind, struct
 from lakelog.model.names import TableRef
 from lakelog.model.records import flat_columns
-from lakelog.model.topic_log import TopicLog
 from lakelog.native.rows import Rows
 from lakelog.native.shapes import shaped
 from lakelog.native.table import Table
-from lakelog.quality import verdicts
-from lakelog.quality_results import PASSED
 
 if TYPE_CHECKING:
     import pyarrow
@@ -43,49 +35,6 @@ def opened(ref: TableRef) -> Table:
         return Table(ref)
     except NotFound as error:
         raise build_missing_table_error(ref) from error
-
-
-def progress(table: Table, topic: TopicLog) -> Progress:
-    """Read merge progress from the last commit's metadata, or from the control rows if it was not a merge.
-
-    Raises:
-        Damaged: The table was built from a different log, or its control rows are invalid.
-    """
-    last_commit = table.history(1)[0]
-    merge_progress = noted_progress(last_commit)  # type: ignore[arg-type]
-    if merge_progress is None:
-        merge_progress = from_control_rows(table.ref, control_rows(table), table.version)  # type: ignore[arg-type]
-    return own(topic, merge_progress)
-
-
-def control_rows(table: Table) -> list[dict[str, Any]]:
-    """Read the control rows of one version of the latest table."""
-    query = f'SELECT partition, "offset", epoch, control FROM t WHERE bucket = {CONTROL_BUCKET}'
-    return table.records(query) if has_control(table.schema.names) else []
-
-
-def held(table: Table, now: int) -> tuple[dict[bool, int], int]:
-    """Return row counts by tombstone flag, and the number of tombstones that have reached their delete horizon."""
-    due = f"sum(CASE WHEN arrow_cast(delete_horizon, 'Int64') <= {1000 * now} THEN 1 ELSE 0 END)"
-    rows = table.records(
-        f"SELECT tombstone, count(*) AS n, {due} AS due FROM t"
-        f" WHERE bucket > {CONTROL_BUCKET} AND control IS NULL GROUP BY tombstone"
-    )
-    return {row["tombstone"]: row["n"] for row in rows}, sum(row["due"] or 0 for row in rows)
-
-
-def last_verdict(root: str, uuid: str) -> tuple[dict[str, Any] | None, int | None]:
-    """Return a summary of the latest verdict, and the last table version that passed an audit."""
-    ref = verdicts.table_of(root)
-    try:
-        table = Table(ref)
-    except NotFound:
-        return None, None
-    table_properties.require_readable(str(ref), table.properties)
-    runs = f"FROM t WHERE rule IS NULL AND uuid = '{uuid}'"
-    newest = table.records(f"SELECT {', '.join(verdicts.SAID)} {runs} ORDER BY at DESC LIMIT 1")
-    passed = table.records(f"SELECT max(version) AS version {runs} AND door = 'table' AND outcome = '{PASSED}'")
-    return next(iter(newest), None), passed[0]["version"]
 
 
 def shown(table: Table, key: Kind, value: Kind, *, deleted: bool) -> Rows:

@@ -6,6 +6,7 @@ import datetime
 import os
 import re
 import sys
+import time
 from collections.abc import Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -19,6 +20,7 @@ from lakelog.model.kinds import Kind
 from lakelog.model.names import TableRef, local_path
 from lakelog.native import commits
 from lakelog.native.commits import Commit
+from lakelog.native.dialect import translate
 from lakelog.native.opening import door, opened
 from lakelog.native.stores import why_not
 
@@ -71,7 +73,7 @@ class Table:
             (newest,) = commits.newest(self.ref, self.version, 1)
         return newest.ms / 1000 if newest.is_there else None
 
-    def octets(self) -> int:
+    def size(self) -> int:
         """Return the total size of this version's data files in bytes. Reads only the Delta log."""
         with door(self.ref, self.at):
             return sum(int(size or 0) for size in self._opened.get_add_actions(flatten=True)["size_bytes"].to_pylist())
@@ -143,6 +145,24 @@ class Table:
     def records(self, query: str) -> list[dict[str, Any]]:
         """Run a query with a small result and return its rows as dicts. See `batches`."""
         return [row for batch in self.batches(query) for row in batch.to_pylist()]
+
+    def select(self, query: str, **strings: str) -> list[dict[str, Any]]:
+        """Run a metadata query. See `TableReader.select`."""
+        return self.records(translate(query, strings))
+
+    @property
+    def columns(self) -> list[str]:
+        """The column names."""
+        return list(self.schema.names)
+
+    def at_version(self, version: int) -> Table:
+        """Return the table at a version, reopening it only if that differs from this one."""
+        return self if version == self.version else Table(self.ref, version)
+
+    def aged_history(self) -> list[dict[str, Any]]:
+        """Return all commits, newest first, each with its ``age`` in milliseconds by the system clock."""
+        times, now = dict(self._commit_times()), time.time_ns() // 1_000_000
+        return [{**commit, "age": now - times[commit["version"]]} for commit in self.history(self.version + 1)]
 
     def _commit_times(self) -> list[tuple[int, int]]:
         """Return (version, milliseconds) for every available commit, oldest first.

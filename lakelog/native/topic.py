@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.arguments import check_whole
-from lakelog.cleaning.segments import cleaning_status
+from lakelog.cleaning.topic_status import read_lag, read_status
 from lakelog.delta import table_properties
 from lakelog.delta.errors import damaged, door
 from lakelog.delta.table_properties import IDENTITY, PARTITIONS, TYPES
 from lakelog.errors import NotReady, TopicNotFound
 from lakelog.formats.arrow import as_pandas, as_polars
 from lakelog.latest import views
-from lakelog.latest.progress import require_held
-from lakelog.latest.status import status_of
+from lakelog.latest.progress import progress, require_held
+from lakelog.log.tail import log_end
 from lakelog.model import config, kinds
 from lakelog.model.config import TopicConfig
 from lakelog.model.kinds import Kind
@@ -26,7 +26,7 @@ from lakelog.model.point_in_time import At, is_name, moment
 from lakelog.model.positions import SnapshotPlace
 from lakelog.model.records import Types, flat_columns
 from lakelog.model.topic_log import TopicLog
-from lakelog.native import lag, latest, log, past, snapshots
+from lakelog.native import latest, log, past, snapshots
 from lakelog.native.rows import Rows
 from lakelog.native.table import Table, properties
 from lakelog.reader_results import Lag, Position
@@ -130,7 +130,7 @@ class NativeTopic:
 
     def ends(self) -> dict[int, int]:
         """Return each partition's log end offset. See `Topic.ends`."""
-        return log.log_end(Table(self.bronze), self.partitions).ends()
+        return log_end(self._log()).ends()
 
     def status(self) -> TopicStatus:
         """Return the topic's status. See `Topic.status`.
@@ -138,19 +138,7 @@ class NativeTopic:
         Cost: reads the latest table's tombstone flags, the log's control column and the verdict summaries.
         """
         self.refresh()
-        now = self.clock()
-        # Read the latest table first. Otherwise a concurrent merge could put its progress past the log end we read.
-        silver = latest.opened(self.silver)
-        state = latest.progress(silver, self._log())
-        bronze = Table(self.bronze)
-        end = log.log_end(bronze, self.partitions)
-        age = log.oldest_age(bronze, state.next, end.ends(), now)
-        row_counts, due = latest.held(silver, now)
-        segments, records = log.held_segments(bronze, end)
-        result = status_of(self._log(), self.name, state, end, row_counts, records, age)
-        verdict, good_version = latest.last_verdict(self.root, self.uuid)
-        cleaning = cleaning_status(segments, self.config, due=due, now=now)
-        return replace(result, last_verdict=verdict, good_version=good_version, cleaning=cleaning)
+        return read_status(self._log(), now=self.clock())[0]
 
     def latest(self, at: At = None) -> Rows:
         """Return the latest row of each live key. See `Topic.latest`."""
@@ -205,7 +193,7 @@ class NativeTopic:
         if partition is not None:
             log.require_partition(bronze, partition, self.partitions)
         if offset is not None:
-            end = log.log_end(bronze, self.partitions)
+            end = log_end(self._log(), bronze=bronze)
             validate.require_within(self._log(), end, partition, offset, self._places)
         rows = log.records(bronze, self.value, partition=partition, offset=offset).orderBy(*log.PLACE)
         return rows if limit is None else rows.limit(limit)
@@ -231,7 +219,7 @@ class NativeTopic:
     def snapshots(self) -> list[Snapshot]:
         """List the topic's snapshots. See `Topic.snapshots`."""
         self.refresh()
-        return [entry.result(self.root) for entry in registry.listed(snapshots.entries(self.root, self.uuid))]
+        return [entry.result(self.root) for entry in registry.listed(registry.entries(None, self.root, self.uuid))]
 
     def describe_snapshot(self, name: str) -> Snapshot:
         """Return one snapshot. See `Topic.describe_snapshot`."""
@@ -241,32 +229,23 @@ class NativeTopic:
     def lag(self, *, cleaning: bool = False) -> Lag:
         """Return the lag of each consumer group. See `Topic.lag`."""
         self.refresh()
-        now, bronze = self.clock(), Table(self.bronze)
-        end = log.log_end(bronze, self.partitions)
-        groups = lag.registrations(self.root, self.name, self.uuid, self.config)
-        result = lag.of(self.name, bronze, end, groups, versioned=self.rule.versioned, now=now)
-        if not cleaning:
-            return result
-        _, due = latest.held(Table(self.silver), now)
-        return replace(
-            result, cleaning=cleaning_status(log.held_segments(bronze, end)[0], self.config, due=due, now=now)
-        )
+        return read_lag(self._log(), log_end(self._log(), pin=True), cleaning=cleaning, now=self.clock())
 
     def require_sound(self) -> None:
         """Raise `Damaged` if the latest table is missing or its merge progress is invalid."""
-        latest.progress(latest.opened(self.silver), self._log())
+        progress(self._log())
 
     def require_whole(self) -> None:
         """Raise `Damaged` if either table is inconsistent or has lost a data file. Checks each local file's size."""
         silver = latest.opened(self.silver)
-        progress = latest.progress(silver, self._log())
+        merged = progress(self._log(), silver=silver)
         bronze = Table(self.bronze)
         for table in (bronze, silver):
             broken = table.broken_files()
             if broken:
                 more = f" (and {len(broken) - 1} more)" if len(broken) > 1 else ""
                 raise damaged(table.ref, f"{broken[0]}{more}")
-        require_held(self.name, progress, log.log_end(bronze, self.partitions).ends())
+        require_held(self.name, merged, log_end(self._log(), bronze=bronze).ends())
 
     # ---- helpers ----
 
@@ -285,17 +264,17 @@ class NativeTopic:
         point = moment(at)
         if point is None:
             table = latest.opened(self.silver)
-            latest.progress(table, self._log())
+            progress(self._log(), silver=table)
             return table
         return past.table_at(self.silver, point, now=self.clock())
 
     def _places(self) -> list[SnapshotPlace]:
         """List the snapshots that a consumer can start from: those taken under the current ordering rule."""
         rule = self.rule.to_json()
-        return [place_of(entry) for entry in snapshots.entries(self.root, self.uuid) if entry.rule == rule]
+        return [place_of(entry) for entry in registry.entries(None, self.root, self.uuid) if entry.rule == rule]
 
     def _named(self, name: str, *, any_point: bool = False) -> Entry:
-        return registry.named(self.name, snapshots.entries(self.root, self.uuid), name, any_point=any_point)
+        return registry.named(self.name, registry.entries(None, self.root, self.uuid), name, any_point=any_point)
 
     def _log(self) -> TopicLog:
         """Build a `TopicLog` without a session, for the logic shared with the Spark implementation."""

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from lakelog.delta import past, table_properties, tables
 from lakelog.delta.filesystem import holds_files
 from lakelog.delta.lock import LOCKED, held
+from lakelog.delta.reader import open_table
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, PARTITIONS, PREFIX, TYPES
 from lakelog.errors import Conflict, Damaged, InvalidRequest, NotFound
 from lakelog.latest import evolution, rebuild, views
@@ -148,7 +149,7 @@ def bring_back(log: TopicLog, *, now: int) -> bool:
 
 def _own_version(log: TopicLog) -> tuple[int, int | None]:
     """Return silver's current version, and the last version that belonged to this topic before it was replaced."""
-    commits = tables.history(log.spark, log.silver, LOOK_BACK)
+    commits = open_table(log.spark, log.silver).history(LOOK_BACK)
     for row in commits:
         if row["version"] > 0 and row["operation"].upper().startswith(("REPLACE", "CREATE OR REPLACE", "RESTORE")):
             with contextlib.suppress(NotFound, Damaged):

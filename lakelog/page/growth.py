@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from lakelog.model.json_values import EPOCH
-from lakelog.page.table_reader import Commit
 
 # (time, value) points, oldest first.
 Series = list[tuple[datetime.datetime, float]]
@@ -19,6 +19,16 @@ WENT = ("numTargetBytesRemoved", "numRemovedBytes", "removedFilesSize")
 def moment(ms: int) -> datetime.datetime:
     """Convert epoch milliseconds to a UTC datetime."""
     return EPOCH + datetime.timedelta(milliseconds=ms)
+
+
+@dataclass(frozen=True)
+class Commit:
+    """A Delta commit with its time in epoch milliseconds (``at``) and its operation metrics."""
+
+    version: int
+    at: int
+    operation: str
+    metrics: dict[str, str]
 
 
 def sizes(commits: Sequence[Commit], current_size: int) -> Series:

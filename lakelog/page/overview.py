@@ -9,13 +9,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, TypeVar
 
-from lakelog.errors import LakelogError
+from lakelog.delta.reader import open_table, select_if_exists
+from lakelog.errors import LakelogError, NotFound
 from lakelog.lake.lake import Lake
 from lakelog.model.names import TableRef, literal
 from lakelog.model.snapshot_id import FOREVER
 from lakelog.page import growth
 from lakelog.page.growth import Series
-from lakelog.page.table_reader import TableReader
 from lakelog.status_results import TopicStatus
 
 # The maximum number of runs, commits and verdicts read per topic.
@@ -85,7 +85,7 @@ class Overview:
     topics: list[TopicView]
 
 
-def overview(lake: Lake, reader: TableReader, statuses: Mapping[str, TopicStatus | LakelogError]) -> Overview:
+def overview(lake: Lake, statuses: Mapping[str, TopicStatus | LakelogError]) -> Overview:
     """Read the page's data, given each topic's status or the error that reading it raised.
 
     Cost: per topic, four small queries on the lake's metadata tables and the history of two tables. No topic data is
@@ -93,11 +93,11 @@ def overview(lake: Lake, reader: TableReader, statuses: Mapping[str, TopicStatus
     """
     now = lake.clock()
     return Overview(
-        lake.root, growth.moment(now), [_topic(lake, reader, name, status, now) for name, status in statuses.items()]
+        lake.root, growth.moment(now), [_topic(lake, name, status, now) for name, status in statuses.items()]
     )
 
 
-def _topic(lake: Lake, reader: TableReader, name: str, status: TopicStatus | LakelogError, now: int) -> TopicView:
+def _topic(lake: Lake, name: str, status: TopicStatus | LakelogError, now: int) -> TopicView:
     view = TopicView(name)
 
     def try_read(section: str, read: Callable[[], Made], default: Made) -> Made:
@@ -107,7 +107,7 @@ def _topic(lake: Lake, reader: TableReader, name: str, status: TopicStatus | Lak
             view.unread.append(f"{section}: {error}")
             return default
 
-    view.runs = try_read("runs", lambda: _runs(lake.root, reader, name), [])
+    view.runs = try_read("runs", lambda: _runs(lake, name), [])
     try:
         if isinstance(status, LakelogError):
             raise status
@@ -117,22 +117,20 @@ def _topic(lake: Lake, reader: TableReader, name: str, status: TopicStatus | Lak
         return view
     view.status, predicate = status, f"uuid = {literal(topic.uuid)}"
     retention = topic.config.number("snapshot.retention.ms")
-    view.snapshots = try_read("snapshots", lambda: _snapshots(lake.root, reader, predicate, retention), [])
-    view.verdicts = try_read("verdicts", lambda: _verdicts(lake.root, reader, predicate), [])
+    view.snapshots = try_read("snapshots", lambda: _snapshots(lake, predicate, retention), [])
+    view.verdicts = try_read("verdicts", lambda: _verdicts(lake, predicate), [])
     offsets_retention = topic.config.number("offsets.retention.ms")
-    view.readers = try_read(
-        "readers", lambda: _readers(lake.root, reader, predicate, status, now, offsets_retention), []
-    )
+    view.readers = try_read("readers", lambda: _readers(lake, predicate, status, now, offsets_retention), [])
     for table in ("bronze", "silver"):
         ref = TableRef.of(lake.root, name, table)
-        view.growth[table] = try_read(f"the history of {table}", partial(_sizes, reader, ref), [])
+        view.growth[table] = try_read(f"the history of {table}", partial(_sizes, lake, ref), [])
     return view
 
 
-def _runs(root: str, reader: TableReader, topic: str) -> list[dict[str, Any]]:
-    table, predicate = TableRef.of(root, "_lakelog", "runs"), f"verb = 'run' AND topic = {literal(topic)}"
+def _runs(lake: Lake, topic: str) -> list[dict[str, Any]]:
+    table, predicate = TableRef.of(lake.root, "_lakelog", "runs"), f"verb = 'run' AND topic = {literal(topic)}"
     reports = []
-    for row in reader.rows(table, "report", predicate, f"ORDER BY started_at DESC LIMIT {RUNS}"):
+    for row in _select(lake, table, "report", predicate, f"ORDER BY started_at DESC LIMIT {RUNS}"):
         try:
             report = json.loads(row["report"])
             growth.started(report), growth.ended(report), report["steps"], report["outcome"], float(report["seconds"])
@@ -143,10 +141,10 @@ def _runs(root: str, reader: TableReader, topic: str) -> list[dict[str, Any]]:
     return reports
 
 
-def _snapshots(root: str, reader: TableReader, predicate: str, retention: int) -> list[SnapshotLife]:
-    times = f"{reader.ms('created_at')} AS created, {reader.ms('kept_until')} AS until"
-    table = TableRef.of(root, "_lakelog", "snapshots")
-    rows = reader.rows(table, f"name, id, version, form, automatic, note, {times}", predicate, "ORDER BY created, id")
+def _snapshots(lake: Lake, predicate: str, retention: int) -> list[SnapshotLife]:
+    times = "unix_millis(created_at) AS created, unix_millis(kept_until) AS until"
+    table = TableRef.of(lake.root, "_lakelog", "snapshots")
+    rows = _select(lake, table, f"name, id, version, form, automatic, note, {times}", predicate, "ORDER BY created, id")
     named = {row["id"] for row in rows if row["name"] is not None}
     snapshots = []
     for row in rows:
@@ -170,15 +168,15 @@ def _snapshots(root: str, reader: TableReader, predicate: str, retention: int) -
     return snapshots
 
 
-def _verdicts(root: str, reader: TableReader, predicate: str) -> list[dict[str, Any]]:
-    table, ms = TableRef.of(root, "_lakelog", "verdicts"), reader.ms("at")
+def _verdicts(lake: Lake, predicate: str) -> list[dict[str, Any]]:
+    table, ms = TableRef.of(lake.root, "_lakelog", "verdicts"), "unix_millis(`at`)"
     newest = f"ORDER BY ms DESC LIMIT {VERDICTS}"
-    runs = reader.rows(table, f"run, door, outcome, version, {ms} AS ms", f"{predicate} AND rule IS NULL", newest)
+    runs = _select(lake, table, f"run, door, outcome, version, {ms} AS ms", f"{predicate} AND rule IS NULL", newest)
     if not runs:
         return []
     rule_predicate = f"{predicate} AND rule IS NOT NULL AND {ms} >= {min(int(row['ms']) for row in runs)}"
-    rules = reader.rows(
-        table, "run, outcome, severity, count(*) AS n", rule_predicate, "GROUP BY run, outcome, severity"
+    rules = _select(
+        lake, table, "run, outcome, severity, count(*) AS n", rule_predicate, "GROUP BY run, outcome, severity"
     )
     for row in runs:
         groups = [group for group in rules if group["run"] == row["run"]]
@@ -192,13 +190,11 @@ def _verdicts(root: str, reader: TableReader, predicate: str) -> list[dict[str, 
     return runs
 
 
-def _readers(
-    root: str, reader: TableReader, predicate: str, status: TopicStatus, now: int, retention_ms: int
-) -> list[Reader]:
-    table = TableRef.of(root, "_lakelog", "positions")
+def _readers(lake: Lake, predicate: str, status: TopicStatus, now: int, retention_ms: int) -> list[Reader]:
+    table = TableRef.of(lake.root, "_lakelog", "positions")
     groups = []
-    for row in reader.rows(
-        table, f"group_id, offsets, {reader.ms('committed_at')} AS ms", predicate, "ORDER BY group_id"
+    for row in _select(
+        lake, table, "group_id, offsets, unix_millis(committed_at) AS ms", predicate, "ORDER BY group_id"
     ):
         offsets = json.loads(row["offsets"])
         behind = sum(
@@ -211,6 +207,24 @@ def _readers(
     return groups
 
 
-def _sizes(reader: TableReader, table: TableRef) -> Series:
-    commits = reader.commits(table, COMMITS)
-    return growth.sizes(commits, reader.octets(table)) if commits else []
+def _sizes(lake: Lake, table: TableRef) -> Series:
+    try:
+        opened = open_table(lake.spark if lake.has_session else None, table)
+        history = opened.history(COMMITS)
+    except NotFound:
+        return []
+    commits = [
+        growth.Commit(
+            row["version"],
+            round(1000 * row["timestamp"].timestamp()),
+            row["operation"],
+            dict(row["operationMetrics"] or {}),
+        )
+        for row in history
+    ]
+    return growth.sizes(commits, opened.size())
+
+
+def _select(lake: Lake, table: TableRef, columns: str, predicate: str, suffix: str) -> list[dict[str, Any]]:
+    query = f"SELECT {columns} FROM t WHERE {predicate} {suffix}"  # noqa: S608 - topic names and ids are validated
+    return select_if_exists(lake.spark if lake.has_session else None, table, query)

@@ -22,7 +22,6 @@ from lakelog.quality.requeue import Mending
 from lakelog.quality.selection import Fix, Selection
 from lakelog.quality_results import Dropped, Initialized, Requeued, Verdict
 from lakelog.results import Appended
-from lakelog.status_results import TopicStatus
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -138,15 +137,6 @@ class QualityVerbs:
         if not target:
             raise InvalidRequest(f"{self.name}: no folder was given for the suites. Pass one, or set quality.suites.")
         return profile.write(self.log, target, now=self.clock())
-
-    def _with_verdicts(self, status: TopicStatus) -> TopicStatus:
-        """Add the latest verdict and the last version that passed an audit. Cost: at most one small Spark job."""
-        newest, good_version = verdicts.last(self.log)
-        if newest is None:
-            return status
-        return replace(
-            status, last_verdict={name: getattr(newest, name) for name in verdicts.SAID}, good_version=good_version
-        )
 
     # ---- the quarantine ----
 

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, table_properties, tables
+from lakelog.delta.reader import select_if_exists
 from lakelog.delta.statement import interpreted
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION
 from lakelog.errors import Conflict, NotFound
@@ -32,8 +33,6 @@ COLUMNS = (
 LOGGER = logging.getLogger("lakelog")
 # Keep record content out of the file statistics in the Delta log.
 SKIPPING = {"delta.dataSkippingStatsColumns": "uuid,version,at"}
-# The fields of the latest verdict that a topic's status includes.
-SAID = ("run", "door", "outcome", "version", "at")
 
 
 def table_of(root: str) -> TableRef:
@@ -164,25 +163,18 @@ def run(log: TopicLog, run_id: str) -> Verdict:
     return matches[0]
 
 
-def last(log: TopicLog) -> tuple[Verdict | None, int | None]:
-    """Return the latest verdict without its findings, and the last table version that passed an audit.
-
-    Cost: at most one small Spark job.
+def read_summary(log: TopicLog) -> tuple[dict[str, Any] | None, int | None]:
+    """Return the topic's newest verdict as a status shows it, and the newest version that passed an audit."""
+    query = f"""
+        SELECT run, door, outcome, version, unix_millis(`at`) AS ms,
+               max(CASE WHEN door = 'table' AND outcome = '{PASSED}' THEN version END) OVER (PARTITION BY uuid) AS good
+        FROM t WHERE rule IS NULL AND uuid = :uuid ORDER BY ms DESC LIMIT 1
     """
-    from pyspark.sql import functions as F
-
-    stored = rows(log)
-    if stored is None:
+    rows = select_if_exists(log.spark, table_of(log.root), query, uuid=log.uuid)
+    if not rows:
         return None, None
-    summaries = stored.filter("rule IS NULL").withColumn("ms", F.unix_millis("at"))
-    passed_audit = (F.col("door") == "table") & (F.col("outcome") == PASSED)
-    aggregated = summaries.agg(
-        F.max_by(F.struct("*"), "ms").alias("newest"), F.max(F.when(passed_audit, F.col("version"))).alias("good")
-    )
-    with tables.door(table_of(log.root)), interpreted(log.spark):
-        row = aggregated.collect()[0]
-    newest = _verdicts([row["newest"]])[0] if row["newest"] is not None else None
-    return newest, None if row["good"] is None else int(row["good"])
+    verdict = {name: rows[0][name] for name in ("run", "door", "outcome", "version")}
+    return {**verdict, "at": as_datetime(rows[0]["ms"])}, rows[0]["good"]
 
 
 def _verdicts(table_rows: Sequence[Row]) -> list[Verdict]:

@@ -10,9 +10,9 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from lakelog.delta import tables
+from lakelog.delta.reader import select_if_exists
 from lakelog.delta.small_table import SmallTable
 from lakelog.errors import InvalidRequest
 from lakelog.model.config import TopicConfig
@@ -20,9 +20,6 @@ from lakelog.model.names import TableRef, literal
 from lakelog.model.records import as_datetime
 from lakelog.model.topic_log import TopicLog
 from lakelog.reader_results import Position
-
-if TYPE_CHECKING:
-    from pyspark.sql import DataFrame
 
 COLUMNS = "topic STRING, uuid STRING, group_id STRING, offsets STRING, epoch INT, committed_at TIMESTAMP"
 GROUP_MOST = 255
@@ -62,22 +59,13 @@ def require_group(group: str) -> None:
 
 
 def registered(log: TopicLog) -> list[Registration]:
-    """List the topic's groups, sorted by name. Runs one small Spark job if the positions table exists."""
-    rows = _stored(log).read(log.spark)
-    if rows is None:
-        return []
-    with tables.door(table_of(log.root)):
-        collected = _rows(log, rows).collect()
-    return [Registration.of(row.asDict(), log.config) for row in collected]
-
-
-def _rows(log: TopicLog, frame: DataFrame) -> DataFrame:
-    from pyspark.sql import functions as F
-
-    topic_rows = frame.filter((F.col("topic") == log.name) & (F.col("uuid") == log.uuid))
-    return topic_rows.select("group_id", "offsets", "epoch", "uuid", F.unix_millis("committed_at").alias("ms")).orderBy(
-        "group_id"
-    )
+    """Return the topic's consumer groups, sorted by name."""
+    query = """
+        SELECT group_id, offsets, epoch, uuid, unix_millis(committed_at) AS ms
+        FROM t WHERE topic = :topic AND uuid = :uuid
+    """
+    rows = select_if_exists(log.spark, table_of(log.root), query, topic=log.name, uuid=log.uuid)
+    return [Registration.of(row, log.config) for row in sorted(rows, key=lambda row: row["group_id"])]
 
 
 def commit(log: TopicLog, group: str, position: Position, *, now: int) -> Registration:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 
-from lakelog.delta import tables
+from lakelog.delta.reader import open_table
 from lakelog.errors import Damaged, NotFound
 from lakelog.latest import erased
 from lakelog.latest.progress import stored
@@ -19,7 +19,7 @@ def greatest(log: TopicLog, end: LogEnd) -> int:
 
     Cost: lists the log's full history and runs three small Spark jobs.
     """
-    epochs = [end.epoch, noted_epoch(tables.history(log.spark, log.table, WHOLE_HISTORY))]
+    epochs = [end.epoch, noted_epoch(open_table(log.spark, log.table).history(WHOLE_HISTORY))]
     epochs += [entry.id.epoch for entry in registry.entries(log.spark, log.root, log.uuid)]
     epochs += [entry.epoch for entry in erased.entries(log.spark, log.root, log.uuid)]
     # An unreadable latest table contributes no epochs.

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from lakelog.delta import past, table_properties
+from lakelog.delta import table_properties
+from lakelog.delta.reader import open_table, read_commit_ages
 from lakelog.errors import InvalidConfig
 from lakelog.latest import silver
 from lakelog.model.config import TopicConfig
@@ -46,7 +47,7 @@ def kept_ms(log: TopicLog, *, now: int, more: Sequence[Entry] = ()) -> int:
     Cost: reads the registry and, if there are snapshots, silver's history.
     """
     entries = [entry for entry in [*registry.entries(log.spark, log.root, log.uuid), *more] if entry.copy is None]
-    return needed_ms(past.ages(log.spark, log.silver), entries, now=now) if entries else 0
+    return needed_ms(read_commit_ages(log.spark, log.silver), entries, now=now) if entries else 0
 
 
 def raise_for(log: TopicLog, more: Sequence[Entry], *, now: int) -> bool:
@@ -69,7 +70,7 @@ def loses_nothing(log: TopicLog, version: int, *, now: int) -> bool:
     """
     # Read the properties first, so that a concurrent change to them appears in the history.
     properties = table_properties.read(log.spark, log.silver) or {}
-    commits = past.commits(log.spark, log.silver)
+    commits = open_table(log.spark, log.silver).aged_history()
     restored_retention = silver.retention_at(commits, version, properties)
     entries = [entry for entry in registry.entries(log.spark, log.root, log.uuid) if entry.copy is None]
     ages = {int(row["version"]): int(row["age"]) for row in commits}
@@ -89,7 +90,7 @@ def require_longer(log: TopicLog, after: TopicConfig, *, now: int) -> None:
     for entry in registry.entries(log.spark, log.root, log.uuid):
         if entry.name is None or entry.copy is not None or entry.kept_until is None or entry.kept_until <= now:
             continue
-        ages = past.ages(log.spark, log.silver) if ages is None else ages
+        ages = read_commit_ages(log.spark, log.silver) if ages is None else ages
         if needed_ms(ages, [entry], now=now) - DAY_MS > silver.retention(after):
             raise InvalidConfig(
                 f"snapshot.retention.ms={after.number('snapshot.retention.ms')} is too short: snapshot {entry.name} is"

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.delta import filesystem, past, table_properties, tables
 from lakelog.delta.lock import held, lock_file
+from lakelog.delta.reader import read_commit_ages
 from lakelog.delta.table_properties import IDENTITY
 from lakelog.errors import Conflict, Damaged, NotFound
 from lakelog.latest import erased, silver
@@ -102,7 +103,7 @@ def promote(log: TopicLog, *, now: int) -> list[str]:
     entries = [entry for entry in registry.entries(log.spark, log.root, log.uuid) if entry.copy is None]
     if not entries:
         return []
-    ages, retention, promoted = past.ages(log.spark, log.silver), silver.retention(log.config), []
+    ages, retention, promoted = read_commit_ages(log.spark, log.silver), silver.retention(log.config), []
     for entry in entries:
         if ages.get(entry.version, 0) <= retention:
             continue
@@ -226,7 +227,7 @@ def drop_copy(log: TopicLog, name: str) -> bool:
         with held(log.spark, table), tables.door(table):
             if name in {entry.copy for entry in registry.entries(log.spark, log.root, log.uuid)}:
                 return False
-            if lock_file(log.spark, table) is None and min(past.ages(log.spark, table).values()) < FRESH_MS:
+            if lock_file(log.spark, table) is None and min(read_commit_ages(log.spark, table).values()) < FRESH_MS:
                 return False
             if table.path is None:
                 tables.drop(log.spark, table)

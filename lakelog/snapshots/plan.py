@@ -5,9 +5,9 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from lakelog.delta import tables
+from lakelog.delta.reader import open_table
 from lakelog.errors import Damaged, InvalidRequest, LogIncomplete, NotFound, OffsetOutOfRange, Refused
 from lakelog.latest import erased, silver
 from lakelog.latest.control_rows import control_rows_of
@@ -67,7 +67,7 @@ def target_of(log: TopicLog, to: Point) -> Target:
         else:
             rows = point.stored(log, place)
             point.require_files(log, rows, place.version)
-            state = control_of(log, rows)
+            state = control_of(log, place)
     except NotFound as error:
         raise NotFound(f"{log.name}: {to} cannot be restored: {error}", name="SNAPSHOT_NOT_FOUND") from error
     if state.uuid != log.uuid:
@@ -87,9 +87,10 @@ def target_of(log: TopicLog, to: Point) -> Target:
     return Target(place, place.version, state)
 
 
-def control_of(log: TopicLog, rows: Any) -> Progress:
-    """Read the merge progress from the control rows in ``rows``."""
-    return from_control_rows(log.silver, control_rows_of(rows, log.silver), remedy="Choose another version.")
+def control_of(log: TopicLog, place: Place) -> Progress:
+    """Read the merge progress of a silver version or a snapshot copy."""
+    table = open_table(log.spark, place.copy) if place.copy else open_table(log.spark, log.silver, place.version)
+    return from_control_rows(log.silver, control_rows_of(table), remedy="Choose another version.")
 
 
 def cuts(log: TopicLog, target: Target, end: LogEnd, *, damaged: bool) -> dict[int, Cut]:

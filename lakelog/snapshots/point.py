@@ -14,6 +14,7 @@ from urllib.parse import unquote
 from lakelog.delta import past, tables
 from lakelog.delta.errors import files_removed, lost_file
 from lakelog.delta.location import on_this_disk
+from lakelog.delta.reader import open_table
 from lakelog.errors import Damaged, LakelogError, NotFound
 from lakelog.latest import erased, silver
 from lakelog.latest.control_rows import control_rows_of
@@ -99,7 +100,8 @@ def stored(log: TopicLog, place: Place) -> DataFrame:
         return tables.read(log.spark, place.copy)
     if place.entry is not None and place.version is not None:
         rows = past.pinned(log.spark, log.silver, place.version)
-        _require_same(log, place.entry, rows)
+        # A recreated table numbers its versions from 0 again.
+        require_same(log.name, place.entry, control_rows_of(open_table(log.spark, log.silver, place.version)))
         return rows
     return tables.read(log.spark, log.silver, place.version)
 
@@ -107,17 +109,6 @@ def stored(log: TopicLog, place: Place) -> DataFrame:
 def of(log: TopicLog, entry: Entry) -> Place:
     """Return the location of a registered snapshot."""
     return Place(entry.version, entry.table(log.root), entry)
-
-
-def _require_same(log: TopicLog, entry: Entry, rows: DataFrame) -> None:
-    """Check that a silver version still holds the snapshot. A recreated table numbers its versions from 0 again.
-
-    Raises:
-        NotFound: the control rows do not match the snapshot's end offsets (SNAPSHOT_NOT_FOUND).
-
-    Cost: one small Spark job over one small file.
-    """
-    require_same(log.name, entry, [row.asDict() for row in control_rows_of(rows, log.silver)])
 
 
 def require_files(log: TopicLog, rows: DataFrame, version: int) -> None:

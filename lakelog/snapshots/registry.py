@@ -12,9 +12,8 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.arguments import check_text
-from lakelog.delta import tables
+from lakelog.delta.reader import select_if_exists
 from lakelog.delta.small_table import SmallTable
-from lakelog.delta.statement import interpreted
 from lakelog.errors import NotFound
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, literal
@@ -131,24 +130,13 @@ def table_of(root: str) -> TableRef:
     return TableRef.of(root, "_lakelog", "snapshots")
 
 
-def entries(spark: SparkSession, root: str, uuid: str | None = None) -> list[Entry]:
-    """List the snapshots of one topic or of all topics, sorted by epoch and end offsets.
-
-    Cost: one small Spark job if the registry exists. The topic's tables are not read.
+def entries(spark: SparkSession | None, root: str, uuid: str | None = None) -> list[Entry]:
+    """List the snapshots of one topic or of all topics, sorted by epoch and end offsets."""
+    query = f"""
+        SELECT {", ".join(READ)}, unix_millis(created_at) AS created, unix_millis(kept_until) AS kept_until
+        FROM t WHERE :uuid IN (uuid, '')
     """
-    from pyspark.sql import functions as F
-
-    rows = _stored(root).read(spark)
-    if rows is None:
-        return []
-    if uuid is not None:
-        rows = rows.filter(F.col("uuid") == uuid)
-    selected = rows.select(
-        *READ, F.unix_millis("created_at").alias("created"), F.unix_millis("kept_until").alias("kept_until")
-    )
-    with tables.door(table_of(root)), interpreted(spark):
-        collected = selected.collect()
-    return in_order(Entry.of(row.asDict()) for row in collected)
+    return in_order(map(Entry.of, select_if_exists(spark, table_of(root), query, uuid=uuid or "")))
 
 
 def in_order(unsorted: Iterable[Entry]) -> list[Entry]:

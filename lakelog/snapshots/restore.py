@@ -23,7 +23,7 @@ from typing import Any
 from lakelog.delta import past, table_properties, tables
 from lakelog.errors import Conflict, Damaged, NotFound
 from lakelog.latest import erased, evolution, silver, upsert
-from lakelog.latest.progress import Progress, progress, stored
+from lakelog.latest.progress import Progress, progress
 from lakelog.log import batch_rows, inspection, state
 from lakelog.log.batch_rows import Lost
 from lakelog.log.cut import Cut, cut
@@ -33,6 +33,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine, requeue
 from lakelog.snapshots import epochs, keeping
 from lakelog.snapshots.plan import KEEP, Target, control_of, copy_name, copy_table
+from lakelog.snapshots.point import Place
 from lakelog.text import choose_hint
 
 ATTEMPTS = 20
@@ -284,12 +285,7 @@ def _restored(log: TopicLog) -> str | None:
 
 def _wanted(log: TopicLog, plan: Order) -> Progress:
     """Read the merge progress of the restore target."""
-    copy = copy_table(log, plan.copy)
-    return (
-        stored(log.spark, copy)
-        if copy is not None
-        else control_of(log, past.pinned(log.spark, log.silver, plan.version))
-    )
+    return control_of(log, Place(plan.version, copy_table(log, plan.copy)))
 
 
 def _overwrite(log: TopicLog, plan: Order, *, anew: bool) -> int | None:

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.delta import tables
 from lakelog.errors import Conflict, Damaged, InvalidRequest
 from lakelog.latest.progress import progress
 from lakelog.log.notes import WHOLE_HISTORY, foreign_commits, since_repair
+from lakelog.log.rows import open_log
 from lakelog.log.state import require_writable
 from lakelog.log.tail import LogEnd, log_end, true_end
 from lakelog.model import positions
@@ -350,7 +350,7 @@ class SnapshotVerbs:
             self.refresh()
             end = log_end(self.log, pin=True)
         except Damaged as error:
-            foreign = foreign_commits(since_repair(tables.history(self.log.spark, self.log.table, WHOLE_HISTORY)))
+            foreign = foreign_commits(since_repair(open_log(self.log).history(WHOLE_HISTORY)))
             # A manual DELETE can be reconstructed from the remaining rows. Other external writes cannot.
             if log == plan.KEEP or any(row["operation"].upper() != "DELETE" for row in foreign):
                 raise

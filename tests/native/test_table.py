@@ -17,8 +17,8 @@ from deltalake import CommitProperties, DeltaTable, write_deltalake
 from lakelog import Lake
 from lakelog.delta import errors
 from lakelog.errors import UNSUPPORTED_FEATURE, Damaged, NotFound, NotReady
+from lakelog.log.extent import count_in_ranges
 from lakelog.model.names import TableRef
-from lakelog.native import log
 from lakelog.native.rows import Record
 from lakelog.native.stores import why_not
 from lakelog.native.table import Table
@@ -158,7 +158,7 @@ def test_count_in_thousands_of_ranges(tmp_path: Path) -> None:
         ):
             if partition == index and low <= offset < high:
                 wanted.setdefault(name, []).append(time)
-    found = log.within(Table(TableRef(str(tmp_path / "log"))), spans)
+    found = count_in_ranges(Table(TableRef(str(tmp_path / "log"))), spans)
     assert found == {name: (len(times), round(min(times).timestamp() * 1000)) for name, times in wanted.items()}
 
 

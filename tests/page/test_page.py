@@ -12,8 +12,8 @@ import pytest
 
 from lakelog.errors import Damaged, InvalidRequest
 from lakelog.page import charts, growth, page
+from lakelog.page.growth import Commit
 from lakelog.page.overview import Overview, Reader, SnapshotLife, TopicView
-from lakelog.page.table_reader import Commit
 from lakelog.quality import pages
 from lakelog.quality_results import Finding, Verdict
 from lakelog.status_results import CleaningStatus, PartitionStatus, TopicStatus

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
+from lakelog.delta.reader import READER_VARIABLE, SparkReader
 from lakelog.lake.lake import Lake as AnyLake
 from lakelog.page.overview import overview
-from lakelog.page.table_reader import NativeReader, SparkReader
 from lakelog.running.run import run
 from lakelog.sources.configured import DirectorySource
 from tests.conftest import Answer, Clock
@@ -47,8 +47,10 @@ def test_nightly_runs_and_status_page(lake: Lake, clock: Clock, cli: Callable[..
     assert run(lake, "orders", [DirectorySource(str(tmp_path / "nowhere"))]).exit_code == 5
 
     native = AnyLake(None, lake.root, clock=clock)
-    by_rust = overview(native, NativeReader(), {"orders": native.topic("orders").status()})
-    by_spark = overview(lake, SparkReader(lake.spark), {"orders": topic.status()})
+    by_rust = overview(native, {"orders": native.topic("orders").status()})
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv(READER_VARIABLE, "spark")
+        by_spark = overview(lake, {"orders": topic.status()})
     assert by_rust == by_spark
     shown = by_rust.topics[0]
     assert [one["outcome"] for one in shown.runs] == ["failed", "done", "done", "done"] and shown.unread == []
@@ -56,7 +58,7 @@ def test_nightly_runs_and_status_page(lake: Lake, clock: Clock, cli: Callable[..
     assert [(one.group, one.behind, one.holds) for one in shown.readers] == [("billing", 27, True)]
     for table, points in shown.growth.items():
         assert len(points) > 3 and points[-1][1] == (
-            SparkReader(lake.spark).octets(topic.bronze if table == "bronze" else topic.silver)
+            SparkReader(lake.spark, topic.bronze if table == "bronze" else topic.silver).size()
         ), table
 
     page = tmp_path / "status.html"
