@@ -11,8 +11,10 @@ import typer
 
 from lakelog.cli import running
 from lakelog.errors import InvalidRequest, LakelogError
+from lakelog.model.mapping import RowMapping
 from lakelog.terminal import output
 from lakelog.terminal.context import Call, Delimiter, Encoding, Name, said, verb
+from lakelog.terminal.named import messages_of
 from lakelog.terminal.words import in_cli
 from lakelog.text import format_count
 
@@ -30,6 +32,15 @@ def append(
     ] = None,
     mirror: Annotated[bool, typer.Option("--mirror", help="Keep Kafka's partitions, offsets and timestamps.")] = False,
     decode: running.Decode = None,
+    select: Annotated[
+        list[str] | None,
+        typer.Option(metavar="SQL", help="Columns to keep, rename or cast: 'order_id AS id, item'. Repeatable."),
+    ] = None,
+    where: Annotated[str | None, typer.Option(metavar="SQL", help="Append only the rows that match.")] = None,
+    delete_when: Annotated[str | None, typer.Option(metavar="SQL", help="Treat matching rows as deletes.")] = None,
+    preset: Annotated[
+        str | None, typer.Option(metavar="dms", help="Read AWS DMS files: LOAD* first, and Op = 'D' is a delete.")
+    ] = None,
     format: Annotated[
         str | None, typer.Option(metavar="ndjson|csv|parquet", help="File format. Default: by extension.")
     ] = None,
@@ -68,22 +79,24 @@ def append(
 
     expected = _offsets(expected_offset or [])
     csv_options = said(delimiter=delimiter, encoding=encoding, null=null)
-    if source or not files or mirror or decode:
+    mapping = RowMapping.of(select or None, where, delete_when, preset)
+    if source or not files or mirror:
         if files or bulk or expected or token or epoch is not None or problems:
             raise InvalidRequest(
                 "An append from sources (--from, --mirror or lakelog.toml) cannot be combined with FILE, --bulk,"
                 " --token, --expected-offset, --epoch or --problems."
             )
         return running.append_from(
-            call, topic, source or [], said(format=format) | csv_options, mirror=mirror, decode=decode
+            call, topic, source or [], said(format=format) | csv_options, mirror=mirror, decode=decode, mapping=mapping
         )
-    if bulk and (expected or token or epoch is not None or "-" in files):
+    if bulk and (expected or token or epoch is not None or decode or preset or "-" in files):
         raise InvalidRequest(
-            "--bulk cannot be combined with --token, --expected-offset, --epoch, --decode or standard input."
+            "--bulk cannot be combined with --token, --expected-offset, --epoch, --decode, --preset or standard input."
         )
     call.require_input_free(files)
-    require_files(files, format)
-    with problems_to(problems) as listed:
+    require_files(files, format, messages=bool(decode))
+    options = csv_options | mapping.arguments() | messages_of(False, decode)
+    with problems_to(problems, topic) as listed:
         lake = call.lake([topic], writing=True)
         target = lake.topic(topic)
         activity = f"{topic}: appending {format_count(len(files), 'file')}"
@@ -93,11 +106,11 @@ def append(
                 from lakelog.inputs.identity import of_files
 
                 loaded = target.load(
-                    paths, format=form, **csv_options, identity=of_files(paths), chunk=chunk, tell=tell, problems=listed
+                    paths, format=form, **options, identity=of_files(paths), chunk=chunk, tell=tell, problems=listed
                 )
                 return call.answer(loaded, output.loaded)
             result = target.append(
-                paths, format=form, **csv_options, expected_offset=expected, token=token, epoch=epoch, problems=listed
+                paths, format=form, **options, expected_offset=expected, token=token, epoch=epoch, problems=listed
             )
     return call.answer(result, output.appended)
 

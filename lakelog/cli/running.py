@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from lakelog.errors import LakelogError
+from lakelog.model.mapping import RowMapping
 from lakelog.terminal import output, standing, told
 from lakelog.terminal.context import Call, Engine, Name, verb
 from lakelog.terminal.failure import failure
@@ -36,8 +37,9 @@ From = Annotated[
 Decode = Annotated[
     str | None,
     typer.Option(
-        metavar="key=FORMAT,value=FORMAT",
-        help="How to decode Kafka messages: json, debezium, avro:FILE or avro:ID=FILE;ID=FILE.",
+        metavar="FORMAT",
+        help="Decode messages as debezium, json or avro, or per side: key=json,value=avro:FILE."
+        " Add decoder options as ,NAME=VALUE.",
     ),
 ]
 DOING = {"append": "appending", "merge": "merging", "snapshot": "snapshot", "clean": "cleaning", "check": "checking"}
@@ -51,12 +53,13 @@ def append_from(
     *,
     mirror: bool = False,
     decode: str | None = None,
+    mapping: RowMapping | None = None,
 ) -> None:
     """Append new data from a topic's sources."""
     from lakelog.sources.append import append_from as taken_from
     from lakelog.terminal.progress import watching
 
-    sources = sources_of(call.settings(), topic, directories, written, messages_of(mirror, decode))
+    sources = sources_of(call.settings(), topic, directories, written, messages_of(mirror, decode), mapping=mapping)
     lake = call.lake([topic], writing=True, sources=sources)
     with watching(f"{topic}: appending from {format_count(len(sources), 'source')}", lake.spark, of="files") as tell:
         done = taken_from(lake.topic(topic), sources, tell=tell)

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Annotated
 
 import typer
 
+from lakelog.cli.running import Decode
 from lakelog.errors import InvalidRequest
 from lakelog.model.config import parse
 from lakelog.model.names import check_topic_name
 from lakelog.terminal import output
 from lakelog.terminal.context import Call, Delimiter, Encoding, Engine, Name, said, verb
 from lakelog.terminal.input import settings_of
+from lakelog.terminal.named import messages_of
 from lakelog.terminal.words import spoken
 
 topics = typer.Typer(
@@ -47,6 +50,7 @@ def create(
     like: Annotated[
         str | None, typer.Option(metavar="FILE", help="Infer the types from a file and ask for confirmation.")
     ] = None,
+    decode: Decode = None,
     key_columns: Annotated[
         str | None, typer.Option(metavar="NAMES", help="With --like: the key columns, separated by commas.")
     ] = None,
@@ -60,28 +64,35 @@ def create(
     encoding: Encoding = None,
 ) -> None:
     """Create a topic, and the lake if it does not exist."""
-    from lakelog.inputs.inference import types_like
+    from lakelog.inputs.inference import combine_settings, infer_topic
     from lakelog.terminal.input import as_files, require_files
 
     check_topic_name(topic)
     settings = parse(settings_of(setting))
     if like is None:
-        if key_columns or dry_run:
+        if decode or key_columns or dry_run:
             raise InvalidRequest("--decode, --key-columns and --dry-run require --like FILE.")
         lake = call.lake(creating=True)
     else:
         call.require_input_free([like])
-        require_files([like], format)
+        require_files([like], format, messages=bool(decode))
+        decoding = messages_of(False, decode).get("decode")
         lake = call.lake(creating=True)
         names = [name.strip() for name in (key_columns or "").split(",") if name.strip()]
         with as_files([like], format) as paths:
-            inferred = types_like(
-                lake.spark, paths, names, format=format, **said(delimiter=delimiter, encoding=encoding)
-            )
-        key, value = key or inferred["key"], value or inferred["value"]
+            csv_options = said(delimiter=delimiter, encoding=encoding)
+            inferred = infer_topic(lake.spark, paths, names, decoding, format=format, **csv_options)
+        key, value = key or inferred.key, value or inferred.value
+        settings = combine_settings(inferred, settings)
+        derived = {name: settings[name] for name in inferred.config if name in settings}
+        arguments = [f"--key {_quote(key)} --value {_quote(value)}"]
+        arguments += [f"--config {shlex.quote(f'{name}={text}')}" for name, text in derived.items()]
+        for warning in inferred.warnings:
+            output.say(f"Warning: {warning}")
         if dry_run:
-            return output.document(inferred) if call.json else output.line(f'--key "{key}" --value "{value}"')
-        output.say(f'--key "{key}" --value "{value}"')
+            document = {"key": inferred.key, "value": inferred.value, **({"config": derived} if decode else {})}
+            return output.document(document) if call.json else output.line(" ".join(arguments))
+        output.say(" ".join(arguments))
         call.confirm(f"Create the topic {topic} in {lake.root} with these types")
     description = lake.create_topic(topic, key=key, value=value, partitions=partitions, config=settings).describe()
     return call.answer(description, output.created)
@@ -165,6 +176,11 @@ def configure_lake(call: Call, setting: Settings = None, unset: Unset = None) ->
 def upgrade_lake(call: Call) -> None:
     """Upgrade the lake's tables to the current format. Stop all older lakelog writers first."""
     call.answer(call.lake().upgrade(), output.upgraded)
+
+
+def _quote(declaration: str) -> str:
+    """Quote a type for a shell, which would run backticks inside double quotes."""
+    return shlex.quote(declaration) if set(declaration) & set('`$"\\!') else f'"{declaration}"'
 
 
 def _changes(settings: Sequence[str] | None, unset: Sequence[str] | None) -> dict[str, str | None]:

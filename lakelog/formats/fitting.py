@@ -22,12 +22,14 @@ NUMBERS, COMMA = ("tinyint", "smallint", "int", "bigint", "float", "double"), r"
 WIDER = {"tinyint": 1, "smallint": 2, "int": 3, "bigint": 4}
 
 
-def build_unknown_column_error(unknown: Sequence[str], known: Sequence[str], parent: str = "") -> InvalidRequest:
+def build_unknown_column_error(
+    unknown: Sequence[str], known: Sequence[str], parent: str = "", *, remedy: str | None = None
+) -> InvalidRequest:
     """Build the error for columns that the topic lacks. ``parent`` is the path of their struct, with a final dot."""
     setting = choose_hint(
         "configure({'unknown.columns': 'add'})", "`lakelog topic configure TOPIC --config unknown.columns=add`"
     )
-    remedy = f"To add new columns, run {setting}. To drop them, set unknown.columns=ignore."
+    remedy = remedy or f"To add new columns, run {setting}. To drop them, set unknown.columns=ignore."
     if parent.startswith("key."):
         remedy = "A topic's key cannot change."
     return InvalidRequest(

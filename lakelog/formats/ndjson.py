@@ -27,9 +27,7 @@ BATCH = 100_000
 END = uuid.uuid4().hex
 
 
-def from_records(
-    spark: SparkSession, records: Iterable[Mapping[str, Any]], types: Types, *, raw: bool = False
-) -> DataFrame:
+def from_records(spark: SparkSession, records: Iterable[Mapping[str, Any]], types: Types) -> DataFrame:
     """Serialize Python records as a DataFrame of NDJSON lines, consuming them in batches."""
     from pyspark.sql import functions as F
 
@@ -40,15 +38,17 @@ def from_records(
     while len(parts) > 1:
         parts = [left.unionAll(right) for left, right in zip(parts[::2], parts[1::2])] + parts[len(parts) // 2 * 2 :]  # noqa: B905
     frame = parts[0] if parts else frames.small_frame(spark, "text STRING", [])
-    return from_lines(
-        frame.select(F.lit(None).cast("string").alias("src"), F.lit(0).cast("bigint").alias("block"), "text"),
-        types,
-        raw=raw,
-    )
+    return frame.select(F.lit(None).cast("string").alias("src"), F.lit(0).cast("bigint").alias("block"), "text")
 
 
-def from_lines(lines: DataFrame, types: Types, *, raw: bool = False) -> DataFrame:
-    """Parse lines (``src``, ``block``, ``text``) into request rows, skipping blank lines."""
+def from_lines(
+    lines: DataFrame, types: Types, *, raw: bool = False, ignore_unknown: bool = False, allow_flat: bool = False
+) -> DataFrame:
+    """Parse lines (``src``, ``block``, ``text``) into request rows, skipping blank lines.
+
+    With ``raw``, keep the text of invalid lines. With ``ignore_unknown``, skip unknown value fields. With
+    ``allow_flat``, an object without a ``key`` field is the value of a record whose key is NULL.
+    """
     from pyspark.sql import functions as F
 
     numbered = lines.withColumn("line", F.monotonically_increasing_id()).filter(F.trim("text") != "")
@@ -62,6 +62,9 @@ def from_lines(lines: DataFrame, types: Types, *, raw: bool = False) -> DataFram
         "json", F.when(is_whole(halves), F.try_element_at("halves", F.lit("")))
     )
     fields = F.try_variant_get(F.col("json"), "$", "map<string,variant>")
+    if allow_flat:
+        nested = F.create_map(F.lit("key"), F.lit(None).cast("variant"), F.lit("value"), F.col("json"))
+        fields = F.when(~F.map_contains_key(fields, "key"), nested).otherwise(fields)
     parsed = parsed.withColumn("fields", fields).withColumn("names", F.map_keys("fields"))
 
     def field(name: str) -> Column:
@@ -69,7 +72,9 @@ def from_lines(lines: DataFrame, types: Types, *, raw: bool = False) -> DataFram
 
     zoned = not reads_in_utc(lines.sparkSession)
     key, key_problem = from_variant(field("key"), types.key, "key", zoned=zoned)
-    value, value_problem = from_variant(field("value"), types.value, "value", zoned=zoned)
+    value, value_problem = from_variant(
+        field("value"), types.value, "value", zoned=zoned, ignore_unknown=ignore_unknown
+    )
     headers, headers_problem = headers_from_variant(field("headers"))
     stamp, stamp_problem = _json_scalar(
         field("timestamp"), "bigint", "BIGINT", "timestamp should be milliseconds since 1970, as an integer"

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import itertools
 import json
-import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, cast
@@ -18,8 +17,10 @@ from lakelog.delta import frames, tables
 from lakelog.errors import InvalidRequest
 from lakelog.formats import arrow, csv, parquet
 from lakelog.formats.csv import CsvOptions
+from lakelog.formats.decoding import Decoding
 from lakelog.formats.ndjson import FORM
-from lakelog.inputs.sources import FileOptions, file_format, readable
+from lakelog.inputs.kafka import DerivedTopic, derive_topic
+from lakelog.inputs.sources import FileOptions, file_format, list_paths, readable
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import quoted, shown
 from lakelog.model.records import FLAT_FIELDS, KAFKA_FIELDS, LTZ, RECORD_FIELDS
@@ -94,6 +95,28 @@ def types_like(
     }
 
 
+def infer_topic(
+    spark: SparkSession, source: Any, key_columns: Sequence[str], decode: str | Mapping[str, Any] | None, **options: Any
+) -> DerivedTopic:
+    """Infer a topic's types as `types_like` does, or with ``decode`` its types and ordering from files of messages."""
+    if not decode:
+        return DerivedTopic(config={}, warnings=(), **types_like(spark, source, key_columns, **options))
+    paths = list_paths(source)
+    if not paths:
+        raise InvalidRequest(f"With decode, like must be a file of messages, got {type(source).__name__}.")
+    file_format(paths, options.get("format"), messages=True)
+    names = [key_columns] if isinstance(key_columns, str) else key_columns
+    with tables.door(", ".join(paths[:3])), tables.source_door():
+        lines = spark.read.text([readable(path) for path in paths]).selectExpr("binary(value)").toLocalIterator()
+        return derive_topic((bytes(line[0]) for line in lines), Decoding.of(decode, "decode"), names)
+
+
+def combine_settings(derived: DerivedTopic, settings: Mapping[str, str]) -> dict[str, str]:
+    """Add the derived ordering to the user's settings, unless they choose another strategy."""
+    strategy = derived.config.get("compaction.strategy")
+    return {**(derived.config if settings.get("compaction.strategy", strategy) == strategy else {}), **settings}
+
+
 def _require_known(names: Sequence[str], known: Sequence[str]) -> None:
     for name in names:
         if name not in known:
@@ -133,10 +156,8 @@ def _declared(data_type: DataType, instant_type: str) -> str:
 
 
 def _schema(spark: SparkSession, source: Any, options: FileOptions) -> StructType:
-    if isinstance(source, (str, os.PathLike)):
-        source = [source]
-    if isinstance(source, (list, tuple)) and source and all(isinstance(item, (str, os.PathLike)) for item in source):
-        return _of_files(spark, [os.fspath(item) for item in source], options)
+    if paths := list_paths(source):
+        return _of_files(spark, paths, options)
     if hasattr(source, "sparkSession"):
         return _own(source)
     if arrow.is_arrow(source):
@@ -170,7 +191,6 @@ def _of_files(spark: SparkSession, paths: Sequence[str], options: FileOptions) -
 
 def _of_csv(spark: SparkSession, paths: Sequence[str], options: FileOptions) -> StructType:
     from pyspark.sql import functions as F
-    from pyspark.sql.types import StructType
 
     frame, names = csv.frame(spark, paths, options.csv)
     texts = {name: F.when(F.col(f"c{index}") != "", F.col(f"c{index}")) for index, name in enumerate(names)}
@@ -183,13 +203,23 @@ def _of_csv(spark: SparkSession, paths: Sequence[str], options: FileOptions) -> 
     summary = frame.agg(problem.alias("problem"), *_facts(texts.values())).collect()[0]
     if summary["problem"] is not None:
         raise InvalidRequest(f"{shown(summary['problem'])}.")
-    type_names = [_narrowest(summary, index).replace("timestamp", LTZ) for index in range(len(names))]
-    return cast(
-        StructType,
-        StructType.fromDDL(
-            ", ".join(f"{quoted(name)} {type_name}" for name, type_name in zip(names, type_names, strict=True))
-        ),
-    )
+    return _build_text_schema(names, summary)
+
+
+def infer_text_types(rows: DataFrame, texts: Mapping[str, Column]) -> StructType:
+    """Infer the types of string columns in one Spark job. A column of only NULLs is VOID."""
+    summary = rows.agg(*_facts(texts.values())).collect()[0]
+    with frames.as_active(rows.sparkSession):
+        return _build_text_schema(list(texts), summary)
+
+
+def _build_text_schema(names: Sequence[str], summary: Any) -> StructType:
+    from pyspark.sql.types import StructType
+
+    fields = [
+        f"{quoted(name)} {_narrowest(summary, index).replace('timestamp', LTZ)}" for index, name in enumerate(names)
+    ]
+    return cast(StructType, StructType.fromDDL(", ".join(fields)))
 
 
 def _facts(texts: Any) -> Iterator[Column]:
@@ -222,7 +252,7 @@ def _narrowest(summary: Any, index: int) -> str:
                 return type_name
             if counts["digits"] + counts["scale"] <= 38:
                 return f"decimal({counts['digits'] + counts['scale']},{counts['scale']})"
-    return "string"
+    return "string" if counts["texts"] else "void"
 
 
 def _of_ndjson(spark: SparkSession, paths: Sequence[str]) -> StructType:

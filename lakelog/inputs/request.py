@@ -68,8 +68,15 @@ def list_warning_columns(rows: DataFrame) -> list[str]:
 
 
 class Requesting(ABC):
-    """A source that builds its own request."""
+    """Input without a Spark schema, such as JSON or Kafka messages, which is parsed for given types."""
 
     @abstractmethod
-    def request(self, types: Types, *, raw: bool = False) -> Request:
-        """Parse the records as ``types``. With ``raw``, keep the original input of invalid records."""
+    def request(self, types: Types, *, raw: bool = False, ignore_unknown: bool = False) -> Request:
+        """Parse the records as ``types``.
+
+        With ``raw``, keep the original input of invalid records. With ``ignore_unknown``, skip unknown value fields.
+        """
+
+    @abstractmethod
+    def infer_types(self, declared: Types | None = None) -> Types:
+        """Infer the types of the records. ``declared`` resolves ambiguous encodings. A field of only nulls is VOID."""

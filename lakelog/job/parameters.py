@@ -110,6 +110,10 @@ def _takes_records(append: Parser) -> None:
     append.add_argument(
         "--decode", type=_stated, metavar="FORMAT", help="decode messages: debezium, json, or key=FORMAT,value=FORMAT"
     )
+    append.add_argument("--select", action="append", metavar="SQL", help="columns to keep, rename or cast")
+    append.add_argument("--where", metavar="SQL", help="append only the rows that match")
+    append.add_argument("--delete-when", metavar="SQL", help="treat matching rows as deletes")
+    append.add_argument("--preset", choices=["dms"], help="read AWS DMS files")
     append.add_argument("--format", choices=["ndjson", "csv", "parquet"], help="file format (default: by extension)")
     append.add_argument("--delimiter", help="CSV delimiter (default: a comma)")
     append.add_argument("--encoding", help="CSV encoding (default: utf-8)")

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest, LakelogError
+from lakelog.model.mapping import RowMapping
 from lakelog.model.snapshot_id import keep_ms
 from lakelog.running.interrupt import Signals
 from lakelog.terminal.named import messages_of, sources_of
@@ -118,12 +119,17 @@ def _written(args: Namespace) -> dict[str, Any]:
     }
 
 
+def _parse_mapping(args: Namespace) -> RowMapping:
+    return RowMapping.of(args.select, args.where, args.delete_when, args.preset)
+
+
 def _sources(args: Namespace, settings: Settings) -> list[Source]:
     """Return the sources to append from, or an empty list if files were given."""
     if args.files and args.sources:
         raise InvalidRequest("--from cannot be combined with FILE. Give one or the other.")
     messages = messages_of(args.mirror, args.decode)
-    if args.files and messages:
+    mapping = _parse_mapping(args)
+    if args.files and args.mirror:
         raise InvalidRequest("--mirror requires a Kafka source and cannot be combined with FILE.")
     if args.files:
         return []
@@ -131,7 +137,7 @@ def _sources(args: Namespace, settings: Settings) -> list[Source]:
         raise InvalidRequest(
             "--token names a batch of files and requires FILE. Sources are appended exactly once without a token."
         )
-    return sources_of(settings, args.topic, args.sources or (), _written(args), messages)
+    return sources_of(settings, args.topic, args.sources or (), _written(args), messages, mapping=mapping)
 
 
 def _append(work: Work) -> Outcome:
@@ -144,7 +150,8 @@ def _append(work: Work) -> Outcome:
         return Outcome(json.dumps({"sources": [result.to_dict() for result in append_from(topic, work.sources)]}))
     files = [path for named in args.files for path in matched(named)]
     token = args.token or InputToken.of(of_files(files))
-    return Outcome(topic.append(files, **_written(args), token=token).to_json())
+    options = _written(args) | _parse_mapping(args).arguments() | messages_of(False, args.decode)
+    return Outcome(topic.append(files, **options, token=token).to_json())
 
 
 def _merge(work: Work) -> Outcome:

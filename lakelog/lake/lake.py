@@ -13,7 +13,7 @@ from lakelog.arguments import is_whole, settings_in
 from lakelog.delta import frames, table_properties
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION
 from lakelog.errors import Damaged, InvalidConfig, InvalidRequest, NotFound, TopicNotFound
-from lakelog.inputs.inference import types_like
+from lakelog.inputs.inference import combine_settings, infer_topic
 from lakelog.lake.lake_import import LakeImport
 from lakelog.lake.lake_queries import LakeQueries
 from lakelog.lake.lake_snapshots import LakeSnapshots
@@ -204,6 +204,7 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
         config: Mapping[str, Any] | None = None,
         like: Any = None,
         key_columns: Sequence[str] = (),
+        decode: str | Mapping[str, Any] | None = None,
     ) -> Topic:
         """Create a topic with its log, latest table and views.
 
@@ -216,6 +217,8 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
             config: Settings by Kafka name. A valid but probably unintended setting produces a Python warning.
             like: A file or DataFrame from which to infer the types that are not given. See `lakelog.types_like`.
             key_columns: The columns of ``like`` that form the key.
+            decode: Read ``like`` as a file of messages, as in `Topic.append`. ``"debezium"`` also orders the topic by
+                the database's log position.
 
         Returns:
             The new topic.
@@ -243,8 +246,14 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
         settings = TopicConfig(stored, self._own.defaults())
         settings.check()
         if like is not None:
-            inferred = types_like(self.spark, like, key_columns)
-            key, value = key or inferred["key"], value or inferred["value"]
+            inferred = infer_topic(self.spark, like, key_columns, decode)
+            key, value = key or inferred.key, value or inferred.value
+            stored = combine_settings(inferred, stored)
+            settings = TopicConfig(stored, self._own.defaults())
+            for warning in inferred.warnings:
+                warnings.warn(warning, stacklevel=2)
+        elif decode:
+            raise InvalidRequest("decode requires like=. Pass a file of sample messages.")
         elif key_columns:
             raise InvalidRequest(
                 "key_columns requires like=. Pass sample data as like=, or declare the key: key='order_id BIGINT'."

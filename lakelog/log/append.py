@@ -23,7 +23,6 @@ from lakelog.errors import (
 )
 from lakelog.inputs import staging
 from lakelog.inputs.request import Request
-from lakelog.inputs.sources import FileOptions, requested
 from lakelog.inputs.staging import Batch
 from lakelog.log import bronze, conditions, guard, tokens
 from lakelog.log.notes import note
@@ -45,6 +44,8 @@ Stage = Callable[[RowRules | None, bool], Batch]
 class Gate(Protocol):
     """The quality checks of an append: row rules and a decision on the batch. `lakelog.quality` implements it."""
 
+    log: TopicLog
+
     @property
     def rules(self) -> RowRules:
         """The row rules."""
@@ -54,6 +55,9 @@ class Gate(Protocol):
 
         With ``assume``, rules may be deferred to the write. If a record then fails one, stage again without it.
         """
+
+    def validate(self, batch: Batch) -> None:
+        """Raise `GateFailed` if a staged batch would be rejected. Nothing is quarantined."""
 
     def admit(self, batch: Batch, *, token: str | None, end: LogEnd, since: int | None = None) -> str | None:
         """Accept a staged batch and quarantine its failing records, or raise `GateFailed`.
@@ -96,100 +100,122 @@ class AppendOptions:
         if not isinstance(self.token, (str, Token, type(None))):
             raise InvalidRequest(f"token must be a string, got {self.token!r}. Nothing was written.")
 
+    @property
+    def parsed_token(self) -> Token | None:
+        """The token as an object."""
+        return Token(self.token) if isinstance(self.token, str) else self.token
 
-def append(
-    log: TopicLog, name: str, source: Any, how: FileOptions, options: AppendOptions, *, now: int, known: LogEnd | None
-) -> tuple[Appended, LogEnd | None]:
-    """Append a source's records, all or nothing.
 
-    Args:
-        log: the topic's log.
-        name: the topic's name.
-        source: the records, as `Topic.append` takes them.
-        how: how files are to be read.
-        options: its conditions.
-        now: the append's time in milliseconds.
-        known: the log's end as this process last saw it.
+@dataclass(frozen=True)
+class CapturedEnd:
+    """The log end that an append is based on. A ``cached`` one may be stale on a mounted file system."""
 
-    Returns:
-        (the answer, the log's end where it is known afterwards).
+    end: LogEnd
+    cached: bool
+
+
+def find_committed(log: TopicLog, options: AppendOptions, now: int) -> Appended | None:
+    """Return the original result if the append's token is already committed."""
+    token = options.parsed_token
+    if token is None or (original := token.remembered(log, now)) is None:
+        return None
+    return _repeated(log, log.name, token, original)
+
+
+def capture_end(log: TopicLog, options: AppendOptions, known: LogEnd | None) -> CapturedEnd:
+    """Capture the log end. This runs no query if only appends were committed since ``known``.
 
     Raises:
-        What `Topic.append` names; after any of it nothing was written.
+        Conflict: Validation settings have changed since ``known`` was read.
+        FencedEpoch: The writer expects an older epoch.
     """
-    mark = Token(options.token) if isinstance(options.token, str) else options.token
-    if mark is not None and (answer := mark.remembered(log, now)) is not None:
-        return _repeated(log, name, mark, answer), known
-    seen = None if known is None else followed(log, known)
-    captured = _captured(log, name, options, seen, known)
+    advanced = None if known is None else followed(log, known)
+    end = options.as_of or advanced or log_end(log, known=known)
+    if options.epoch not in (None, end.epoch):
+        end = _end_anew(log, log.name, options.epoch)
+    elif end is not advanced and end is not known:
+        require_same_settings(log)
+    if log.config.flag("check.expected.offsets"):
+        stated(options.expected_offset, log.partitions)  # Reject invalid offsets before the input is read.
+    return CapturedEnd(end, cached=end is advanced)
+
+
+def validate(log: TopicLog, request: Request, options: AppendOptions, end: LogEnd, now: int) -> None:
+    """Raise the error that would reject the request. Nothing is written except a failing quality verdict."""
+    batch = _stage(log, request, options, end, now, assume=False)
+    terms = _build_conditions(log, request, batch, options)
+    if options.gate is not None:
+        options.gate.validate(batch)
+    conditions.check(log, batch, terms.expectations, end.ends(), per_key=terms.per_key)
+
+
+def append(
+    log: TopicLog, request: Request, options: AppendOptions, captured: CapturedEnd, now: int
+) -> tuple[Appended, LogEnd | None]:
+    """Stage, check and commit a request atomically. Return the result, and the new log end if it is known."""
+    batch = _stage(log, request, options, captured.end, now, assume=True)
+    try:
+        return _admit_and_commit(log, request, batch, options, captured, now)
+    except Exception as error:
+        if not batch.assumed or (isinstance(error, LakelogError) and error.name != "SOURCE_CHANGED"):
+            raise
+    # A rule that was deferred to the write failed, and nothing was committed. Evaluate all rules up front.
+    batch = _stage(log, request, options, captured.end, now, assume=False)
+    return _admit_and_commit(log, request, batch, options, captured, now)
+
+
+def _stage(log: TopicLog, request: Request, options: AppendOptions, end: LogEnd, now: int, *, assume: bool) -> Batch:
+    require_writer(log.name, end.tails, request.mirrored)
+    token = options.parsed_token
+    if token is not None and token.knows_input:
+        # Cache the rows, so that what is written matches the token even if the files change.
+        request = replace(request, repeatable=False)
+
+    def stage(rules: RowRules | None, defer: bool) -> Batch:
+        with tables.door(log.name), tables.source_door():
+            return staging.staged(log, request, now, listed=options.problems, rules=rules, assume=defer)
+
+    return stage(None, False) if options.gate is None else options.gate.staged(stage, assume=assume)
+
+
+def _build_conditions(log: TopicLog, request: Request, batch: Batch, options: AppendOptions) -> bronze.Terms:
+    token = options.parsed_token
+    if token is not None:
+        token.require_unchanged()
     checked = log.config.flag("check.expected.offsets")
-    stated_ends = stated(options.expected_offset, log.partitions) if checked else {}
+    per_key = checked and log.config.text("check.expected.offsets.scope") == "key"
+    of_partitions = stated(options.expected_offset, log.partitions) if checked else {}
+    of_records = conditions.expectations(batch) if checked and not per_key else {}
+    return bronze.Terms(combined(of_records, of_partitions), per_key, token, request.mirrored, options.as_of)
+
+
+def _admit_and_commit(
+    log: TopicLog, request: Request, batch: Batch, options: AppendOptions, captured: CapturedEnd, now: int
+) -> tuple[Appended, LogEnd | None]:
+    """Pass the gate and commit. If the batch is not committed, remove the records that it quarantined."""
     gate = options.gate
-    request = _request(log, source, how, mark, gate)
-
-    mirrored = request.mirrored
-    require_writer(name, captured.tails, mirrored)
-
-    def stage(rules: RowRules | None, assume: bool) -> Batch:
-        with tables.door(name), tables.source_door():
-            return staging.staged(log, request, now, listed=options.problems, rules=rules, assume=assume)
-
-    per_key = log.config.text("check.expected.offsets.scope") == "key"
-
-    def written(batch: Batch) -> tuple[Appended, LogEnd | None]:
-        if mark is not None:
-            mark.require_unchanged()
-        of_records = conditions.expectations(batch) if checked and not per_key else {}
-        terms = bronze.Terms(combined(of_records, stated_ends), checked and per_key, mark, mirrored, options.as_of)
-        answer_checked = checked if options.expected_offset or batch.conditional else None
-        batch_id, terms = _admitted(log, gate, batch, terms, captured, now)
+    checked = log.config.flag("check.expected.offsets") if options.expected_offset or batch.conditional else None
+    while True:
+        terms = _build_conditions(log, request, batch, options)
+        batch_id, terms = _admitted(log, gate, batch, terms, captured.end, now)
         try:
             try:
-                done = _written(log, name, batch, terms, captured, answer_checked, now, batch_id)
+                result, end = _written(log, log.name, batch, terms, captured.end, checked, now, batch_id)
             except ExpectedOffsetMismatch:
-                # The ends that were seen may be old where a mounted file system remembers. Another epoch may have begun since the call did.
-                if captured is not seen:
+                if not captured.cached:
                     raise
-                fresh = _end_anew(log, name, captured.epoch)
-                done = _written(log, name, batch, terms, fresh, answer_checked, now, batch_id)
+                fresh = _end_anew(log, log.name, captured.end.epoch)
+                result, end = _written(log, log.name, batch, terms, fresh, checked, now, batch_id)
         except TokenKnown:
-            # The append that seemed to be cut off was slow, and has written its batch meanwhile; or another goes on with what this one put aside.
-            return written(batch)
+            # An append that looked interrupted has committed after all, or another took over the quarantined records.
+            continue
         except LakelogError as error:
             if gate is not None and error.name != OUTCOME_UNKNOWN:
                 gate.withdraw(batch_id)
             raise
-        if gate is not None and done[0].repeated and done[0].batch != batch_id:
+        if gate is not None and result.repeated and result.batch != batch_id:
             gate.withdraw(batch_id, answered=True)
-        return done
-
-    if gate is None:
-        return written(stage(None, False))
-    batch = gate.staged(stage)
-    try:
-        return written(batch)
-    except Exception as error:
-        if not batch.assumed or (isinstance(error, LakelogError) and error.name != "SOURCE_CHANGED"):
-            raise
-    # A record breaks a rule that was left to the write, or one cannot be evaluated; `bronze.append` found no batch. Now all is looked at first.
-    return written(gate.staged(stage, assume=False))
-
-
-def _captured(log: TopicLog, name: str, options: AppendOptions, seen: LogEnd | None, known: LogEnd | None) -> LogEnd:
-    """The log's end that an append is decided on; ``seen``: the one that was followed from ``known``, for which the topic's settings were read.
-
-    Raises:
-        Conflict: something else than appends may have been committed since, and settings that decide what is let in were changed.
-        FencedEpoch: the writer knows an older generation of the log.
-
-    Cost: nothing where the end is one of these two; as `log_end`, and where something was committed since `require_same_settings`.
-    """
-    captured = options.as_of or seen or log_end(log, known=known)
-    if options.epoch not in (None, captured.epoch):
-        return _end_anew(log, name, options.epoch)
-    if captured is not seen and captured is not known:
-        require_same_settings(log)
-    return captured
+        return replace(result, warnings={**request.warnings, **batch.warnings}), end
 
 
 def _end_anew(log: TopicLog, name: str, epoch: int | None) -> LogEnd:
@@ -203,12 +229,6 @@ def _end_anew(log: TopicLog, name: str, epoch: int | None) -> LogEnd:
     _check_epoch(name, epoch, end.epoch)
     require_same_settings(log)
     return end
-
-
-def _request(log: TopicLog, source: Any, how: FileOptions, mark: Token | None, gate: Gate | None) -> Request:
-    """The source as a request. Of one that its token knows, what was checked is kept: it is what the token says, whatever becomes of the files."""
-    request = requested(log.spark, source, how, log.types, raw=gate is not None and gate.rules.quarantine)
-    return replace(request, repeatable=False) if mark is not None and mark.knows_input else request
 
 
 def _admitted(

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 from lakelog.errors import InvalidConfig
 
 MAPPING_OPTIONS = ("select", "where", "delete_when", "preset")
 DMS = "dms"
+T = TypeVar("T")
 
 _NAME = r"(?:`(?:[^`]|``)*`|[^\W\d]\w*)"
 _TOKEN = re.compile(
@@ -73,6 +74,29 @@ class RowMapping:
         """Return the options that are set, as keyword arguments of `Topic.append`."""
         return {name: value for name, value in asdict(self).items() if value}
 
+    @property
+    def expressions(self) -> list[str]:
+        """All the SQL expressions."""
+        return [expression for expression in (self.delete_when, self.where, *self.select) if expression]
+
+    @property
+    def computed(self) -> list[str]:
+        """The select expressions that do more than keep or rename columns."""
+        return [item for item in self.select if not item.startswith("*") and not parse_rename(item)]
+
+    @property
+    def keeps_all_columns(self) -> bool:
+        """Whether columns pass through without being named."""
+        return not self.select or any(item.startswith("*") for item in self.select)
+
+    def trace_columns(self, targets: Mapping[str, T]) -> dict[str, T]:
+        """Rekey a topic's columns by the input columns that reach them unchanged. Computed columns are left out."""
+        renames = [names for item in self.select if (names := parse_rename(item))]
+        assigned = {name for item in self.computed for name in _split_path(_tokenize(item)[-1][0])[-1:]}
+        assigned |= {output for _, output in renames}
+        unchanged = {name: value for name, value in targets.items() if name not in assigned}
+        return unchanged | {source: targets[output] for source, output in renames if output in targets}
+
     def is_full_load(self, path: str) -> bool:
         """Return whether a file is part of a full load, which goes before change files."""
         return self.preset == DMS and path.rsplit("/", 1)[-1].startswith("LOAD")
@@ -93,7 +117,27 @@ def find_references(*expressions: str | None) -> list[tuple[str, ...]]:
 def parse_rename(expression: str) -> tuple[str, str] | None:
     """Return the input and output names of ``column`` or ``column AS name``, or None for any other expression."""
     match = re.fullmatch(rf"({_NAME})(?:\s+(?:AS\s+)?({_NAME}))?", expression, re.IGNORECASE)
-    return None if match is None else (_split_path(match[1])[0], _split_path(match[2] or match[1])[0])
+    if match is None or match[1].upper() in ("NULL", "TRUE", "FALSE", "NOT"):
+        return None
+    return _split_path(match[1])[0], _split_path(match[2] or match[1])[0]
+
+
+def split_conjuncts(condition: str) -> list[str]:
+    """Split a condition at its top-level ANDs. A condition with a top-level OR is a single term."""
+    terms, depth, start, in_between = [], 0, 0, False
+    for token in _tokenize(condition):
+        word = token[0].upper()
+        depth += (word in ("(", "[", "CASE")) - (word in (")", "]", "END"))
+        # A negative depth means that END is a column name here.
+        if depth < 0 or (word == "OR" and not depth):
+            return [condition]
+        if depth:
+            continue
+        if word == "AND" and not in_between:
+            terms.append(condition[start : token.start()].strip())
+            start = token.end()
+        in_between = word == "BETWEEN" or (in_between and word != "AND")
+    return [condition] if depth else [*terms, condition[start:].strip()]
 
 
 def _split_path(path: str) -> tuple[str, ...]:
@@ -116,7 +160,7 @@ def _split_expressions(sql: str) -> Iterator[str]:
 
 
 def _validate_sql(option: str, sql: object) -> str:
-    if not isinstance(sql, str) or not sql.strip():
+    if not isinstance(sql, str) or not _tokenize(sql):
         raise InvalidConfig(f"{option} must be a Spark SQL expression, got {sql!r}.", setting=option)
     words = [token[0].upper() for token in _tokenize(sql)]
     # Both shuffle the rows, and input order decides which record of a key is the latest.

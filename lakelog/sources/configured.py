@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from lakelog.errors import InvalidConfig
+from lakelog.formats.decoding import normalize_decode
 from lakelog.model.config import did_you_mean
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping
 from lakelog.model.names import TableRef, absolute_folder, absolute_root, local_path
@@ -38,7 +39,7 @@ KINDS = {
 }
 # The settings specific to each type of source.
 OF: dict[str, tuple[str, ...]] = {
-    "directory": ("pattern", "recursive", "format", "delimiter", "encoding", "null"),
+    "directory": ("pattern", "recursive", "format", "delimiter", "encoding", "null", "decode"),
     "table": ("starting_version", "reload_without_feed"),
     "kafka": ("bootstrap_servers", "mirror", "decode", "options", "starting_offsets", "max_offsets"),
 }
@@ -210,6 +211,8 @@ def _parse_unmapped(settings: Mapping[str, Any], where: str, folder: Any) -> Sou
         return of_settings(settings, where, folder)
     if source_type == "table":
         return TableSource(**{**settings, "table": absolute_root(settings["table"], folder)})
+    if "decode" in settings:
+        settings = {**settings, "decode": normalize_decode(settings["decode"], f"{where}.decode", folder)}
     return DirectorySource(**{**settings, "directory": directory_path(settings["directory"], folder)})
 
 

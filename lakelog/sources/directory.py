@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from lakelog.errors import FencedEpoch, LakelogError, Refused
@@ -25,19 +25,25 @@ BATCH_FILES, BATCH_OCTETS = 200, 256 << 20
 SURELY_LATER_MS = 3000
 # Names that sort the same way as their URIs, which determine the order of files within one append.
 PLAIN = re.compile(r"[A-Za-z0-9._/-]+")
+LATE_LOAD = (
+    "A LOAD file arrived after change files, so its rows replace those changes. If the changes are newer, set"
+    " compaction.strategy=column on the DMS timestamp column and rebuild the latest table."
+)
 
 
 @dataclass(frozen=True)
 class Listing:
     """A directory's new files, the number already appended, and the names skipped.
 
-    It is valid only in the log's ``epoch``, because a restore rolls the ledger back.
+    It is valid only in the log's ``epoch``, because a restore rolls the ledger back. ``has_changes`` means
+    that a file other than a full-load file has been appended.
     """
 
     new: list[File]
     known: int
     passed_over: list[str]
     epoch: int
+    has_changes: bool = False
 
 
 def look(topic: Topic, source: DirectorySource) -> Listing:
@@ -62,7 +68,8 @@ def look(topic: Topic, source: DirectorySource) -> Listing:
             skipped.append(file.name)
         else:
             new.append(file)
-    return Listing(new, known, skipped, epoch)
+    new.sort(key=lambda file: not source.mapping.is_full_load(file.name))
+    return Listing(new, known, skipped, epoch, not all(map(source.mapping.is_full_load, entries)))
 
 
 def require_same(topic: str, source: DirectorySource, file: File, entry: Entry) -> None:
@@ -115,6 +122,9 @@ def take(
                 if result is None:
                     listing = look(topic, source)
                     break
+                is_late_load = listing.has_changes and any(map(source.mapping.is_full_load, batch))
+                if is_late_load and topic.rule.strategy == "offset":
+                    result = replace(result, warnings={**result.warnings, LATE_LOAD: 0})
                 done.append(_batch(result, batch))
                 count += len(batch)
                 tell(count, total)
@@ -154,6 +164,8 @@ def _append(
         delimiter=source.delimiter,
         encoding=source.encoding,
         null=source.null,
+        decode=source.decode,
+        **source.mapping.arguments(),
     )
 
 
@@ -194,7 +206,7 @@ def _batches(topic: Topic, source: DirectorySource, files: list[File]) -> Iterat
 
 def _kind(source: DirectorySource, file: File, content: Content) -> object:
     """Return a key that is equal for files that can share an append, or None if the file must go alone."""
-    form = file_format([file.path], source.format)
+    form = file_format([file.path], source.format, messages=bool(source.decode))
     if form == "ndjson":
         return form
     plain = form == "csv" and source.encoding == "utf-8" and not file.name.endswith(".gz")

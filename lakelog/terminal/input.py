@@ -26,7 +26,7 @@ STDIN = "standard input"
 LISTED = 20
 
 
-def require_files(files: Sequence[str], form: str | None) -> None:
+def require_files(files: Sequence[str], form: str | None, *, messages: bool = False) -> None:
     """Check, without Spark, that the files exist and their format is known.
 
     Raises:
@@ -38,13 +38,13 @@ def require_files(files: Sequence[str], form: str | None) -> None:
             raise InvalidRequest(
                 "- (standard input) cannot be combined with files. Append the files with a separate command."
             )
-        file_format([], form or "ndjson")
+        file_format([], form or "ndjson", messages=messages)
         return
     missing = [path for path in files if not _is_uri(path) and not os.path.exists(path) and not glob.glob(path)]
     if missing:
         others = f" Also missing: {', '.join(missing[1:])}." if len(missing) > 1 else ""
         raise NotFound(f"{missing[0]}: there is no such file.{others} Nothing was written.", files=missing)
-    file_format(files, form)
+    file_format(files, form, messages=messages)
 
 
 @contextlib.contextmanager
@@ -79,7 +79,7 @@ def standard_input() -> TextIO:
 
 
 @contextlib.contextmanager
-def problems_to(file: Path | None) -> Iterator[int]:
+def problems_to(file: Path | None, topic: str | None = None) -> Iterator[int]:
     """Write every rejected record to a file, one per line. Yield the number of records that an error should list.
 
     Raises:
@@ -102,7 +102,7 @@ def problems_to(file: Path | None) -> Iterator[int]:
     except (InvalidRecords, GateFailed) as error:
         problems = list(error.details.get("problems", ()))
         with file.open("w", encoding="utf-8") as stream:
-            stream.writelines(f"{place(problem)}: {spoken(problem['reason'], None)}\n" for problem in problems)
+            stream.writelines(f"{place(problem)}: {spoken(problem['reason'], topic)}\n" for problem in problems)
         first_problems = {
             "records": [problem["record"] for problem in problems[:LISTED]],
             "problems": problems[:LISTED],

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import InvalidConfig, InvalidRequest
 
 if TYPE_CHECKING:
+    from lakelog.model.mapping import RowMapping
     from lakelog.sources.configured import Source
     from lakelog.terminal.settings import Settings
 
@@ -29,12 +30,15 @@ def stated_decoding(text: str, folder: Path) -> dict[str, str]:
     Raises:
         InvalidConfig: A format or option is invalid.
     """
-    from lakelog.sources.kafka_source import decoding
+    from lakelog.formats.decoding import SIDES, normalize_decode
 
-    pairs = [one.partition("=") for one in text.split(",")]
-    if any(not equals for _, equals, _ in pairs):
-        raise InvalidConfig(f"--decode {text}: write key=FORM,value=FORM, with the forms json, debezium, avro:FILE.")
-    return decoding({side.strip(): said.strip() for side, _, said in pairs}, "--decode", folder)
+    settings: dict[str, str] = {}
+    for index, item in enumerate(text.split(",")):
+        name, equals, value = (part.strip() for part in item.partition("="))
+        if not equals and index:
+            raise InvalidConfig(f"--decode {text}: write FORMAT or key=FORMAT,value=FORMAT, then OPTION=VALUE pairs.")
+        settings |= {name: value} if equals else dict.fromkeys(SIDES, name)
+    return normalize_decode(settings, "--decode", folder)
 
 
 def sources_of(
@@ -45,6 +49,7 @@ def sources_of(
     messages: Mapping[str, Any] = MappingProxyType({}),
     *,
     needed: bool = True,
+    mapping: RowMapping | None = None,
 ) -> list[Source]:
     """Return the sources named by ``--from``, or else those in lakelog.toml. Options override their settings.
 
@@ -55,6 +60,7 @@ def sources_of(
         file_options: Overrides for directory sources.
         messages: The values of ``--mirror`` and ``--decode``.
         needed: Require at least one source.
+        mapping: Mapping options for every source.
 
     Raises:
         InvalidRequest: There is no source, or an option applies to none of them.
@@ -64,26 +70,24 @@ def sources_of(
     from lakelog.sources.kafka_source import KafkaSource
 
     configured = settings.sources.get(topic, ())
-    files: Mapping[str, Any] = file_options
-    named = [source for one in directories for source in of_name(one, configured, Path.cwd())] or list(configured)
-    sources: list[Source] = [
-        replace(one, **files)
-        if isinstance(one, DirectorySource)
-        else replace(one, **messages)
-        if isinstance(one, KafkaSource)
-        else one
-        for one in named
-    ]
-    if messages and not any(isinstance(one, KafkaSource) for one in sources):
+    named = [source for name in directories for source in of_name(name, configured, Path.cwd())] or list(configured)
+    has_kafka = any(isinstance(source, KafkaSource) for source in named)
+    if "mirror" in messages and not has_kafka:
         raise InvalidRequest(
             "--mirror requires a Kafka source: --from kafka://HOST:PORT/TOPIC, or one in lakelog.toml."
         )
+    # --decode applies to the Kafka sources if there are any, and otherwise to the directories.
+    file_options = {**file_options, **({} if has_kafka else messages)}
+    overrides: dict[type, Mapping[str, Any]] = {DirectorySource: file_options, KafkaSource: messages}
+    sources = [replace(source, **overrides.get(type(source), {})) for source in named]
+    if mapping:
+        sources = [replace(source, mapping=replace(source.mapping, **mapping.arguments())) for source in sources]
     if needed and not sources:
         raise InvalidRequest(
             f"{topic}: nothing to append. Name files, a directory with --from, or sources in"
             f' {settings.file or "a lakelog.toml"}: [topics.{topic}] sources = ["./in"].'
         )
-    if file_options and not any(isinstance(one, DirectorySource) for one in sources):
+    if file_options and not any(isinstance(source, DirectorySource) for source in sources):
         raise InvalidRequest(
             f"{', '.join(f'--{name}' for name in file_options)} can only be used with files: --from DIRECTORY, or a"
             " directory source in lakelog.toml."

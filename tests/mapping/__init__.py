@@ -1,0 +1,1 @@
+"""Mapping, schema drift and files of messages."""
