@@ -13,6 +13,13 @@ from lakelog.formats.debezium_values import InvalidMessage, Schema, format_json,
 NO_SCHEMA: Schema = {}
 # The fields of a file line that holds a complete message rather than only its value.
 LINE_FIELDS = frozenset(("key", "value", "timestamp", "timestampType", "topic", "partition", "offset", "headers"))
+# The fields that identify a line of ``kcat -J``.
+KCAT_FIELDS = frozenset(("topic", "partition", "offset", "key", "payload"))
+# A line of kafka-console-consumer with its print.* properties, or of ``kcat -K '\t'``. The key is optional.
+CONSOLE_LINE = re.compile(
+    rb"(?:(?:Create|LogAppend)Time:(-?\d+)\t|NO_TIMESTAMP\t)?(?:(?:Partition|Offset|Delivery|Epoch):\w+\t)*"
+    rb"(?:NO_HEADERS\t)?(?:([^\t]*)\t)?([^\t]*)"
+)
 # What ExtractNewRecordState can add to a row. Other columns that start with two underscores are data.
 METADATA_FIELD = re.compile(
     r"__(deleted|op|ts_[mun]s|(source|transaction)_\w+|version|connector|name|snapshot|db|sequence|schema|table|txId"
@@ -76,7 +83,18 @@ class MessageParser:
 
     def parse_line(self, line: bytes) -> tuple[Any, Any, int | None]:
         """Return the key, value and timestamp of a line, which holds a complete message or only its value."""
-        document = self._values.parse(line, self._scan_line)
+        try:
+            document = self._values.parse(line, self._scan_line)
+        except InvalidMessage:
+            if (match := CONSOLE_LINE.fullmatch(line.rstrip(b"\r\n"))) is None:
+                raise
+            sides = [None if side in (b"", b"null", b"NULL") else side for side in match.group(2, 3)]
+            key, value, _ = self.parse_message(*sides)
+            return key, value, int(match[1]) if match[1] else None
+        if line.rstrip(b"\r\n").endswith(b"\t"):
+            raise InvalidMessage("ends in a tab, so it may be a key or a value; run kcat with -Z to print tombstones")
+        if type(document) is dict and document.keys() >= KCAT_FIELDS:
+            return self._parse_kcat(document)
         if type(document) is not dict or "value" not in document or not LINE_FIELDS.issuperset(document):
             return None, document, None
         key, value, timestamp = document.get("key"), document["value"], document.get("timestamp")
@@ -86,6 +104,15 @@ class MessageParser:
         if type(value) is str and value.startswith("{"):
             value = self._values.parse(value.encode(errors="surrogatepass"))
         return key, value, timestamp if type(timestamp) is int else None
+
+    def _parse_kcat(self, document: dict[str, Any]) -> tuple[Any, Any, int | None]:
+        sides = [document["key"], document["payload"]]
+        if "payload_error" in document or any(type(side) not in (str, type(None)) for side in sides):
+            raise InvalidMessage("was deserialized by kcat; run kcat -J without -s")
+        key, value, _ = self.parse_message(
+            *(None if side is None else side.encode(errors="surrogatepass") for side in sides)
+        )
+        return key, value, document["ts"] if type(document.get("ts")) is int else None
 
     def _scan_line(self, text: str, start: int) -> tuple[Any, int]:
         """Scan a compact line field by field, so that repeated schemas are skipped there too."""

@@ -145,7 +145,8 @@ def _declared(data_type: DataType, instant_type: str) -> str:
     from pyspark.sql.types import ArrayType, MapType, NullType, StructType, TimestampNTZType, TimestampType
 
     if isinstance(data_type, StructType):
-        return f"STRUCT<{', '.join(f'{_name(field.name)}: {_declared(field.dataType, instant_type)}' for field in data_type.fields)}>"
+        fields = (f"{_name(field.name)}: {_declared(field.dataType, instant_type)}" for field in data_type.fields)
+        return f"STRUCT<{', '.join(fields)}>"
     if isinstance(data_type, ArrayType):
         return f"ARRAY<{_declared(data_type.elementType, instant_type)}>"
     if isinstance(data_type, MapType):

@@ -109,7 +109,7 @@ def find_references(*expressions: str | None) -> list[tuple[str, ...]]:
         tokens = _tokenize(expression or "")
         words = ["", *(token[0].upper() for token in tokens), ""]
         for index, token in enumerate(tokens):
-            if token["path"] and words[index] != "AS" and words[index + 2] != "(":
+            if token["path"] and "AS" not in words[index : index + 2] and words[index + 2] != "(":
                 paths.append(_split_path(token[0]))
     return paths
 

@@ -68,7 +68,9 @@ def test_nested_and_flat_json_are_mapped(parse):
         {"key": {"no": 3}, "value": None},
         {"no": 4, "cost": 1},
     ]
-    assert parse(records, select="no AS id, about.name AS item, cost AS price", where="cost > 5", delete_when="gone") == [
+    assert parse(
+        records, select="no AS id, about.name AS item, cost AS price", where="cost > 5", delete_when="gone"
+    ) == [
         ((1,), ("a", PRICE), False),
         ((2,), None, True),
         ((3,), None, True),
@@ -79,7 +81,8 @@ def test_absent_json_field_is_null_but_a_typo_is_rejected(parse):
     tombstone = [{"key": {"id": 1}, "value": None}]
     assert parse(tombstone, select="id, about.name AS item, price", delete_when="gone") == [((1,), None, True)]
     assert list(parse.request.warnings) == [
-        f"No record in the batch has a value for {name}; the mapping read it as NULL." for name in ("gone", "about.name")
+        f"No record in the batch has a value for {name}; the mapping read it as NULL."
+        for name in ("gone", "about.name")
     ]
     with pytest.raises(InvalidRequest, match="is_delted.*Input columns:.*is_deleted"):
         parse([{"id": 1, "is_deleted": True}], delete_when="is_delted")

@@ -119,7 +119,9 @@ def test_topic_from_messages_follows_a_directory(lake, cli, tmp_path):
     write_change("2.txt", 10, id=1, item="redelivered")
     write_change("3.txt", 30, id=2, item="nut", colour="red")
     config = tmp_path / "lakelog.toml"
-    config.write_text(f'root = "{lake.root}"\n[[topics.t.sources]]\ndirectory = "in"\ndecode = "debezium"\nwhere = "id < 5"\n')
+    config.write_text(
+        f'root = "{lake.root}"\n[[topics.t.sources]]\ndirectory = "in"\ndecode = "debezium"\nwhere = "id < 5"\n'
+    )
     like = f"--like {tmp_path}/in/1.txt --decode debezium --key-columns id"
     created = cli(f"--config {config} topic create t {like} --config unknown.columns=add --yes")
     assert created.code == 0, created.err
