@@ -206,8 +206,3 @@ def _strip_schema(json: Column) -> Column:
     fields = F.try_variant_get(json, "$", "map<string,variant>")
     wrapped = (F.size(fields) == 2) & F.map_contains_key(fields, "schema") & F.map_contains_key(fields, "payload")
     return F.when(F.coalesce(wrapped, F.lit(False)), F.try_element_at(fields, F.lit("payload"))).otherwise(json)
-
-
-def form(side: str, text: str, where: str) -> str:
-    """Validate one side's format and return its name."""
-    return normalize_decode({side: text}, where)[side].partition(":")[0]

@@ -5,12 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
 from lakelog.errors import InvalidConfig
 from lakelog.formats.credentials import require_references
-from lakelog.formats.decoding import form
+from lakelog.formats.decoding import normalize_decode
 from lakelog.model.mapping import RowMapping
 
 URI = re.compile(r"kafka://([^/?#]+)/([A-Za-z0-9._-]+)")
@@ -105,27 +104,11 @@ def of_settings(settings: Mapping[str, Any], where: str, folder: Any) -> KafkaSo
                 setting=f"{where}.options.{name}",
             )
     require_references(options, f"{where}.options")
-    decode = decoding(_texts(settings.get("decode", {}), f"{where}.decode"), f"{where}.decode", folder)
+    decode = normalize_decode(settings.get("decode", {}), f"{where}.decode", folder)
     fields = {**settings, "topic": settings["kafka"], "options": options, "decode": decode}
     fields["starting_offsets"] = _offsets(settings.get("starting_offsets", {}), f"{where}.starting_offsets")
     del fields["kafka"]
     return KafkaSource(**fields)
-
-
-def decoding(said: Mapping[str, str], where: str, folder: Any) -> dict[str, str]:
-    """How sides are decoded, schema files as absolute paths.
-
-    Raises:
-        InvalidConfig: a side or a form is unknown.
-    """
-    found = {}
-    for side, text in said.items():
-        kind, colon, files = text.partition(":")
-        if form(side, text, where) == "avro":
-            parts = [one.strip().rpartition("=") for one in files.split(";")]
-            files = ";".join(f"{identity}{equals}{Path(folder, file.strip())}" for identity, equals, file in parts)
-        found[side] = f"{kind}{colon}{files}"
-    return found
 
 
 def _texts(settings: Mapping[str, Any], where: str) -> dict[str, str]:

@@ -250,7 +250,7 @@ def test_messages_are_decoded_into_the_declared_types(lake: Lake, broker: Broker
         create(broker, name)
         produce(broker, name, [Message(0, b'{"order_id": 1}', value, NOON - 1) for value in found])
         topic = lake.create_topic(name, key="order_id BIGINT", value=ORDER)
-        with pytest.raises(InvalidRequest, match="say how they are decoded, for example decode={'key': 'json'}"):
+        with pytest.raises(InvalidRequest, match="Specify their format, for example decode={'key': 'json'}"):
             take(topic, KafkaSource(name, broker.address))
         source = KafkaSource(name, broker.address, decode={"key": "json", "value": form})
         assert take(topic, source).records == len(found)
@@ -336,7 +336,7 @@ def test_cli_ingests_and_hides_secrets(
     done = cli(f"append shop --from {address} --mirror {place}")
     assert (done.code, done.out) == (
         0,
-        f"shop: appended 2 records of 1 range from {address}: offsets [0, 2) of partition 0\n",
+        f"shop: appended 2 records in 1 range from {address}: offsets [0, 2) of partition 0\n",
     )
     toml = tmp_path / "lakelog.toml"
     client = (
@@ -350,7 +350,7 @@ def test_cli_ingests_and_hides_secrets(
     produce(broker, "shop", messages("c"))
     report = tmp_path / "run.json"
     done = cli(f"run shop --config {toml} --report {report}")
-    assert done.code == 0 and "append: 1 record of 1 range" in done.out
+    assert done.code == 0 and "append: 1 record from 1 range" in done.out
     assert json.loads(report.read_text())["steps"][0]["report"]["sources"][0]["ends"] == {"0": 3}
     # The broker does not use SASL, so the run fails. The secret must be in no message, report or table.
     toml.write_text(text % f", options = {client}")

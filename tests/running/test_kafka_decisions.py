@@ -66,7 +66,7 @@ def test_settings() -> None:
         ({"mirror": "yes"}, "mirror must be true or false"),
         ({"kafka": "a b"}, "not a valid Kafka topic name"),
         ({"decode": {"value": "jsno"}}, "Did you mean json"),
-        ({"decode": {"body": "json"}}, "there is no side body"),
+        ({"decode": {"body": "json"}}, "unknown option body"),
         ({"decode": {"value": "avro"}}, "avro needs a schema file"),
         ({"decode": {"value": "avro:x=a.avsc"}}, "avro needs a schema file"),
         ({"options": {"kafka.bootstrap.servers": "x"}}, "cannot be set"),

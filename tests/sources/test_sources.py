@@ -101,7 +101,7 @@ def test_unparseable_file_fails_even_with_quarantine(lake: Lake, inbox: Path) ->
     )
     (inbox / "a.csv").write_text("key,value\na1,x\na2,x,y\n")
     (inbox / "b.csv").write_text('key,value\nb1,"x" y\nb2,x\n')
-    with pytest.raises(InvalidRecords, match=r"b\.csv, line 2: is not CSV.*mend the file, or leave it out") as wrong:
+    with pytest.raises(InvalidRecords, match=r"b\.csv, line 2: is not CSV.*Fix the file, or leave it out") as wrong:
         append_from(topic, [source])
     assert "taken" in wrong.value.details
     assert (keys(topic), [row["raw"] for row in topic.quarantined().collect()]) == (["a1"], ["a2,x,y"])
