@@ -78,7 +78,7 @@ class LogReading(ABC):
         resolved = point.find(self.log, place.point)
         rows = point.stored(self.log, resolved)
         if resolved.version is not None:
-            point.require_files(self.log, rows, resolved.version)
+            point.require_files(self.log, resolved.version)
         return silver.without_control(self.log, rows)
 
     def _now(self) -> LogEnd:

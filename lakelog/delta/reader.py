@@ -48,7 +48,7 @@ class TableReader(Protocol):
         """The column names."""
 
     def at_version(self, version: int) -> TableReader:
-        """Pin `columns` and `select` to a version, even one that is older than the table's retention."""
+        """Pin `columns`, `select` and `files` to a version, even one that is older than the table's retention."""
 
     def select(self, query: str, **strings: str) -> list[dict[str, Any]]:
         """Run a query with a small result, in which the table is ``t`` and ``:name`` is a string parameter.
@@ -65,6 +65,9 @@ class TableReader(Protocol):
 
     def size(self) -> int:
         """Return the size of the live data files in bytes."""
+
+    def files(self) -> list[str]:
+        """Return the URIs of the live data files."""
 
 
 @dataclass(frozen=True)
@@ -112,6 +115,10 @@ class SparkReader:
 
     def size(self) -> int:
         return tables.size(self.spark, self.ref)
+
+    def files(self) -> list[str]:
+        with tables.door(self.ref), interpreted(self.spark):
+            return past.files(self._rows)
 
 
 class FallbackReader:
@@ -167,6 +174,9 @@ class FallbackReader:
 
     def size(self) -> int:
         return self._read(lambda table: table.size())
+
+    def files(self) -> list[str]:
+        return self._read(lambda table: table.files())
 
 
 def open_table(

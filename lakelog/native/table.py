@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 from lakelog.delta.commit_file import parameters_of
 from lakelog.errors import NotFound, NotReady
@@ -22,7 +22,7 @@ from lakelog.native import commits
 from lakelog.native.commits import Commit
 from lakelog.native.dialect import translate
 from lakelog.native.opening import door, opened
-from lakelog.native.stores import why_not
+from lakelog.native.stores import location, why_not
 
 if TYPE_CHECKING:
     import pyarrow
@@ -77,6 +77,13 @@ class Table:
         """Return the total size of this version's data files in bytes. Reads only the Delta log."""
         with door(self.ref, self.at):
             return sum(int(size or 0) for size in self._opened.get_add_actions(flatten=True)["size_bytes"].to_pylist())
+
+    def files(self) -> list[str]:
+        """Return the URIs of this version's data files. Reads only the Delta log."""
+        with door(self.ref, self.at):
+            paths = self._opened.get_add_actions(flatten=True)["path"].to_pylist()
+        folder = quote(location(self.ref), safe=":/")
+        return [path if ":/" in path else f"{folder}/{path}" for path in paths]
 
     def broken_files(self) -> list[str]:
         """Describe each data file that is missing or has the wrong size. Only local tables are checked.

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from lakelog.delta import tables
 from lakelog.delta.reader import open_table
+from lakelog.delta.statement import plan_once
 from lakelog.errors import Damaged, InvalidRequest, LogIncomplete, NotFound, OffsetOutOfRange, Refused
 from lakelog.latest import erased, silver
 from lakelog.latest.control_rows import control_rows_of
@@ -65,8 +66,8 @@ def target_of(log: TopicLog, to: Point) -> Target:
         if place.copy is not None:
             state = stored_progress(log.spark, place.copy)
         else:
-            rows = point.stored(log, place)
-            point.require_files(log, rows, place.version)
+            point.stored(log, place)  # Raises if the version has expired or no longer holds the snapshot.
+            point.require_files(log, place.version)
             state = control_of(log, place)
     except NotFound as error:
         raise NotFound(f"{log.name}: {to} cannot be restored: {error}", name="SNAPSHOT_NOT_FOUND") from error
@@ -134,7 +135,7 @@ def lacking(log: TopicLog, target: Target, end: LogEnd, partitions: Sequence[int
     )
     snapshot_rows = erased.without(snapshot_rows, log.uuid, erased.entries(log.spark, log.root, log.uuid))
     log_offsets = bronze.records(log).select("partition", "offset")
-    with tables.door(log.table):
+    with tables.door(log.table), plan_once(log.spark):
         rows = (
             snapshot_rows.select("partition", "offset")
             .join(log_offsets, ["partition", "offset"], "left_anti")

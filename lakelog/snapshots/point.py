@@ -111,8 +111,8 @@ def of(log: TopicLog, entry: Entry) -> Place:
     return Place(entry.version, entry.table(log.root), entry)
 
 
-def require_files(log: TopicLog, rows: DataFrame, version: int) -> None:
-    """Check that the data files of ``rows``, silver at ``version``, still exist. Only local tables are checked.
+def require_files(log: TopicLog, version: int) -> None:
+    """Check that the data files of silver at ``version`` still exist. Only local tables are checked.
 
     Raises:
         NotFound: a file is missing (SNAPSHOT_NOT_FOUND).
@@ -121,7 +121,7 @@ def require_files(log: TopicLog, rows: DataFrame, version: int) -> None:
     """
     if log.silver.path is None or on_this_disk(log.spark, log.silver.path) is None:
         return
-    for address in past.files(rows):
+    for address in open_table(log.spark, log.silver, version).files():
         path = re.sub(r"^file:(//)?(?=/)", "", address)
         if path.startswith("/") and not os.path.exists(unquote(path)):
             raise files_removed(log.silver, version)

@@ -6,7 +6,7 @@ import logging
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.delta import past, tables
+from lakelog.delta import tables
 from lakelog.errors import Conflict, LakelogError, Refused
 from lakelog.latest.control_rows import last_merged
 from lakelog.latest.merge import places
@@ -90,7 +90,7 @@ def take(
                 return snapshot
             continue
         if earlier:
-            point.require_files(log, past.pinned(log.spark, log.silver, version), version)
+            point.require_files(log, version)
         if name is not None:
             keeping.raise_for(log, [entry], now=now)
         if registry.add(log.spark, log.root, entry):

@@ -1,5 +1,7 @@
 """The contract of `TableReader`, run against each implementation on a lake that Spark wrote."""
 
+from urllib.parse import unquote, urlparse
+
 import pytest
 
 from lakelog import Lake, NotFound
@@ -42,9 +44,10 @@ def test_describes_the_table(session, log, root):
     history = bronze.aged_history()
     assert [row["version"] for row in history] == list(reversed(range(len(stored))))
     assert 60_000 <= history[0]["age"] < history[-1]["age"]
-    files = (root / "_lakelog" / "positions").glob("topic=*/*.parquet")
+    files = list((root / "_lakelog" / "positions").glob("topic=*/*.parquet"))
     positions = open_table(session, TableRef.of(log.root, "_lakelog", "positions"))
     assert positions.size() == sum(file.stat().st_size for file in files)
+    assert [unquote(urlparse(uri).path) for uri in positions.files()] == [str(file) for file in files]
 
 
 def test_selects_at_a_version_and_keeps_parameters_text(session, log):
