@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import re
 import time
 import uuid
 import warnings
@@ -31,6 +32,7 @@ from lakelog.text import choose_hint
 from lakelog.topic import Topic
 
 LOGGER = logging.getLogger("lakelog")
+RETRY_WARNING = re.compile(r"; (?:try|attempt) \d+ of \d+")
 
 
 @dataclass(frozen=True)
@@ -263,8 +265,7 @@ def _retries(state: _Course) -> Iterator[None]:
 
     class RetryHandler(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
-            # Retry warnings contain "; try N of M".
-            if "; try " in record.getMessage():
+            if RETRY_WARNING.search(record.getMessage()):
                 state.retries.append({"step": state.step, "reason": record.getMessage()})
 
     handler = RetryHandler(logging.WARNING)

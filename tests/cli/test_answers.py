@@ -15,6 +15,7 @@ from pyspark.sql import SparkSession
 
 from lakelog import Conflict, Lake
 from lakelog.latest import merge
+from lakelog.running.run import RETRY_WARNING
 from lakelog.terminal.progress import watching
 from tests.conftest import Answer
 
@@ -61,8 +62,8 @@ def test_status_lists_damaged_topic_with_others(here: Path, cli: Cli, spark: Spa
     assert "0: [0, " in rows["c"] and "1: [0, " in rows["c"]
     assert answer.err.startswith("Error (DAMAGED): ") and answer.err.count("\n") == 1
     assert "`lakelog verify b --repair`" in answer.err
-    told = json.loads(cli("status --json").out)["topics"]
-    assert [(one["topic"], one.get("error"), one.get("records")) for one in told] == [
+    entries = json.loads(cli("status --json").out)["topics"]
+    assert [(one["topic"], one.get("error"), one.get("records")) for one in entries] == [
         ("a", None, 1),
         ("b", "DAMAGED", None),
         ("c", None, 1),
@@ -137,7 +138,7 @@ def test_operations_and_retries_are_logged(
     caplog.set_level(logging.INFO, logger="lakelog")
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
-    tries = iter([Conflict("another was first")])
+    tries = iter([Conflict("commit conflict")])
     once = merge.merge
 
     def second(*given: object, **named: object) -> object:
@@ -148,12 +149,13 @@ def test_operations_and_retries_are_logged(
     monkeypatch.setattr(merge, "merge", second)
     topic.merge()
     topic.configure({"segment.ms": 5000})
-    told = [(one.levelname, one.getMessage()) for one in caplog.records if one.name == "lakelog"]
+    entries = [(one.levelname, one.getMessage()) for one in caplog.records if one.name == "lakelog"]
 
-    assert told[0] == ("INFO", "orders: appended 1 records at {0: (0, 1)}, version 1")
-    assert told[1] == ("WARNING", "orders: another merge was first; try 2 of 10")
-    assert told[2] == ("INFO", "orders: merged 1 records up to {0: 1}, version 1")
-    assert told[3] == ("INFO", "orders: configured {'segment.ms': 5000}")
+    assert entries[0] == ("INFO", "orders: appended 1 records at {0: (0, 1)}, version 1")
+    assert entries[1] == ("WARNING", "orders: commit conflict with another merge; attempt 2 of 10")
+    assert RETRY_WARNING.search(entries[1][1]), "run reports count retries by this pattern"
+    assert entries[2] == ("INFO", "orders: merged 1 records up to {0: 1}, version 1")
+    assert entries[3] == ("INFO", "orders: configured {'segment.ms': 5000}")
 
 
 def test_lake_and_topic_repr(lake: Lake) -> None:

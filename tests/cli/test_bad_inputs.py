@@ -393,7 +393,7 @@ BY_SPARK = [
     *bad(
         "INVALID_REQUEST",
         2,
-        (f"append orders good.parquet {IN}", "broken"),
+        (f"append orders good.parquet {IN}", "corrupt"),
         (f"append orders unknown.csv {IN}", "Did you mean value?"),
         (f"append orders good.ndjson --expected-offset 7:0 {IN}", "partition 7"),
         (f"append orders good.ndjson --expected-offset 0:-2 {IN}", "-1 for an unconditional append"),
