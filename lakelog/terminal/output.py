@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.model.config import did_you_mean
-from lakelog.results import format_warnings
 from lakelog.text import format_count
 
 if TYPE_CHECKING:
@@ -182,6 +181,8 @@ def print_quarantined(topic: str, records: int) -> None:
 
 def print_warnings(warnings: Mapping[str, int]) -> None:
     """Print the warnings of an append to stderr."""
+    from lakelog.results import format_warnings
+
     for warning in format_warnings(warnings):
         say(f"Warning: {warning}")
 

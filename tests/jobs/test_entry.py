@@ -126,7 +126,9 @@ def test_main_prints_one_line_and_returns(
         is None
     )
     assert taken == [KafkaSource("t", "b:1", mirror=True, decode={"key": "json", "value": "debezium"})]
-    about_kafka = (["--mirror", "--from=/in"], ["--decode=key=json", "a.ndjson"], ["--mirror", "a.ndjson"])
+    assert main(["append", "--topic=orders", "--decode=key=json", "a.ndjson"]) is None
+    assert topic.called["append"][1]["decode"] == {"key": "json"}
+    about_kafka = (["--mirror", "--from=/in"], ["--mirror", "a.ndjson"])
     for wrong in (["--from=/in", "a.ndjson"], ["--from=/in", "--token=t"], ["--token=t"], [], *about_kafka):
         with pytest.raises(JobFailed, match="INVALID_REQUEST"):
             main(["append", "--topic=orders", *wrong])
