@@ -130,7 +130,8 @@ def bars(runs: Sequence[tuple[datetime.datetime, Mapping[str, float], bool]], *,
             sorted({round(index * (len(runs) - 1) / 4) for index in range(5)}) if len(runs) > 5 else range(len(runs))
         )
         one_day = len({at.date() for at, _, _ in runs}) == 1
-        axes.set_xticks(list(ticks), [f"{runs[index][0]:{'%H:%M' if one_day else '%m-%d %H:%M'}}" for index in ticks])
+        tick_format = "%H:%M" if one_day else "%m-%d\n%H:%M"
+        axes.set_xticks(list(ticks), [runs[index][0].strftime(tick_format) for index in ticks])
         _scale(axes, lambda seconds: f"{seconds:g} s")
         _legend(axes, len(steps) + bool(failed))
         _saved(figure, out, alt_text)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 TABLE_ROWS = 100
 # How to get more rows from a command, and from a query in the shell, which takes no options.
 OF_VERB = "Use --limit N to change the number, or --format json or csv for all rows"
-IN_QUERY = "Use LIMIT N in the query to change the number"
+IN_QUERY = 'For more, use: sql "QUERY" --limit N'
 MUST_BE_QUOTED = re.compile(r'[",\r\n]')
 
 

@@ -356,3 +356,11 @@ def test_topic_and_column_completion(root: str) -> None:
     assert shell.candidates("SELECT * FROM orders_deleted WHERE st") == ["state"]
     assert shell.candidates("SELECT * FROM people WHERE pri") == [], "people has no price"
     assert shell.candidates("SELECT * FROM people WHERE _") == ["_partition", "_offset", "_timestamp", "_version"]
+
+
+def test_row_limit_advice_works(cli: Callable[..., Answer], tmp_path: Path) -> None:
+    empty(tmp_path / "lake")
+    truncated = cli(f"--root {tmp_path}/lake shell", stdin="FROM range(500) LIMIT 150;\n")
+    assert truncated.err == 'Showing the first 100 rows. For more, use: sql "QUERY" --limit N.\n'
+    complete = cli(f"--root {tmp_path}/lake shell", stdin='sql "FROM range(500)" --limit 150\n')
+    assert (complete.out.split()[-1], complete.err) == ("149", "")
