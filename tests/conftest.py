@@ -153,6 +153,14 @@ def _connect_session(warehouse: str) -> Iterator[SparkSession]:
     session.stop()
 
 
+@pytest.fixture(scope="session", autouse=True)
+def no_backoff() -> Iterator[None]:
+    """Skip retry delays in this process. Writers started as subprocesses still back off."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("lakelog.retry.sleep", lambda seconds: None)
+        yield
+
+
 @pytest.fixture
 def clock() -> Clock:
     """A clock of the test's own, at 1700000000000 (14 November 2023)."""
