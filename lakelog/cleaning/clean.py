@@ -31,11 +31,11 @@ from lakelog.log.notes import note
 from lakelog.log.rows import control_frame
 from lakelog.log.tail import LogEnd, log_end
 from lakelog.model.topic_log import TopicLog
+from lakelog.retry import attempts, retry_on_conflict
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-ATTEMPTS = 20
 # Maximum record bytes and segments (one file each) per commit. On a local disk this bounds how long writers wait.
 GROUP_OCTETS, GROUP_SEGMENTS = 64 << 20, 200
 
@@ -236,7 +236,7 @@ def _after(end: LogEnd, version: int) -> LogEnd:
 
 def _announce(log: TopicLog, planned: Plan) -> LogEnd:
     """Record in the log state which offsets are about to be removed. Return the log end as of that commit."""
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         end = log_end(log, pin=True, known=planned.end)
         state.require_writable(log, end)
         if any(_state(end, index) != _state(planned.end, index) for index in planned.end.tails):
@@ -292,24 +292,22 @@ def _write_tombstones(log: TopicLog, planned: Plan, errors: Mapping[int, Lakelog
         failed=sorted(errors),
     )
     deletes_immediately = log.rule.versioned and tombstones.version_retention_ms == 0 and planned.count("expired")
-    for attempt in range(ATTEMPTS):
-        try:
-            # A merge since planning may have seen late records of deleted keys. Keep the versions until the next clean.
-            known = progress(log) if planned.count("forgotten") or deletes_immediately else None
-            as_planned = known is None or known.next == dict(planned.merged)
-            withheld, late = (planned.withheld, planned.late) if as_planned else (None, None)
-            replace(tombstones, withheld=withheld, late=late, known=known).write(log)
-            return (
-                planned
-                if as_planned
-                else replace(
-                    planned, figures={index: {**counts, "forgotten": 0} for index, counts in planned.figures.items()}
-                )
+
+    def write() -> Plan:
+        # A merge since planning may have seen late records of deleted keys. Keep the versions until the next clean.
+        known = progress(log) if planned.count("forgotten") or deletes_immediately else None
+        as_planned = known is None or known.next == dict(planned.merged)
+        withheld, late = (planned.withheld, planned.late) if as_planned else (None, None)
+        replace(tombstones, withheld=withheld, late=late, known=known).write(log)
+        return (
+            planned
+            if as_planned
+            else replace(
+                planned, figures={index: {**counts, "forgotten": 0} for index, counts in planned.figures.items()}
             )
-        except Conflict:
-            if attempt == ATTEMPTS - 1:
-                raise
-    raise AssertionError
+        )
+
+    return retry_on_conflict(log.name, write)
 
 
 def _write_checkpoints(log: TopicLog, planned: Plan, errors: Mapping[int, LakelogError], end: LogEnd) -> bool:

@@ -18,9 +18,8 @@ from lakelog.model.log_state import TRUNCATE, Intent
 from lakelog.model.topic_log import TopicLog
 from lakelog.operations import truncate
 from lakelog.operations.truncate import Held
+from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.text import choose_hint
-
-ATTEMPTS = 20
 
 
 @dataclass(frozen=True)
@@ -103,7 +102,16 @@ def move(log: TopicLog, end: LogEnd, starts: Mapping[int, int], merged: Mapping[
         return truncate.remove_below(log, end, uuid.uuid4().hex)
     intent = Intent(TRUNCATE, uuid.uuid4().hex)
     known = end
-    for _ in range(ATTEMPTS):
+    for attempt in attempts(log.name):
+        if attempt:
+            known = log_end(log, pin=True)
+            if any(
+                tail.state != end.tails[index].state
+                for index, tail in known.tails.items()
+                if starts[index] > end.tails[index].state.start
+            ):
+                raise Conflict(f"{log.name}: another writer changed the log state. Nothing was changed. Try again.")
+            state.require_writable(log, known)
         states = {index: tail.state.cut_below(starts[index], intent) for index, tail in known.tails.items()}
         changed = state.change_state(log, known, states, "intent", now=now)
         known = log_end(log, pin=True)
@@ -114,15 +122,8 @@ def move(log: TopicLog, end: LogEnd, starts: Mapping[int, int], merged: Mapping[
             for index, current in current_states.items()
         ):
             return truncate.carry_out(log, known, intent, now=now)
-        if any(
-            current != end.tails[index].state
-            for index, current in current_states.items()
-            if starts[index] > end.tails[index].state.start
-        ):
-            raise Conflict(f"{log.name}: another writer changed the log state. Nothing was changed. Try again.")
-        state.require_writable(log, known)
     raise Conflict(
-        f"{log.name}: could not move the log start offset after {ATTEMPTS} commit conflicts. Nothing was changed."
+        f"{log.name}: could not move the log start offset after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
         " Try again later."
     )
 

@@ -11,8 +11,7 @@ from lakelog.log import state
 from lakelog.log.tail import LogEnd, log_end
 from lakelog.model.segments import Tail
 from lakelog.model.topic_log import TopicLog
-
-ATTEMPTS = 20
+from lakelog.retry import MAX_ATTEMPTS, attempts
 
 
 def has_records(tail: Tail) -> bool:
@@ -50,7 +49,7 @@ def roll(log: TopicLog, predicate: Callable[[Tail], bool], *, now: int) -> dict[
 
     Cost: one small file per rolled partition. Concurrent appends retry.
     """
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         end = log_end(log, pin=True)
         state.require_writable(log, end)
         tails = closed(end, predicate)
@@ -58,5 +57,6 @@ def roll(log: TopicLog, predicate: Callable[[Tail], bool], *, now: int) -> dict[
         if not states or state.change_state(log, end, states, "roll", now=now):
             return {index: tail.end for index, tail in sorted(tails.items())}
     raise Conflict(
-        f"{log.name}: could not roll the log after {ATTEMPTS} commit conflicts. Nothing was changed. Try again later."
+        f"{log.name}: could not roll the log after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
+        " Try again later."
     )

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, table_properties, tables
-from lakelog.delta.lock import LOCKED
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION
 from lakelog.errors import Conflict
 from lakelog.model.names import TableRef
+from lakelog.retry import retry_on_conflict
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
-
-ATTEMPTS = 20
 
 
 @dataclass(frozen=True)
@@ -48,16 +45,10 @@ class SmallTable:
         if table_properties.read(spark, self.table) is None:
             self._create(spark)
         source = frames.small_frame(spark, self.columns, rows).coalesce(1)
-        for attempt in range(ATTEMPTS):
-            try:
-                return tables.merge(source, self.table, on=on, clauses=clauses, scatter=False) is not None
-            except Conflict as error:
-                if error.name == LOCKED or attempt == ATTEMPTS - 1:
-                    raise
-                logging.getLogger("lakelog").warning(
-                    "%s: commit conflict with another writer; try %d of %d", self.table, attempt + 2, ATTEMPTS
-                )
-        return False
+        version = retry_on_conflict(
+            self.table, lambda: tables.merge(source, self.table, on=on, clauses=clauses, scatter=False)
+        )
+        return version is not None
 
     def _create(self, spark: SparkSession) -> None:
         empty = frames.small_frame(spark, self.columns, [])

@@ -9,9 +9,6 @@ log end can be read even after cleaning has emptied the log. See docs/reference/
 
 from __future__ import annotations
 
-import logging
-import random
-import time
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import TYPE_CHECKING
@@ -36,6 +33,7 @@ from lakelog.model.segments import Piece, Tail
 from lakelog.model.steps import BatchEnd
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import shaped
+from lakelog.retry import attempts
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -116,7 +114,14 @@ def append(
     """
     touched = terms.touched(batch.shares)
     epoch, current = captured.epoch, captured
-    for attempt in range(ATTEMPTS):
+    for attempt in attempts(log.table, ATTEMPTS):
+        if attempt:
+            if terms.token is not None:
+                original_result = terms.token.remembered(log, now)
+                if original_result is not None:
+                    raise TokenKnown(original_result)
+            current = log_end(log, sorted(current.tails))
+            require_same_settings(log)
         for index in touched:
             if current.tails[index].epoch != epoch:
                 raise FencedEpoch(
@@ -150,24 +155,10 @@ def append(
         except Exception as error:
             # The commit may have succeeded: its acknowledgement was lost, or a retry conflicted with it.
             version = guard.landed(log, assignments, terms.token, batch_id, user_metadata=metadata, error=error)
-            if version is None:
-                if not isinstance(error, Conflict):
-                    raise
-                logging.getLogger("lakelog").warning(
-                    "%s: commit conflict with another writer; try %d of %d",
-                    log.table,
-                    attempt + 2,
-                    ATTEMPTS,
-                )
-                time.sleep(random.uniform(0, min(4.0, 0.25 * 2 ** min(attempt, 4))))
+            if version is None and not isinstance(error, Conflict):
+                raise
         if version is not None:
             return version, assignments, _end_after(log, version, batch_id, current, new_tails)
-        if terms.token is not None:
-            original_result = terms.token.remembered(log, now)
-            if original_result is not None:
-                raise TokenKnown(original_result)
-        current = log_end(log, sorted(current.tails))
-        require_same_settings(log)
     raise Conflict(
         f"{log.table}: the append failed after {ATTEMPTS} commit conflicts. Nothing was written. Retry later."
     )

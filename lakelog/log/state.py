@@ -16,9 +16,8 @@ from lakelog.log.tail import LogEnd, log_end
 from lakelog.model.hints import verify_hint
 from lakelog.model.log_state import Intent, PartitionState
 from lakelog.model.topic_log import TopicLog
+from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.text import choose_hint
-
-ATTEMPTS = 20
 
 
 def state_row(state: PartitionState, topic: str) -> tuple[Any, ...]:
@@ -140,7 +139,7 @@ def close(log: TopicLog, intent: Intent, *, now: int, known: LogEnd | None = Non
     Raises:
         Conflict: Every attempt hit a commit conflict.
     """
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         end = log_end(log, known=known)
         if end.intent is None or end.intent.id != intent.id:
             return
@@ -148,6 +147,6 @@ def close(log: TopicLog, intent: Intent, *, now: int, known: LogEnd | None = Non
         if change_state(log, end, states, "done", now=now):
             return
     raise Conflict(
-        f"{log.name}: {intent.operation} finished, but could not be marked complete after {ATTEMPTS} commit conflicts."
+        f"{log.name}: {intent.operation} finished, but could not be marked complete after {MAX_ATTEMPTS} commit conflicts."
         " The next write will complete it."
     )

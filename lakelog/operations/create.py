@@ -25,13 +25,13 @@ from lakelog.model.hints import repair_hint
 from lakelog.model.names import TableRef
 from lakelog.model.records import Types
 from lakelog.model.topic_log import TopicLog
+from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import restore
 from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-ATTEMPTS = 20
 
 # Set on an imported log: the silver version that holds the imported snapshot, and the export's identity.
 IMPORTED = f"{PREFIX}topic.imported"
@@ -125,7 +125,7 @@ def bring_back(log: TopicLog, *, now: int) -> bool:
 
     Cost: only if the table was overwritten, reads its recent history and the control rows of a few versions.
     """
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name, reason="checking the recovery of the latest table"):
         properties = table_properties.read(log.spark, log.silver)
         if properties is None or properties.get(IDENTITY) == log.uuid:
             return properties is not None
@@ -143,7 +143,7 @@ def bring_back(log: TopicLog, *, now: int) -> bool:
             if error.name == LOCKED:
                 raise
     raise Conflict(
-        f"{log.silver}: could not recover the latest table of {log.name} after {ATTEMPTS} commit conflicts. Try again."
+        f"{log.silver}: could not recover the latest table of {log.name} after {MAX_ATTEMPTS} commit conflicts. Try again."
     )
 
 

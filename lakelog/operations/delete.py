@@ -19,8 +19,8 @@ from lakelog.log.tail import true_end
 from lakelog.model.log_state import DELETE, Intent
 from lakelog.model.names import TableRef
 from lakelog.model.topic_log import TopicLog
-from lakelog.operations.configure import ATTEMPTS
 from lakelog.operations.create import is_foreign, topic_tables
+from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import maintain, registry
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ def announce(log: TopicLog, *, now: int) -> None:
 
     Cost: a small file per partition, in one commit.
     """
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         try:
             end = true_end(log)
             if end.format < table_properties.FORMAT_VERSION or (
@@ -53,7 +53,7 @@ def announce(log: TopicLog, *, now: int) -> None:
         except LakelogError:
             return
     raise Conflict(
-        f"{log.name}: could not start the deletion after {ATTEMPTS} commit conflicts. Nothing was deleted."
+        f"{log.name}: could not start the deletion after {MAX_ATTEMPTS} commit conflicts. Nothing was deleted."
         " Try again later."
     )
 

@@ -38,10 +38,10 @@ from lakelog.model.names import TableRef, key_text
 from lakelog.model.topic_log import TopicLog
 from lakelog.operations import quotes
 from lakelog.quality import quarantine, verdicts
+from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import maintain, point, registry, take
 from lakelog.snapshots.registry import Entry
 
-ATTEMPTS = 20
 AGAIN = "Try again; the next write will resume the erasure."
 
 
@@ -247,7 +247,7 @@ def _snapshots(log: TopicLog, target: Target, intent: Intent) -> None:
         Damaged: a snapshot is unreadable. It can still be deleted.
     """
     new_copies: dict[tuple[int, str | None], str] = {}
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name, reason="a snapshot changed during the erasure"):
         stale = False
         for entry in _holding(log, target):
             location = (entry.version, entry.copy)
@@ -261,7 +261,7 @@ def _snapshots(log: TopicLog, target: Target, intent: Intent) -> None:
         if not stale:
             break
     else:
-        raise Conflict(f"{log.name}: could not rewrite the snapshots after {ATTEMPTS} commit conflicts. {AGAIN}")
+        raise Conflict(f"{log.name}: could not rewrite the snapshots after {MAX_ATTEMPTS} commit conflicts. {AGAIN}")
     # The intent also lists copies that were unregistered before an interruption. Older intents have no such list.
     for name in sorted({*intent.arguments.get("copies", ()), *(copy for _, copy in new_copies if copy is not None)}):
         maintain.drop_copy(log, name)
@@ -269,7 +269,7 @@ def _snapshots(log: TopicLog, target: Target, intent: Intent) -> None:
 
 def _silver(log: TopicLog, intent: Intent, erasures: list[Erasure], *, now: int) -> None:
     """Fence silver so that merges in progress cannot commit, then delete the key."""
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         before = progress(log, from_rows=True)
         if before.restore != intent.id and not upsert.write_progress(log, before, before.restored(intent.id), now=now):
             continue
@@ -281,12 +281,12 @@ def _silver(log: TopicLog, intent: Intent, erasures: list[Erasure], *, now: int)
         except Conflict as error:
             if error.name != Conflict.name:
                 raise
-    raise Conflict(f"{log.name}: could not update the latest table after {ATTEMPTS} commit conflicts. {AGAIN}")
+    raise Conflict(f"{log.name}: could not update the latest table after {MAX_ATTEMPTS} commit conflicts. {AGAIN}")
 
 
 def _log(log: TopicLog, target: Target, intent: Intent, *, now: int) -> None:
     """Mark the log as missing records and deletes, then delete the key. Batch rows are kept to preserve offsets."""
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         end, occurrences = log_end(log, pin=True), _in_log(log, target)
         if not occurrences or end.intent is None or end.intent.id != intent.id:
             return
@@ -319,7 +319,7 @@ def _log(log: TopicLog, target: Target, intent: Intent, *, now: int) -> None:
         except Conflict as error:
             if error.name != Conflict.name:
                 raise
-    raise Conflict(f"{log.name}: could not update the log after {ATTEMPTS} commit conflicts. {AGAIN}")
+    raise Conflict(f"{log.name}: could not update the log after {MAX_ATTEMPTS} commit conflicts. {AGAIN}")
 
 
 def _others(log: TopicLog, target: Target, intent: Intent) -> None:
@@ -327,7 +327,7 @@ def _others(log: TopicLog, target: Target, intent: Intent) -> None:
     from pyspark.sql import functions as F
 
     has_quarantine = quarantine.exists(log)
-    for _ in range(ATTEMPTS):
+    for _ in range(MAX_ATTEMPTS):
         rows = quarantine.rows(log, at=tables.newest_version(log.spark, log.quarantine)) if has_quarantine else None
         end = log_end(log, pin=True)
         if end.intent is None or end.intent.id != intent.id:
@@ -348,7 +348,7 @@ def _others(log: TopicLog, target: Target, intent: Intent) -> None:
             attempt=F.col("attempt"),
         )
     else:
-        raise Conflict(f"{log.name}: could not update the quarantine after {ATTEMPTS} commit conflicts. {AGAIN}")
+        raise Conflict(f"{log.name}: the key is still in the quarantine after {MAX_ATTEMPTS} attempts. {AGAIN}")
     quotes.remove(log, target.quoted)
 
 

@@ -15,17 +15,16 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, table_properties, tables
 from lakelog.delta.statement import interpreted
-from lakelog.errors import Conflict
 from lakelog.latest.erased import text_digest
 from lakelog.model.names import TableRef
 from lakelog.model.records import as_datetime
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import verdicts
+from lakelog.retry import retry_on_conflict
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-ATTEMPTS = 20
 # Replaces an error message. Stored reports are compared with this text to detect that they are already redacted.
 REMOVED = "removed: it may have quoted a record of a key that was erased"
 # Observed texts that contain only counts, and the check type that observes a lakelog metric.
@@ -97,22 +96,12 @@ def remove(log: TopicLog, quoted: Sequence[str]) -> None:
 
 
 def _changed(rows: DataFrame, table: TableRef, on: str, changes: str) -> None:
-    insist(
+    retry_on_conflict(
+        table,
         lambda: tables.merge(
             rows.coalesce(1), table, on=on, clauses=f"WHEN MATCHED THEN UPDATE SET {changes}", scatter=False
-        )
+        ),
     )
-
-
-def insist(write: Callable[[], object]) -> None:
-    """Call ``write``, retrying after a `Conflict`. The error of the last attempt propagates."""
-    for attempt in range(ATTEMPTS):
-        try:
-            write()
-            return
-        except Conflict:
-            if attempt == ATTEMPTS - 1:
-                raise
 
 
 def files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]:

@@ -19,11 +19,10 @@ from lakelog.model.log_state import RESTORE, Intent
 from lakelog.model.positions import SnapshotPlace
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Merged
+from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import plan, restore
 from lakelog.snapshots.plan import Target
 from lakelog.text import format_count
-
-ATTEMPTS = 20
 
 
 def target(
@@ -82,13 +81,13 @@ def intent_of(base: Target) -> Intent:
 def carry_out(log: TopicLog, intent: Intent, *, now: int) -> tuple[Merged, int | None]:
     """Restore the snapshot and merge the log after it. Return the merge result and silver's version."""
     restore.carry_out(log, log_end(log), intent, now=now)
-    for attempt in range(ATTEMPTS):
+    for attempt in attempts(log.name):
         merged, _ = merge.merge(log, merge.MergeOptions(), now=now, known=None, from_rows=attempt > 0)
         if merged is not None:
             version = merged.version if merged.version is not None else progress(log).version
             return merged, version
     raise Conflict(
-        f"{log.name}: the snapshot was restored, but the log could not be replayed after {ATTEMPTS} commit conflicts."
+        f"{log.name}: the snapshot was restored, but the log could not be replayed after {MAX_ATTEMPTS} commit conflicts."
         " Merge again."
     )
 

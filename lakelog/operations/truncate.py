@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from lakelog.delta import frames, past, tables
+from lakelog.delta.lock import LOCKED
 from lakelog.errors import Conflict, Damaged, OffsetOutOfRange, Refused
 from lakelog.latest.progress import progress
 from lakelog.log import cut, state
@@ -23,10 +24,10 @@ from lakelog.model.positions import SnapshotPlace
 from lakelog.model.topic_log import TopicLog
 from lakelog.reader_results import Truncated
 from lakelog.readers.positions import Registration
+from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.text import choose_hint
 
 Holders = Callable[[], "Held"]
-ATTEMPTS = 20
 
 
 @dataclass(frozen=True)
@@ -124,7 +125,7 @@ def truncate(log: TopicLog, snapshot: SnapshotPlace, holders: Holders, *, dry_ru
     Cost: scans the offsets below the new start and writes two small files per partition. Entire segments are dropped
     without being read; only files that span the new start are rewritten.
     """
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         end = log_end(log, pin=True)
         if not dry_run:
             state.require_writable(log, end)
@@ -145,7 +146,7 @@ def truncate(log: TopicLog, snapshot: SnapshotPlace, holders: Holders, *, dry_ru
             carry_out(log, log_end(log, pin=True), intent, now=now)
             return replace(planned, dry_run=False)
     raise Conflict(
-        f"{log.name}: could not start the truncation after {ATTEMPTS} commit conflicts. Nothing was changed."
+        f"{log.name}: could not start the truncation after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
         " Try again later."
     )
 
@@ -303,14 +304,15 @@ def remove_below(log: TopicLog, end: LogEnd, identity: str) -> int:
     Raises:
         Conflict: every attempt hit a commit conflict.
     """
-    for _ in range(ATTEMPTS):
+    for attempt in attempts(log.name):
+        if attempt:
+            end = log_end(log, pin=True)
         starts = end.starts()
         parts = _below(log, end, starts)
         metadata = note("truncate", id=identity, checked=end.version, ends=end.ends())
         try:
             full_segments = [(part.partition, part.segment) for part in parts if part.whole]
             if full_segments and not cut.drop(log, end, full_segments, user_metadata=metadata):
-                end = log_end(log, pin=True)
                 continue
             partial = {
                 part.partition
@@ -319,13 +321,14 @@ def remove_below(log: TopicLog, end: LogEnd, identity: str) -> int:
             }
             if partial:
                 cut.remove(log, _rest(end, sorted(partial)), user_metadata=metadata)
-        except Conflict:
-            end = log_end(log, pin=True)
+        except Conflict as error:
+            if error.name == LOCKED:
+                raise
             continue
         return sum(part.records for part in parts)
     raise Conflict(
-        f"{log.name}: the log start has moved, but the records below it could not be removed after {ATTEMPTS} commit"
-        " conflicts. The next write will remove them."
+        f"{log.name}: the log start has moved, but the records below it could not be removed after {MAX_ATTEMPTS}"
+        " commit conflicts. The next write will remove them."
     )
 
 

@@ -18,7 +18,7 @@ from lakelog.latest.progress import Progress, progress
 from lakelog.log import bronze, state
 from lakelog.log.tail import log_end
 from lakelog.model.topic_log import TopicLog
-from lakelog.operations.configure import ATTEMPTS
+from lakelog.retry import MAX_ATTEMPTS, attempts
 
 
 def upgrade(log: TopicLog, *, now: int) -> list[str]:
@@ -56,7 +56,7 @@ def _format(log: TopicLog, *, silver_too: bool) -> int:
 
 def _give_states(log: TopicLog, *, now: int) -> bool:
     """Write a state row for every partition that has none. Return whether any was written."""
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         end = log_end(log)
         old = {index: tail.state for index, tail in end.tails.items() if not tail.state.sequence}
         if not old:
@@ -67,14 +67,14 @@ def _give_states(log: TopicLog, *, now: int) -> bool:
         ):
             return True
     raise Conflict(
-        f"{log.name}: could not upgrade the log after {ATTEMPTS} commit conflicts. Nothing was changed."
+        f"{log.name}: could not upgrade the log after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
         " Try again later."
     )
 
 
 def _give_batches(log: TopicLog, *, now: int) -> None:
     """Record the last merged append of each partition in silver's control rows."""
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         before = progress(log, from_rows=True)
         end = log_end(log, pin=True)
         merged = {index: offset - 1 for index, offset in before.next.items() if offset > 0}
@@ -88,5 +88,5 @@ def _give_batches(log: TopicLog, *, now: int) -> None:
         if upsert.write_progress(log, before, Progress(marks, by_hand=before.by_hand), now=now):
             return
     raise Conflict(
-        f"{log.name}: could not upgrade the latest table after {ATTEMPTS} commit conflicts. Try again later."
+        f"{log.name}: could not upgrade the latest table after {MAX_ATTEMPTS} commit conflicts. Try again later."
     )

@@ -13,7 +13,6 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from lakelog.delta import past, table_properties, tables
-from lakelog.delta.lock import LOCKED
 from lakelog.delta.statement import interpreted
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION, IDENTITY
 from lakelog.errors import Conflict
@@ -25,6 +24,7 @@ from lakelog.model.names import literal
 from lakelog.model.records import instant, looked_up
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import Change, plan, shaped
+from lakelog.retry import retry_on_conflict
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -46,7 +46,6 @@ KEPT = {
     "closed_at": "timestamp",
     "note": "string",
 }
-ATTEMPTS = 10
 # The columns that identify a row: its former position in the log or in its batch.
 PLACE = ("source", "partition", "offset", "epoch", "batch", "identity")
 SAME = " AND ".join(f"t.{name} <=> s.{name}" for name in PLACE)
@@ -341,13 +340,9 @@ def change(log: TopicLog, selected: DataFrame, clause: str, **columns: Column) -
 
 def _merge(log: TopicLog, source: DataFrame, *, on: str, clauses: str) -> None:
     """Run an idempotent MERGE, retrying after a commit conflict or a lost commit acknowledgment."""
-    for attempt in range(ATTEMPTS):
-        try:
-            tables.merge(source, log.quarantine, on=on, clauses=clauses, scatter=False)
-            break
-        except Conflict as error:
-            if attempt == ATTEMPTS - 1 or error.name == LOCKED:
-                raise
+    retry_on_conflict(
+        log.quarantine, lambda: tables.merge(source, log.quarantine, on=on, clauses=clauses, scatter=False)
+    )
 
 
 def _about(values: Mapping[str, Column]) -> list[Column]:

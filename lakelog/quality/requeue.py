@@ -30,6 +30,7 @@ from lakelog.quality import quarantine, rivals
 from lakelog.quality.conditions import first_line
 from lakelog.quality.selection import RECORD, Fix, order
 from lakelog.results import Appended
+from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.text import choose_hint, format_count
 
 if TYPE_CHECKING:
@@ -38,8 +39,6 @@ if TYPE_CHECKING:
 Append = Callable[[Any, AppendOptions], Appended]
 # The rule names recorded for malformed records and for invalid timestamps.
 INVALID, INVALID_TIME = "INVALID_RECORD", "INVALID_TIMESTAMP"
-# The number of attempts when the log changes between the overwrite check and the append.
-ATTEMPTS = 10
 
 
 @dataclass(frozen=True)
@@ -267,7 +266,7 @@ def _appended(
 
     ``overwritten`` is filled with the affected keys before the append, which may raise after it has committed.
     """
-    for attempt in range(ATTEMPTS):
+    for attempt in attempts(log.name, reason="the log changed during the requeue"):
         # Read the log end first. An erasure that finishes later changes the log state, which the append detects.
         end = log_end(log, pin=True)
         remaining = erased.without(claimed, log.uuid, erased.entries(log.spark, log.root, log.uuid))
@@ -289,6 +288,6 @@ def _appended(
         try:
             return append(records, AppendOptions(token=token, as_of=end))
         except (Conflict, Refused) as error:
-            if error.name not in (LOG_MOVED, FencedEpoch.name) or attempt == ATTEMPTS - 1:
+            if error.name not in (LOG_MOVED, FencedEpoch.name) or attempt == MAX_ATTEMPTS - 1:
                 raise
     raise AssertionError

@@ -28,6 +28,7 @@ from lakelog.lake.lake import Lake
 from lakelog.lake.lake_table import RUNS
 from lakelog.model.names import TableRef
 from lakelog.model.records import as_datetime
+from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.running.holder import Holder
 from lakelog.text import choose_hint
 
@@ -39,7 +40,6 @@ VERB = "lease"
 LEASE_MS = 30 * 60_000
 # How long a live process keeps an expired lease, and how long one step may renew it, before it is considered hung.
 THERE_MS = 6 * 60 * 60_000
-ATTEMPTS = 20
 # The polling interval of a waiting run, in seconds.
 PAUSE = 5.0
 NAME, LOST = "RUN_IN_PROGRESS", "LEASE_LOST"
@@ -106,7 +106,7 @@ def acquire(
     Cost: one small Spark query on the runs table and one small MERGE. Waiting repeats the query every five seconds.
     """
     deadline, waiting = time.monotonic() + wait_ms / 1000, False
-    for _ in range(ATTEMPTS):
+    for _ in attempts(topic):
         while (last := newest(lake.spark, table_of(lake.root), topic)) is not None and last.is_live(lake.clock()):
             if time.monotonic() >= deadline:
                 raise under_way(last, lake.clock(), waited=wait_ms > 0)
@@ -125,7 +125,7 @@ def acquire(
         if _written(lake, lease):
             return lease
     raise Conflict(
-        f"{topic}: could not acquire the run lease after {ATTEMPTS} commit conflicts on {table_of(lake.root)}."
+        f"{topic}: could not acquire the run lease after {MAX_ATTEMPTS} commit conflicts on {table_of(lake.root)}."
         " No step was run. Retry later."
     )
 

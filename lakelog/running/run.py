@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import re
 import time
 import uuid
 import warnings
@@ -32,7 +31,6 @@ from lakelog.text import choose_hint
 from lakelog.topic import Topic
 
 LOGGER = logging.getLogger("lakelog")
-RETRY_WARNING = re.compile(r"; (?:try|attempt) \d+ of \d+")
 
 
 @dataclass(frozen=True)
@@ -265,7 +263,7 @@ def _retries(state: _Course) -> Iterator[None]:
 
     class RetryHandler(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
-            if RETRY_WARNING.search(record.getMessage()):
+            if hasattr(record, "retry_attempt"):
                 state.retries.append({"step": state.step, "reason": record.getMessage()})
 
     handler = RetryHandler(logging.WARNING)

@@ -12,12 +12,13 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, tables
-from lakelog.delta.lock import LOCKED, held
-from lakelog.errors import Conflict, NotReady
+from lakelog.delta.lock import held
+from lakelog.errors import NotReady
 from lakelog.lake.lake_table import RUNS
 from lakelog.model.names import TableRef
 from lakelog.native import table as native
 from lakelog.native.stores import why_not_written
+from lakelog.retry import retry_on_conflict
 from lakelog.running_results import Run
 
 if TYPE_CHECKING:
@@ -25,7 +26,6 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 VERB = "run"
-ATTEMPTS = 10
 # The timeout for a delta-rs write, in seconds.
 PATIENCE = 20.0
 
@@ -58,14 +58,8 @@ def record(root: str, run: Run, spark: SparkSession | None) -> bool | str:
 
 def _by_spark(spark: SparkSession, table: TableRef, run: Run) -> None:
     rows = frames.small_frame(spark, RUNS, [_row(run)]).coalesce(1)
-    for attempt in range(ATTEMPTS):
-        try:
-            tables.append(rows, table)
-            return
-        except Conflict as error:
-            # The topic list or a lake default changed concurrently.
-            if error.name == LOCKED or attempt == ATTEMPTS - 1:
-                raise
+    # The append conflicts with concurrent changes to the topic list or a lake default.
+    retry_on_conflict(table, lambda: tables.append(rows, table))
 
 
 def _by_delta_rs(table: TableRef, run: Run) -> None:

@@ -23,6 +23,7 @@ from lakelog.log.tail import LogEnd
 from lakelog.model.names import TableRef
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Maintained
+from lakelog.retry import MAX_ATTEMPTS
 from lakelog.snapshots import keeping, point, registry
 from lakelog.snapshots.registry import Entry
 
@@ -35,7 +36,6 @@ OF_LAKE = ("runs", "snapshots", "verdicts", "positions", "erased", "exports")
 MANY_FILES = 32
 # Grace period for an unregistered copy on storage without locks.
 FRESH_MS = 3_600_000
-ATTEMPTS = 20
 
 
 def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int) -> Maintained:
@@ -153,13 +153,13 @@ def own_table(log: TopicLog, entry: Entry, name: str) -> bool:
     _copy(log, entry, table)
     if not registry.copied(log.spark, log.root, entry, name):
         return False
-    for _ in range(ATTEMPTS):
+    for _ in range(MAX_ATTEMPTS):
         with held(log.spark, table):
             if _is_there(log, table):
                 return True
         _copy(log, entry, table)
     raise Conflict(
-        f"{log.name}: another process removed the copy of snapshot {entry.name or entry.id.text} {ATTEMPTS} times."
+        f"{log.name}: another process removed the copy of snapshot {entry.name or entry.id.text} {MAX_ATTEMPTS} times."
         " Try again."
     )
 

@@ -31,12 +31,11 @@ from lakelog.log.tail import LogEnd, log_end
 from lakelog.model.log_state import RESTORE, Intent
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine, requeue
+from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import epochs, keeping
 from lakelog.snapshots.plan import KEEP, Target, control_of, copy_name, copy_table
 from lakelog.snapshots.point import Place
 from lakelog.text import choose_hint
-
-ATTEMPTS = 20
 
 
 @dataclass(frozen=True)
@@ -154,7 +153,7 @@ def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
 def _cut(log: TopicLog, plan: Order, intent: Intent, known: LogEnd, *, now: int) -> None:
     """Truncate bronze and start the new epoch in a new segment."""
     assert plan.epoch is not None
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         end = log_end(log, known=known)
         if end.intent is None or end.intent.id != intent.id or end.epoch >= plan.epoch:
             return
@@ -190,14 +189,14 @@ def _cut(log: TopicLog, plan: Order, intent: Intent, known: LogEnd, *, now: int)
         if cut(log, end, states, plan.cuts, ends, plan.last, now=now):
             return
     raise Conflict(
-        f"{log.name}: restore could not truncate the log after {ATTEMPTS} commit conflicts. Try again; the next"
+        f"{log.name}: restore could not truncate the log after {MAX_ATTEMPTS} commit conflicts. Try again; the next"
         " write will resume the restore."
     )
 
 
 def _bring_back(log: TopicLog, plan: Order, intent: Intent, known: LogEnd, *, now: int) -> LogEnd:
     """Restore and fence silver, keeping the current properties and columns. Return the last log end that was read."""
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name, reason="the latest table changed during the restore"):
         # Read silver's version before the intent. If the intent is still open, every write that follows the
         # finished restore has a later version.
         version = _version(log)
@@ -235,7 +234,7 @@ def _bring_back(log: TopicLog, plan: Order, intent: Intent, known: LogEnd, *, no
                 version=plan.version,
             ) from error
     raise Conflict(
-        f"{log.name}: could not restore the latest table after {ATTEMPTS} commit conflicts. Try again; the next"
+        f"{log.name}: could not restore the latest table after {MAX_ATTEMPTS} commit conflicts. Try again; the next"
         " write will resume the restore."
     )
 

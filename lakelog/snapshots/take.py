@@ -17,13 +17,13 @@ from lakelog.model.records import as_datetime
 from lakelog.model.snapshot_id import FOREVER, SnapshotId, check_name, is_due, is_on, until
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Merged, Snapshot
+from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import keeping, point, registry
 from lakelog.snapshots.registry import Entry
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-ATTEMPTS = 20
 # No topic is rebuilt this often. A larger jump means that silver was lost and its generation was set to a timestamp.
 MANY_GENERATIONS = 1_000_000
 
@@ -74,7 +74,7 @@ def take(
     below = [index for index, start in end.starts().items() if entry.id.ends[index] < start]
     if below:
         return _below(log, entry, end, below[0])
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         entries = registry.entries(log.spark, log.root, log.uuid)
         same_id = [other for other in entries if other.id.text == entry.id.text]
         existing = (
@@ -98,7 +98,7 @@ def take(
             registry.put_in_place(log.spark, log.root, *[_replaced(other, entry) for other in older])
             return entry.result(log.root, created=not same_id or bool(older))
     raise Conflict(
-        f"{log.name}: could not register the snapshot after {ATTEMPTS} commit conflicts. Nothing was created."
+        f"{log.name}: could not register the snapshot after {MAX_ATTEMPTS} commit conflicts. Nothing was created."
         " Try again."
     )
 

@@ -15,7 +15,6 @@ from pyspark.sql import SparkSession
 
 from lakelog import Conflict, Lake
 from lakelog.latest import merge
-from lakelog.running.run import RETRY_WARNING
 from lakelog.terminal.progress import watching
 from tests.conftest import Answer
 
@@ -152,8 +151,8 @@ def test_operations_and_retries_are_logged(
     entries = [(one.levelname, one.getMessage()) for one in caplog.records if one.name == "lakelog"]
 
     assert entries[0] == ("INFO", "orders: appended 1 records at {0: (0, 1)}, version 1")
-    assert entries[1] == ("WARNING", "orders: commit conflict with another merge; attempt 2 of 10")
-    assert RETRY_WARNING.search(entries[1][1]), "run reports count retries by this pattern"
+    assert entries[1] == ("WARNING", "orders: commit conflict; attempt 2 of 20")
+    assert [record.retry_attempt for record in caplog.records if hasattr(record, "retry_attempt")] == [2]
     assert entries[2] == ("INFO", "orders: merged 1 records up to {0: 1}, version 1")
     assert entries[3] == ("INFO", "orders: configured {'segment.ms': 5000}")
 

@@ -15,6 +15,7 @@ from lakelog import Conflict, Damaged, InvalidRequest, Lake
 from lakelog.delta import tables
 from lakelog.quality import judgement
 from lakelog.quality_results import Finding, Verdict
+from lakelog.retry import attempts
 from lakelog.running import report_files, runs
 from lakelog.running.run import run
 from lakelog.running_results import Run
@@ -190,14 +191,15 @@ def test_unexpected_error_and_retries_are_reported(lake: Lake, monkeypatch: pyte
     def merge(*given: object) -> None:
         import logging
 
-        logging.getLogger("lakelog").warning("orders: commit conflict; try 2 of 10")
+        list(attempts("orders", 2))
+        logging.getLogger("lakelog").warning("not a retry; attempt 2 of 10")
         raise ZeroDivisionError("of ours")
 
     monkeypatch.setitem(steps.STEPS, "merge", merge)
     made = run(lake, "orders")
     assert (made.outcome, made.exit_code, made.error["error"]) == ("failed", 1, "UNEXPECTED")  # type: ignore[index]
     assert outcomes(made) == {"append": "skipped", "merge": "failed"}
-    assert made.retries == [{"step": "merge", "reason": "orders: commit conflict; try 2 of 10"}]
+    assert made.retries == [{"step": "merge", "reason": "orders: commit conflict; attempt 2 of 2"}]
     assert rows(lake)[0]["error"] == "UNEXPECTED"
 
 
