@@ -1,4 +1,4 @@
-"""Fixtures: one Spark session per run (`spark`), a fresh lake per test (`lake`), and a clock that stands until it is moved (`clock`)."""
+"""Shared fixtures: one Spark session per run, and a new lake and a manual clock per test."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ NOON = 1_700_000_000_000
 
 
 class Clock:
-    """Milliseconds since 1970, as the Lake asks for them; tests set ``now`` or ``tick``."""
+    """A manual clock in epoch milliseconds. Set ``now`` or call ``tick``."""
 
     def __init__(self, now: int = NOON) -> None:
         self.now = now
@@ -34,16 +34,16 @@ class Clock:
         return self.now
 
     def tick(self, ms: int) -> int:
-        """Move on by ``ms`` and return the new time."""
+        """Advance by ``ms`` and return the new time."""
         self.now += ms
         return self.now
 
 
-# The suites are thousands of small plans and no data: a Spark that generates no code is twice as fast at that. Java's second compiler has
-# paid for itself after four minutes; without it the conformance cases take half as long again. Nor are plans made anew while they run, and a
-# shuffle has one partition: together a fifth less. LAKELOG_TEST_CODE=generated runs them as users do.
+# The tests run thousands of small plans, which are twice as fast without code generation. Disabling adaptive execution
+# and using one shuffle partition saves another fifth. The JVM's C2 compiler stays on: it pays off after four minutes,
+# and the conformance cases take 50% longer without it. LAKELOG_TEST_CODE=generated turns this tuning off.
 QUICK_JAVA = "-XX:ReservedCodeCacheSize=256m"
-# A process that tests start would compile all of it again where Python keeps no bytecode.
+# Without cached bytecode, every subprocess would recompile its imports.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 QUICK_SPARK = {
     "spark.sql.codegen.wholeStage": "false",
@@ -56,15 +56,15 @@ CONNECT = os.environ.get("LAKELOG_TEST_SESSION") == "connect"
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Over Spark Connect, pass over what is marked as classic, with its reason."""
+    """Skip tests marked ``classic`` when running over Spark Connect."""
     for item in items:
-        marked = item.get_closest_marker("classic")
-        if CONNECT and marked is not None:
-            item.add_marker(pytest.mark.skip(reason=str(marked.args[0])))
+        marker = item.get_closest_marker("classic")
+        if CONNECT and marker is not None:
+            item.add_marker(pytest.mark.skip(reason=str(marker.args[0])))
 
 
 def _kafka() -> bool:
-    """Whether there are jars of Spark's Kafka source; where they cannot be fetched, only the tests beside a broker fail."""
+    """Return whether the Kafka connector jars are available. Only tests that use a broker need them."""
     from lakelog import NotReady
     from lakelog.delta.prerequisites import kafka_jars
 
@@ -77,7 +77,7 @@ def _kafka() -> bool:
 
 @pytest.fixture(scope="session")
 def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
-    """The one Spark session of the run: two cores, small shuffles, tables of a catalog in a temporary warehouse."""
+    """The shared Spark session, with two cores, small shuffles and a temporary warehouse."""
     from lakelog.delta.session import local_session
 
     if CONNECT:
@@ -105,7 +105,7 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
 
 
 def _connect_session(warehouse: str) -> Iterator[SparkSession]:
-    """A Spark Connect session with a server of its own in this process' care: no Java within reach of the client."""
+    """Start a Spark Connect server and yield a client session, which has no access to the JVM."""
     from pyspark.sql import SparkSession
 
     from lakelog.delta.prerequisites import LEAKING_VARIABLES, delta_jars, kafka_jars
@@ -113,17 +113,17 @@ def _connect_session(warehouse: str) -> Iterator[SparkSession]:
 
     for name in LEAKING_VARIABLES:
         os.environ.pop(name, None)
-    # The server's Python, for functions, is this one.
+    # The server runs UDFs with this interpreter.
     os.environ |= {"PYSPARK_PYTHON": sys.executable, "PYSPARK_DRIVER_PYTHON": sys.executable}
     from pyspark.sql.connect.client import DefaultChannelBuilder
 
-    # PySpark's own server listens at one port for all: a free one, for another run beside this one.
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        port = free.getsockname()[1]
+    # PySpark's local server has a fixed port. Choose a free one to allow concurrent test runs.
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        port = probe.getsockname()[1]
     DefaultChannelBuilder.default_port = staticmethod(lambda: port)
-    found = [*delta_jars(print), *(kafka_jars(print) if _kafka() else [])]
-    builder = SparkSession.builder.remote("local[2]").config("spark.jars", ",".join(map(str, found)))
+    jars = [*delta_jars(print), *(kafka_jars(print) if _kafka() else [])]
+    builder = SparkSession.builder.remote("local[2]").config("spark.jars", ",".join(map(str, jars)))
     settings = {
         **DELTA_CONF,
         "spark.driver.memory": "2g",
@@ -141,7 +141,7 @@ def _connect_session(warehouse: str) -> Iterator[SparkSession]:
     with warnings.catch_warnings(), pytest.MonkeyPatch.context() as patch:
         if QUICK:
             patch.setenv("JDK_JAVA_OPTIONS", QUICK_JAVA, prepend=" ")
-        # The client tells that settings of the server, such as its jars, cannot be changed by it; the server was started with them.
+        # The client warns that it cannot change static settings such as the jars. The server already has them.
         warnings.simplefilter("ignore")
         session = builder.getOrCreate()
     import delta.connect.exceptions  # noqa: F401 - so that conflicts arrive as Delta's own errors
@@ -163,7 +163,7 @@ def no_backoff() -> Iterator[None]:
 
 @pytest.fixture
 def clock() -> Clock:
-    """A clock of the test's own, at 1700000000000 (14 November 2023)."""
+    """A manual clock that starts at 1700000000000 (14 November 2023)."""
     return Clock()
 
 
@@ -177,7 +177,7 @@ def lake(spark: SparkSession, tmp_path: Path, clock: Clock) -> Lake:
 
 @pytest.fixture(scope="module")
 def house(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> Lake:
-    """A lake that the tests of this module share; refusals leave it as it is, so they need no other."""
+    """A lake shared by a module's tests, for requests that are rejected and leave it unchanged."""
     from lakelog import Lake
 
     return Lake(spark, str(tmp_path_factory.mktemp("inputs") / "lake"), clock=lambda: NOON)
@@ -185,7 +185,7 @@ def house(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> Lake
 
 @dataclass(frozen=True)
 class Answer:
-    """What a command of the CLI answered."""
+    """The exit code and output of a CLI command."""
 
     code: int
     out: str
@@ -194,7 +194,7 @@ class Answer:
 
 @pytest.fixture
 def cli(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Callable[..., Answer]:
-    """The CLI in this process: a command line as text or a list, and standard input (no terminal) where it reads it."""
+    """Run the CLI in this process, with a command as a string or list, and optional piped input."""
     from lakelog.cli.main import main
 
     for name in ("LAKELOG_ROOT", "LAKELOG_CONFIG"):

@@ -1,4 +1,4 @@
-"""Two writers in a certain order: one stands before a step while another does its work."""
+"""Force a specific interleaving of two writers."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ import pytest
 
 
 def late(patch: pytest.MonkeyPatch, owner: Any, name: str, other: Any) -> None:
-    """Before a function runs for the first time, another writer does its work."""
+    """Patch ``owner.name`` to run ``other``, a competing writer, before its first call."""
     function, done = getattr(owner, name), []
 
-    def called(*given: Any, **more: Any) -> Any:
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
         if not done:
-            done.append(name)  # its work may come by here too
+            done.append(name)  # Set first, because the other writer may call the same function.
             other()
-        return function(*given, **more)
+        return function(*args, **kwargs)
 
-    patch.setattr(owner, name, called)
+    patch.setattr(owner, name, wrapper)

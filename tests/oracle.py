@@ -1,6 +1,6 @@
-"""lakelog as a list and a dict: the oracle of the property tests.
+"""The reference model for property tests: a list of records per partition, and a fold over it.
 
-Slow, complete and obviously right: a list of records per partition, and a fold over it. It shares no code with lakelog.
+It favors clarity over speed and shares no code with lakelog.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ Header = tuple[str, "bytes | None"]
 
 @dataclass(frozen=True)
 class Record:
-    """A record as a producer sends it. ``value`` is octets, or a tuple of fields where the topic declares a STRUCT; None is null."""
+    """A produced record. ``value`` is bytes, a tuple of fields for a STRUCT topic, or None."""
 
     key: bytes
     value: Any
@@ -24,13 +24,13 @@ class Record:
 
     @property
     def deletes(self) -> bool:
-        """A tombstone: flagged, or without a value."""
+        """Whether the record is a tombstone, by its flag or a null value."""
         return self.tombstone or self.value is None
 
 
 @dataclass(frozen=True)
 class Rule:
-    """An ordering rule by its settings; ``columns`` are positions in the value's tuple."""
+    """An ordering rule. ``columns`` are indexes into the value tuple."""
 
     strategy: str = "offset"
     header: str = ""
@@ -38,13 +38,13 @@ class Rule:
     barriers: bool = False
 
     def version(self, record: Record) -> Any:
-        """The record's version as a tuple that Python compares like the rule does, or None."""
+        """Return the record's version as a tuple that sorts in the rule's order, or None."""
         if self.strategy == "timestamp":
             return (record.timestamp,)
         if self.strategy == "header":
-            named = [value for name, value in record.headers if name == self.header]
-            usable = bool(named) and named[-1] is not None and len(named[-1]) == 8
-            return (int.from_bytes(named[-1], "big", signed=True),) if usable else None
+            values = [value for name, value in record.headers if name == self.header]
+            usable = bool(values) and values[-1] is not None and len(values[-1]) == 8
+            return (int.from_bytes(values[-1], "big", signed=True),) if usable else None
         if self.strategy == "column" and record.value is not None:
             fields = [record.value[index] for index in self.columns]
             return (
@@ -55,7 +55,7 @@ class Rule:
         return None
 
     def invalid(self, record: Record) -> bool:
-        """Whether the record carries the version header, and the last one is unusable."""
+        """Return whether the record's last version header is present but malformed."""
         return (
             self.strategy == "header"
             and any(name == self.header for name, _ in record.headers)
@@ -63,18 +63,18 @@ class Rule:
         )
 
     def is_barrier(self, record: Record) -> bool:
-        """A delete without a version, where such a delete beats all that came before it."""
+        """Return whether the record is an unversioned delete that beats all earlier records."""
         return self.barriers and record.deletes and self.version(record) is None
 
     def rank(self, record: Record, offset: int) -> tuple[Any, ...]:
-        """(has_version, version, offset)."""
+        """Return the sort key (has_version, version, offset)."""
         version = self.version(record)
         return (version is not None, version or (), offset)
 
 
 @dataclass
 class Model:
-    """A topic: its log, a list of records per partition."""
+    """A topic whose log is a list of records per partition."""
 
     rule: Rule
     log: dict[int, list[Record]] = field(default_factory=dict)
@@ -85,21 +85,21 @@ class Model:
             self.log.setdefault(partition, []).extend(records)
 
     def latest(self, ends: Mapping[int, int] | None = None) -> dict[tuple[int, bytes], tuple[int, Record]]:
-        """(partition, key) to (offset, record) of the winner, deletes included; of the log below ``ends`` where given."""
-        won: dict[tuple[int, bytes], tuple[int, Record]] = {}
+        """Map (partition, key) to the winning (offset, record) below ``ends``, including deletes."""
+        winners: dict[tuple[int, bytes], tuple[int, Record]] = {}
         for partition, records in self.log.items():
             for offset, record in enumerate(records[: ends.get(partition, 0) if ends is not None else None]):
-                best = won.get((partition, record.key))
+                best = winners.get((partition, record.key))
                 if best is None or self.beats(offset, record, best):
-                    won[partition, record.key] = (offset, record)
-        return won
+                    winners[partition, record.key] = (offset, record)
+        return winners
 
     def beats(self, offset: int, record: Record, best: tuple[int, Record]) -> bool:
-        """Whether a record beats the best one before it in its log."""
+        """Return whether a record beats the current winner for its key."""
         return self.rule.is_barrier(record) or self.rule.rank(record, offset) > self.rule.rank(best[1], best[0])
 
     def counts(self) -> dict[str, int]:
-        """What became of the losers: compared with the best record of their key before them."""
+        """Count late records, ignored deletes and invalid versions."""
         counts = {"late": 0, "ignored_deletes": 0, "invalid_versions": 0}
         for records in self.log.values():
             best: dict[bytes, tuple[int, Record]] = {}

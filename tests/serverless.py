@@ -1,6 +1,6 @@
-"""A session that refuses what Databricks' serverless sessions refuse and those of this machine do not: settings, caches, global views.
+"""Simulate Databricks serverless restrictions on settings, caching and global views.
 
-The refusals stand in the classes of pyspark, so that no frame and no session derived from another gets round them.
+The PySpark classes are patched, so derived DataFrames and sessions are restricted too.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import pytest
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-# The settings that a serverless session may be told, and tells.
+# The settings that a serverless session can read and change.
 ALLOWED = {
     "spark.databricks.execution.timeout",
     "spark.sql.ansi.enabled",
@@ -27,33 +27,33 @@ ALLOWED = {
 FRAMES = ("cache", "persist", "createGlobalTempView", "createOrReplaceGlobalTempView", "foreach", "foreachPartition")
 
 
-def _refuse(what: str) -> Any:
+def _refuse(feature: str) -> Any:
     from pyspark.errors import PySparkNotImplementedError
 
-    def refused(*_: Any, **__: Any) -> Any:
+    def reject(*_: Any, **__: Any) -> Any:
         raise PySparkNotImplementedError(
-            f"[NOT_SUPPORTED_WITH_SERVERLESS] {what} is not supported on serverless compute."
+            f"[NOT_SUPPORTED_WITH_SERVERLESS] {feature} is not supported on serverless compute."
         )
 
-    return refused
+    return reject
 
 
-def _by_name(what: str, original: Any) -> Any:
-    """A method of the settings that knows the allowed ones alone."""
+def _by_name(method: str, original: Any) -> Any:
+    """Wrap a ``spark.conf`` method to reject settings outside `ALLOWED`."""
     from pyspark.errors import AnalysisException
 
-    def checked(self: Any, key: str, *given: Any, **named: Any) -> Any:
-        # pyspark's own classic session asks for settings too; a serverless one does not.
+    def wrapper(self: Any, key: str, *args: Any, **kwargs: Any) -> Any:
+        # A classic PySpark session reads other settings internally.
         if key not in ALLOWED and not sys._getframe(1).f_globals["__name__"].startswith("pyspark."):
-            raise AnalysisException(f"[CONFIG_NOT_AVAILABLE] Configuration {key} is not available ({what}).")
-        return original(self, key, *given, **named)
+            raise AnalysisException(f"[CONFIG_NOT_AVAILABLE] Configuration {key} is not available ({method}).")
+        return original(self, key, *args, **kwargs)
 
-    return checked
+    return wrapper
 
 
 @contextlib.contextmanager
 def serverless(spark: SparkSession) -> Iterator[SparkSession]:
-    """The session, for the length of a block as a serverless one would be."""
+    """Apply the serverless restrictions for the duration of a block."""
     with pytest.MonkeyPatch.context() as patch:
         settings, frame, catalog = type(spark.conf), type(spark.range(1)), type(spark.catalog)
         for name in ("set", "get", "unset"):
@@ -62,16 +62,16 @@ def serverless(spark: SparkSession) -> Iterator[SparkSession]:
             patch.setattr(frame, name, _refuse(name))
         for name in ("cacheTable", "uncacheTable", "clearCache"):
             patch.setattr(catalog, name, _refuse(name))
-        # The JVM itself (sparkContext, _jvm) is in use by pyspark's own classic session; that lakelog uses it nowhere, the house tests.
+        # Classic PySpark needs sparkContext and _jvm, so test_house.py checks their use statically instead.
         patch.setattr(type(spark), "newSession", _refuse("newSession"), raising=False)
         patch.setattr(frame, "rdd", property(_refuse("rdd")), raising=False)
         stream = type(spark.readStream.format("rate").load().writeStream)
         trigger = stream.trigger
 
-        def triggered(self: Any, **given: Any) -> Any:
-            if "availableNow" not in given:
-                _refuse(f"a trigger by {', '.join(given)}")()
-            return trigger(self, **given)
+        def restrict_trigger(self: Any, **kwargs: Any) -> Any:
+            if "availableNow" not in kwargs:
+                _refuse(f"a trigger by {', '.join(kwargs)}")()
+            return trigger(self, **kwargs)
 
-        patch.setattr(stream, "trigger", triggered)
+        patch.setattr(stream, "trigger", restrict_trigger)
         yield spark

@@ -1,4 +1,4 @@
-"""Sessions beside the one of the run, classic or over Spark Connect."""
+"""Additional Spark sessions, classic or over Spark Connect."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _others: list[SparkSession] = []
 
 
 def another(spark: SparkSession) -> SparkSession:
-    """A session of its own, with settings and temporary views of its own, on the same Spark."""
+    """Create a session with separate settings and temporary views on the same Spark instance."""
     if not CONNECT:
         return spark.newSession()
     _others.append(spark.cloneSession())  # type: ignore[attr-defined]
@@ -22,6 +22,6 @@ def another(spark: SparkSession) -> SparkSession:
 
 
 def close_others() -> None:
-    """Close what `another` gave over Spark Connect: pyspark's clients talk to their server when Python ends, for ten minutes where it is gone."""
+    """Close the extra Connect clients. Otherwise they retry the stopped server for ten minutes at exit."""
     while _others:
         _others.pop().client.close()  # type: ignore[attr-defined]

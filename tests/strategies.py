@@ -1,7 +1,7 @@
-"""Hypothesis strategies: histories of records, ways to cut them into batches and merges, and shapes of the topic they go into.
+"""Hypothesis strategies for record histories, their division into appends and merges, and topic layouts.
 
-An example is hundreds of histories in one topic: one Spark action then serves all of them. Some share a partition, with keys of their own,
-record beside record. What is drawn is a seed, so that every example is rich and any failure can be run again.
+One example puts hundreds of histories in a topic, so that they share each Spark action. Histories in the same partition
+have distinct keys. Hypothesis draws only a seed, which makes every example varied and every failure reproducible.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def _octets(version: int) -> bytes:
 
 
 def _headers(shape: int, version: int) -> tuple[Header, ...]:
-    """Headers of every kind: one version, none, unusable ones, the name twice, another name, the last one unusable."""
+    """Build headers whose version is valid, missing, malformed, repeated or differently named."""
     seq, other = ("seq", _octets(version)), ("seq", _octets(VERSIONS[(shape + 1) % len(VERSIONS)]))
     shapes: tuple[tuple[Header, ...], ...] = (
         (seq,),
@@ -54,7 +54,7 @@ SIZES = (len(KEYS), len(VALUES), len(TIMES), len(VERSIONS), 12, 4, len(FIELDS_V)
 
 
 def decoded(code: int, *, struct: bool) -> Record:
-    """The record that a number stands for."""
+    """Decode an integer below `CODES` into a record."""
     digits = []
     for size in SIZES:
         code, digit = divmod(code, size)
@@ -70,10 +70,10 @@ CODES = math.prod(SIZES)
 
 
 def oldest(key: bytes, *, struct: bool) -> Record:
-    """A record of the least version that any rule knows, and no tombstone."""
+    """Build a live record with the lowest version under every rule."""
     return Record(
         key,
-        (min(one for one in FIELDS_V if one is not None), "") if struct else b"late",
+        (min(version for version in FIELDS_V if version is not None), "") if struct else b"late",
         min(TIMES),
         (("seq", _octets(min(VERSIONS))),),
     )
@@ -81,7 +81,7 @@ def oldest(key: bytes, *, struct: bool) -> Record:
 
 @dataclass(frozen=True)
 class Kind:
-    """A topic to test with: its rule for the model, and its configuration and types for lakelog."""
+    """An ordering rule for the model, with the equivalent topic configuration and value type."""
 
     name: str
     rule: Rule
@@ -112,7 +112,7 @@ KINDS = (
     Kind("column", Rule("column", columns=(0, 1), barriers=True), _COLUMN, value="v BIGINT, w STRING"),
     Kind("column-one", Rule("column", columns=(0,)), _ONE, value="v BIGINT, w STRING"),
 )
-# Where all six take half an hour: the two that differ most in the long suite, the others in the soak.
+# For tests that need half an hour for all six: the two most different are long tests, and the rest are soak tests.
 KINDS_BY_SUITE = [
     pytest.param(
         kind, id=str(kind), marks=pytest.mark.long if kind.name in ("header-barriers", "column") else pytest.mark.soak
@@ -122,13 +122,13 @@ KINDS_BY_SUITE = [
 
 
 def dice() -> st.SearchStrategy[random.Random]:
-    """A source of chance with a seed: the first example of a property is as rich as the last, not the emptiest."""
+    """Draw a seeded generator, so that even Hypothesis's first, minimal example is varied."""
     return st.integers(0, 2**32 - 1).map(random.Random)
 
 
 @dataclass(frozen=True)
 class Shape:
-    """What the rule does not know: the type of the keys, how silver is laid out, and by which of the two ways it is written."""
+    """A topic's key type, silver layout and write method, none of which may affect the ordering."""
 
     key: str = "BINARY"
     buckets: int = 1
@@ -145,21 +145,21 @@ class Shape:
         return {"silver.buckets": self.buckets, "deletion.vectors": self.vectors}
 
     def typed(self, key: bytes) -> Any:
-        """A key of the model as a record of NDJSON has it. Each octet is a character where keys are text; fields may be NULL."""
+        """Convert a model key to NDJSON. Text keys use one character per byte, and struct fields may be NULL."""
         text = key.decode("latin-1")
         if self.key == "BINARY":
             return {"hex": key.hex()}
         return text if self.key == "STRING" else {"name": text or None, "size": len(text)}
 
     def plain(self, key: Any) -> bytes:
-        """A stored key as the model has it."""
+        """Convert a stored key to a model key."""
         if self.key == "BINARY":
             return bytes(key)
         return str(key if self.key == "STRING" else key["name"] or "").encode("latin-1")
 
 
 KEY_TYPES = ("BINARY", "STRING", "name STRING, size INT")
-# One for each of KINDS: each type of keys in one bucket and in three, deletion vectors too, and so both ways without them.
+# One per entry of KINDS. Covers each key type with one and three buckets, deletion vectors, MERGE and overwrite.
 SHAPES = (
     Shape("STRING", 1, vectors=True),
     Shape("BINARY", 3, overwrites=True),
@@ -171,28 +171,28 @@ SHAPES = (
 
 
 def shapes() -> st.SearchStrategy[Shape]:
-    """Any shape there is."""
+    """Draw any topic layout."""
     return st.builds(Shape, st.sampled_from(KEY_TYPES), st.sampled_from((1, 3)), st.booleans(), st.booleans())
 
 
 @st.composite
 def histories(draw: st.DrawFn, kind: Kind, *, count: int, longest: int = 9, beside: int = 1) -> list[list[Record]]:
-    """``count`` histories, ``beside`` of them in each partition, as a list of records per partition; about one in ten is empty.
+    """Draw ``count`` histories, ``beside`` per partition, and return each partition's records.
 
-    Those that share a partition have keys of their own, and their records stand between each other's.
+    Histories that share a partition are interleaved and have distinct keys. About one history in ten is empty.
     """
-    chance = draw(dice())
+    rng = draw(dice())
     partitions = []
     for low in range(0, count, beside):
-        alone = [
-            [decoded(chance.randrange(CODES), struct=kind.struct) for _ in range(chance.randint(0, longest))]
+        group = [
+            [decoded(rng.randrange(CODES), struct=kind.struct) for _ in range(rng.randint(0, longest))]
             for _ in range(min(beside, count - low))
         ]
-        turns = [number for number, history in enumerate(alone) for _ in history]
+        turns = [number for number, history in enumerate(group) for _ in history]
         if beside > 1:
-            chance.shuffle(turns)
-        left = [iter(history) for history in alone]
-        records = [(number, next(left[number])) for number in turns]
+            rng.shuffle(turns)
+        iterators = [iter(history) for history in group]
+        records = [(number, next(iterators[number])) for number in turns]
         partitions.append(
             [replace(record, key=b"%d/" % number + record.key) if number else record for number, record in records]
         )
@@ -201,7 +201,7 @@ def histories(draw: st.DrawFn, kind: Kind, *, count: int, longest: int = 9, besi
 
 @dataclass(frozen=True)
 class Cut:
-    """How histories reach the topic: into how many appends, after which of them a merge runs, and what ``max_records`` it is given."""
+    """The number of appends, which of them are followed by a merge, and the merge's ``max_records``."""
 
     batches: int
     merges: tuple[bool, ...]
@@ -209,32 +209,32 @@ class Cut:
     spread: int
 
     def pieces(self, history: list[Record], partition: int) -> list[list[Record]]:
-        """A history as ``batches`` pieces, uneven and different from partition to partition; some are empty."""
+        """Split a history into uneven, possibly empty batches, differently for each partition."""
         if self.batches == 1:
             return [history]
-        marks = sorted(
+        boundaries = sorted(
             (self.spread * (partition + 3) * (index + 1) * 7919) % (len(history) + 1)
             for index in range(self.batches - 1)
         )
-        edges = [0, *marks, len(history)]
+        edges = [0, *boundaries, len(history)]
         return [history[low:high] for low, high in zip(edges, edges[1:], strict=False)]
 
 
 @st.composite
 def cuts(draw: st.DrawFn, *, most: int = 4) -> Cut:
-    """A way to cut histories into appends and merges."""
-    chance = draw(dice())
-    batches = chance.randint(2, most)
+    """Draw a schedule of appends and merges."""
+    rng = draw(dice())
+    batches = rng.randint(2, most)
     return Cut(
         batches,
-        tuple(chance.random() < 0.6 for _ in range(batches)),
-        chance.choice([None, 1, 50]),
-        chance.randint(1, 1000),
+        tuple(rng.random() < 0.6 for _ in range(batches)),
+        rng.choice([None, 1, 50]),
+        rng.randint(1, 1000),
     )
 
 
 def few(examples: int, *, derandomize: bool = True) -> Any:
-    """Settings for properties that cost Spark actions: few examples, each of many histories, no shrinking (the failing history is printed)."""
+    """Return Hypothesis settings for Spark tests. Shrinking is off, because failures print their history."""
     return settings(
         max_examples=examples,
         deadline=None,

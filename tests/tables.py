@@ -1,4 +1,4 @@
-"""What a path lake's tables hold, seen without lakelog: by the files of the Delta log alone."""
+"""Inspect a local lake's tables through their files, without lakelog."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from typing import Any
 
 
 def version_of(table: Path) -> int:
-    """A Delta table's version: the highest numbered commit file."""
+    """Return the version of a Delta table's newest commit file."""
     return max((int(file.stem) for file in (table / "_delta_log").glob("*.json")), default=-1)
 
 
 def versions(root: str, topic: str) -> dict[str, int]:
-    """Version by table of a topic: what must not move when an operation is refused."""
+    """Return the version of each of a topic's tables, to check that an operation wrote nothing."""
     return {
         folder.name: version_of(folder)
         for folder in sorted(Path(root, topic).iterdir())
@@ -25,32 +25,36 @@ def versions(root: str, topic: str) -> dict[str, int]:
 
 
 def commits(table: Path) -> list[dict[str, Any]]:
-    """What DESCRIBE HISTORY tells of a Delta table's commits, oldest first, from its commit files: ``userMetadata``, ``isBlindAppend``, …"""
-    found = []
+    """Return the ``commitInfo`` of each commit, oldest first."""
+    history = []
     for file in sorted((table / "_delta_log").glob("*.json")):
         lines = [json.loads(line) for line in file.read_text(encoding="utf-8").splitlines()]
-        found += [line["commitInfo"] for line in lines if "commitInfo" in line]
-    return found
+        history += [line["commitInfo"] for line in lines if "commitInfo" in line]
+    return history
 
 
 def append_notes(bronze: Path) -> list[dict[str, Any]]:
-    """The notes of all appends of a topic, none of which was blind: Delta would let such a one in beside any other."""
-    noted = [(json.loads(commit["userMetadata"]), commit) for commit in commits(bronze) if "userMetadata" in commit]
-    appends = [(note, commit["isBlindAppend"]) for note, commit in noted if note.get("lakelog") == "append"]
-    assert [note for note, blind in appends if blind is not False] == [], f"{bronze}: blind appends"
-    return [note for note, _ in appends]
+    """Return each append's commit metadata. Assert that none was blind, which would skip conflict detection."""
+    annotated = [(json.loads(commit["userMetadata"]), commit) for commit in commits(bronze) if "userMetadata" in commit]
+    appends = [
+        (metadata, commit["isBlindAppend"]) for metadata, commit in annotated if metadata.get("lakelog") == "append"
+    ]
+    assert [metadata for metadata, blind in appends if blind is not False] == [], f"{bronze}: blind appends"
+    return [metadata for metadata, _ in appends]
 
 
 def with_times_of_96_bits(root: Path) -> list[Path]:
-    """The Parquet files below a folder, those of Delta logs aside, that hold times as Spark writes them by default."""
+    """List the Parquet data files that use INT96 timestamps, Spark's default."""
     import pyarrow.parquet
 
-    def kinds(file: Path) -> set[str]:
+    def read_physical_types(file: Path) -> set[str]:
         schema = pyarrow.parquet.read_metadata(file).schema
-        return {schema.column(place).physical_type for place in range(len(schema))}
+        return {schema.column(index).physical_type for index in range(len(schema))}
 
     return [
-        file for file in sorted(root.rglob("*.parquet")) if "_delta_log" not in file.parts and "INT96" in kinds(file)
+        file
+        for file in sorted(root.rglob("*.parquet"))
+        if "_delta_log" not in file.parts and "INT96" in read_physical_types(file)
     ]
 
 
@@ -71,6 +75,6 @@ def unpacked(archive: Path, folder: Path) -> None:
 
 
 def write(path: Path, *lines: str) -> str:
-    """A file of these lines; gives its path as text."""
+    """Write lines to a file and return its path as a string."""
     path.write_text("".join(line + "\n" for line in lines), encoding="utf-8")
     return str(path)

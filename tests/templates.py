@@ -1,4 +1,4 @@
-"""Lakes that several tests begin with: made once in a process, and copied from then on."""
+"""Template lakes that are built once per process and copied for each test."""
 
 from __future__ import annotations
 
@@ -16,25 +16,25 @@ _folder = tempfile.TemporaryDirectory(prefix="lakelog-templates-")
 
 
 def made_once(build: Callable[..., Topic]) -> Callable[..., Topic]:
-    """A function that makes a lake with a topic, of a Lake whose folder is not there yet: its second call with equal arguments copies the first one's.
+    """Cache a topic builder: later calls with equal arguments copy the lake and restore its clock.
 
-    The lake's clock is then where it was at the end. A Lake that is there already gets the topic as without this.
+    The cache is bypassed if the lake's directory already exists.
     """
-    made: dict[Any, tuple[Path, str, int]] = {}
+    templates: dict[Any, tuple[Path, str, int]] = {}
 
     @functools.wraps(build)
-    def begin(lake: Lake, **given: Any) -> Topic:
+    def wrapper(lake: Lake, **kwargs: Any) -> Topic:
         if Path(lake.root).exists():
-            return build(lake, **given)
-        asked = tuple(sorted(given.items()))
-        if asked not in made:
-            topic = build(lake, **given)
-            kept = Path(_folder.name, f"{build.__name__}-{len(made)}")
-            made[asked] = (Path(shutil.copytree(lake.root, kept)), topic.name, lake.clock())
+            return build(lake, **kwargs)
+        cache_key = tuple(sorted(kwargs.items()))
+        if cache_key not in templates:
+            topic = build(lake, **kwargs)
+            template = Path(_folder.name, f"{build.__name__}-{len(templates)}")
+            templates[cache_key] = (Path(shutil.copytree(lake.root, template)), topic.name, lake.clock())
             return topic
-        folder, name, now = made[asked]
+        folder, name, now = templates[cache_key]
         shutil.copytree(folder, lake.root)
         lake.clock.now = now  # type: ignore[attr-defined]
         return lake.topic(name)
 
-    return begin
+    return wrapper

@@ -48,7 +48,7 @@ def run(kind: str, data: Path, work: Path) -> dict[str, dict[str, float]]:
             action()
         metrics[name]["mb"] = sum(size for path, size in tree_bytes(folder).items() if path.endswith(".parquet")) / 1e6
 
-    def held(table: object) -> None:
+    def record_digest(table: object) -> None:
         row = table.selectExpr("key", *fields).selectExpr(*DIGEST).collect()[0]  # type: ignore[attr-defined]
         metrics["held"] = {"records": row["records"], "digest": str(row["digest"])}
 
@@ -56,21 +56,21 @@ def run(kind: str, data: Path, work: Path) -> dict[str, dict[str, float]]:
     if kind == "lakelog":
         lake = Lake(spark, str(work / "lake"))
         shaped = frame.selectExpr("key", "struct(payload, version) AS value")
-        for time in ("first", "again"):
-            topic = lake.create_topic(time, key="STRING", value="payload STRING, version BIGINT")
-            step(f"append {time}", work / "lake" / time / "bronze", lambda topic=topic: topic.append(shaped))
-            step(f"merge {time}", work / "lake" / time / "silver", topic.merge)
-        held(topic.latest())
+        for load in ("first", "again"):
+            topic = lake.create_topic(load, key="STRING", value="payload STRING, version BIGINT")
+            step(f"append {load}", work / "lake" / load / "bronze", lambda topic=topic: topic.append(shaped))
+            step(f"merge {load}", work / "lake" / load / "silver", topic.merge)
+        record_digest(topic.latest())
         return metrics
     options = {"compression": "zstd"} if kind == "zstd" else {}
-    for time in ("first", "again"):
-        table = work / time
+    for load in ("first", "again"):
+        table = work / load
         step(
-            f"plain {time}",
+            f"plain {load}",
             table,
             lambda table=table: frame.write.format("delta").mode("append").options(**options).save(str(table)),
         )
-    held(spark.read.format("delta").load(str(work / "again")))
+    record_digest(spark.read.format("delta").load(str(work / "again")))
     return metrics
 
 
@@ -99,17 +99,17 @@ def main(keys: int, rounds: int) -> None:
         shutil.rmtree(root, ignore_errors=True)
 
 
-def _lines(samples: dict[tuple[str, str], list[dict[str, float]]], time: str) -> list[Line]:
-    def middle(kind: str, name: str) -> tuple[float, float, float]:
-        runs = samples[kind, f"{name} {time}"]
+def _lines(samples: dict[tuple[str, str], list[dict[str, float]]], load: str) -> list[Line]:
+    def compute_medians(kind: str, name: str) -> tuple[float, float, float]:
+        runs = samples[kind, f"{name} {load}"]
         cpu, wall, mb = (statistics.median(sample[field] for sample in runs) for field in ("cpu_s", "wall_s", "mb"))
         return cpu, wall, mb
 
     plain, append, merge, zstd = (
-        middle("plain", "plain"),
-        middle("lakelog", "append"),
-        middle("lakelog", "merge"),
-        middle("zstd", "plain"),
+        compute_medians("plain", "plain"),
+        compute_medians("lakelog", "append"),
+        compute_medians("lakelog", "merge"),
+        compute_medians("zstd", "plain"),
     )
     return [
         Line("plain Delta write", plain[0], plain[1], None, plain[2]),

@@ -55,7 +55,7 @@ def measured(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
     )
     suites = write(folder / "suites", "gated", append=RULES)
     write(folder / "suites", "split", append=RULES)
-    write(folder / "suites", "plain", append=[one for one in RULES if "RLIKE" not in one["kwargs"]["expression"]])
+    write(folder / "suites", "plain", append=[rule for rule in RULES if "RLIKE" not in rule["kwargs"]["expression"]])
     write(folder / "suites", "aside", append=RULES)
     lake = Lake(spark, str(folder / "lake"))
 
@@ -70,11 +70,11 @@ def measured(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
         "eight row rules, records may be quarantined": (topic("aside", **quarantine), "good"),
         "eight row rules, one record in a hundred quarantined": (topic("split", **quarantine), "damaged"),
     }
-    ways: dict[str, Callable[[], object]] = {
-        name: lambda one=one, source=source: one.append(str(folder / source), format="parquet")
-        for name, (one, source) in topics.items()
+    variants: dict[str, Callable[[], object]] = {
+        name: lambda target=target, source=source: target.append(str(folder / source), format="parquet")
+        for name, (target, source) in topics.items()
     }
-    return in_turn(ways, rounds, WARM_UP)
+    return in_turn(variants, rounds, WARM_UP)
 
 
 def main(rounds: int) -> None:
@@ -82,8 +82,8 @@ def main(rounds: int) -> None:
     root = Path(tempfile.mkdtemp(prefix="lakelog-bench-"))
     try:
         command = [sys.executable, "-m", "tests.benchmarks.gate", str(root), str(rounds)]
-        answer = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
-        results = json.loads(answer.stdout.splitlines()[-1])
+        process = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
+        results = json.loads(process.stdout.splitlines()[-1])
         base, lines = None, []
         for name, (cpu, wall) in results.items():
             lines.append(Line(name, cpu, wall, base))

@@ -58,15 +58,16 @@ def of_size(lake: object, root: Path, size: int, rounds: int) -> dict[str, list[
         return result
 
     for number in range(rounds):
-        for way in ("truncate", "keep"):
-            label = f"{way}-{number}"
+        for mode in ("truncate", "keep"):
+            label = f"{mode}-{number}"
             step("snapshot", lambda label=label: topic.snapshot(label, keep="1 day"))
             topic.append(spark.range(TAIL).selectExpr("id * 7 AS key", f"struct('{label}' AS text) AS value"))
             topic.merge()
             step("list and describe", lambda label=label: (topic.snapshots(), topic.describe_snapshot(label)))
             step(
-                f"restore, log={way}: dry run", lambda label=label, way=way: topic.restore(label, log=way, dry_run=True)
+                f"restore, log={mode}: dry run",
+                lambda label=label, mode=mode: topic.restore(label, log=mode, dry_run=True),
             )
-            done = step(f"restore, log={way}", lambda label=label, way=way: topic.restore(label, log=way))
-            sys.stderr.write(f"  {size:,} keys: {done}\n")
+            restored = step(f"restore, log={mode}", lambda label=label, mode=mode: topic.restore(label, log=mode))
+            sys.stderr.write(f"  {size:,} keys: {restored}\n")
     return samples

@@ -9,7 +9,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parent.parent.parent
 BANNED_CALLS = {
-    "get_type_hints": "inspect.signature with eval_str: Python 3.10 wraps what has the default None in another Optional, options are lost",
+    "get_type_hints": "inspect.signature with eval_str (Python 3.10 adds an Optional that hides CLI options)",
     "_jvm": "the public DataFrame and SQL API (Spark Connect has no JVM)",
     "_jsc": "the public DataFrame and SQL API (Spark Connect has no JVM)",
     "_jdf": "the public DataFrame and SQL API (Spark Connect has no JVM)",
@@ -17,38 +17,38 @@ BANNED_CALLS = {
     "_jconf": "spark.conf (Spark Connect has no JVM)",
     "rdd": "the DataFrame API",
     "sparkContext": "the session, or a setting of local_session",
-    "cache": "delta.py's staging on disk, which is removed again",
-    "persist": "delta.py's staging on disk, which is removed again",
+    "cache": "temporary staging on disk",
+    "persist": "temporary staging on disk",
     "foreach": "the DataFrame API, or collect a bounded result",
     "foreachPartition": "the DataFrame API, or collect a bounded result",
-    "accumulator": "observe, or a figure of the commit",
-    "newSession": "the session that lakelog was given (Spark Connect has no other)",
+    "accumulator": "observe, or a commit metric",
+    "newSession": "the caller's session (Spark Connect has no newSession)",
     "setLogLevel": "log4j2.properties, as in session.py",
-    "setJobGroup": "spark.addTag, which Spark Connect knows too",
-    "registerTempTable": "createOrReplaceTempView, under a name of its own",
-    "createGlobalTempView": "createOrReplaceTempView, in the session of the caller",
-    "createOrReplaceGlobalTempView": "createOrReplaceTempView, in the session of the caller",
+    "setJobGroup": "spark.addTag, which Spark Connect supports",
+    "registerTempTable": "createOrReplaceTempView with a unique name",
+    "createGlobalTempView": "createOrReplaceTempView in the caller's session",
+    "createOrReplaceGlobalTempView": "createOrReplaceTempView in the caller's session",
     "toPandas": "show.frame, or collect a bounded result",
 }
-# What only a session of this machine has, in the files that may know it.
+# Exceptions for the modules that manage a local classic session.
 CLASSIC = {("delta.stopping", "sparkContext"), ("delta.stopping", "_jvm"), ("delta.session", "_jvm")}
 BANNED_OPTIONS = {"inferSchema": "the types the topic declares", "mergeSchema": "Topic.configure(value=…)"}
-# Of files that are read, not of tables that are written.
+# Exceptions for reading input files.
 OF_READERS = {("formats.parquet", "mergeSchema")}
-# Words within a text: paths that serverless sessions do not have.
+# Paths that serverless sessions do not support.
 BANNED_WORDS = {
     "dbfs:": "a volume: /Volumes/catalog/schema/volume",
     "/dbfs/": "a volume: /Volumes/catalog/schema/volume",
 }
-# Arguments by name.
+# Keyword arguments.
 BANNED_KEYWORDS = {
-    "processingTime": "trigger(availableNow=True): serverless streams know no other",
+    "processingTime": "trigger(availableNow=True), the only trigger on serverless compute",
     "continuous": "trigger(availableNow=True)",
 }
-# Who may change a setting of the session, and goes on where it does not let itself be told.
+# Modules that may change session settings, because they tolerate a session that rejects the change.
 SETTERS = ("delta.statement", "delta.commits", "delta.session")
 BANNED_NAMES = ("utils", "util", "helpers", "common", "base", "core", "manager", "misc")
-# Addresses of registries and paths of a machine, in pieces so that this file does not hold them.
+# Registry hosts and machine-specific paths, split so that this file does not match them.
 FOREIGN = [
     "pypi" + ".org",
     "pythonhosted" + ".org",
@@ -66,7 +66,7 @@ def modules() -> Iterator[tuple[Path, ast.Module]]:
 
 
 def place(path: Path) -> str:
-    """A file's name below lakelog/, dotted."""
+    """Return a file's module name relative to the lakelog package."""
     return (
         ".".join(path.relative_to(ROOT / "lakelog").with_suffix("").parts)
         if "lakelog" in path.relative_to(ROOT).parts
@@ -75,7 +75,7 @@ def place(path: Path) -> str:
 
 
 def is_setting(node: ast.AST) -> bool:
-    """Whether a node is ``….conf.set`` or ``….conf.unset``."""
+    """Return whether a node is ``conf.set`` or ``conf.unset``."""
     return (
         isinstance(node, ast.Attribute)
         and node.attr in ("set", "unset")
@@ -84,46 +84,48 @@ def is_setting(node: ast.AST) -> bool:
     )
 
 
-def test_banned_calls_are_not_made() -> None:
-    wrong = []
+def test_no_banned_calls() -> None:
+    violations = []
     for path, tree in modules():
         for node in ast.walk(tree):
-            where = f"{path.name}:{getattr(node, 'lineno', 0)}"
+            location = f"{path.name}:{getattr(node, 'lineno', 0)}"
             if (
                 isinstance(node, ast.Attribute)
                 and node.attr in BANNED_CALLS
                 and (place(path), node.attr) not in CLASSIC
             ):
-                wrong.append(f"{where} .{node.attr}: use {BANNED_CALLS[node.attr]}")
+                violations.append(f"{location} .{node.attr}: use {BANNED_CALLS[node.attr]}")
             elif is_setting(node) and place(path) not in SETTERS:
-                wrong.append(
-                    f"{where} conf.set: use statement.during, which goes on where the session refuses (serverless)"
+                violations.append(
+                    f"{location} conf.set: use `statement.during`, which tolerates serverless restrictions"
                 )
             elif isinstance(node, ast.keyword) and node.arg in BANNED_KEYWORDS:
-                wrong.append(f"{path.name}:{node.value.lineno} {node.arg}: use {BANNED_KEYWORDS[node.arg]}")
+                violations.append(f"{path.name}:{node.value.lineno} {node.arg}: use {BANNED_KEYWORDS[node.arg]}")
             elif (
                 isinstance(node, ast.Constant)
                 and isinstance(node.value, str)
                 and any(word in node.value for word in BANNED_WORDS)
             ):
-                wrong += [
-                    f"{where} {word}: use {instead}" for word, instead in BANNED_WORDS.items() if word in node.value
+                violations += [
+                    f"{location} {word}: use {alternative}"
+                    for word, alternative in BANNED_WORDS.items()
+                    if word in node.value
                 ]
             elif (
                 isinstance(node, ast.Constant)
                 and node.value in BANNED_OPTIONS
                 and (place(path), node.value) not in OF_READERS
             ):
-                wrong.append(f"{where} {node.value}: use {BANNED_OPTIONS[str(node.value)]}")
-    assert not wrong, "\n".join(wrong)
+                violations.append(f"{location} {node.value}: use {BANNED_OPTIONS[str(node.value)]}")
+    assert not violations, "\n".join(violations)
 
 
-def test_modules_are_called_by_what_they_are() -> None:
+def test_no_generic_module_names() -> None:
     for path, _ in modules():
-        assert path.stem not in BANNED_NAMES, f"{path.name}: a function lives with the noun it serves"
+        assert path.stem not in BANNED_NAMES, f"{path.name}: name the module after its purpose"
 
 
-def test_jobs_hold_no_logic_and_are_in_the_schedule() -> None:
+def test_jobs_are_thin_and_documented() -> None:
     schedule = (ROOT / "jobs" / "README.md").read_text(encoding="utf-8")
     for path, tree in modules():
         if path.parent.name == "jobs":
@@ -132,15 +134,15 @@ def test_jobs_hold_no_logic_and_are_in_the_schedule() -> None:
             assert f"`{path.name}`" in schedule
 
 
-def test_nothing_speaks_of_this_machine_or_of_a_registry() -> None:
-    wrong = []
+def test_no_local_paths_or_registry_hosts() -> None:
+    violations = []
     for path in sorted(ROOT.rglob("*")):
-        inside = path.relative_to(ROOT).parts
+        parts = path.relative_to(ROOT).parts
         if (
             path.suffix in {".py", ".md", ".toml", ".json", ".yml", ""}
             and path.is_file()
-            and not re.match(r"\.(?!ci)|build|dist", inside[0])
+            and not re.match(r"\.(?!ci)|build|dist", parts[0])
         ):
             text = path.read_text(encoding="utf-8", errors="replace")
-            wrong += [f"{'/'.join(inside)}: {word}" for word in FOREIGN if word in text]
-    assert not wrong, "\n".join(wrong)
+            violations += [f"{'/'.join(parts)}: {word}" for word in FOREIGN if word in text]
+    assert not violations, "\n".join(violations)

@@ -1,4 +1,4 @@
-"""The package ships its types: a user's own script passes mypy --strict."""
+"""The package ships type hints that work with mypy --strict."""
 
 from __future__ import annotations
 
@@ -26,7 +26,13 @@ def run(root: str) -> DataFrame:
     print(done.offsets[0][1], merged.version, repr(lake), orders.status().partitions[0].log_end_offset)
     return orders.latest().join(lake.sql("SELECT order_id FROM orders"), "order_id")
 """
-WRONG = "from lakelog import Lake\n\n\ndef run(lake: Lake) -> int:\n    return lake.topic('orders').merge(rebuild='yes').version\n"
+WRONG = """
+from lakelog import Lake
+
+
+def run(lake: Lake) -> int:
+    return lake.topic('orders').merge(rebuild='yes').version
+"""
 
 
 def check(folder: Path, text: str) -> subprocess.CompletedProcess[str]:
@@ -41,10 +47,10 @@ def check(folder: Path, text: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_a_users_script_is_checked_strictly(tmp_path: Path) -> None:
+def test_user_script_is_type_checked(tmp_path: Path) -> None:
     assert (ROOT / "lakelog" / "py.typed").is_file()
-    right = check(tmp_path, SCRIPT)
-    assert right.returncode == 0, right.stdout + right.stderr
-    wrong = check(tmp_path, WRONG).stdout
-    assert 'Argument "rebuild" to "merge" of "Topic" has incompatible type "str"' in wrong
-    assert "Incompatible return value type" in wrong
+    result = check(tmp_path, SCRIPT)
+    assert result.returncode == 0, result.stdout + result.stderr
+    errors = check(tmp_path, WRONG).stdout
+    assert 'Argument "rebuild" to "merge" of "Topic" has incompatible type "str"' in errors
+    assert "Incompatible return value type" in errors
