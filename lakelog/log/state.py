@@ -147,6 +147,6 @@ def close(log: TopicLog, intent: Intent, *, now: int, known: LogEnd | None = Non
         if change_state(log, end, states, "done", now=now):
             return
     raise Conflict(
-        f"{log.name}: {intent.operation} finished, but could not be marked complete after {MAX_ATTEMPTS} commit conflicts."
-        " The next write will complete it."
+        f"{log.name}: {intent.operation} finished, but could not be marked complete after {MAX_ATTEMPTS}"
+        " commit conflicts. The next write will complete it."
     )

@@ -23,12 +23,11 @@ from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, flat_columns, nullable
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import plan
+from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import keeping
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
-
-ATTEMPTS = 20
 
 
 def require_rule(log: TopicLog, rule: OrderingRule) -> None:
@@ -92,7 +91,7 @@ def widen(log: TopicLog, value: DataType, *, now: int) -> None:
     from pyspark.sql.types import StructType
 
     arguments = {"value": StructType().add("value", value).jsonValue()}
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         end = log_end(log)
         state.require_writable(log, end)
         # Recheck after a concurrent type change. Types change only under an intent, so this is valid for ``end``.
@@ -101,7 +100,7 @@ def widen(log: TopicLog, value: DataType, *, now: int) -> None:
         states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
         if state.change_state(log, end, states, "intent", now=now):
             return carry_out(log, log_end(log), intent, now=now)
-    raise Conflict(f"{log.name}: gave up after {ATTEMPTS} commit conflicts. Nothing was changed. Retry later.")
+    raise Conflict(f"{log.name}: gave up after {MAX_ATTEMPTS} commit conflicts. Nothing was changed. Retry later.")
 
 
 def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:

@@ -143,7 +143,8 @@ def bring_back(log: TopicLog, *, now: int) -> bool:
             if error.name == LOCKED:
                 raise
     raise Conflict(
-        f"{log.silver}: could not recover the latest table of {log.name} after {MAX_ATTEMPTS} commit conflicts. Try again."
+        f"{log.silver}: could not recover the latest table of {log.name} after {MAX_ATTEMPTS} commit conflicts."
+        " Try again."
     )
 
 

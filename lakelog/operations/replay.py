@@ -87,8 +87,8 @@ def carry_out(log: TopicLog, intent: Intent, *, now: int) -> tuple[Merged, int |
             version = merged.version if merged.version is not None else progress(log).version
             return merged, version
     raise Conflict(
-        f"{log.name}: the snapshot was restored, but the log could not be replayed after {MAX_ATTEMPTS} commit conflicts."
-        " Merge again."
+        f"{log.name}: the snapshot was restored, but the log could not be replayed after {MAX_ATTEMPTS}"
+        " commit conflicts. Merge again."
     )
 
 

@@ -323,7 +323,11 @@ def remove_below(log: TopicLog, end: LogEnd, identity: str) -> int:
                 cut.remove(log, _rest(end, sorted(partial)), user_metadata=metadata)
         except Conflict as error:
             if error.name == LOCKED:
-                raise
+                raise Conflict(
+                    f"{log.name}: the log start has moved, but the table lock timed out before the records below it"
+                    " were removed. The next write will remove them.",
+                    name=LOCKED,
+                ) from error
             continue
         return sum(part.records for part in parts)
     raise Conflict(
