@@ -22,12 +22,19 @@ REPLACEMENTS = {
     r"lanes?": "engine",
     r"for good|for ever": "permanently, forever",
     r"whole numbers?": "integer",
-    r"SEMANTICS": "the rule itself",
+    r"SEMANTICS [A-Z]?\d+": "the rule itself",
 }
 DISCOURAGED = re.compile(rf"\b({'|'.join(REPLACEMENTS)})\b", re.I)
-# Stored and public names keep their spelling: code spans, quoted names, SQL identifiers and the class Refused.
+# Stored and public names keep their spelling.
 NAMES = re.compile(
-    r"""`+[^`\n]+`+|["'][\w.$]+["']|\w+ (STRING|BIGINT|BOOLEAN|INT|IN|IS|=)(?!\w)|AS \w+|\.\w+|\bRefused\b|semantics"""
+    r"""
+    `+[^`\n]+`+ | ["'][\w.$]+["'] | \.\w+                        # code spans, quoted names, attributes
+    | \{\w+\} | <\w+>                                            # format fields, regex groups
+    | \w+\ (STRING|BIGINT|BOOLEAN|INT|IN|IS|=)(?!\w) | AS\ \w+   # SQL columns
+    | (\w+,\ ){3,}                                               # SQL column lists
+    | \bRefused\b                                                # the exception class
+    """,
+    re.VERBOSE,
 )
 
 
@@ -37,7 +44,7 @@ def find_discouraged(text):
         f"{word!r} (use: {replacement})"
         for word in words
         for pattern, replacement in REPLACEMENTS.items()
-        if re.match(pattern, word + ".", re.I)
+        if re.match(rf"({pattern})\b", word + ".", re.I)
     ]
 
 
