@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import subprocess
 import sys
 import threading
@@ -26,6 +27,9 @@ def running_tasks(spark: SparkSession) -> tuple[int, int] | None:
 
 def end(spark: SparkSession, *, patience: float) -> None:
     """Stop a session and its JVM. Kill the JVM if it has not exited after ``patience`` seconds."""
+    # Py4J logs a connection reset by the exiting JVM to the root logger, even from its finalizer thread. If that logger
+    # has no handler, Python adds one that prints to stderr.
+    logging.basicConfig(handlers=[logging.NullHandler()])
     gateway = getattr(getattr(spark, "_sc", None), "_gateway", None)
     # Use a separate thread: this thread's Py4J connection may still have a reply pending.
     thread = threading.Thread(target=_stop, args=(spark,), daemon=True)

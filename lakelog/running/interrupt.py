@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import signal
+import sys
 import threading
 from collections.abc import Iterator
 from types import FrameType
@@ -83,6 +84,14 @@ class Signals:
             yield
             return
         previous = {number: signal.getsignal(number) for number in NAMES}
+        previous_hook = sys.unraisablehook
+
+        def report_unraisable(unraisable: sys.UnraisableHookArgs) -> None:
+            # Python prints exceptions raised in finalizers, and Py4J runs a finalizer for every Java object.
+            if self.received is None:
+                previous_hook(unraisable)
+
+        sys.unraisablehook = report_unraisable
         self._listen()
         try:
             yield
@@ -91,6 +100,7 @@ class Signals:
             pass
         finally:
             signal.setitimer(signal.ITIMER_REAL, 0)
+            sys.unraisablehook = previous_hook
             for number, handler in previous.items():
                 signal.signal(number, handler)
 

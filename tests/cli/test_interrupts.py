@@ -138,7 +138,6 @@ def test_signal_in_finalizer_is_repeated(monkeypatch: pytest.MonkeyPatch) -> Non
     from lakelog.running import interrupt
 
     monkeypatch.setattr(interrupt, "AGAIN", 0.2)
-    monkeypatch.setattr(sys, "unraisablehook", lambda lost: None)
     signals, ended = interrupt.Signals(), []
 
     class Finalized:
@@ -177,3 +176,54 @@ def test_shutdown_and_report_are_not_interrupted(monkeypatch: pytest.MonkeyPatch
             time.sleep(0.5)
             done.append("told")
     assert (done, signals.received) == (["ended", "told"], signal.SIGTERM)
+
+
+IN_FINALIZER = """
+class Finalized:
+    def __del__(self):
+        signal.raise_signal(signal.SIGTERM)
+
+def work(signals):
+    Finalized()
+    raise ConnectionRefusedError("the next call finds the JVM gone")
+"""
+# A server plays a JVM that exits while Py4J is releasing an object. Closing with unread data resets the connection.
+CONNECTION_RESET = """
+import socket, threading
+from types import SimpleNamespace
+from py4j.clientserver import JavaClient, JavaParameters, PythonParameters
+
+def work(signals):
+    server = socket.create_server(("127.0.0.1", 0))
+    client = JavaClient(JavaParameters(port=server.getsockname()[1]), PythonParameters(), SimpleNamespace(pool=None))
+    finalizer = threading.Thread(target=client.garbage_collect_object, args=("o1", False))
+    finalizer.start()
+    connection, _ = server.accept()
+    connection.recv(1)
+
+    def stop():
+        server.close()
+        connection.close()
+        finalizer.join()
+
+    signals.started(SimpleNamespace(stop=stop))
+    signal.raise_signal(signal.SIGTERM)
+"""
+
+
+@pytest.mark.parametrize("scenario", [IN_FINALIZER, CONNECTION_RESET], ids=["in_finalizer", "connection_reset"])
+def test_signal_prints_no_traceback(scenario: str) -> None:
+    script = f"""
+import signal, sys
+from lakelog.cli.main import app, main
+from lakelog.running.interrupt import Signals
+{scenario}
+signals = Signals()
+app.command("work")(lambda: work(signals))
+sys.exit(main(["work"], signals))
+"""
+    result = subprocess.run(
+        [sys.executable, "-c", script], capture_output=True, text=True, env=environment(), timeout=60, check=False
+    )
+    assert (result.returncode, result.stdout) == (143, ""), result
+    assert re.fullmatch(r"Error \(INTERRUPTED\): Stopped by SIGTERM\. .*\n", result.stderr), result.stderr

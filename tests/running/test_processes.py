@@ -27,12 +27,13 @@ from lakelog.sources import directory
 directory._batch = lambda *given: os.kill(os.getpid(), signal.SIGKILL)
 """
 TERMINATED = """
-import os, signal, threading
+import os, signal, threading, time
 from lakelog.running import steps
 merge = steps.merge
 def terminated(*given):
     threading.Timer(0.3, os.kill, (os.getpid(), signal.SIGTERM)).start()
-    return merge(*given)
+    merge(*given)
+    time.sleep(60)  # stay in the step, however fast the merge is
 steps.STEPS["merge"] = terminated
 """
 BESIDE = """
