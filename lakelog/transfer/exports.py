@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.cleaning_results import Holder
 from lakelog.delta import frames, tables
+from lakelog.delta.errors import first_line
 from lakelog.delta.lock import held
 from lakelog.delta.small_table import SmallTable
 from lakelog.delta.statement import interpreted, writing
@@ -101,15 +102,8 @@ def _each(log: TopicLog, action: Callable[[str, Manifest], int]) -> InExports:
                     Holder(f"the export {directory}, which is incomplete: not searched", len(leftovers), None, remedy)
                 )
         except Exception as error:
-            cause = str(error).splitlines()[0]
-            unsearched.append(
-                Holder(
-                    f"the export {directory}, which could not be searched or rewritten: {cause}",
-                    None,
-                    None,
-                    REMEDY,
-                )
-            )
+            where = f"the export {directory}, which could not be searched or rewritten: {first_line(error)}"
+            unsearched.append(Holder(where, None, None, REMEDY))
     return InExports(rows, unsearched)
 
 
@@ -134,10 +128,14 @@ def _held(log: TopicLog, directory: str, digest: str) -> dict[str, tuple[int, in
 
 
 def _without(log: TopicLog, directory: str, metadata: Manifest, digest: str) -> int:
-    """Rewrite an export without a key. Return the number of rows removed."""
+    """Rewrite an export without a key. Return the number of rows removed.
+
+    Missing and modified files keep their manifest entries, so that imports still reject a damaged export.
+    """
     listed_paths = {file.path for file in metadata.files}
+    present = set(manifest.files(directory))
     # Remove the leftovers of an interrupted erasure.
-    manifest.remove(directory, [file for file in manifest.files(directory) if file.path not in listed_paths])
+    manifest.remove(directory, [file for file in present if file.path not in listed_paths])
     counts = _held(log, directory, digest)
     changed = [part for part, (rows, _) in counts.items() if rows]
     if not changed:
@@ -147,10 +145,11 @@ def _without(log: TopicLog, directory: str, metadata: Manifest, digest: str) -> 
         with writing(log.spark):
             kept.write.mode("append").parquet(f"{directory.rstrip('/')}/{part}")
     old = [file for file in metadata.files if file.path.split("/")[0] in changed]
-    new = [file for file in manifest.files(directory) if file not in old]
+    retained = [file for file in metadata.files if file not in old or file not in present]
+    new = [file for file in manifest.files(directory) if file.path not in listed_paths]
     updated = replace(
         metadata,
-        files=new,
+        files=sorted([*retained, *new], key=lambda file: file.path),
         rows=metadata.rows - counts[SILVER][1],
         records=metadata.records - counts[LOG][1],
         states={index: _with_holes(state) for index, state in metadata.states.items()}
@@ -158,7 +157,7 @@ def _without(log: TopicLog, directory: str, metadata: Manifest, digest: str) -> 
         else metadata.states,
     )
     manifest.write(directory, updated)
-    if not {file.path for file in new} <= {file.path for file in manifest.files(directory)}:
+    if not {*new, *present.intersection(retained)} <= set(manifest.files(directory)):
         raise Conflict(f"{directory}: another process modified this export at the same time.")
     manifest.remove(directory, old)
     return sum(rows for rows, _ in counts.values())

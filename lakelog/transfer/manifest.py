@@ -74,7 +74,7 @@ class Manifest:
         return json.dumps(asdict(self), indent=1, sort_keys=True)
 
     @classmethod
-    def from_json(cls, text: str) -> Manifest:
+    def from_json(cls, text: str | bytes) -> Manifest:
         """Parse a manifest.
 
         Raises:
@@ -101,11 +101,12 @@ def read(directory: str) -> Manifest:
 
     Raises:
         NotFound: the directory is not an export, or the export was interrupted.
+        Damaged: the manifest is invalid.
     """
     store, root = filesystem(directory)
     try:
         with store.open_input_stream(f"{root.rstrip('/')}/{NAME}") as stream:
-            return Manifest.from_json(stream.read().decode())
+            return Manifest.from_json(stream.read())
     except FileNotFoundError as error:
         raise NotFound(
             f"{directory} has no {NAME}: it is not an export, or the export was interrupted. Export the topic again.",

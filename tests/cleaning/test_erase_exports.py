@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import pyarrow.parquet
 import pytest
 
 from lakelog import Conflict, Damaged, Lake, OffsetOutOfRange, Position, Topic
+from lakelog.latest.erased import digest_sql
 from lakelog.transfer import exports, manifest
 from tests.cleaning.test_erase import append, people
 from tests.interleaving import late
@@ -127,3 +129,49 @@ def test_failed_export_rewrite_is_reported_and_retried(
     assert again.removed["exports"] == 2, "one silver row and one log record in the interrupted rewrite"
     assert (keys(tmp_path / "cut"), keys(tmp_path / "of_another")) == ({"bob", "eve", "kim"}, {"ann"})
     assert people(lake.import_topic(tmp_path / "cut", name="copy")) == {"bob": "b1", "eve": "e1"}
+
+
+@pytest.mark.long
+def test_erasure_does_not_hide_damage(lake: Lake, tmp_path: Path) -> None:
+    """The key is only in the silver part, so this covers damage in a rewritten part and in an untouched one."""
+    log = lake.create_topic("people", key="STRING", value="STRING").log
+    export = tmp_path / "export"
+
+    def write(name: str, *names: str) -> None:
+        (export / name).parent.mkdir(parents=True, exist_ok=True)
+        rows = pyarrow.table({"key": names, "control": pyarrow.nulls(len(names), pyarrow.string())})
+        pyarrow.parquet.write_table(rows, export / f"{name}.parquet")
+
+    write("silver/intact", "ann", "bob")
+    for name in ("silver/lost", "silver/changed", "log/lost", "log/changed", "log/intact"):
+        write(name, "eve")
+    files = manifest.files(str(export))
+    manifest.write(str(export), manifest.Manifest("people", log.uuid, "", 1, {}, "", 0, "s", {}, {}, 4, 3, 0, files))
+    exports.enter(log, str(export), now=0)
+    for part in ("silver", "log"):
+        (export / part / "lost.parquet").unlink()
+        write(f"{part}/changed", "kim")
+    [[digest]] = lake.spark.sql(f"SELECT {digest_sql(log.uuid, log.types.key)} FROM (SELECT 'ann' AS key)").collect()
+
+    assert exports.remove(log, digest) == exports.InExports(1, [])
+    assert keys(export) == {"bob", "eve", "kim"}
+    with pytest.raises(Damaged) as caught:
+        manifest.check(str(export), manifest.read(str(export)))
+    assert (
+        ": log/changed.parquet was changed; log/lost.parquet is missing;"
+        " silver/changed.parquet is missing; silver/lost.parquet is missing. "
+    ) in str(caught.value)
+
+
+def test_error_without_message_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(exports, "_directories", lambda log: ["/export"])
+    monkeypatch.setattr(manifest, "read", Mock(side_effect=TimeoutError()))
+    [holder] = exports.find(Mock(), "digest").held
+    assert holder.where == "the export /export, which could not be searched or rewritten: TimeoutError"
+
+
+@pytest.mark.parametrize("content", [b'{"topic": "\xff"}', b"", b"[]", b'{"format": 1}'])
+def test_invalid_manifest_is_damaged(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / manifest.NAME).write_bytes(content)
+    with pytest.raises(Damaged, match="is not a valid manifest"):
+        manifest.read(str(tmp_path))
