@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import tables
@@ -16,7 +18,29 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 
+class ProblemKind(Enum):
+    """The category of a problem, which determines how a repair handles it."""
+
+    FOREIGN_RECORDS = auto()
+    MISSING_RECORDS = auto()
+    INCONSISTENT_METADATA = auto()
+
+
+@dataclass(frozen=True)
+class Problem:
+    """An integrity problem in one partition of the log."""
+
+    kind: ProblemKind
+    message: str
+
+
 def problems(log: TopicLog) -> tuple[int, list[str]]:
+    """Return the record count and the messages of `classify_problems`."""
+    records, classified = classify_problems(log)
+    return records, [problem.message for problem in classified]
+
+
+def classify_problems(log: TopicLog) -> tuple[int, list[Problem]]:
     """Check every offset of the log and return the record count and a list of problems.
 
     A log can start above 0 and have gaps from cleaning or from a mirrored source, so batches are checked by record
@@ -28,40 +52,39 @@ def problems(log: TopicLog) -> tuple[int, list[str]]:
     return sum(row["records"] for row in rows), told(rows, log.partitions)
 
 
-def told(rows: Iterable[Any], partitions: int) -> list[str]:
-    """Turn per-partition statistics into problem descriptions."""
-    messages = []
-    for row in rows:
-        where = f"partition {row['partition']}"
-        if row["partition"] is None or row["partition"] >= partitions:
-            messages.append(
-                f"{where}: the topic has no such partition, but the log has {format_count(row['records'], 'record')}"
-                " in it"
-            )
-            continue
-        if row["state"] is None:
-            messages.append(f"{where}: there is no state row")
-            continue
-        state = PartitionState.from_row(row["partition"], row["state"]["epoch"], "", row["state"]["control"])
-        start = state.start
-        if row["twice"]:
-            messages.append(f"{where}: {format_count(row['twice'], 'offset')} given twice")
-        if row["strange"]:
-            messages.append(f"{where}: {format_count(row['strange'], 'record')} added by another writer")
-        if row["unended"]:
-            messages.append(f"{where}: {format_count(row['unended'], 'record')} without a batch row")
-        if row["missing"]:
-            messages.append(f"{where}: {format_count(row['missing'], 'record')} missing from committed batches")
-        if row["between"]:
-            messages.append(f"{where}: entire batches are missing ({format_count(row['between'], 'offset')})")
-        if row["outside"]:
-            messages.append(
-                f"{where}: {format_count(row['outside'], 'batch', 'batches')} with records beyond the batch's last"
-                " offset"
-            )
-        if row["first"] is not None and row["first"] < start:
-            messages.append(f"{where}: offset {row['first']} is below the log start offset {start}")
-    return messages
+def told(rows: Iterable[Any], partitions: int) -> list[Problem]:
+    """Turn per-partition statistics into problems."""
+    return [
+        Problem(kind, f"partition {row['partition']}: {text}")
+        for row in rows
+        for kind, text in _check_partition(row, partitions)
+    ]
+
+
+def _check_partition(row: Any, partitions: int) -> Iterator[tuple[ProblemKind, str]]:
+    if row["partition"] is None or row["partition"] >= partitions:
+        records = format_count(row["records"], "record")
+        yield ProblemKind.FOREIGN_RECORDS, f"the topic has no such partition, but the log has {records} in it"
+        return
+    if row["state"] is None:
+        yield ProblemKind.INCONSISTENT_METADATA, "there is no state row"
+        return
+    start = PartitionState.from_row(row["partition"], row["state"]["epoch"], "", row["state"]["control"]).start
+    if row["twice"]:
+        yield ProblemKind.FOREIGN_RECORDS, f"{format_count(row['twice'], 'offset')} given twice"
+    if row["strange"]:
+        yield ProblemKind.FOREIGN_RECORDS, f"{format_count(row['strange'], 'record')} added by another writer"
+    if row["unended"]:
+        yield ProblemKind.INCONSISTENT_METADATA, f"{format_count(row['unended'], 'record')} without a batch row"
+    if row["missing"]:
+        yield ProblemKind.MISSING_RECORDS, f"{format_count(row['missing'], 'record')} missing from committed batches"
+    if row["between"]:
+        yield ProblemKind.MISSING_RECORDS, f"entire batches are missing ({format_count(row['between'], 'offset')})"
+    if row["outside"]:
+        batches = format_count(row["outside"], "batch", "batches")
+        yield ProblemKind.INCONSISTENT_METADATA, f"{batches} with records beyond the batch's last offset"
+    if row["first"] is not None and row["first"] < start:
+        yield ProblemKind.INCONSISTENT_METADATA, f"offset {row['first']} is below the log start offset {start}"
 
 
 def missing(log: TopicLog) -> dict[int, tuple[int, int]]:

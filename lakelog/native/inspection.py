@@ -56,7 +56,7 @@ def problems(table: Table, partitions: int) -> list[str]:
                 name: max((value for value in (stats[name], new) if value is not None), default=None)
                 for name, new in declared.items()
             }
-    return told(_by_partition(batches, states), partitions)
+    return [problem.message for problem in told(_by_partition(batches, states), partitions)]
 
 
 def _by_partition(batches: Batches, states: Mapping[Any, tuple[Any, ...]]) -> Iterator[dict[str, Any]]:

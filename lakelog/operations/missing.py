@@ -13,6 +13,7 @@ from lakelog.latest.progress import progress
 from lakelog.latest.verify import Snapshots
 from lakelog.log import batch_rows, bronze, inspection, withdrawn
 from lakelog.log.cut import MOST
+from lakelog.log.inspection import Problem, ProblemKind
 from lakelog.log.tail import LogEnd
 from lakelog.model import positions
 from lakelog.model.log_state import PartitionState
@@ -48,17 +49,18 @@ class Spans:
         return combined
 
 
-def spans(log: TopicLog, end: LogEnd, problems: Sequence[str]) -> Spans:
+def spans(log: TopicLog, end: LogEnd, problems: Sequence[Problem]) -> Spans:
     """Locate the records missing from a manually modified log.
 
     Args:
         log: the topic's log.
         end: the log end according to its rows.
-        problems: the result of `inspection.problems`.
+        problems: the result of `inspection.classify_problems`.
 
     Cost: scans the log's offsets if ``problems`` reports missing records, and silver's if the log was cleaned.
     """
-    return Spans(inspection.missing(log) if any("missing" in text for text in problems) else {}, _unheld(log, end))
+    incomplete = any(problem.kind is ProblemKind.MISSING_RECORDS for problem in problems)
+    return Spans(inspection.missing(log) if incomplete else {}, _unheld(log, end))
 
 
 def _unheld(log: TopicLog, end: LogEnd) -> Places:

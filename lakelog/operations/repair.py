@@ -18,15 +18,16 @@ from lakelog.latest import erased, evolution, merge, rebuild, recompute
 from lakelog.latest.progress import progress
 from lakelog.latest.verify import Chosen, Snapshots, View
 from lakelog.log import inspection, state
+from lakelog.log.inspection import Problem, ProblemKind
 from lakelog.log.tail import LogEnd, log_end, newest_commit, true_end
 from lakelog.model.hints import repair_hint
 from lakelog.model.log_state import REPAIR, RESTORE, Intent, PartitionState
 from lakelog.model.topic_log import TopicLog
 from lakelog.operations import missing, replay
-from lakelog.operations.configure import ATTEMPTS
 from lakelog.operations.missing import Missing, Spans
 from lakelog.readers import positions
 from lakelog.results import Repaired
+from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import epochs, restore
 from lakelog.snapshots.plan import KEEP, Target
 from lakelog.text import format_count
@@ -47,7 +48,7 @@ def new_epoch(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired | No
         Damaged: the log contains records from an external writer.
         Conflict: every attempt hit a commit conflict.
     """
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         try:
             log_end(log)
             return None
@@ -55,7 +56,7 @@ def new_epoch(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired | No
             end, damage = true_end(log, error), str(error)
         if end.intent is None or end.intent.operation == RESTORE:
             return None
-        records, problems = inspection.problems(log)
+        records, problems = inspection.classify_problems(log)
         _refuse_foreign(log, problems)
         spans = missing.spans(log, end, problems)
         base = replay.target(log, end, snapshots.live, spans.all) if end.lacks else None
@@ -68,9 +69,10 @@ def new_epoch(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired | No
                 f"the pending operation {end.intent.operation} was finished",
             ]
             actions += notes
-            return Repaired(log.name, [damage, *problems], actions, epoch, end.ends(), records, None)
+            messages = [damage, *(problem.message for problem in problems)]
+            return Repaired(log.name, messages, actions, epoch, end.ends(), records, None)
     raise Conflict(
-        f"{log.name}: could not start the repair after {ATTEMPTS} commit conflicts. Nothing was changed."
+        f"{log.name}: could not start the repair after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
         " Try again later."
     )
 
@@ -95,13 +97,13 @@ def repair(
     Cost: that of `Topic.verify`, plus a commit on bronze and either a rebuild or a restore and a merge.
     """
     changed = _changed_by_hand(log, with_silver=unfinished is None and begun is None)
-    records, problems = inspection.problems(log)
-    changed += problems
+    records, problems = inspection.classify_problems(log)
+    changed += [problem.message for problem in problems]
     if not changed and unfinished is None:
         return _after(begun, _silver_alone(log, snapshots, now=now))
     _refuse_foreign(log, problems)
     all_problems = [*changed, *([unfinished] if unfinished else [])]
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         end = true_end(log)
         if end.intent is not None and not (unfinished is not None and end.intent.operation == RESTORE):
             # Replacing its intent would abandon the operation, while its process would conclude that it had finished.
@@ -128,7 +130,7 @@ def repair(
             actions += [*_told(base, end.ends(), loses_versions), *notes]
             return _after(begun, Repaired(log.name, all_problems, actions, epoch, end.ends(), records, version))
     raise Conflict(
-        f"{log.name}: could not start the repair after {ATTEMPTS} commit conflicts. Nothing was changed."
+        f"{log.name}: could not start the repair after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
         " Try again later."
     )
 
@@ -142,11 +144,9 @@ def _after(first: Repaired | None, second: Repaired) -> Repaired:
     )
 
 
-def _refuse_foreign(log: TopicLog, problems: Sequence[str]) -> None:
+def _refuse_foreign(log: TopicLog, problems: Sequence[Problem]) -> None:
     """Raise `Damaged` if the log contains records that lakelog did not write."""
-    foreign = [
-        text for text in problems if "another writer" in text or "given twice" in text or "no such partition" in text
-    ]
+    foreign = [problem.message for problem in problems if problem.kind is ProblemKind.FOREIGN_RECORDS]
     if foreign:
         raise Damaged(
             f"{log.name}: {'; '.join(foreign[:3])}. Nothing was changed. RESTORE bronze to the version before the other"
@@ -198,7 +198,7 @@ def _begun(epoch: int | None, states: Mapping[int, PartitionState], rows: Sequen
 
 def carry_out(log: TopicLog, intent: Intent, *, now: int) -> int | None:
     """Finish a repair, if still pending, by rebuilding silver in the new epoch. Return silver's version."""
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         known = rebuild.found(log)
         end = log_end(log, pin=True)
         if end.intent is None or end.intent.id != intent.id:
@@ -216,7 +216,7 @@ def carry_out(log: TopicLog, intent: Intent, *, now: int) -> int | None:
             state.close(log, intent, now=now)
             return version
     raise Conflict(
-        f"{log.name}: could not rebuild the latest table after {ATTEMPTS} conflicts with merges. Try again; the next"
+        f"{log.name}: could not rebuild the latest table after {MAX_ATTEMPTS} conflicts with merges. Try again; the next"
         " write will resume the repair."
     )
 
@@ -279,7 +279,7 @@ def _changed_by_hand(log: TopicLog, *, with_silver: bool) -> list[str]:
 
 def _silver_alone(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired:
     """Rebuild silver if it does not match the log, which is known to be intact."""
-    for _ in range(ATTEMPTS):
+    for _ in attempts(log.name):
         known = rebuild.found(log)
         end = log_end(log, pin=True)
         state.require_writable(log, end)
@@ -306,7 +306,7 @@ def _silver_alone(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired:
         )
         if version is not None:
             return Repaired(log.name, problems, actions, end.epoch, step.ends, step.total("records"), version)
-    raise Conflict(f"{log.name}: could not rebuild the latest table after {ATTEMPTS} commit conflicts. Try again.")
+    raise Conflict(f"{log.name}: could not rebuild the latest table after {MAX_ATTEMPTS} commit conflicts. Try again.")
 
 
 def _of_silver(log: TopicLog, end: LogEnd, snapshots: Snapshots) -> tuple[list[str], bool]:

@@ -239,7 +239,7 @@ def test_repair_does_not_abandon_concurrent_operation(lake: Lake, monkeypatch: p
             other.restore("s")
 
     with monkeypatch.context() as patch:
-        late(patch, repair.inspection, "problems", begin)
+        late(patch, repair.inspection, "classify_problems", begin)
         with pytest.raises(Conflict, match="another process started the operation restore"):
             topic.repair()
     assert topic.append([record("d")]).offsets == {0: (1, 2)}, "it is finished first"

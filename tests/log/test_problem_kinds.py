@@ -1,0 +1,47 @@
+"""A repair handles a log problem according to its kind, regardless of its wording."""
+
+from dataclasses import replace
+from unittest.mock import Mock
+
+import pytest
+
+from lakelog import Damaged
+from lakelog.log import inspection
+from lakelog.operations import missing, repair
+
+HEALTHY = {
+    "partition": 0,
+    "records": 1,
+    "first": 5,
+    "state": {"epoch": 0, "control": ""},
+    **dict.fromkeys(("twice", "strange", "unended", "missing", "between", "outside"), 0),
+}
+
+
+@pytest.mark.parametrize(
+    ("stats", "expected"),
+    [
+        ({"partition": 1}, "reject"),
+        ({"partition": None}, "reject"),
+        ({"twice": 1}, "reject"),
+        ({"strange": 1}, "reject"),
+        ({"missing": 1}, "locate gaps"),
+        ({"between": 1}, "locate gaps"),
+        ({"state": None}, "rebuild"),
+        ({"unended": 1}, "rebuild"),
+        ({"outside": 1}, "rebuild"),
+        ({"first": 4}, "rebuild"),
+    ],
+)
+def test_repair_ignores_wording(monkeypatch, stats, expected):
+    monkeypatch.setattr(inspection.PartitionState, "from_row", lambda *row: Mock(start=5))
+    monkeypatch.setattr(inspection, "missing", lambda log: {0: (5, 6)})
+    [problem] = inspection.told([HEALTHY | stats], 1)
+    problems = [replace(problem, message="missing, or added by another writer")]
+    try:
+        repair._refuse_foreign(Mock(), problems)
+    except Damaged:
+        action = "reject"
+    else:
+        action = "locate gaps" if missing.spans(Mock(), Mock(tails={}), problems).counted else "rebuild"
+    assert action == expected
