@@ -83,7 +83,11 @@ def as_pandas(table: pyarrow.Table) -> pandas.DataFrame:
     import pyarrow
 
     nullable = {getattr(pyarrow, f"int{bits}")(): getattr(pandas, f"Int{bits}Dtype")() for bits in (8, 16, 32, 64)}
-    return table.to_pandas(types_mapper={**nullable, pyarrow.bool_(): pandas.BooleanDtype()}.get)
+    # Arrow looks up dtypes by column name, and a query result can repeat a name.
+    numbered = table.rename_columns([str(index) for index in range(table.num_columns)])
+    frame = numbered.to_pandas(types_mapper={**nullable, pyarrow.bool_(): pandas.BooleanDtype()}.get)
+    frame.columns = table.column_names
+    return frame
 
 
 def _from_pandas(source: Any) -> tuple[pyarrow.Table, Sequence[str | None]]:

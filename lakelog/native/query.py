@@ -174,7 +174,9 @@ def asked(db: duckdb.DuckDBPyConnection, query: str, existing: Sequence[str]) ->
         rows = in_order(result, order_by)
         yield from (rows if limit is None else rows.slice(0, limit)).to_batches(max_chunksize=10_000)
 
-    return Rows(struct([(field.name, kind_of(field.type)) for field in result.schema]), read)
+    return Rows(
+        struct([(field.name, kind_of(field.type)) for field in result.schema]), read, arrow_schema=result.schema
+    )
 
 
 def _only_asking(db: duckdb.DuckDBPyConnection, query: str) -> str:

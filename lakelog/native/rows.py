@@ -75,6 +75,8 @@ class Rows:
     read: Reader
     ordered: tuple[str, ...] = ()
     most: int | None = None
+    # The schema of the batches, if it can have types that Delta lacks, such as DuckDB's TIME.
+    arrow_schema: pyarrow.Schema | None = None
 
     @property
     def columns(self) -> list[str]:
@@ -120,7 +122,7 @@ class Rows:
                 )
         if self.most is None:
             return replace(self, ordered=columns)
-        return Rows(self.schema, self._sorted, columns)
+        return replace(self, read=self._sorted, ordered=columns, most=None)
 
     def collect(self) -> list[Record]:
         """Return all rows. A STRUCT becomes a `Record`, a MAP a dict, and an ARRAY used as a map key a tuple."""
@@ -142,11 +144,9 @@ class Rows:
         import pyarrow
 
         batches = list(self._batches())
-        if not batches:
-            return pyarrow.table(
-                {field.name: pyarrow.array([], arrow_of(field.dataType)) for field in self.schema.fields}
-            )
-        return _plain(pyarrow.Table.from_batches(batches))
+        if batches or self.arrow_schema is not None:
+            return _plain(pyarrow.Table.from_batches(batches, None if batches else self.arrow_schema))
+        return pyarrow.schema([(field.name, arrow_of(field.dataType)) for field in self.schema.fields]).empty_table()
 
     def toPandas(self) -> pandas.DataFrame:
         """Return the rows as a pandas DataFrame, with the same dtypes as `Topic.to_pandas`."""

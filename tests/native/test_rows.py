@@ -132,3 +132,20 @@ def test_unreadable_rows_print_nothing(form: str, capsys: pytest.CaptureFixture[
 def test_empty_csv_has_header(capsys: pytest.CaptureFixture[str]) -> None:
     frame(Rows(struct([("a", Kind("long")), ("b", Kind("long"))]), lambda *_: iter(())), "csv")  # type: ignore[arg-type]
     assert capsys.readouterr().out == "a,b\n"
+
+
+@pytest.mark.parametrize(
+    "columns",
+    [
+        "1 AS a, 'x' AS a",
+        "TIME '10:00' AS t, INTERVAL 1 DAY AS i",
+        "1::UTINYINT AS u, [1::UBIGINT] AS l, {'u': 1::UINTEGER} AS s",
+        "'x'::ENUM('x') AS e, '2026-05-06'::TIMESTAMP_NS AS t",
+    ],
+)
+def test_empty_result_keeps_its_schema(columns: str) -> None:
+    query = f"SELECT 1 AS id, {columns}"
+    rows = asked(connection(), query, ())
+    for empty in (asked(connection(), f"{query} WHERE false", ()), rows.limit(0), rows.limit(0).orderBy("id")):
+        assert (empty.toArrow().num_rows, empty.toArrow().schema) == (0, rows.toArrow().schema)
+        assert list(empty.toPandas().columns) == list(rows.toPandas().columns) == rows.columns
