@@ -1,4 +1,4 @@
-"""Cases: read from files, and what each of them still waits for."""
+"""Load conformance cases, convert them for the reference model, and select subsets."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Step = dict[str, Any]
 
 @dataclass(frozen=True)
 class Case:
-    """A case as FORMAT.md section 1 has it."""
+    """A test case, as defined in cases/FORMAT.md."""
 
     id: str
     says: str
@@ -31,22 +31,17 @@ class Case:
 
     @property
     def exact(self) -> bool:
-        """Whether no merges may be added."""
+        """Whether the runner must not add merges."""
         return self.merges == "exact"
-
-    @property
-    def passed_over(self) -> list[str]:
-        """The verbs whose steps are passed over: the case waits for them, however the rest of it goes."""
-        return sorted({step["do"] for step in self.steps} & support.PASSED_OVER)
 
 
 def read(folder: Path) -> list[Case]:
-    """Every case of every file of a folder; ids must be unique."""
-    found: dict[str, Case] = {}
+    """Load all cases in a directory. Raise ValueError for a duplicate ID, or an unknown step or expectation."""
+    cases: dict[str, Case] = {}
     for path in sorted(folder.glob("*.json")):
         content = json.loads(path.read_text(encoding="utf-8"))
         if content["format"] != 1:
-            raise ValueError(f"{path}: format {content['format']}, this runner knows 1")
+            raise ValueError(f"{path}: unsupported format {content['format']}; expected 1")
         for raw in content["cases"]:
             case = Case(
                 **{
@@ -55,40 +50,26 @@ def read(folder: Path) -> list[Case]:
                     "warns": tuple(raw["warns"]) if raw.get("warns") is not None else None,
                 }
             )
-            if case.id in found:
-                raise ValueError(f"{path}: the id {case.id} is taken")
-            found[case.id] = case
-    if not found:
-        raise ValueError(f"{folder} holds no cases")
-    return list(found.values())
-
-
-def waits_for(case: Case) -> list[str]:
-    """What lakelog cannot do yet and the case needs, empty when it can run: settings, verbs, fields, and what only a clean brings about."""
-    return [*dict.fromkeys([*_unknown(case), *(needs_cleaning(case) if case.passed_over else ())])]
+            if case.id in cases:
+                raise ValueError(f"{path}: duplicate case ID {case.id}")
+            if unknown := list(_unknown(case)):
+                raise ValueError(f"{path}: case {case.id} has an unknown {unknown[0]}")
+            cases[case.id] = case
+    if not cases:
+        raise ValueError(f"{folder} contains no cases")
+    return list(cases.values())
 
 
 def _unknown(case: Case) -> Iterator[str]:
-    from lakelog.model.config import SETTINGS
-
-    for config in [case.topic, *[step.get("config", {}) for step in case.steps if step["do"] != "expect"]]:
-        yield from (f"setting {name}" for name in config if name in support.FORMAT_SETTINGS and name not in SETTINGS)
     for step in case.steps:
-        if step["do"] not in support.VERBS | support.PASSED_OVER:
-            yield f"verb {step['do']}"
-        if step["do"] == "append":
-            asked = {name for name in ("token", "epoch") if name in step} | {
-                "expected" for record in step["records"] if "expected" in record
-            }
-            yield from (f"append with {name}" for name in sorted(asked - support.APPEND_FIELDS))
+        if step["do"] not in support.VERBS:
+            yield f"step {step['do']!r}"
         if step["do"] == "expect":
-            yield from (f"expect {name}" for name in step if name not in support.LOOKS | {"do", "now", "expect"})
-            yield from (f"count {name}" for name in step.get("counts", ()) if name not in support.COUNTS)
-            yield from (f"setting {name}" for name in step.get("config", ()) if name not in SETTINGS)
+            yield from (f"field {name!r}" for name in step if name not in support.LOOKS | {"do", "now", "expect"})
 
 
 def model_rule(config: dict[str, Any]) -> Rule:
-    """The ordering rule of a case's configuration, for the model."""
+    """Convert a case's configuration to the model's ordering rule."""
     strategy = str(config.get("compaction.strategy", "")).strip().lower() or "offset"
     header = config.get("compaction.strategy.header", "")
     if strategy == "header" and not header.strip():
@@ -101,7 +82,7 @@ def model_rule(config: dict[str, Any]) -> Rule:
 
 
 def model_record(record: dict[str, Any], clock: int) -> Record:
-    """A case's record, for the model."""
+    """Convert a case's record to a model record."""
     headers = tuple(
         (name, None if value is None else bytes.fromhex(value)) for name, value in record.get("headers", ())
     )
@@ -110,10 +91,10 @@ def model_record(record: dict[str, Any], clock: int) -> Record:
     )
 
 
-def needs_cleaning(case: Case) -> Iterator[str]:
-    """Steps after a clean that only pass where it really ran: an expired delete, records that are gone, a refusal for their sake."""
+def needs_cleaning(case: Case) -> bool:
+    """Return whether a case depends on the effects of a clean, which the model does not simulate."""
     if case.id in support.ABOUT_THE_CLEANER:
-        yield "verb clean (the case is about it)"
+        return True
     clock, cleaned, expired = START, False, False
     retention = case.topic.get("delete.retention.ms", support.DELETE_RETENTION_MS)
     model = Model(model_rule(case.topic))
@@ -129,14 +110,11 @@ def needs_cleaning(case: Case) -> Iterator[str]:
             deletes = {(key, offset) for key, (offset, record) in model.latest().items() if record.deletes}
             kept_since = {delete: kept_since.get(delete, clock) for delete in deletes}
             expired = expired or any(clock >= since + retention for since in kept_since.values())
-        elif step["do"] == "expect" and expired and {"latest", "tombstones", "counts"} & set(step):
-            yield "verb clean (a delete expires)"
-        elif step["do"] == "fetch" and expired:
-            yield "verb clean (a delete expires)"
-        elif step["do"] == "rebuild" and cleaned:
-            yield "verb clean (the log is incomplete)"
-        elif step["do"] == "read" and cleaned:
-            yield "verb clean (records are gone)"
+        reads_state = step["do"] == "expect" and {"latest", "tombstones", "counts"} & set(step)
+        if expired and (reads_state or step["do"] == "fetch"):
+            return True
+        if cleaned and step["do"] in ("rebuild", "read"):
+            return True
         if (
             cleaned
             and step["do"] == "append"
@@ -144,11 +122,12 @@ def needs_cleaning(case: Case) -> Iterator[str]:
             and expect["duplicate_of"] is None
             and _is_held(model, step)
         ):
-            yield "verb clean (records are gone)"
+            return True
+    return False
 
 
 def _is_held(model: Model, step: Step) -> bool:
-    """Whether the log, never cleaned, holds the first record of a request at its expected offset."""
+    """Return whether the uncleaned log contains a request's first record at its expected offset."""
     first = step["records"][0]
     log, at = model.log.get(first.get("partition", 0), []), first.get("expected", -1)
     return 0 <= at < len(log) and (log[at].key, log[at].value, log[at].deletes) == (
@@ -159,33 +138,34 @@ def _is_held(model: Model, step: Step) -> bool:
 
 
 def rules_of(cases: Iterable[Case]) -> set[int]:
-    """The rule numbers that cases rest on."""
+    """Return the rule numbers that the cases cover."""
     return {rule for case in cases for rule in case.rules}
 
 
 def covering(
     cases: Sequence[Case], cost: Callable[[Sequence[Case]], float], *, beside: Sequence[Case] = ()
 ) -> list[Case]:
-    """A subset of cases with every rule of all of them: next is always the case that adds most rules for what it costs more.
+    """Select a subset that covers the same rules, greedily adding the case with the most new rules per added cost.
 
     Args:
-        cases: to choose from.
-        cost: what some cases cost together; those that cost nothing more beside the chosen ones come with them.
-        beside: cases of another suite, whose rules are covered by them.
+        cases: The candidates.
+        cost: The cost of running cases together. Cases that add no cost are always included.
+        beside: The cases of another suite, whose rules count as covered.
     """
     wanted = rules_of(cases) - rules_of(beside)
-    missing, chosen, left = wanted, list[Case](), list(cases)
+    missing, chosen, remaining = wanted, list[Case](), list(cases)
     while missing:
         before = cost(chosen)
         best = max(
-            left, key=lambda case: (len(missing & set(case.rules)) / (0.1 + cost([*chosen, case]) - before), case.id)
+            remaining,
+            key=lambda case: (len(missing & set(case.rules)) / (0.1 + cost([*chosen, case]) - before), case.id),
         )
         chosen.append(best)
-        left.remove(best)
+        remaining.remove(best)
         missing = missing - set(best.rules)
-    for case in sorted(chosen, key=lambda case: cost([one for one in chosen if one is not case])):
-        others = [one for one in chosen if one is not case]
-        if wanted <= rules_of(others):  # needless by now
+    for case in sorted(chosen, key=lambda case: cost([other for other in chosen if other is not case])):
+        others = [other for other in chosen if other is not case]
+        if wanted <= rules_of(others):  # later choices made this case redundant
             chosen = others
     before = cost(chosen)
     return [*chosen, *[case for case in cases if case not in chosen and cost([*chosen, case]) == before]]

@@ -1,4 +1,4 @@
-"""What cases see of their topic: rows, counts, settings, and what readers are answered."""
+"""Run the read-only steps of cases: expect, read and fetch."""
 
 from __future__ import annotations
 
@@ -18,105 +18,105 @@ if TYPE_CHECKING:
 
 @dataclass
 class Looks:
-    """The looks of a group of cases at their topic.
+    """The read-only checks of the cases that share a topic.
 
     Attributes:
-        lake: of the topic.
-        topic: of the group.
-        camera: takes the pictures of the topic's tables.
-        config: gives the topic's settings.
-        refused: carries out a step that must be refused.
+        lake: The topic's lake.
+        topic: The shared topic.
+        reader: Captures the topic's state.
+        config: Returns the topic's settings.
+        expect_error: Runs a step that must raise an error.
     """
 
     lake: Lake
     topic: Topic
-    camera: Camera
+    reader: Camera
     config: Callable[[], dict[str, Any]]
-    refused: Callable[[Seat, Numbered, Callable[[], Any]], None]
+    expect_error: Callable[[Seat, Numbered, Callable[[], Any]], None]
 
-    def all(self, looks: list[tuple[Seat, Numbered]]) -> None:
-        """Compare what the cases look at here with what they expect."""
-        if not looks:
+    def run(self, checks: list[tuple[Seat, Numbered]]) -> None:
+        """Run read-only steps and record any mismatch on its case."""
+        if not checks:
             return
-        names = {name for _, (_, step) in looks if step["do"] == "expect" for name in step}
-        picture = self.camera.picture(names) if names else None
-        # Cases laid together count at the same looks (their signature says so): the first look of each makes a sum, the second another.
-        counted: dict[tuple[int, str], int] = {}
-        counting: dict[str, int] = {}
-        for seat, (number, step) in looks:
+        names = {name for _, (_, step) in checks if step["do"] == "expect" for name in step}
+        state = self.reader.capture(names) if names else None
+        count_steps: dict[str, list[tuple[Seat, Numbered]]] = {}
+        for case_run, (number, step) in checks:
             if step["do"] == "read":
-                self._read(seat, number, step)
+                self._read(case_run, number, step)
             elif step["do"] == "fetch":
-                self._fetch(seat, number, step)
-            elif picture is not None:
-                self._expect(seat, number, step, picture)
+                self._fetch(case_run, number, step)
+            elif state is not None:
+                self._expect(case_run, number, step, state)
                 if "counts" in step:
-                    place = counting.setdefault(seat.case.id, 0)
-                    counting[seat.case.id] += 1
-                    for name, count in step["counts"].items():
-                        counted[place, name] = counted.get((place, name), 0) + count
-        if counted:
-            actual = self.lake.topic(self.topic.name).status().counts
-            for (_, name), count in counted.items():
-                if actual.get(name) != count:
-                    for seat in self.seats:
-                        if seat.case.id in counting:
-                            seat.fail(
-                                looks[0][1][0],
-                                f"count {name} (sum over {len(counting)} cases)",
-                                count,
-                                actual.get(name),
-                            )
+                    count_steps.setdefault(case_run.case.id, []).append((case_run, (number, step)))
+        # Cases with the same signature check the same counts at the same points.
+        for steps in zip(*count_steps.values(), strict=True):
+            self._check_counts(list(steps))
 
-    def _expect(self, seat: Seat, number: int, step: Step, picture: Picture) -> None:
-        cleaned = any(passed["do"] in support.PASSED_OVER for passed in seat.case.steps[: number - 1])
-        mine = picture.of(seat.base, seat.case.partitions)
-        for name, wanted in step.items():
-            if name not in support.LOOKS or name == "counts" or (cleaned and name in support.CHANGED_BY_CLEANING):
+    def _check_counts(self, steps: list[tuple[Seat, Numbered]]) -> None:
+        """Compare the topic's counts with the sums that its cases expect.
+
+        Raises:
+            AssertionError: A sum over several cases differs. The runner then repeats each case in its own topic.
+        """
+        actual = self.lake.topic(self.topic.name).status().counts
+        case_run, (number, first_step) = steps[0]
+        for name in first_step["counts"]:
+            expected = sum(step["counts"][name] for _, (_, step) in steps)
+            if actual.get(name) != expected:
+                if len(steps) > 1:
+                    raise AssertionError(f"count {name}: expected a total of {expected}, got {actual.get(name)}")
+                case_run.fail(number, f"count {name}", expected, actual.get(name))
+
+    def _expect(self, case_run: Seat, number: int, step: Step, state: Picture) -> None:
+        case_state = state.select_partitions(case_run.base, case_run.case.partitions)
+        for name, expectation in step.items():
+            if name not in support.LOOKS or name == "counts":
                 continue
             if name == "config":
-                actual = {setting: value for setting, value in self.config().items() if setting in wanted}
-                if actual != wanted:
-                    seat.fail(number, name, wanted, actual)
+                actual = {setting: value for setting, value in self.config().items() if setting in expectation}
+                if actual != expectation:
+                    case_run.fail(number, name, expectation, actual)
                 continue
-            for expected, actual in mine.unlike(name, wanted):
-                seat.fail(number, name, expected, actual)
+            for expected, actual in case_state.compare(name, expectation):
+                case_run.fail(number, name, expected, actual)
 
-    def _fetch(self, seat: Seat, number: int, step: Step) -> None:
-        partition = seat.base + step.get("partition", 0)
+    def _fetch(self, case_run: Seat, number: int, step: Step) -> None:
+        partition = case_run.base + step.get("partition", 0)
         expect = step.get("expect", {})
 
         def fetch() -> Any:
             return self.topic.fetch(partition, step["offset"], step["epoch"] + support.FIRST_EPOCH)
 
         if "error" in expect:
-            return self.refused(seat, (number, step), fetch)
-        found = fetch()
-        shown = {
-            "answer": found.answer,
-            "offset": found.offset,
-            "ends": None if found.ends is None else texts(found.ends),
+            return self.expect_error(case_run, (number, step), fetch)
+        result = fetch()
+        actual = {
+            "answer": result.answer,
+            "offset": result.offset,
+            "ends": None if result.ends is None else texts(result.ends),
         }
-        shown["epoch"] = None if found.epoch is None else found.epoch - support.FIRST_EPOCH
-        for name, wanted in expect.items():
-            if shown[name] != wanted:
-                seat.fail(number, f"fetch: {name}", wanted, shown[name])
+        actual["epoch"] = None if result.epoch is None else result.epoch - support.FIRST_EPOCH
+        for name, expected in expect.items():
+            if actual[name] != expected:
+                case_run.fail(number, f"fetch: {name}", expected, actual[name])
         return None
 
-    def _read(self, seat: Seat, number: int, step: Step) -> None:
-        partition = seat.base + step.get("partition", 0)
+    def _read(self, case_run: Seat, number: int, step: Step) -> None:
+        partition = case_run.base + step.get("partition", 0)
         expect = step.get("expect", {})
 
         def read() -> Any:
             return log_rows(self.topic.read(partition=partition, offset=step["offset"], limit=step.get("limit")))
 
         if "error" in expect:
-            self.refused(seat, (number, step), read)
+            self.expect_error(case_run, (number, step), read)
             return
         rows = read()
         if "offsets" in expect and [row["offset"] for row in rows] != expect["offsets"]:
-            seat.fail(number, "offsets read", expect["offsets"], [row["offset"] for row in rows])
-        for wanted, actual in zip(expect.get("records", []), rows, strict=False):
-            shown = {name: actual[name] for name in wanted if name != "partition"}
-            if shown != {name: value for name, value in wanted.items() if name != "partition"}:
-                seat.fail(number, "record read", wanted, shown)
+            case_run.fail(number, "offsets read", expect["offsets"], [row["offset"] for row in rows])
+        for expected, actual in zip(expect.get("records", []), rows, strict=False):
+            fields = {name: actual[name] for name in expected if name != "partition"}
+            if fields != {name: value for name, value in expected.items() if name != "partition"}:
+                case_run.fail(number, "record read", expected, fields)

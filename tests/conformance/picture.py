@@ -1,4 +1,4 @@
-"""What a topic shows at one moment, collected once and compared by every case laid in it."""
+"""Capture a topic's state once, for all cases that share the topic."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ if TYPE_CHECKING:
 Rows = list[dict[str, Any]]
 
 
-def _text(octets: Any) -> str | None:
-    return None if octets is None else bytes(octets).decode()
+def _text(data: Any) -> str | None:
+    return None if data is None else bytes(data).decode()
 
 
 @dataclass(frozen=True)
 class Picture:
-    """Rows of the log (by partition and offset), live rows and tombstones, and log ends, starts, segments and epoch where they were asked for."""
+    """A topic's log records, live rows and tombstones. The other fields are filled only on request."""
 
     log: Rows
     latest: Rows
@@ -35,78 +35,82 @@ class Picture:
     epoch: int | None
     quarantine: Rows
 
-    def of(self, base: int, count: int) -> Picture:
-        """The part of a case: partitions from ``base``, numbered from 0."""
+    def select_partitions(self, base: int, count: int) -> Picture:
+        """Select ``count`` partitions starting at ``base``, and renumber them from 0."""
 
-        def mine(rows: Rows) -> Rows:
+        def select_rows(rows: Rows) -> Rows:
             return [
                 {**row, "partition": row["partition"] - base} for row in rows if base <= row["partition"] < base + count
             ]
 
-        def ours(by_partition: dict[int, Any]) -> dict[int, Any]:
+        def select_values(by_partition: dict[int, Any]) -> dict[int, Any]:
             return {index - base: value for index, value in by_partition.items() if base <= index < base + count}
 
         return Picture(
-            mine(self.log),
-            mine(self.latest),
-            mine(self.tombstones),
-            ours(self.leo),
-            ours(self.lso),
-            ours(self.segments),
-            ours(self.first_dirty),
+            select_rows(self.log),
+            select_rows(self.latest),
+            select_rows(self.tombstones),
+            select_values(self.leo),
+            select_values(self.lso),
+            select_values(self.segments),
+            select_values(self.first_dirty),
             self.epoch,
-            mine(self.quarantine),
+            select_rows(self.quarantine),
         )
 
-    def unlike(self, name: str, wanted: Any) -> Iterator[tuple[Any, Any]]:
-        """(expected, actual) of everything under that name that is not as a case wants it."""
+    def compare(self, name: str, expected: Any) -> Iterator[tuple[Any, Any]]:
+        """Yield (expected, actual) for each mismatch in the named field."""
         if name == "log":
-            actual = {index: [row["offset"] for row in self.log if str(row["partition"]) == index] for index in wanted}
-            if actual != wanted:
-                yield wanted, actual
+            actual = {
+                index: [row["offset"] for row in self.log if str(row["partition"]) == index] for index in expected
+            }
+            if actual != expected:
+                yield expected, actual
         elif name in ("leo", "lso", "segments", "first_dirty"):
-            seen = {str(index): value for index, value in getattr(self, name).items()}
-            actual = {index: seen.get(index, [] if name == "segments" else None) for index in wanted}
-            if actual != wanted:
-                yield wanted, actual
+            by_partition = {str(index): value for index, value in getattr(self, name).items()}
+            actual = {index: by_partition.get(index, [] if name == "segments" else None) for index in expected}
+            if actual != expected:
+                yield expected, actual
         elif name == "epoch":
-            if self.epoch != wanted:
-                yield wanted, self.epoch
+            if self.epoch != expected:
+                yield expected, self.epoch
         elif name == "quarantine":
-            yield from _unlike_rows(wanted, self.quarantine, ("partition", "offset", "epoch"), complete=True)
+            yield from _unlike_rows(expected, self.quarantine, ("partition", "offset", "epoch"), complete=True)
         elif name == "records":
-            yield from _unlike_rows(wanted, self.log, ("partition", "offset"), complete=False)
+            yield from _unlike_rows(expected, self.log, ("partition", "offset"), complete=False)
         else:
-            yield from _unlike_rows(wanted, getattr(self, name), ("partition", "key"), complete=True)
+            yield from _unlike_rows(expected, getattr(self, name), ("partition", "key"), complete=True)
 
 
-def _unlike_rows(wanted: Rows, actual: Rows, identity: tuple[str, ...], *, complete: bool) -> Iterator[tuple[Any, Any]]:
-    """Rows of a table against expected ones that may leave out columns; ``complete``: there may be no others."""
-    left = {tuple(row[name] for name in identity): row for row in actual}
-    if len(left) < len(actual):
+def _unlike_rows(
+    expected: Rows, actual: Rows, identity: tuple[str, ...], *, complete: bool
+) -> Iterator[tuple[Any, Any]]:
+    """Compare rows with expected rows, which may omit columns. With ``complete``, extra rows are a mismatch."""
+    unmatched = {tuple(row[name] for name in identity): row for row in actual}
+    if len(unmatched) < len(actual):
         yield f"one row per {identity}", actual
-    for given in wanted:
-        row = {"partition": 0, **given}
-        found = left.pop(tuple(row[name] for name in identity), None)
-        shown = None if found is None else {name: found.get(name) for name in row}
-        if shown != row:
-            yield row, shown
-    if complete and left:
-        yield "no other rows", list(left.values())
+    for columns in expected:
+        row = {"partition": 0, **columns}
+        match = unmatched.pop(tuple(row[name] for name in identity), None)
+        values = None if match is None else {name: match.get(name) for name in row}
+        if values != row:
+            yield row, values
+    if complete and unmatched:
+        yield "no other rows", list(unmatched.values())
 
 
 class Camera:
-    """Takes pictures of a topic, and tells by the files of the tables' own logs whether anything was committed."""
+    """A reader of a topic's state and table versions."""
 
     def __init__(self, lake: Lake, name: str) -> None:
         self.lake, self.name = lake, name
 
     def versions(self) -> dict[str, int]:
-        """Version by table: what must not move when a step is refused."""
+        """Return the version of each table, from its Delta log files."""
         return versions(self.lake.root, self.name)
 
-    def picture(self, names: set[str]) -> Picture:
-        """The topic as it is now, through a Topic opened anew: all rows in one Spark action, the rest as far as asked for."""
+    def capture(self, names: set[str]) -> Picture:
+        """Reopen the topic and read all its rows in one Spark action, plus the metadata in ``names``."""
         topic = self.lake.topic(self.name)
         rows = _collected(
             {
@@ -128,8 +132,8 @@ class Camera:
             [_plain(row) for row in topic.quarantined().collect()] if "quarantine" in names else [],
         )
 
-    def loaded(self, snapshot: Any) -> Picture:
-        """The live rows of a snapshot."""
+    def load_snapshot(self, snapshot: Any) -> Picture:
+        """Read the live rows of a snapshot."""
         return Picture(
             [],
             [_plain(row) for row in _view(self.lake.topic(self.name).latest(snapshot)).collect()],
@@ -146,7 +150,7 @@ class Camera:
         return {part.partition: part.from_dirty for part in topic.plan_cleaning().partitions}
 
     def _segments(self) -> dict[int, list[int]]:
-        """Base offsets of the segments that hold records, from the folders of bronze: a segment is a folder."""
+        """List the base offsets of the non-empty segments, by partition."""
         rows = (
             self.lake.spark.read.format("delta")
             .load(f"{self.lake.root}/{self.name}/bronze")
@@ -155,24 +159,24 @@ class Camera:
             .distinct()
             .collect()
         )
-        found: dict[int, list[int]] = {}
+        segments: dict[int, list[int]] = {}
         for row in sorted(rows):
-            found.setdefault(row["partition"], []).append(row["segment"])
-        return found
+            segments.setdefault(row["partition"], []).append(row["segment"])
+        return segments
 
 
 def log_rows(frame: DataFrame) -> Rows:
-    """Records of the log in the words of a case, in the frame's order."""
+    """Collect log records in the case format, preserving their order."""
     return [_plain(row) for row in _log(frame).collect()]
 
 
 def _plain(row: Row) -> dict[str, Any]:
-    shown = row.asDict(recursive=True)
+    fields = row.asDict(recursive=True)
     headers = [
         [header["key"], None if header["value"] is None else bytes(header["value"]).hex()]
-        for header in shown.get("headers") or []
+        for header in fields.get("headers") or []
     ]
-    return {**shown, "key": _text(shown["key"]), "value": _text(shown["value"]), "headers": headers}
+    return {**fields, "key": _text(fields["key"]), "value": _text(fields["value"]), "headers": headers}
 
 
 def _log(frame: DataFrame) -> DataFrame:
@@ -190,7 +194,7 @@ def _version(frame: DataFrame, name: str) -> Column:
 
 
 def _view(frame: DataFrame) -> DataFrame:
-    """`latest` or `deleted` with a case's names."""
+    """Convert the columns of `latest` or `deleted` to the case format."""
     from pyspark.sql import functions as F
 
     return frame.select(
@@ -206,7 +210,7 @@ def _view(frame: DataFrame) -> DataFrame:
 
 
 def _stored(frame: DataFrame) -> DataFrame:
-    """Silver's rows with a case's names."""
+    """Convert silver's columns to the case format."""
     from pyspark.sql import functions as F
 
     stamp = F.unix_millis("timestamp").alias("timestamp")
@@ -214,29 +218,29 @@ def _stored(frame: DataFrame) -> DataFrame:
 
 
 def _collected(frames: dict[str, DataFrame]) -> dict[str, Rows]:
-    """Several frames in one Spark action."""
+    """Collect several DataFrames in one Spark action."""
     from pyspark.sql import functions as F
 
     union = None
     for name, frame in frames.items():
         named = frame.withColumn("frame", F.lit(name))
         union = named if union is None else union.unionByName(named, allowMissingColumns=True)
-    found: dict[str, Rows] = {name: [] for name in frames}
+    rows: dict[str, Rows] = {name: [] for name in frames}
     for row in union.collect() if union is not None else []:
-        shown = _plain(row)
-        found[shown.pop("frame")].append(shown)
-    return found
+        fields = _plain(row)
+        rows[fields.pop("frame")].append(fields)
+    return rows
 
 
 def _agreed(views: dict[str, Rows]) -> tuple[Rows, Rows]:
-    """Live rows and tombstones as the views show them, with the epoch of silver's rows, which must tell the same."""
+    """Check the views against silver, and return their live rows and tombstones with silver's epochs."""
     stored = {(row["partition"], row["key"]): row for row in views["stored"]}
     assert len(stored) == len(views["stored"]) == len(views["latest"]) + len(views["tombstones"]), (
-        "silver holds exactly one row per partition and key"
+        "silver must have exactly one row per partition and key"
     )
     for name, deleted in (("latest", False), ("tombstones", True)):
         for row in views[name]:
-            same = stored[row["partition"], row["key"]]
-            row["epoch"], row["tombstone"] = same["epoch"], deleted
-            assert row == same, f"the view and silver's row agree: {row} {same}"
+            stored_row = stored[row["partition"], row["key"]]
+            row["epoch"], row["tombstone"] = stored_row["epoch"], deleted
+            assert row == stored_row, f"the view differs from silver: {row} {stored_row}"
     return views["latest"], views["tombstones"]

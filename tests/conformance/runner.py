@@ -1,4 +1,4 @@
-"""Runs cases against lakelog through its public API: groups of cases side by side in one topic, each on partitions of its own."""
+"""Run cases through the public API. Compatible cases share a topic, each in its own partitions."""
 
 from __future__ import annotations
 
@@ -26,24 +26,24 @@ _names = itertools.count(1)
 
 
 def _point(snapshot: Any) -> str:
-    """How a verb that takes a name is told a snapshot."""
+    """Return a snapshot's name or ID."""
     return snapshot if isinstance(snapshot, str) else str(snapshot.name or snapshot.id)
 
 
 def run(spark: SparkSession, root: str, cases: list[Case]) -> dict[str, list[str]]:
-    """Run cases, as many as possible side by side; gives each case's failures by its id."""
+    """Run cases in as few topics as possible, and return the failures by case ID."""
     groups: dict[str, list[Script]] = {}
     for case in cases:
-        made = script(case)
-        groups.setdefault(made.signature, []).append(made)
+        case_script = script(case)
+        groups.setdefault(case_script.signature, []).append(case_script)
     outcome: dict[str, list[str]] = {}
     for scripts in groups.values():
         while scripts:
             partitions, taken = 0, 0
-            for made in scripts:
-                if taken and partitions + made.case.partitions > MOST_PARTITIONS:
+            for case_script in scripts:
+                if taken and partitions + case_script.case.partitions > MOST_PARTITIONS:
                     break
-                partitions, taken = partitions + made.case.partitions, taken + 1
+                partitions, taken = partitions + case_script.case.partitions, taken + 1
             outcome |= _run_together(spark, root, scripts[:taken])
             scripts = scripts[taken:]
     return outcome
@@ -53,204 +53,228 @@ def _run_together(spark: SparkSession, root: str, scripts: list[Script]) -> dict
     try:
         return Group(spark, root, scripts).run()
     except (LakelogError, AssertionError) as error:
-        # A shared step failed and no single case can be blamed: each of the group is run by itself.
+        # A shared step failed. Run each case separately to find the cause.
         if len(scripts) == 1:
-            return {scripts[0].case.id: [f"a step that must succeed: {type(error).__name__}: {error}"]}
-        return {key: value for made in scripts for key, value in _run_together(spark, root, [made]).items()}
+            return {scripts[0].case.id: [f"unexpected error: {type(error).__name__}: {error}"]}
+        results = {
+            key: value for case_script in scripts for key, value in _run_together(spark, root, [case_script]).items()
+        }
+        if any(results.values()):
+            return results
+        return {key: [f"fails only in a shared topic: {type(error).__name__}: {error}"] for key in results}
 
 
 class Group:
-    """Cases of one signature in one topic, in lock-step."""
+    """Cases with the same signature, which run in lockstep in one topic."""
 
     def __init__(self, spark: SparkSession, root: str, scripts: list[Script]) -> None:
         self.clock = Clock(START)
         self.lake = Lake(spark, root, clock=self.clock)
-        self.seats: list[Seat] = []
+        self.case_runs: list[Seat] = []
         partitions = 0
-        for made in scripts:
-            self.seats.append(Seat(made, partitions))
-            partitions += made.case.partitions
+        for case_script in scripts:
+            self.case_runs.append(Seat(case_script, partitions))
+            partitions += case_script.case.partitions
         first = scripts[0].case
         with warnings.catch_warnings(record=True) as warned:
             warnings.simplefilter("always")
             self.topic: Topic = self.lake.create_topic(f"c{next(_names)}", partitions=partitions, config=first.topic)
-        self.camera = Camera(self.lake, self.topic.name)
-        self.looks = Looks(self.lake, self.topic, self.camera, self._config, self._refused)
+        self.reader = Camera(self.lake, self.topic.name)
+        self.checker = Looks(self.lake, self.topic, self.reader, self._config, self._expect_error)
         self.merged: dict[str, int] = {}
         self.snapshots: dict[str, Any] = {}
         if first.warns is not None:
-            told = set(self.topic.config.warnings())
-            if told != set(first.warns) or not all(
+            settings = set(self.topic.config.warnings())
+            if settings != set(first.warns) or not all(
                 any(name in str(warning.message) for warning in warned) for name in first.warns
             ):
-                self.seats[0].fail(
+                self.case_runs[0].fail(
                     0,
                     "warnings at creation",
                     list(first.warns),
-                    sorted(told) + [str(warning.message) for warning in warned],
+                    sorted(settings) + [str(warning.message) for warning in warned],
                 )
 
     def run(self) -> dict[str, list[str]]:
-        """Execute all; failures by case id."""
-        exact = self.seats[0].case.exact
-        for index in range(len(self.seats[0].script.stretches)):
-            stretches = [(seat, seat.script.stretches[index]) for seat in self.seats]
-            self._event(stretches[0][1].event, [(seat, stretch.step) for seat, stretch in stretches])
-            for place in range(max(len(stretch.rounds) for _, stretch in stretches)):
-                rounds = [(seat, stretch.rounds[place]) for seat, stretch in stretches if place < len(stretch.rounds)]
-                self._appends([(seat, made.append) for seat, made in rounds if made.append])
-                if place and not exact:
+        """Run all steps and return the failures by case ID."""
+        exact = self.case_runs[0].case.exact
+        for index in range(len(self.case_runs[0].script.phases)):
+            phases = [(case_run, case_run.script.phases[index]) for case_run in self.case_runs]
+            self._run_event(phases[0][1].event, [(case_run, phase.step) for case_run, phase in phases])
+            for round_index in range(max(len(phase.rounds) for _, phase in phases)):
+                rounds = [
+                    (case_run, phase.rounds[round_index])
+                    for case_run, phase in phases
+                    if round_index < len(phase.rounds)
+                ]
+                self._run_appends(
+                    [(case_run, case_round.append) for case_run, case_round in rounds if case_round.append]
+                )
+                if round_index and not exact:
                     self.topic.merge()
-                if any(made.again for _, made in rounds):
+                if any(case_round.merge_again for _, case_round in rounds):
                     self.topic.merge()
-                self.looks.all([(seat, look) for seat, made in rounds for look in made.looks])
-        return {seat.case.id: seat.failures for seat in self.seats}
+                self.checker.run([(case_run, check) for case_run, case_round in rounds for check in case_round.checks])
+        return {case_run.case.id: case_run.failures for case_run in self.case_runs}
 
-    # ---- what changes the topic ----
-
-    def _event(self, event: tuple[str, Any] | None, steps: list[tuple[Seat, Numbered | None]]) -> None:
+    def _run_event(self, event: tuple[str, Any] | None, steps: list[tuple[Seat, Numbered | None]]) -> None:
         if event is None:
             return
         do, arguments = event
         if do == "now":
             self.clock.now = arguments
             return
-        verbs = {
+        handlers = {
             "merge": lambda: self._merge(arguments),
             "configure": lambda: self.topic.configure(arguments["config"]),
             "rebuild": lambda: self._rebuild(arguments),
             "roll": lambda: self.topic.roll(),
             "clean": lambda: self.topic.clean(force=arguments.get("force", False)),
             "delete_records": lambda: self.topic.delete_records(
-                self.seats[0].base + arguments.get("partition", 0), arguments.get("offset", -1)
+                self.case_runs[0].base + arguments.get("partition", 0), arguments.get("offset", -1)
             ),
-            **self._snapshot_verbs(arguments),
+            **self._build_snapshot_handlers(arguments),
         }
         expect = steps[0][1][1].get("expect", {}) if steps[0][1] else {}
         if "error" in expect:
-            for seat, step in steps:
+            for case_run, step in steps:
                 if step:
-                    self._refused(seat, step, verbs[do])
+                    self._expect_error(case_run, step, handlers[do])
             return
-        answer = verbs[do]()
-        for seat, step in steps:
+        result = handlers[do]()
+        for case_run, step in steps:
             if step and expect:
-                self._answered(seat, step[0], do, expect, answer)
+                self._check_result(case_run, step[0], do, expect, result)
 
     def _merge(self, arguments: dict[str, Any]) -> None:
-        """A merge; its silver version is remembered where the case gives it a label."""
+        """Merge, and record the silver version if the step has a label."""
         self.topic.merge()
         if "as" in arguments:
             self.merged[arguments["as"]] = self.topic.status().silver_version
 
-    def _snapshot_verbs(self, arguments: dict[str, Any]) -> dict[str, Any]:
-        """The verbs of snapshots: cases with them run alone."""
+    def _build_snapshot_handlers(self, arguments: dict[str, Any]) -> dict[str, Any]:
+        """Return the handlers of snapshot steps. Cases with these steps do not share a topic."""
 
         def snapshot() -> Any:
-            taken = self.topic.snapshot(arguments.get("name"), at=self.merged.get(arguments.get("at", "")))
+            result = self.topic.snapshot(arguments.get("name"), at=self.merged.get(arguments.get("at", "")))
             for handle in ("as", "name"):
                 if handle in arguments:
-                    self.snapshots[arguments[handle]] = taken
-            return taken
+                    self.snapshots[arguments[handle]] = result
+            return result
 
-        def which(field: str) -> Any:
+        def resolve(field: str) -> Any:
             return self.snapshots.get(arguments[field], arguments[field])
 
         return {
             "snapshot": snapshot,
             "snapshots": lambda: self.topic.snapshots(),
-            "load": lambda: self.camera.loaded(which("at")),
+            "load": lambda: self.reader.load_snapshot(resolve("at")),
             "expire_snapshots": lambda: self.topic.expire_snapshots(),
-            "truncate_log": lambda: self.topic.truncate(_point(which("to"))),
-            "restore": lambda: self.topic.restore(which("to"), log=arguments.get("log", "truncate")),
+            "truncate_log": lambda: self.topic.truncate(_point(resolve("to"))),
+            "restore": lambda: self.topic.restore(resolve("to"), log=arguments.get("log", "truncate")),
         }
 
-    def _answered(self, seat: Seat, number: int, do: str, expect: dict[str, Any], answer: Any) -> None:
-        """Compare the answer of a topic-wide verb."""
-        shown: dict[str, Any] = {}
+    def _check_result(self, case_run: Seat, number: int, do: str, expect: dict[str, Any], result: Any) -> None:
+        """Check the result of a topic-wide step."""
+        fields: dict[str, Any] = {}
         if do == "snapshot":
-            shown = {"ends": texts(answer.ends), "epoch": answer.epoch - support.FIRST_EPOCH, "created": answer.created}
+            fields = {
+                "ends": texts(result.ends),
+                "epoch": result.epoch - support.FIRST_EPOCH,
+                "created": result.created,
+            }
         elif do == "snapshots":
-            shown = {"ids": [{"ends": texts(one.ends), "epoch": one.epoch - support.FIRST_EPOCH} for one in answer]}
+            fields = {
+                "ids": [
+                    {"ends": texts(snapshot.ends), "epoch": snapshot.epoch - support.FIRST_EPOCH} for snapshot in result
+                ]
+            }
         elif do == "load":
-            for wanted, actual in answer.of(seat.base, seat.case.partitions).unlike("latest", expect["latest"]):
-                seat.fail(number, "rows of the snapshot", wanted, actual)
+            for expected, actual in result.select_partitions(case_run.base, case_run.case.partitions).compare(
+                "latest", expect["latest"]
+            ):
+                case_run.fail(number, "rows of the snapshot", expected, actual)
             return
-        for name, wanted in expect.items():
-            if shown.get(name) != wanted:
-                seat.fail(number, f"{do}: {name}", wanted, shown.get(name))
+        for name, expected in expect.items():
+            if fields.get(name) != expected:
+                case_run.fail(number, f"{do}: {name}", expected, fields.get(name))
 
     def _rebuild(self, arguments: dict[str, Any]) -> None:
         if arguments.get("config"):
             self.topic.configure(arguments["config"])
         self.topic.merge(rebuild=True)
 
-    def _appends(self, appends: list[tuple[Seat, Numbered]]) -> None:
-        """The good ones as one request, then each that must be refused by itself."""
-        good = [(seat, step) for seat, step in appends if "error" not in step[1].get("expect", {})]
-        if good:
-            answer = self._append(
-                [record for seat, (_, step) in good for record in self._records(seat, step)], good[0][1][1]
+    def _run_appends(self, appends: list[tuple[Seat, Numbered]]) -> None:
+        """Combine the valid appends into one request, then run each invalid append separately."""
+        valid = [(case_run, step) for case_run, step in appends if "error" not in step[1].get("expect", {})]
+        if valid:
+            result = self._append(
+                [record for case_run, (_, step) in valid for record in self._build_records(case_run, step)],
+                valid[0][1][1],
             )
-            following = {partition: first for partition, (first, _) in answer.offsets.items()}
-            for seat, (number, step) in good:
+            next_offsets = {partition: first for partition, (first, _) in result.offsets.items()}
+            for case_run, (number, step) in valid:
                 offsets = []
                 for record in step["records"]:
-                    partition = seat.base + record.get("partition", 0)
-                    offsets.append(following[partition])
-                    following[partition] += 1
-                wanted = step.get("expect", {}).get("offsets")
-                if wanted is not None and wanted != offsets:
-                    seat.fail(number, "offsets of the records", wanted, offsets)
-        for seat, step in appends:
+                    partition = case_run.base + record.get("partition", 0)
+                    offsets.append(next_offsets[partition])
+                    next_offsets[partition] += 1
+                expected = step.get("expect", {}).get("offsets")
+                if expected is not None and expected != offsets:
+                    case_run.fail(number, "offsets of the records", expected, offsets)
+        for case_run, step in appends:
             if "error" in step[1].get("expect", {}):
-                self._refused(
-                    seat, step, lambda seat=seat, step=step: self._append(self._records(seat, step[1]), step[1])
+                self._expect_error(
+                    case_run,
+                    step,
+                    lambda case_run=case_run, step=step: self._append(self._build_records(case_run, step[1]), step[1]),
                 )
 
     def _append(self, records: list[dict[str, Any]], step: Step) -> Any:
-        more: dict[str, Any] = {}
+        options: dict[str, Any] = {}
         if "token" in step:
-            more["token"] = step["token"]
+            options["token"] = step["token"]
         if "epoch" in step:
-            more["epoch"] = step["epoch"] + support.FIRST_EPOCH
-        return self.topic.append(records, **more)
+            options["epoch"] = step["epoch"] + support.FIRST_EPOCH
+        return self.topic.append(records, **options)
 
-    def _records(self, seat: Seat, step: Step) -> list[dict[str, Any]]:
+    def _build_records(self, case_run: Seat, step: Step) -> list[dict[str, Any]]:
         records = []
-        for given in step["records"]:
-            record = {"key": given["key"], "value": given["value"], "partition": seat.base + given.get("partition", 0)}
-            record |= {name: given[name] for name in ("timestamp", "tombstone") if name in given}
-            if "headers" in given:
+        for raw in step["records"]:
+            record = {"key": raw["key"], "value": raw["value"], "partition": case_run.base + raw.get("partition", 0)}
+            record |= {name: raw[name] for name in ("timestamp", "tombstone") if name in raw}
+            if "headers" in raw:
                 record["headers"] = [
-                    [name, None if value is None else {"hex": value}] for name, value in given["headers"]
+                    [name, None if value is None else {"hex": value}] for name, value in raw["headers"]
                 ]
-            if "expected" in given:
-                record["expected_offset"] = given["expected"]
+            if "expected" in raw:
+                record["expected_offset"] = raw["expected"]
             records.append(record)
         return records
 
-    def _refused(self, seat: Seat, numbered: Numbered, action: Any) -> None:
-        """A step that must raise the error it names, with its details, and change nothing: no table has a new commit, the settings are as before."""
+    def _expect_error(self, case_run: Seat, numbered: Numbered, action: Any) -> None:
+        """Check that a step raises the expected error and changes no table or setting."""
         number, step = numbered
         expect = step["expect"]
-        before, config = self.camera.versions(), self._config()
+        before, config = self.reader.versions(), self._config()
         try:
-            answer = action()
+            result = action()
         except LakelogError as error:
             if error.name != expect["error"]:
-                seat.fail(number, "error", expect["error"], f"{error.name}: {error}")
+                case_run.fail(number, "error", expect["error"], f"{error.name}: {error}")
             for name in ("records", "expected", "actual", "record", "duplicate_of"):
                 if name in expect and getattr(error, name, "missing") != expect[name]:
-                    seat.fail(number, f"error's {name}", expect[name], getattr(error, name, "missing"))
-            if "partition" in expect and getattr(error, "partition", -1) - seat.base != expect["partition"]:
-                seat.fail(number, "error's partition", expect["partition"], getattr(error, "partition", -1) - seat.base)
+                    case_run.fail(number, f"error's {name}", expect[name], getattr(error, name, "missing"))
+            if "partition" in expect and getattr(error, "partition", -1) - case_run.base != expect["partition"]:
+                case_run.fail(
+                    number, "error's partition", expect["partition"], getattr(error, "partition", -1) - case_run.base
+                )
         else:
-            seat.fail(number, "error", expect["error"], answer)
-        if self.camera.versions() != before:
-            seat.fail(number, "nothing may have been written: the tables' versions", before, self.camera.versions())
+            case_run.fail(number, "error", expect["error"], result)
+        if self.reader.versions() != before:
+            case_run.fail(number, "table versions after the error", before, self.reader.versions())
         if self._config() != config:
-            seat.fail(number, "configuration after the refusal", config, self._config())
+            case_run.fail(number, "configuration after the error", config, self._config())
 
     def _config(self) -> dict[str, Any]:
         return {setting["name"]: setting["value"] for setting in self.topic.describe().config}

@@ -1,4 +1,4 @@
-"""A case in a topic that it shares with others."""
+"""The state of one running case."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from tests.conformance.script import Script
 
 
 def texts(ends: dict[int, int]) -> dict[str, int]:
-    """Offsets by partition, as JSON has them."""
+    """Convert partition numbers to strings, as in JSON."""
     return {str(index): end for index, end in ends.items()}
 
 
 @dataclass
 class Seat:
-    """A case in a topic: its first partition there, and what went wrong so far."""
+    """A running case, with its first partition in the shared topic and its failures so far."""
 
     script: Script
     base: int
@@ -28,5 +28,5 @@ class Seat:
         return self.script.case
 
     def fail(self, number: int, what: str, expected: Any, actual: Any) -> None:
-        """Note a difference."""
+        """Record a mismatch."""
         self.failures.append(f"step {number}: {what}\n    expected {expected}\n    actual   {actual}")

@@ -1,11 +1,7 @@
-"""What of the case format lakelog can do today, as data. Each later part moves names from the "not yet" side to this one.
-
-Settings need no entry here: what `lakelog.config.SETTINGS` accepts is supported.
-"""
+"""The names that the case format supports, and the split of cases between the test suites."""
 
 from __future__ import annotations
 
-# Steps that run.
 VERBS = {
     "append",
     "merge",
@@ -24,8 +20,7 @@ VERBS = {
     "clean",
     "delete_records",
 }
-# Cases with these steps stand alone in topics of their own and take ten verbs each: they belong to the long suite (and tests/snapshots,
-# tests/readers and tests/cleaning to the quick one).
+# Cases with these steps are too slow for the default suite.
 LONG_VERBS = {
     "snapshot",
     "snapshots",
@@ -38,12 +33,7 @@ LONG_VERBS = {
     "clean",
     "delete_records",
 }
-# Steps that are passed over as long as they cannot run: the case is run in part, what they would have changed is not compared, and a case that
-# passes so counts as waiting.
-PASSED_OVER = {"roll", "clean"} - VERBS
-# Fields of an append's step or records that are understood beyond key, value, timestamp, headers, tombstone and partition.
-APPEND_FIELDS = {"expected", "token", "epoch"}
-# Fields of an `expect` step that can be seen.
+# The fields of an `expect` step.
 LOOKS = {
     "log",
     "records",
@@ -58,52 +48,12 @@ LOOKS = {
     "quarantine",
     "first_dirty",
 }
-# Counts that exist; the others belong to the cleaner.
-COUNTS = {"invalid_versions", "ignored_deletes", "late", "late_after_delete", "unkeyed"}
-# Cases that are about the cleaner itself, although a model without one agrees with all they look at.
+# Cases that depend on cleaning in a way that `needs_cleaning` cannot detect.
 ABOUT_THE_CLEANER = {"Z04"}
-# Looks that a passed-over step may have changed.
-CHANGED_BY_CLEANING = {"log", "lso", "segments", "records", "first_dirty"}
-# The first epoch of a topic here; the cases count from 0.
+# The first epoch of a topic. Cases count epochs from 0.
 FIRST_EPOCH = 0
-
-# Every setting that the format knows. A name that is none of these is a case's deliberate mistake, not something to wait for.
-FORMAT_SETTINGS = {
-    "compaction.strategy",
-    "compaction.strategy.header",
-    "compaction.header.invalid",
-    "compaction.header.required",
-    "tombstone.unversioned",
-    "tombstone.strict",
-    "tombstone.version.retention.ms",
-    "check.expected.offsets",
-    "check.expected.offsets.scope",
-    "cleanup.policy",
-    "delete.retention.ms",
-    "min.compaction.lag.ms",
-    "max.compaction.lag.ms",
-    "min.cleanable.dirty.ratio",
-    "retention.ms",
-    "retention.bytes",
-    "segment.ms",
-    "segment.bytes",
-    "max.message.bytes",
-    "message.timestamp.type",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.after.max.ms",
-    "snapshot.retention.ms",
-    "snapshot.retention.count",
-    "max.snapshot.interval.ms",
-    "max.record.bytes.between.snapshots",
-    "producer.id.expiration.ms",
-}
 DELETE_RETENTION_MS = 86_400_000
-
-# By which method of a topic a step could run, where the two do not bear the same name. None: by none that would say so.
-METHODS = {"rebuild": "merge", "expect": "latest", "load": "latest", "truncate_log": "truncate"}
-# Rules that cases rest on, and for which no case runs at all.
-RULES_NOT_RUN: set[int] = set()
-# Rules whose cases all have steps of LONG_VERBS.
+# Rules that are covered only by cases with a step in `LONG_VERBS`.
 RULES_RUN_LONG = {
     4,
     5,
@@ -163,4 +113,3 @@ RULES_RUN_LONG = {
     102,
     103,
 }
-RULES_RUN_IN_PART: set[int] = set()
