@@ -29,7 +29,8 @@ def decode_records(
     from pyspark.sql.types import NullType, StringType, StructType
 
     if isinstance(source, JsonLines):
-        source = replace(source, allow_flat=True)
+        exact = {path[-1].lower() for path in find_references(*mapping.computed)}
+        source = replace(source, allow_flat=True, exact=exact)
     key_types = mapping.trace_columns(flatten_type("key", types.key))
     value_types = mapping.trace_columns(flatten_type("value", types.value))
     declared = value_types | key_types

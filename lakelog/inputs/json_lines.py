@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, cast
 
@@ -22,10 +23,12 @@ class JsonLines(Requesting):
     Attributes:
         origin: The properties of the future request. Its rows are the lines: ``src``, ``block`` and ``text``.
         allow_flat: Read an object without a ``key`` field as a row of flat columns.
+        exact: Lower-case names of fields whose decimals are inferred exactly, because expressions compute with them.
     """
 
     origin: Request
     allow_flat: bool = False
+    exact: Collection[str] = ()
 
     def request(self, types: Types, *, raw: bool = False, ignore_unknown: bool = False) -> Request:
         """Parse the lines as ``types``. Runs no Spark job."""
@@ -51,7 +54,7 @@ class JsonLines(Requesting):
         key_ddl, value_ddl = (row[index + (row[index] == "VOID")].replace("OBJECT<", "STRUCT<") for index in (0, 2))
         with frames.as_active(lines.sparkSession):
             sides = cast(StructType, StructType.fromDDL(f"key {key_ddl}, value {value_ddl}"))
-        return Types(generalize(sides["key"].dataType), generalize(sides["value"].dataType))
+        return Types(*(generalize(side.dataType, self.exact) for side in sides))
 
 
 def require_string_map_keys(types: Types) -> None:
@@ -60,14 +63,21 @@ def require_string_map_keys(types: Types) -> None:
     values.require_names_of_text(types.value, "value")
 
 
-def generalize(inferred: DataType) -> DataType:
+def generalize(inferred: DataType, exact: Collection[str] = ()) -> DataType:
     """Replace the exact decimals of one batch with types that later batches also fit, and hex objects with BINARY."""
     from pyspark.sql.types import ArrayType, BinaryType, DecimalType, DoubleType, StructField, StructType
 
     if inferred.simpleString() == "struct<hex:string>":
         return BinaryType()
     if isinstance(inferred, StructType):
-        return StructType([StructField(field.name, generalize(field.dataType)) for field in inferred.fields])
+        return StructType(
+            [
+                field
+                if isinstance(field.dataType, DecimalType) and field.name.lower() in exact
+                else StructField(field.name, generalize(field.dataType, exact))
+                for field in inferred.fields
+            ]
+        )
     if isinstance(inferred, ArrayType):
         return ArrayType(generalize(inferred.elementType))
     if isinstance(inferred, DecimalType):

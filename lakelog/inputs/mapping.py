@@ -74,7 +74,7 @@ def apply_mapping(
 
     if mapping.preset == DMS:
         table = _apply_dms(table, mapping)
-        auxiliary.add(DMS_OPERATION)
+        auxiliary |= _find_columns(table, DMS_OPERATION)
     if mapping.delete_when:
         table = _mark_deletes(table, _build_condition(table, "delete_when", mapping.delete_when))
     if mapping.where:
@@ -220,13 +220,15 @@ def _apply_dms(table: TabularInput, mapping: RowMapping) -> TabularInput:
     """Read the Op column of AWS DMS, which only full-load files may lack, and put those files first."""
     from pyspark.sql import functions as F
 
-    operation = get_column(table.rows, DMS_OPERATION, "string")
+    # A catalog may have changed the name to lower case.
+    name = min(_find_columns(table, DMS_OPERATION), default=DMS_OPERATION)
+    operation = get_column(table.rows, name, "string")
     operation = F.coalesce(operation, F.when(F.col(SRC).isNull() | F.col(SRC).rlike("/LOAD[^/]*$"), "I"))
     problem = F.when(operation.isNull(), "has no Op, which every file not named LOAD* needs under the dms preset")
     problem = problem.when(~operation.isin("I", "U", "D"), F.concat(F.lit("Op should be I, U or D but is "), operation))
-    rows = table.rows.withColumns({CORRUPT: F.coalesce(CORRUPT, problem), DMS_OPERATION: operation})
+    rows = table.rows.withColumns({CORRUPT: F.coalesce(CORRUPT, problem), name: operation})
     table = replace(table, origin=replace(table.origin, rows=rows, is_first=mapping.is_full_load))
-    return _mark_deletes(table, F.col(DMS_OPERATION) == "D")
+    return _mark_deletes(table, F.col(name) == "D")
 
 
 def _filter_rows(table: TabularInput, where: str, placeholders: Collection[str]) -> TabularInput:
@@ -255,7 +257,7 @@ def _select_columns(
 ) -> TabularInput:
     """Evaluate the select list. ``*`` omits ``hidden``, named columns override ``*``, and metadata always passes."""
     from pyspark.sql import functions as F
-    from pyspark.sql.types import NumericType, StringType
+    from pyspark.sql.types import AtomicType, NumericType, StringType
 
     carried = [name for name in table.rows.columns if name.startswith(INTERNAL) or name in FLAT_FIELDS]
     # Output names can repeat, so the intermediate columns are named by position.
@@ -275,7 +277,11 @@ def _select_columns(
             target = targets.get(name)
             if parse_rename(expression):
                 text |= {name} if _find_columns(table, expression) & table.text else set()
-            elif target not in (None, field.dataType) and isinstance(field.dataType, (NumericType, StringType)):
+            elif (
+                isinstance(target, AtomicType)
+                and target != field.dataType
+                and isinstance(field.dataType, (NumericType, StringType))
+            ):
                 # A computed type depends on the input's. Convert by value, rejecting any value that does not fit.
                 column = column.cast("string")
                 text.add(name)

@@ -188,7 +188,7 @@ def _validate_names(names: list[str], types: Types, *, flat: bool, ignore_unknow
         # Ignoring a column that differs from a missing one only in case would store NULLs in place of its data.
         absent = {name.lower(): name for name in known if name not in names}
         for name in unknown:
-            if expected := absent.get(name.strip().lower()):
+            if expected := absent.get(name.strip(" " if flat else " _").lower()):
                 raise InvalidRequest(
                     f"The column {name!r} must be called {expected!r}. Nothing was written. Rename it with select."
                 )

@@ -126,6 +126,16 @@ def test_dms_change_file_needs_a_valid_operation(parse):
     assert "has no Op" in missing and invalid.endswith("Op should be I, U or D but is X")
 
 
+def test_dms_operation_may_be_lower_case(parse, spark):
+    assert parse(spark.sql("SELECT 'D' op, 1 id"), preset="dms") == [((1,), None, True)]
+
+
+def test_expressions_read_json_decimals_exactly(parse):
+    amount = Decimal("12345678901234567.89")
+    mapped = parse([{"id": 1, "amount": amount}], value="total DECIMAL(30,2)", select="id, amount * 2 AS total")
+    assert mapped == [((1,), (amount * 2,), False)]
+
+
 def test_nested_fields_match_by_name(parse, spark):
     line = "named_struct('price', 50, 'tax', 1, 'qty', 2)"
     frame = spark.sql(f"SELECT 1 id, array({line}, NULL) lines, map('k', {line}) named")
