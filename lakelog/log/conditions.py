@@ -18,6 +18,7 @@ from lakelog.inputs.staging import Batch
 from lakelog.log.rows import log_rows
 from lakelog.model.expectations import UNCONDITIONAL, Expectation
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.widening import shaped
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -141,6 +142,8 @@ def _duplicate_of(log: TopicLog, batch: Batch, partition: int, start: int) -> in
         .filter((F.col("partition") == partition) & (F.col("segment") >= 0) & F.col("control").isNull())
         .filter(F.col("offset").between(start, start + partition_batch.records - 1))
     )
+    # A batch with new columns is checked before they are added to the table.
+    stored = stored.withColumn("value", shaped(F.col("value"), stored.schema["value"].dataType, log.types.value))
     stored = stored.select(
         F.col("offset").alias("o"),
         *[_comparable(name, data_type).alias(f"h_{name}") for name, data_type in compared.items()],

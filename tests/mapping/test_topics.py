@@ -73,7 +73,7 @@ def test_old_rows_read_null_in_added_nested_fields(lake):
     old = (1, [(1, None)], {"k": (2, None)}, None)
     assert read_latest(topic, "id", "lines", "named", "seen") == [old, (2, [(None, 3)], None, seen)]
     assert topic.latest(at=version).select("id", "lines", "named", "seen").collect() == [old]
-    native = Lake(lake.root).topic("t").latest().to_arrow().sort_by("id")
+    native = Lake(lake.root).topic("t").latest().toArrow().sort_by("id")
     assert native["lines"].to_pylist() == [[{"qty": 1, "tax": None}], [{"qty": None, "tax": 3}]]
     topic.configure(value=topic.types.value.simpleString().replace("qty:int", "qty:bigint")[:-1] + ",more:variant>")
     assert topic.verify().ok
