@@ -130,6 +130,3 @@ def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
 def _value_type(log: TopicLog) -> DataType:
     """Read the value type from the log table's schema."""
     return tables.read(log.spark, log.table).schema["value"].dataType
-
-
-ATTEMPTS = MAX_ATTEMPTS
