@@ -5,13 +5,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from lakelog.delta.change_feed import Changes
+from lakelog.inputs.mapping import apply_mapping, translate_mapping_errors
+from lakelog.inputs.sources import FileOptions, open_input
+from lakelog.inputs.tabular import EXTRA
 from lakelog.model.mapping import RowMapping
+from lakelog.model.names import quoted
 from lakelog.model.records import Types
 
 if TYPE_CHECKING:
-    from pyspark.sql import Column, DataFrame
+    from pyspark.sql import DataFrame
 
-ROW, KEY = "__lakelog_row", "__lakelog_key"
+ROW, KEY = "source_row", "record_key"
 
 
 def build_records(changes: Changes, table: DataFrame, types: Types, mapping: RowMapping) -> DataFrame:
@@ -28,41 +32,34 @@ def build_records(changes: Changes, table: DataFrame, types: Types, mapping: Row
         mapping: The source's mapping. It is used to find keys; the append applies it to the result.
 
     Cost: One Spark job that joins the removed and added keys. If some are not added back, the append also scans the
-    table's key columns.
+    table.
     """
-    from pyspark.errors import AnalysisException
     from pyspark.sql import functions as F
 
-    added, removed = changes.added, _align_columns(changes.removed, changes.added)
-    try:
-        candidates = _pair_with_keys(removed, types, mapping)
-        candidates = candidates.join(_pair_with_keys(added, types, mapping), KEY, "left_anti")
+    added = changes.added
+    flag = "tombstone" if "key" in added.columns else "_tombstone"
+    removed = _align_columns(changes.removed, added).withColumn(flag, F.lit(True))
+    candidates = _pair_with_keys(removed, types, mapping).join(_pair_with_keys(added, types, mapping), KEY, "left_anti")
+    with translate_mapping_errors(mapping):
         if candidates.isEmpty():
             return added
-        # In this order the small side of both joins can be broadcast.
-        table_keys = _pair_with_keys(_align_columns(table, added), types, mapping).select(KEY)
-        remaining = table_keys.join(candidates, KEY, "left_semi")
-        removed = candidates.join(remaining, KEY, "left_anti").select(f"{ROW}.*")
-    except AnalysisException:
-        # The mapping is invalid or yields no key. The append reports that, with the option or column at fault.
-        pass
-    flag = "tombstone" if "key" in added.columns and not mapping.select else "_tombstone"
-    return removed.withColumn(flag, F.lit(True)).unionByName(added, allowMissingColumns=True)
+    # In this order the small side of both joins can be broadcast.
+    table_keys = _pair_with_keys(_align_columns(table, added), types, mapping).select(KEY)
+    remaining = table_keys.join(candidates, KEY, "left_semi")
+    tombstones = candidates.join(remaining, KEY, "left_anti").select(f"{ROW}.*")
+    return tombstones.unionByName(added, allowMissingColumns=True)
 
 
 def _pair_with_keys(rows: DataFrame, types: Types, mapping: RowMapping) -> DataFrame:
-    """Return each row that passes ``where`` as a struct, next to its mapped key and explicit partition."""
+    """Return each row that passes ``where`` as a struct, next to the key and partition that an append would give it."""
     from pyspark.sql import functions as F
-    from pyspark.sql.types import StructType
 
-    mapped = rows.filter(mapping.where or "true").selectExpr(*(mapping.select or ["*"]), f"struct(*) AS {ROW}")
-    if isinstance(types.key, StructType) and "key" not in mapped.columns:
-        names, partition = types.key.names, "_partition"
-    else:
-        names, partition = ["key"], "partition"
-    if partition in mapped.columns:
-        names = [*names, partition]
-    return mapped.select(F.struct(*map(_quote_column, names)).alias(KEY), ROW)
+    source = open_input(rows.sparkSession, rows.withColumn(EXTRA + ROW, F.struct("*")), FileOptions(), types)
+    if mapping:
+        source = apply_mapping(source, mapping, types, raw=False, ignore_unknown=True)
+    # The append itself applies the topic's unknown.columns setting.
+    records = source.request(types, ignore_unknown=True).rows
+    return records.select(F.struct("key", "partition").alias(KEY), ROW)
 
 
 def _align_columns(rows: DataFrame, target: DataFrame) -> DataFrame:
@@ -75,15 +72,9 @@ def _align_columns(rows: DataFrame, target: DataFrame) -> DataFrame:
     old_types = {field.name: field.dataType for field in rows.schema}
     columns = []
     for field in target.schema:
-        old_type, column = old_types.get(field.name), _quote_column(field.name)
+        old_type, column = old_types.get(field.name), F.col(quoted(field.name))
         if old_type is None or old_type.simpleString() != field.dataType.simpleString():
             is_scalar = isinstance(old_type, AtomicType) and isinstance(field.dataType, AtomicType)
             column = (column.cast("string") if is_scalar else F.lit(None)).try_cast(field.dataType)
         columns.append(column.alias(field.name))
     return rows.select(*columns)
-
-
-def _quote_column(name: str) -> Column:
-    from pyspark.sql import functions as F
-
-    return F.col("`" + name.replace("`", "``") + "`")

@@ -133,7 +133,8 @@ def test_untranslated_errors_are_redacted() -> None:
         ("[KAFKA_DATA_LOSS.COULD_NOT_READ_OFFSET_RANGE] Some data may have been lost", kafka.Lost),
         ("Failed to find the data source: kafka. Make sure", NotReady),
         (
-            "org.apache.kafka.common.errors.UnknownTopicOrPartitionException: This server does not host this topic-partition.",
+            "org.apache.kafka.common.errors.UnknownTopicOrPartitionException: This server"
+            " does not host this topic-partition.",
             NotFound,
         ),
         ("org.apache.kafka.common.errors.SaslAuthenticationException: Authentication failed", InvalidConfig),

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from lakelog import Refused
+from lakelog import InvalidRequest, Refused
 from lakelog.delta.change_feed import Changes
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types
@@ -41,7 +41,7 @@ def test_merge_with_insert_update_and_delete(lake, spark, tmp_path):
 
 def test_tombstones_only_for_keys_that_left_the_table(spark):
     def frame(rows):
-        return spark.sql(f"SELECT * FROM VALUES {rows} AS t(code, region, note)")
+        return spark.sql(f"SELECT * FROM VALUES {rows} AS t(id, region, note)")
 
     removed = frame(
         "('1', 'eu', 'deleted'), ('2', 'eu', 'updated'), ('3', 'eu', 'key changed'), ('4', 'eu', 'left the filter'),"
@@ -50,10 +50,12 @@ def test_tombstones_only_for_keys_that_left_the_table(spark):
     added = frame("('2', 'eu', ''), ('30', 'eu', ''), ('4', 'us', ''), ('7', 'eu', '')")
     table = added.union(frame("('6', 'eu', 'newer event'), ('1', 'us', 'not selected')"))
     types = Types(spark.range(0).schema, removed.select("note").schema)
-    mapping = RowMapping.of(select=["CAST(code AS BIGINT) AS id", "* EXCEPT (code, region)"], where="region = 'eu'")
+    mapping = RowMapping.of(select=["*", "CAST(id AS BIGINT) AS id"], where="region = 'eu'")
     rows = build_records(Changes(removed, added), table, types, mapping).collect()
     assert sorted(row.note for row in rows if row._tombstone) == ["deleted", "key changed", "left the filter"]
-    assert [row.code for row in rows if not row._tombstone] == ["2", "30", "4", "7"]
+    assert [row.id for row in rows if not row._tombstone] == ["2", "30", "4", "7"]
+    with pytest.raises(InvalidRequest, match="A mapping expression failed on a row"):
+        build_records(Changes(frame("('x', 'eu', '')"), added), table, types, mapping)
 
 
 @pytest.mark.long
