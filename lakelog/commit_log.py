@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api.append import append_prepared, create_append_gate
 from lakelog.arguments import is_whole
 from lakelog.errors import ExpectedOffsetMismatch, FencedEpoch, InvalidRequest
 from lakelog.inputs.sources import FileOptions
@@ -107,13 +108,13 @@ class CommitLog:
 
     def _append(self, placed: list[dict[str, Any]], position: int) -> Appended:
         """Append under the configuration that was just checked. A concurrent change to it causes a conflict."""
-        topic = self.topic
-        topic._ready()
-        self._require_same(topic.uuid)
-        _require_checks(topic)
-        gate = topic._append_gate(whole=True, now=topic.clock())
-        return topic._append(
-            placed, FileOptions(), AppendOptions({self.partition: position}, epoch=self.epoch, gate=gate)
+        context = self.topic._context
+        context.prepare_write()
+        self._require_same(context.uuid)
+        _require_checks(self.topic)
+        gate = create_append_gate(context, whole=True, now=context.clock())
+        return append_prepared(
+            context, placed, FileOptions(), AppendOptions({self.partition: position}, epoch=self.epoch, gate=gate)
         )
 
     def catch_up(self) -> DataFrame:

@@ -183,3 +183,12 @@ class Damaged(LakelogError):
 
     name = "DAMAGED"
     exit_code = 70
+
+
+def build_needs_spark_error(operation: str, root: str) -> NotReady:
+    """Build the error for an operation that needs Spark, called on a `Lake` without a session."""
+    return NotReady(
+        f"{operation} needs Spark, and this Lake was opened without a session."
+        f" Use Lake(local_session(), {root!r}), or pass your cluster's session.",
+        name="NEEDS_SPARK",
+    )

@@ -2,37 +2,27 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import time
-import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from lakelog.arguments import is_whole, settings_in
-from lakelog.delta import frames, table_properties
-from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION
-from lakelog.errors import Damaged, InvalidConfig, InvalidRequest, NotFound, TopicNotFound
-from lakelog.inputs.inference import combine_settings, infer_topic
-from lakelog.lake.lake_import import LakeImport
-from lakelog.lake.lake_queries import LakeQueries
-from lakelog.lake.lake_snapshots import LakeSnapshots
-from lakelog.lake.lake_table import LakeTable
-from lakelog.latest import silver
-from lakelog.log.tail import true_end
-from lakelog.model.config import SETTINGS, TopicConfig, did_you_mean, parse
-from lakelog.model.log_state import DELETE
-from lakelog.model.names import absolute_root, check_root, check_topic_name, scheme_of
-from lakelog.model.ordering import OrderingRule
-from lakelog.model.records import Types, flat_columns
+from lakelog.api import lake_settings, lake_snapshots, sql
+from lakelog.api.context import ContextAttribute
+from lakelog.api.lake_context import LakeContext
+from lakelog.errors import InvalidRequest
+from lakelog.model.names import absolute_root, check_root, scheme_of
+from lakelog.model.point_in_time import At
+from lakelog.model.snapshot_id import Keep, check_name, keep_ms
 from lakelog.native.stores import require_native
-from lakelog.native.table import properties as native_properties
-from lakelog.results import TopicDeleted, Upgraded, html_table
-from lakelog.snapshots import keeping, registry
-from lakelog.text import choose_hint
+from lakelog.results import Restored, Snapshot, TopicDeleted, Upgraded, html_table
+from lakelog.snapshots import point
+from lakelog.snapshots.plan import TRUNCATE
 
 if TYPE_CHECKING:
-    from pyspark.sql import SparkSession
+    from pyspark.sql import DataFrame, SparkSession
 
     from lakelog.topic import Topic
 
@@ -42,7 +32,7 @@ def system_clock() -> int:
     return time.time_ns() // 1_000_000
 
 
-class Lake(LakeQueries, LakeSnapshots, LakeImport):
+class Lake:
     """A collection of topics, stored under a path or in a catalog schema.
 
     Opening a lake reads nothing. Creating the first topic initializes the root.
@@ -67,6 +57,9 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
         orders = lake.topic("orders")
     """
 
+    root = ContextAttribute[str]()
+    clock = ContextAttribute[Callable[[], int]]()
+
     def __init__(
         self,
         spark: SparkSession | str | os.PathLike[str] | None,
@@ -84,115 +77,62 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
         if not isinstance(location, str) or isinstance(session, (str, os.PathLike)):
             raise InvalidRequest("Invalid arguments. Use Lake(spark, root), or Lake(root) to read without Spark.")
         check_root(location)
-        self.root = absolute_root(location).rstrip("/") or "/"
-        self.clock = clock
+        location = absolute_root(location).rstrip("/") or "/"
         if session is None:
-            require_native(self.root)
-        self._session = session
-        self._own = LakeTable(session, self.root, None if session is not None else native_properties)
+            require_native(location)
+        self._context = LakeContext(session, location, clock)
 
     def __repr__(self) -> str:
         return f"<Lake {self.root}>"
 
     def _repr_html_(self) -> str:
         columns = ["topic", "key", "value", "partitions", "rule"]
-        descriptions = [topic.describe() for topic in (self._there(self._topic) if self.is_lake() else [])]
+        descriptions = [
+            topic.describe() for topic in (self._context.open_all(self._context.open_topic) if self.is_lake() else [])
+        ]
         return html_table(
             columns, [[info.topic, info.key, info.value, str(info.partitions), info.rule] for info in descriptions]
         )
 
-    # ---- lake settings and format ----
-
-    def configure(self, settings: Mapping[str, Any]) -> None:
-        """Set lake-wide defaults. They apply to every topic that does not override them.
-
-        Args:
-            settings: Values by Kafka broker setting name. None removes a default.
+    @property
+    def spark(self) -> SparkSession:
+        """The Spark session.
 
         Raises:
-            InvalidConfig: A name or value is invalid, or the defaults would not work for a topic with no settings
-                of its own (the ``column`` strategy needs per-topic fields). Nothing was written.
-            LogIncomplete: A topic's ordering rule would change, but its log no longer has all the records needed to
-                rebuild the latest table. Nothing was written.
-
-        Cost: one commit and a metadata read per topic. A setting that maps to a Delta table property adds one
-        commit per affected latest table.
-
-        Example::
-
-            lake.configure({"log.cleanup.policy": "compact,delete"})
+            NotReady: The lake was opened without a session (NEEDS_SPARK).
         """
-        self._require_session("configure")
-        table_properties.require_writable(self.root, self._own.opened())
-        parsed = parse({name: value for name, value in settings_in(settings).items() if value is not None}, lake=True)
-        valid_names = {setting.lake_name for setting in SETTINGS.values() if not setting.fixed}
-        for name in settings:
-            if name not in valid_names:
-                raise InvalidConfig(
-                    f"There is no lake-wide default {name!r}.{did_you_mean(name, valid_names)}", setting=name
-                )
-        merged = {**self._own.defaults(), **parsed}
-        new_defaults = {name: text for name, text in merged.items() if settings.get(name, text) is not None}
-        TopicConfig({}, new_defaults).check()
-        for topic in self._there(self._topic):
-            topic.require_whole_for(new_defaults)
-        self._own.set_defaults({name: parsed.get(name) for name in settings})
-        if silver.SHAPING & set(settings):
-            for topic in self._there(self._topic):
-                keeping.follow(topic.log, topic.config, now=self.clock())
+        return self._context.spark
 
-    def upgrade(self) -> Upgraded:
-        """Upgrade the lake's tables and catalog views to the current storage format.
+    @property
+    def has_session(self) -> bool:
+        """Whether the lake was opened with a Spark session."""
+        return self._context.session is not None
 
-        A lake in an older format is read-only until it is upgraded. Stop writers that run an older lakelog first,
-        because they reject an upgraded lake. The call is idempotent and resumes an interrupted upgrade.
+    def is_lake(self) -> bool:
+        """Return whether the root contains a lake. Starts no Spark job."""
+        return self._context.is_lake()
 
-        Returns:
-            The format version and a description of each change.
+    # ---- topics ----
+
+    def topics(self) -> list[str]:
+        """Return the sorted names of the lake's topics. Starts no Spark job.
 
         Raises:
             NotFound: The root is not a lake.
-            Conflict: Concurrent writers caused repeated commit conflicts. Retry.
-
-        Cost: two commits on each table of each topic, and one for the lake.
         """
-        self._require_session("upgrade")
-        stored = self._own.opened()
-        from lakelog.operations import upgrade
+        return self._context.list_topics()
 
-        changes = [
-            change for topic in self._there(self._topic) for change in upgrade.upgrade(topic.log, now=self.clock())
-        ]
-        if int(stored[FORMAT]) < FORMAT_VERSION:
-            table_properties.change(self.spark, self._own.table, {FORMAT: str(FORMAT_VERSION)})
-            changes.append(f"{self._own.table}: format {FORMAT_VERSION}")
-        return Upgraded(self.root, FORMAT_VERSION, changes)
+    def topic(self, name: str) -> Topic:
+        """Open an existing topic.
 
-    def describe(self) -> list[dict[str, Any]]:
-        """List the lake-wide defaults. Starts no Spark job.
+        Args:
+            name: The topic name.
 
-        Returns:
-            One dict per setting: ``name`` (Kafka's broker name), ``value``, ``origin`` (``lake`` or ``default``)
-            and ``says`` (a description).
+        Raises:
+            TopicNotFound: The topic does not exist. The message lists the existing topics.
+            Damaged: The topic is registered, but its log cannot be read.
         """
-        self._own.opened()
-        stored = self._own.defaults()
-        defaults = []
-        for setting in SETTINGS.values():
-            if not setting.fixed:
-                is_set = setting.lake_name in stored
-                value = setting.parse(stored[setting.lake_name]) if is_set else setting.default
-                defaults.append(
-                    {
-                        "name": setting.lake_name,
-                        "value": value,
-                        "origin": "lake" if is_set else "default",
-                        "says": setting.says,
-                    }
-                )
-        return defaults
-
-    # ---- creating and deleting topics ----
+        return self._context.open_registered(name)
 
     def create_topic(
         self,
@@ -235,68 +175,56 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
 
             orders = lake.create_topic("orders", key="order_id BIGINT", value="status STRING", partitions=4)
         """
-        self._require_session("create_topic")
-        from lakelog.operations import create
+        self._context.require_session("create_topic")
+        from lakelog.api import lifecycle
 
-        check_topic_name(name)
-        if not is_whole(partitions) or not 1 <= partitions <= 10_000:
-            option = choose_hint("partitions=", "--partitions ")
-            raise InvalidConfig(f"{option}{partitions!r}: must be an integer from 1 to 10000.")
-        stored, is_lake = parse(settings_in(config or {})), self.is_lake()
-        settings = TopicConfig(stored, self._own.defaults())
-        settings.check()
-        if like is not None:
-            inferred = infer_topic(self.spark, like, key_columns, decode)
-            key, value = key or inferred.key, value or inferred.value
-            stored = combine_settings(inferred, stored)
-            settings = TopicConfig(stored, self._own.defaults())
-            for warning in inferred.warnings:
-                warnings.warn(warning, stacklevel=2)
-        elif decode:
-            raise InvalidRequest("decode requires like=. Pass a file of sample messages.")
-        elif key_columns:
-            raise InvalidRequest(
-                "key_columns requires like=. Pass sample data as like=, or declare the key: key='order_id BIGINT'."
-            )
-        key, value = key or "BINARY", value or "BINARY"
-        types = Types(frames.declared(self.spark, key, what="key"), frames.declared(self.spark, value, what="value"))
-        flat_columns(types.key, types.value)
-        OrderingRule.from_config(settings).version_type(types.value)
-        if not is_lake:
-            self._own.create()
-        else:
-            table_properties.require_writable(self.root, self._own.opened())
-            if name in self._own.topics():
-                create.require_not_lost(self.spark, self.root, name)
-        created = create.make_log(
-            self.spark, self.root, name, types, partitions=partitions, settings=stored, now=self.clock()
+        return lifecycle.create_topic(
+            self._context,
+            name,
+            key=key,
+            value=value,
+            partitions=partitions,
+            config=config,
+            like=like,
+            key_columns=key_columns,
+            decode=decode,
         )
-        topic = self._topic(name)
-        if not created and self._finish_deletion(topic):
-            created = create.make_log(
-                self.spark, self.root, name, types, partitions=partitions, settings=stored, now=self.clock()
-            )
-            topic = self._topic(name)
-        # If another process created the log, give it time to complete the topic.
-        if created or not self._own.is_listed(name, topic.uuid):
-            self._complete(topic)
-        if not created:
-            hint = choose_hint(f"Open it with topic({name!r}), or choose another name.", "Choose another name.")
-            raise InvalidRequest(f"The topic {name} already exists in {self.root}. {hint}", name="TOPIC_ALREADY_EXISTS")
-        for setting, warning in settings.warnings().items():
-            warnings.warn(f"{setting}: {warning}", stacklevel=2)
-        return topic
 
-    def _finish_deletion(self, topic: Topic) -> bool:
-        """Complete an interrupted deletion of the topic, and return whether there was one."""
-        from lakelog.operations import intents
+    def import_topic(self, directory: str | os.PathLike[str], *, name: str | None = None) -> Topic:
+        """Create a topic from a directory written by `Topic.export`.
 
-        end = true_end(topic.log)
-        if end.intent is None or end.intent.operation != DELETE:
-            return False
-        with contextlib.suppress(TopicNotFound):
-            intents.finish(topic.log, end, now=self.clock())
-        return True
+        The import keeps the latest table, the log after the snapshot, offsets, epochs and settings, and registers
+        the snapshot at which the log starts. The topic gets a new UUID. Idempotency tokens and consumer positions
+        are not imported.
+
+        After an interruption, repeat the call. It completes the import if the log already exists (as does
+        `create_topic`), and starts over otherwise. Of two concurrent imports, one succeeds. The other waits and
+        raises `InvalidRequest` on a local disk, or raises `Conflict` elsewhere.
+
+        Args:
+            directory: The export directory.
+            name: The new topic's name. Defaults to the exported topic's name.
+
+        Returns:
+            The new topic.
+
+        Raises:
+            NotFound: The directory is not a complete export (NOT_AN_EXPORT).
+            Damaged: Exported files are missing or modified, in which case nothing was imported. Also raised if an
+                interrupted import has since lost its latest table.
+            InvalidRequest: The topic already exists.
+            Conflict: Another process is creating the topic.
+
+        Cost: reads every file twice (once for its checksum) and writes both tables once.
+
+        Example::
+
+            copy = lake.import_topic("./exports/orders", name="orders_copy")
+        """
+        self._context.require_session("import_topic")
+        from lakelog.api import lifecycle
+
+        return lifecycle.import_topic(self._context, directory, name=name)
 
     def delete_topic(self, name: str, *, dry_run: bool = False) -> TopicDeleted:
         """Permanently delete a topic's tables, files and catalog views.
@@ -320,26 +248,158 @@ class Lake(LakeQueries, LakeSnapshots, LakeImport):
 
         Cost: removes every file. Under a path, starts three small Spark jobs.
         """
-        self._require_session("delete_topic")
-        from lakelog.operations import delete
+        self._context.require_session("delete_topic")
+        from lakelog.api import lifecycle
 
-        registered_uuid = self._identity(name)
-        tables = delete.own(self.spark, self.root, name)
-        if registered_uuid is None and not tables:
-            raise self._not_found(name)
-        deleted = TopicDeleted(name, [str(table) for table in tables], dry_run)
-        if dry_run:
-            return deleted
-        # Another process may delete and recreate the topic from here on, so delete only tables with this UUID.
-        log_uuid = delete.identity(self.spark, self.root, name)
-        delete.require_droppable(self.spark, self.root, tables)
-        with contextlib.suppress(NotFound, Damaged):
-            topic = self._topic(name)
-            if topic.uuid == log_uuid:
-                delete.announce(topic.log, now=self.clock())
-        delete.drop(self.spark, self.root, name, log_uuid)
-        remaining_uuid = self._identity(name)
-        if remaining_uuid is not None and remaining_uuid in (registered_uuid, log_uuid):
-            self._own.list_topic(name, None)
-            registry.forget(self.spark, self.root, remaining_uuid)
-        return deleted
+        return lifecycle.delete_topic(self._context, name, dry_run=dry_run)
+
+    # ---- SQL ----
+
+    def sql(self, query: str, *, at: At = None, engine: str = "spark") -> DataFrame:
+        """Run a read-only SQL query against the lake's topics.
+
+        A topic ``orders`` has the views ``orders`` (live rows), ``orders_deleted`` (tombstones) and ``orders_log``.
+        They exist only for this query, in which they shadow session views of the same name. Use `Topic.register`
+        to add them to the session.
+
+        Args:
+            query: A single SELECT, WITH ... SELECT, VALUES, SHOW, DESCRIBE or EXPLAIN statement.
+            at: The snapshot name, version or timestamp at which to read latest tables. Topics without it are skipped.
+            engine: ``spark`` or ``duckdb``. DuckDB needs no Spark session, uses its own SQL dialect, and loads the
+                referenced views into memory.
+
+        Returns:
+            A DataFrame, or `Rows` with DuckDB.
+
+        Raises:
+            InvalidRequest: The statement is invalid or is not a query. Nothing was run.
+            NotFound: A referenced table or view does not exist. The message lists the available views.
+            Damaged: A referenced latest table is damaged.
+            NotReady: The engine is unavailable: DuckDB is not installed, or the lake has no Spark session.
+
+        Example::
+
+            lake.sql("SELECT status, count(*) FROM orders GROUP BY status").show()
+        """
+        return sql.run_query(self._context, query, at=at, engine=engine)
+
+    @contextmanager
+    def reading(self, at: At = None) -> Iterator[None]:
+        """Translate read errors from actions on a `sql` result into lakelog errors. See `Topic.reading`.
+
+        Args:
+            at: The value that was passed to `sql`.
+        """
+        with point.reading(partial(sql.find_file_owners, self._context), [at], self.root):
+            yield
+
+    # ---- snapshots ----
+
+    def snapshot(self, name: str, *, keep: Keep = None, note: str | None = None) -> list[Snapshot]:
+        """Take a snapshot of every topic under the same name.
+
+        Topics are processed one by one, so the snapshots are not consistent across topics. After an interruption or
+        an error from `Topic.snapshot`, repeat the call. Topics that already have the snapshot keep it.
+
+        Args:
+            name: The snapshot name. See `Topic.snapshot` for all three arguments.
+            keep: How long to keep the snapshots.
+            note: A free-text description.
+
+        Returns:
+            One snapshot per topic. ``created`` is False for those that already existed.
+
+        Raises:
+            InvalidRequest: ``name`` or ``keep`` is invalid.
+            Refused: Every topic already has this snapshot (SNAPSHOT_EXISTS). Nothing was written.
+
+        Cost: one `Topic.snapshot` per topic.
+
+        Example::
+
+            lake.snapshot("before_migration", keep="30 days")
+        """
+        self._context.require_session("snapshot")
+        check_name(name)
+        keep_ms(keep)
+        return lake_snapshots.snapshot_lake(self._context, name, keep=keep, note=note)
+
+    def snapshots(self) -> list[Snapshot]:
+        """List the snapshots of all topics, sorted by topic, epoch and end offsets.
+
+        Cost: one small Spark job, or none without a session.
+        """
+        return lake_snapshots.list_lake_snapshots(self._context)
+
+    def restore(self, name: str, *, log: str = TRUNCATE, dry_run: bool = False) -> list[Restored]:
+        """Restore every topic that has the named snapshot. Other topics are not changed.
+
+        Topics are restored one by one. After an interruption or an error from `Topic.restore`, repeat the call. It
+        skips topics that are already restored and have had no appends since.
+
+        Args:
+            name: The snapshot name.
+            log: What to do with log records after the snapshot. See `Topic.restore`.
+            dry_run: Only report what would change.
+
+        Returns:
+            One result per topic that has the snapshot. ``repeated`` is True for skipped topics.
+
+        Raises:
+            NotFound: No topic has the snapshot (SNAPSHOT_NOT_FOUND).
+
+        Cost: one `Topic.restore` per topic.
+        """
+        self._context.require_session("restore")
+        return lake_snapshots.restore_lake(self._context, name, log=log, dry_run=dry_run)
+
+    # ---- settings and storage format ----
+
+    def describe(self) -> list[dict[str, Any]]:
+        """List the lake-wide defaults. Starts no Spark job.
+
+        Returns:
+            One dict per setting: ``name`` (Kafka's broker name), ``value``, ``origin`` (``lake`` or ``default``)
+            and ``says`` (a description).
+        """
+        return lake_settings.describe_defaults(self._context)
+
+    def configure(self, settings: Mapping[str, Any]) -> None:
+        """Set lake-wide defaults. They apply to every topic that does not override them.
+
+        Args:
+            settings: Values by Kafka broker setting name. None removes a default.
+
+        Raises:
+            InvalidConfig: A name or value is invalid, or the defaults would not work for a topic with no settings
+                of its own (the ``column`` strategy needs per-topic fields). Nothing was written.
+            LogIncomplete: A topic's ordering rule would change, but its log no longer has all the records needed to
+                rebuild the latest table. Nothing was written.
+
+        Cost: one commit and a metadata read per topic. A setting that maps to a Delta table property adds one
+        commit per affected latest table.
+
+        Example::
+
+            lake.configure({"log.cleanup.policy": "compact,delete"})
+        """
+        self._context.require_session("configure")
+        lake_settings.configure_lake(self._context, settings)
+
+    def upgrade(self) -> Upgraded:
+        """Upgrade the lake's tables and catalog views to the current storage format.
+
+        A lake in an older format is read-only until it is upgraded. Stop writers that run an older lakelog first,
+        because they reject an upgraded lake. The call is idempotent and resumes an interrupted upgrade.
+
+        Returns:
+            The format version and a description of each change.
+
+        Raises:
+            NotFound: The root is not a lake.
+            Conflict: Concurrent writers caused repeated commit conflicts. Retry.
+
+        Cost: two commits on each table of each topic, and one for the lake.
+        """
+        self._context.require_session("upgrade")
+        return lake_settings.upgrade_lake(self._context)

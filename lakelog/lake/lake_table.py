@@ -6,8 +6,6 @@ Its properties hold the lake-wide defaults and the list of topics. Its rows reco
 
 from __future__ import annotations
 
-import logging
-import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -15,10 +13,10 @@ from typing import TYPE_CHECKING
 from lakelog.delta import frames, table_properties, tables
 from lakelog.delta.filesystem import names_in
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION, PREFIX
-from lakelog.errors import Conflict, InvalidRequest, NotFound
+from lakelog.errors import Conflict, InvalidRequest, NotFound, build_needs_spark_error
 from lakelog.model.config import SETTINGS
 from lakelog.model.names import TableRef, quoted
-from lakelog.native.topic import needs_spark
+from lakelog.retry import retry_on_conflict
 from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
@@ -40,7 +38,7 @@ class LakeTable:
     def spark(self) -> SparkSession:
         """The Spark session. Raises `NotReady` if there is none."""
         if self.session is None:
-            raise needs_spark("This operation", self.root)
+            raise build_needs_spark_error("This operation", self.root)
         return self.session
 
     @property
@@ -99,17 +97,7 @@ class LakeTable:
 
     def list_topic(self, name: str, identity: str | None) -> None:
         """Register a topic, or unregister it if ``identity`` is None. Retries on commit conflicts."""
-        for attempt in range(20):
-            try:
-                return table_properties.change(self.spark, self.table, {LISTED + name: identity})
-            except Conflict:
-                if attempt == 19:
-                    raise
-                logging.getLogger("lakelog").warning(
-                    "%s: commit conflict while updating the topic list; try %d of 20", self.root, attempt + 2
-                )
-                time.sleep(0.1 * attempt)
-        return None
+        retry_on_conflict(self.root, lambda: table_properties.change(self.spark, self.table, {LISTED + name: identity}))
 
     def is_listed(self, name: str, identity: str) -> bool:
         """Wait a few seconds for another process to register a topic, and return whether it did."""

@@ -36,6 +36,7 @@ from lakelog.model.row_rules import RowRules
 from lakelog.model.segments import Piece
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Appended
+from lakelog.retry import attempts
 
 # Stages a request with optional rules. The flag defers the rejecting rules to the write (`staging.staged`).
 Stage = Callable[[RowRules | None, bool], Batch]
@@ -142,29 +143,17 @@ def capture_end(log: TopicLog, options: AppendOptions, known: LogEnd | None) -> 
 
 def validate(log: TopicLog, request: Request, options: AppendOptions, end: LogEnd, now: int) -> None:
     """Raise the error that would reject the request. Nothing is written except a failing quality verdict."""
-    batch = _stage(log, request, options, end, now, assume=False)
+    batch = stage_batch(log, request, options, end, now, assume=False)
     terms = _build_conditions(log, request, batch, options)
     if options.gate is not None:
         options.gate.validate(batch)
     conditions.check(log, batch, terms.expectations, end.ends(), per_key=terms.per_key)
 
 
-def append(
-    log: TopicLog, request: Request, options: AppendOptions, captured: CapturedEnd, now: int
-) -> tuple[Appended, LogEnd | None]:
-    """Stage, check and commit a request atomically. Return the result, and the new log end if it is known."""
-    batch = _stage(log, request, options, captured.end, now, assume=True)
-    try:
-        return _admit_and_commit(log, request, batch, options, captured, now)
-    except Exception as error:
-        if not batch.assumed or (isinstance(error, LakelogError) and error.name != "SOURCE_CHANGED"):
-            raise
-    # A rule that was deferred to the write failed, and nothing was committed. Evaluate all rules up front.
-    batch = _stage(log, request, options, captured.end, now, assume=False)
-    return _admit_and_commit(log, request, batch, options, captured, now)
-
-
-def _stage(log: TopicLog, request: Request, options: AppendOptions, end: LogEnd, now: int, *, assume: bool) -> Batch:
+def stage_batch(
+    log: TopicLog, request: Request, options: AppendOptions, end: LogEnd, now: int, *, assume: bool
+) -> Batch:
+    """Validate and stage a request. With ``assume``, the gate may defer its rules to the write."""
     require_writer(log.name, end.tails, request.mirrored)
     token = options.parsed_token
     if token is not None and token.knows_input:
@@ -189,10 +178,13 @@ def _build_conditions(log: TopicLog, request: Request, batch: Batch, options: Ap
     return bronze.Terms(combined(of_records, of_partitions), per_key, token, request.mirrored, options.as_of)
 
 
-def _admit_and_commit(
+def admit_and_commit(
     log: TopicLog, request: Request, batch: Batch, options: AppendOptions, captured: CapturedEnd, now: int
 ) -> tuple[Appended, LogEnd | None]:
-    """Pass the gate and commit. If the batch is not committed, remove the records that it quarantined."""
+    """Pass the gate and commit. Return the result, and the new log end if it is known.
+
+    If the batch is not committed, remove the records that it quarantined.
+    """
     gate = options.gate
     checked = log.config.flag("check.expected.offsets") if options.expected_offset or batch.conditional else None
     while True:
@@ -284,7 +276,7 @@ def fence(log: TopicLog, batch: str, *, now: int) -> bool:
     Raises:
         Conflict: Every attempt hit a commit conflict.
     """
-    for _ in range(bronze.ATTEMPTS):
+    for _ in attempts(log.name, bronze.ATTEMPTS):
         end = log_end(log)
         row = control_frame(log.spark, log.types, [BatchMark.of(batch).void(end.epoch)], now)
         text = note("void", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())

@@ -11,6 +11,7 @@ from lakelog.text import choose_hint
 
 # A version, a timestamp, or a snapshot name or ID. Each may be given as a string. None means the current version.
 At = int | str | datetime.date | datetime.datetime | None
+Time = datetime.datetime | None
 # The example timestamp in error messages.
 TIME = "2026-05-06T12:00:00"
 # int() accepts this many digits under every PYTHONINTMAXSTRDIGITS setting.

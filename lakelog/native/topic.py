@@ -4,37 +4,31 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
+from lakelog.api.context import ContextAttribute, TopicContext
+from lakelog.api.inspection import describe_topic, list_snapshot_positions, list_snapshots
 from lakelog.arguments import check_whole
 from lakelog.cleaning.topic_status import read_lag, read_status
-from lakelog.delta import table_properties
 from lakelog.delta.errors import damaged, door
-from lakelog.delta.table_properties import IDENTITY, PARTITIONS, TYPES
-from lakelog.errors import NotReady, TopicNotFound
+from lakelog.errors import build_needs_spark_error
 from lakelog.formats.arrow import as_pandas, as_polars
 from lakelog.latest import views
 from lakelog.latest.progress import progress, require_held
 from lakelog.log.tail import log_end
-from lakelog.model import config, kinds
 from lakelog.model.config import TopicConfig
 from lakelog.model.kinds import Kind
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.point_in_time import At, is_name, moment
-from lakelog.model.positions import SnapshotPlace
-from lakelog.model.records import Types, flat_columns
-from lakelog.model.topic_log import TopicLog
+from lakelog.model.records import flat_columns
 from lakelog.native import latest, log, past, snapshots
 from lakelog.native.rows import Rows
-from lakelog.native.table import Table, properties
+from lakelog.native.table import Table
 from lakelog.reader_results import Lag, Position
 from lakelog.readers import validate
 from lakelog.results import Snapshot, TopicDescription
-from lakelog.snapshots import registry
-from lakelog.snapshots.point import Point, place_of
-from lakelog.snapshots.registry import Entry
+from lakelog.snapshots.point import Point, named
 from lakelog.status_results import TopicStatus
 
 if TYPE_CHECKING:
@@ -43,63 +37,48 @@ if TYPE_CHECKING:
     import pyarrow
 
 
-def needs_spark(operation: str, root: str) -> NotReady:
-    """Build the error for an operation that needs Spark, called on a `Lake` without a session."""
-    return NotReady(
-        f"{operation} needs Spark, and this Lake was opened without a session."
-        f" Use Lake(local_session(), {root!r}), or pass your cluster's session.",
-        name="NEEDS_SPARK",
-    )
-
-
-def _sides(text: str) -> tuple[Kind, Kind]:
-    """Parse the stored schema into the key type and the value type."""
-    schema = kinds.from_json(text)
-    return schema["key"].dataType, schema["value"].dataType
-
-
-@dataclass(repr=False)
 class NativeTopic:
     """A read-only topic of a `Lake` without a Spark session. Methods reload the configuration they depend on."""
 
-    root: str
-    name: str
-    clock: Callable[[], int]
-    lake_defaults: Callable[[], Mapping[str, str]]
-    # Returns the public attributes of `Topic`. Those not implemented here raise NEEDS_SPARK.
-    verbs: Callable[[], frozenset[str]] = frozenset
+    root = ContextAttribute[str]()
+    name = ContextAttribute[str]()
+    clock = ContextAttribute[Callable[[], int]]()
+    lake_defaults = ContextAttribute[Callable[[], Mapping[str, str]]]()
+    bronze = ContextAttribute[TableRef]()
+    silver = ContextAttribute[TableRef]()
+    partitions = ContextAttribute[int]()
+    config = ContextAttribute[TopicConfig]()
+    rule = ContextAttribute[OrderingRule]()
+    uuid = ContextAttribute[str]()
 
-    def __post_init__(self) -> None:
-        self.bronze = TableRef.of(self.root, self.name, "bronze")
-        self.silver = TableRef.of(self.root, self.name, "silver")
-        self.refresh()
+    def __init__(self, context: TopicContext) -> None:
+        self._context = context
+
+    def __eq__(self, other: object) -> bool:
+        return self._context == other._context if isinstance(other, NativeTopic) else NotImplemented
 
     def __getattr__(self, attribute: str) -> Any:
-        if attribute.startswith("_") or "verbs" not in self.__dict__ or attribute not in self.verbs():
+        if attribute.startswith("_") or not _is_topic_attribute(attribute):
             raise AttributeError(f"'Topic' object has no attribute {attribute!r}")
-        raise needs_spark(f"topic.{attribute}", self.root)
+        raise build_needs_spark_error(f"topic.{attribute}", self.root)
 
     def __repr__(self) -> str:
         types = f"key {self.key.simpleString()}, value {self.value.simpleString()}"
         return f"<Topic {self.name}: root {self.root}, {types}, partitions {self.partitions}, rule {self.rule}>"
 
     def refresh(self) -> None:
-        """Reload the topic's schema and configuration.
+        """Reload the topic's types and configuration. See `Topic.refresh`."""
+        self._context.refresh()
 
-        Raises:
-            TopicNotFound: The topic does not exist, or the table was not created by lakelog.
-            InvalidConfig: The topic was written by a newer version of lakelog.
-            Damaged: A table property is invalid.
-        """
-        stored = properties(self.bronze)
-        if stored is None or IDENTITY not in stored:
-            raise TopicNotFound(f"There is no topic {self.name} in {self.root}.")
-        table_properties.require_readable(str(self.bronze), stored)
-        self.key, self.value = table_properties.parsed(self.bronze, stored, TYPES, _sides)
-        self.uuid = stored[IDENTITY]
-        self.partitions = table_properties.parsed(self.bronze, stored, PARTITIONS, int)
-        self.config = TopicConfig(table_properties.settings(self.bronze, stored, config.SETTINGS), self.lake_defaults())
-        self.rule = OrderingRule.from_config(self.config)
+    @property
+    def key(self) -> Kind:
+        """The declared key type."""
+        return cast("Kind", self._context.types.key)
+
+    @property
+    def value(self) -> Kind:
+        """The declared value type."""
+        return cast("Kind", self._context.types.value)
 
     # ---- reading ----
 
@@ -110,27 +89,11 @@ class NativeTopic:
 
     def describe(self) -> TopicDescription:
         """Return the topic's schema, tables and settings. See `Topic.describe`."""
-        self.refresh()
-        settings = [
-            {"name": setting.name, "value": setting.value, "origin": setting.origin, "says": setting.says}
-            for setting in self.config.effective()
-        ]
-        return TopicDescription(
-            self.name,
-            self.uuid,
-            self.key.simpleString(),
-            self.value.simpleString(),
-            self.partitions,
-            str(self.rule),
-            str(self.bronze),
-            str(self.silver),
-            settings,
-            self.config.warnings(),
-        )
+        return describe_topic(self._context)
 
     def ends(self) -> dict[int, int]:
         """Return each partition's log end offset. See `Topic.ends`."""
-        return log_end(self._log()).ends()
+        return log_end(self._context.log).ends()
 
     def status(self) -> TopicStatus:
         """Return the topic's status. See `Topic.status`.
@@ -138,7 +101,7 @@ class NativeTopic:
         Cost: reads the latest table's tombstone flags, the log's control column and the verdict summaries.
         """
         self.refresh()
-        return read_status(self._log(), now=self.clock())[0]
+        return read_status(self._context.log, now=self.clock())[0]
 
     def latest(self, at: At = None) -> Rows:
         """Return the latest row of each live key. See `Topic.latest`."""
@@ -184,7 +147,7 @@ class NativeTopic:
             InvalidRequest: The partition does not exist.
         """
         if since is not None or max_records is not None:
-            raise needs_spark("topic.read from a position (since=)", self.root)
+            raise build_needs_spark_error("topic.read from a position (since=)", self.root)
         check_whole("partition", partition)
         check_whole("offset", offset)
         check_whole("limit", limit, least=0)
@@ -193,8 +156,10 @@ class NativeTopic:
         if partition is not None:
             log.require_partition(bronze, partition, self.partitions)
         if offset is not None:
-            end = log_end(self._log(), bronze=bronze)
-            validate.require_within(self._log(), end, partition, offset, self._places)
+            end = log_end(self._context.log, bronze=bronze)
+            validate.require_within(
+                self._context.log, end, partition, offset, lambda: list_snapshot_positions(self._context)
+            )
         rows = log.records(bronze, self.value, partition=partition, offset=offset).orderBy(*log.PLACE)
         return rows if limit is None else rows.limit(limit)
 
@@ -218,34 +183,33 @@ class NativeTopic:
 
     def snapshots(self) -> list[Snapshot]:
         """List the topic's snapshots. See `Topic.snapshots`."""
-        self.refresh()
-        return [entry.result(self.root) for entry in registry.listed(registry.entries(None, self.root, self.uuid))]
+        return list_snapshots(self._context)
 
     def describe_snapshot(self, name: str) -> Snapshot:
         """Return one snapshot. See `Topic.describe_snapshot`."""
         self.refresh()
-        return self._named(name).result(self.root)
+        return named(self._context.log, name).result(self.root)
 
     def lag(self, *, cleaning: bool = False) -> Lag:
         """Return the lag of each consumer group. See `Topic.lag`."""
         self.refresh()
-        return read_lag(self._log(), log_end(self._log(), pin=True), cleaning=cleaning, now=self.clock())
+        return read_lag(self._context.log, log_end(self._context.log, pin=True), cleaning=cleaning, now=self.clock())
 
     def require_sound(self) -> None:
         """Raise `Damaged` if the latest table is missing or its merge progress is invalid."""
-        progress(self._log())
+        progress(self._context.log)
 
     def require_whole(self) -> None:
         """Raise `Damaged` if either table is inconsistent or has lost a data file. Checks each local file's size."""
         silver = latest.opened(self.silver)
-        merged = progress(self._log(), silver=silver)
+        merged = progress(self._context.log, silver=silver)
         bronze = Table(self.bronze)
         for table in (bronze, silver):
             broken = table.broken_files()
             if broken:
                 more = f" (and {len(broken) - 1} more)" if len(broken) > 1 else ""
                 raise damaged(table.ref, f"{broken[0]}{more}")
-        require_held(self.name, merged, log_end(self._log(), bronze=bronze).ends())
+        require_held(self.name, merged, log_end(self._context.log, bronze=bronze).ends())
 
     # ---- helpers ----
 
@@ -260,35 +224,17 @@ class NativeTopic:
         if isinstance(at, Snapshot):
             at = at.name or at.id
         if is_name(at):
-            return snapshots.state(self.name, self.root, self.silver, self._named(str(at), any_point=True))
+            return snapshots.state(self.name, self.root, self.silver, named(self._context.log, str(at), any_point=True))
         point = moment(at)
         if point is None:
             table = latest.opened(self.silver)
-            progress(self._log(), silver=table)
+            progress(self._context.log, silver=table)
             return table
         return past.table_at(self.silver, point, now=self.clock())
 
-    def _places(self) -> list[SnapshotPlace]:
-        """List the snapshots that a consumer can start from: those taken under the current ordering rule."""
-        rule = self.rule.to_json()
-        return [place_of(entry) for entry in registry.entries(None, self.root, self.uuid) if entry.rule == rule]
 
-    def _named(self, name: str, *, any_point: bool = False) -> Entry:
-        return registry.named(self.name, registry.entries(None, self.root, self.uuid), name, any_point=any_point)
+def _is_topic_attribute(name: str) -> bool:
+    # Imported lazily because it loads all the write paths.
+    from lakelog.topic import Topic
 
-    def _log(self) -> TopicLog:
-        """Build a `TopicLog` without a session, for the logic shared with the Spark implementation."""
-        types = Types(self.key, self.value)  # type: ignore[arg-type]
-        no_session: Any = None
-        return TopicLog(
-            self.name,
-            self.root,
-            self.uuid,
-            no_session,
-            self.bronze,
-            self.silver,
-            types,
-            self.partitions,
-            self.config,
-            self.rule,
-        )
+    return name in dir(Topic)

@@ -1,0 +1,144 @@
+"""Append one batch to the log."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+from typing import Any
+
+from lakelog.api.context import TopicContext
+from lakelog.delta import frames, tables
+from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
+from lakelog.inputs.drift import parse_with_drift
+from lakelog.inputs.mapping import apply_mapping, translate_mapping_errors
+from lakelog.inputs.request import Request, Requesting
+from lakelog.inputs.sources import FileOptions, open_input
+from lakelog.inputs.tabular import TabularInput
+from lakelog.log import append
+from lakelog.log.append import AppendOptions, CapturedEnd
+from lakelog.log.changes import resolve_changes
+from lakelog.log.terms import require_same_settings
+from lakelog.model.mapping import RowMapping
+from lakelog.model.records import ddl, flat_columns
+from lakelog.model.topic_log import TopicLog
+from lakelog.model.widening import plan
+from lakelog.operations import configure
+from lakelog.quality import folder
+from lakelog.quality.gate import AppendGate, OpenGate
+from lakelog.results import Appended
+
+LOGGER = logging.getLogger("lakelog")
+NO_MAPPING = RowMapping()
+
+
+def append_records(
+    context: TopicContext, source: Any, files: FileOptions, options: AppendOptions, mapping: RowMapping
+) -> Appended:
+    """Prepare the topic for writing, and append records through its quality gate."""
+    context.prepare_write()
+    expects_offset = any(offset >= 0 for offset in (options.expected_offset or {}).values())
+    conditional = expects_offset and context.config.flag("check.expected.offsets")
+    now = context.clock()
+    gate = create_append_gate(context, whole=conditional, now=now, named=options.token is not None)
+    return append_prepared(context, source, files, replace(options, gate=gate or OpenGate(context.log, now)), mapping)
+
+
+def append_prepared(
+    context: TopicContext, source: Any, files: FileOptions, options: AppendOptions, mapping: RowMapping = NO_MAPPING
+) -> Appended:
+    """Look up the token, parse, stage, check quality, commit and report. Every append goes through here.
+
+    The caller has called `TopicContext.prepare_write` and chosen the gate. The configuration is not reloaded, so a
+    concurrent change to the validation settings causes a conflict.
+    """
+    now = context.clock()
+    result = append.find_committed(context.log, options, now)
+    if result is None:
+        captured = append.capture_end(context.log, options, context.cached_end)
+        opened = open_input(context.spark, source, files, context.types)
+        with translate_mapping_errors(mapping):
+            request, captured = parse_and_evolve(context, opened, mapping, options, captured, now)
+            log = context.log
+            batch = append.stage_batch(log, request, options, captured.end, now, assume=True)
+            try:
+                result, context.cached_end = append.admit_and_commit(log, request, batch, options, captured, now)
+            except Exception as error:
+                if not batch.assumed or (isinstance(error, LakelogError) and error.name != "SOURCE_CHANGED"):
+                    raise
+            if result is None:
+                # A rule that was deferred to the write failed, and nothing was committed. Evaluate all rules up front.
+                batch = append.stage_batch(log, request, options, captured.end, now, assume=False)
+                result, context.cached_end = append.admit_and_commit(log, request, batch, options, captured, now)
+
+    LOGGER.info(
+        "%s: appended %d records at %s, version %s", context.name, result.records, result.offsets, result.version
+    )
+    for warning in result.warnings:
+        LOGGER.info("%s: %s", context.name, warning)
+    reported = result if options.gate is None else options.gate.written(result)
+    return replace(reported, warnings=result.warnings | reported.warnings)
+
+
+def create_append_gate(context: TopicContext, *, whole: bool, now: int, named: bool = False) -> AppendGate | None:
+    """Create the append gate, or return None if the topic has no append suite."""
+    suite = folder.gating(context.log, "append")
+    return None if suite is None else AppendGate(context.log, suite, now, whole=whole, named=named)
+
+
+def parse_and_evolve(
+    context: TopicContext,
+    source: TabularInput | Requesting,
+    mapping: RowMapping,
+    options: AppendOptions,
+    captured: CapturedEnd,
+    now: int,
+) -> tuple[Request, CapturedEnd]:
+    """Map and parse the input. Under ``unknown.columns=add``, add its new columns once it is known to be valid."""
+    # Adding columns changes the log's state, which ``as_of`` forbids.
+    policy = context.config.text("unknown.columns") if options.as_of is None else "fail"
+    raw = options.gate is not None and options.gate.rules.quarantine
+    # Repeats only if another writer has changed the topic's types in the meantime.
+    while True:
+        log, mapped = context.log, source
+        with tables.door(context.name), tables.source_door():
+            if mapping:
+                mapped = apply_mapping(source, mapping, log.types, raw=raw, ignore_unknown=policy == "ignore")
+            request, types = parse_with_drift(mapped, log.types, policy, raw=raw)
+        wider = replace(log, types=types)
+        request = resolve_changes(wider, request)
+        if options.gate is not None:
+            options.gate.log = wider
+        if types == log.types:
+            return request, captured
+        added = _add_columns(context, wider, request, options, captured, now)
+        captured = append.capture_end(context.log, replace(options, epoch=captured.end.epoch), context.cached_end)
+        if context.types == types:
+            notice = f"Added to the topic under unknown.columns=add: {added}."
+            return replace(request, warnings={**request.warnings, notice: 0}), captured
+
+
+def _add_columns(
+    context: TopicContext, wider: TopicLog, request: Request, options: AppendOptions, captured: CapturedEnd, now: int
+) -> str:
+    """Validate a request against wider types, then widen the topic. Return the new columns as text."""
+    log, value = context.log, wider.types.value
+    added = ", ".join(f"{'.'.join(change.path[1:])} {change.kind}" for change in plan(log.types.value, value))
+    try:
+        flat_columns(log.types.key, frames.declared(context.spark, ddl(value), what="value"))
+    except InvalidConfig as error:
+        raise InvalidRequest(
+            f"Cannot add {added}: {error} Nothing was written. Rename, cast or drop the column with select."
+        ) from error
+    append.validate(wider, request, options, captured.end, now)
+    context.prepare_write()
+    try:
+        if context.types == log.types:
+            configure.widen(log, value, now=now)
+    except InvalidConfig:
+        context.prepare_write()
+        if context.types == log.types:
+            raise
+    context.cached_end = None
+    context.prepare_write()
+    require_same_settings(log)
+    return added

@@ -1,0 +1,55 @@
+"""Load large files into the log in resumable chunks."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+from lakelog.api.append import create_append_gate, parse_and_evolve
+from lakelog.api.context import TopicContext
+from lakelog.inputs.identity import InputIdentity
+from lakelog.inputs.mapping import translate_mapping_errors
+from lakelog.inputs.sources import FileOptions, open_input
+from lakelog.log import bulk
+from lakelog.log.append import AppendOptions, CapturedEnd
+from lakelog.model.mapping import RowMapping
+from lakelog.results import Loaded
+
+LOGGER = logging.getLogger("lakelog")
+
+
+def load_files(
+    context: TopicContext,
+    source: str | Sequence[str],
+    files: FileOptions,
+    mapping: RowMapping,
+    *,
+    identity: str | InputIdentity,
+    chunk: int,
+    tell: Callable[[int, int], None],
+    problems: int,
+) -> Loaded:
+    """Write large ordered files in chunks. An interrupted load resumes and writes each record exactly once."""
+    captured, now = CapturedEnd(context.prepare_write(), cached=False), context.clock()
+    opened = open_input(context.spark, source, files, context.types)
+    gate = create_append_gate(context, whole=True, now=now)
+    with translate_mapping_errors(mapping):
+        options = AppendOptions(problems=problems, gate=gate)
+        request, _ = parse_and_evolve(context, opened, mapping, options, captured, now)
+        context.cached_end = None
+        loaded = bulk.load(
+            context.log,
+            context.name,
+            request,
+            identity=identity,
+            chunk=chunk,
+            now=now,
+            tell=tell,
+            problems=problems,
+            gate=gate,
+        )
+    if gate is not None and gate.verdict is not None and loaded.version is not None:
+        loaded = replace(loaded, run=gate.recorded(loaded.version), warnings=gate.verdict.warnings())
+    LOGGER.info("%s: loaded %d records in %d chunks at %s", context.name, loaded.records, loaded.chunks, loaded.offsets)
+    return replace(loaded, warnings={**request.warnings, **loaded.warnings})

@@ -1,0 +1,53 @@
+"""Change a topic's settings and value type."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from lakelog.api.context import TopicContext
+from lakelog.api.inspection import describe_topic
+from lakelog.arguments import settings_in
+from lakelog.delta import frames
+from lakelog.latest import status
+from lakelog.model import config
+from lakelog.model.config import TopicConfig
+from lakelog.model.ordering import OrderingRule
+from lakelog.operations import configure
+from lakelog.results import TopicDescription
+
+LOGGER = logging.getLogger("lakelog")
+
+
+def configure_topic(
+    context: TopicContext, settings: Mapping[str, Any] | None, *, value: str | None
+) -> TopicDescription:
+    """Change settings or widen the value type."""
+    context.prepare_write()
+    stored = context.settings
+    value_type = frames.declared(context.log.spark, value, what="value") if value is not None else None
+    after, _ = config.changed(stored, settings_in(settings or {}), context.lake_defaults())
+    OrderingRule.from_config(after).version_type(value_type or context.types.value)
+    if value_type is not None:
+        configure.widen(context.log, value_type, now=context.clock())
+        context.cached_end = None
+        context.refresh()
+    if settings:
+        configure.change_settings(context.log, stored, settings, context.lake_defaults(), now=context.clock())
+    LOGGER.info("%s: configured %s", context.name, settings if value is None else {**(settings or {}), "value": value})
+    described = describe_topic(context)
+    return replace(described, warnings={**described.warnings, **status.outdated(context.log, context.name)})
+
+
+def validate_lake_defaults(context: TopicContext, lake_defaults: Mapping[str, str]) -> None:
+    """Check that the topic can work under new lake-wide defaults."""
+    after = TopicConfig(
+        context.settings,
+        lake_defaults,
+    )
+    after.check()
+    rule = OrderingRule.from_config(after)
+    rule.version_type(context.types.value)
+    configure.require_rule(context.log, rule)

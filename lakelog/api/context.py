@@ -1,0 +1,175 @@
+"""The state that the operations on one topic share."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+
+from lakelog.delta import table_properties
+from lakelog.delta.table_properties import IDENTITY, PARTITIONS, PREFIX, TYPES
+from lakelog.errors import Conflict, TopicNotFound, build_needs_spark_error
+from lakelog.log.tail import LogEnd, log_end
+from lakelog.model import config, kinds
+from lakelog.model.config import TopicConfig
+from lakelog.model.names import TableRef
+from lakelog.model.ordering import OrderingRule
+from lakelog.model.records import Types
+from lakelog.model.topic_log import TopicLog
+from lakelog.native import table as native_table
+from lakelog.retry import MAX_ATTEMPTS
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+
+T = TypeVar("T")
+
+
+@dataclass(repr=False)
+class TopicContext:
+    """A topic's tables, clock and configuration. Without a session, it reads through delta-rs and cannot write.
+
+    Attributes:
+        properties: The log's table properties as of the last `refresh`.
+        cached_end: The last known log end. It only saves reads, and is checked against the log before it is used.
+    """
+
+    session: SparkSession | None
+    root: str
+    name: str
+    clock: Callable[[], int]
+    lake_defaults: Callable[[], Mapping[str, str]]
+    properties: dict[str, str] = field(default_factory=dict, init=False)
+    cached_end: LogEnd | None = field(default=None, init=False)
+    _types: Types | None = field(default=None, init=False)
+
+    def __post_init__(self) -> None:
+        self.bronze = TableRef.of(self.root, self.name, "bronze")
+        self.silver = TableRef.of(self.root, self.name, "silver")
+        self.refresh()
+
+    @property
+    def spark(self) -> SparkSession:
+        """The Spark session. Raises `NotReady` if there is none."""
+        if self.session is None:
+            raise build_needs_spark_error("This operation", self.root)
+        return self.session
+
+    @property
+    def uuid(self) -> str:
+        """The topic's unique id. A topic recreated under the same name gets a new one."""
+        return self.properties[IDENTITY]
+
+    @property
+    def types(self) -> Types:
+        """The declared types of key and value."""
+        if self._types is None:
+            raise TopicNotFound(f"There is no topic {self.name} in {self.root}.")
+        return self._types
+
+    @property
+    def settings(self) -> dict[str, str]:
+        """The settings stored on the topic itself, without defaults."""
+        return {name: self.properties[PREFIX + name] for name in config.SETTINGS if PREFIX + name in self.properties}
+
+    @property
+    def log(self) -> TopicLog:
+        """The topic's tables, types and configuration, as the internal packages take them."""
+        return TopicLog(
+            self.name,
+            self.root,
+            self.uuid,
+            cast("SparkSession", self.session),  # Metadata reads accept None.
+            self.bronze,
+            self.silver,
+            self.types,
+            self.partitions,
+            self.config,
+            self.rule,
+        )
+
+    def refresh(self) -> None:
+        """Reload the topic's types and configuration. Starts no Spark job.
+
+        Raises:
+            TopicNotFound: The topic does not exist, or its table does not belong to lakelog.
+            InvalidConfig: A newer version of lakelog wrote the topic.
+            Damaged: A table property has an invalid value.
+        """
+        if self.session is None:
+            stored = native_table.properties(self.bronze)
+        else:
+            stored = table_properties.read(self.session, self.bronze)
+        if stored is None or IDENTITY not in stored:
+            self._types = None
+            raise TopicNotFound(f"There is no topic {self.name} in {self.root}.")
+        table_properties.require_readable(str(self.bronze), stored)
+        if self._types is None or stored != self.properties:
+            self._types = table_properties.parsed(self.bronze, stored, TYPES, self._parse_types)
+        self.properties = stored
+        self.partitions = table_properties.parsed(self.bronze, stored, PARTITIONS, int)
+        self.config = TopicConfig(table_properties.settings(self.bronze, stored, config.SETTINGS), self.lake_defaults())
+        self.rule = OrderingRule.from_config(self.config)
+
+    def _parse_types(self, text: str) -> Types:
+        """Parse the stored schema. Without a session, use lakelog's own type classes, since pyspark may be missing."""
+        schema: Any
+        if self.session is None:
+            schema = kinds.from_json(text)
+        else:
+            from pyspark.sql.types import StructType
+
+            schema = StructType.fromJson(json.loads(text))
+        return Types(schema["key"].dataType, schema["value"].dataType)
+
+    def read_end(self) -> LogEnd:
+        """Reload the configuration and return the log end, pinned to one version of bronze."""
+        self.refresh()
+        self.cached_end = log_end(self.log, known=self.cached_end, pin=True)
+        return self.cached_end
+
+    def prepare_write(self, *, pin: bool = False) -> LogEnd:
+        """Finish any interrupted operation and return the log end. Every write starts here."""
+        # Imported lazily because it loads the write paths.
+        from lakelog.operations import intents
+
+        for _ in range(MAX_ATTEMPTS):
+            self.refresh()
+            table_properties.require_writable(self.name, self.properties)
+            before, self.cached_end = self.cached_end, log_end(self.log, known=self.cached_end, pin=pin)
+            if self.cached_end is not before and self.cached_end.file is not None:
+                # The settings may have changed between the two reads. This is free if the table has no newer commit.
+                self.refresh()
+            if self.cached_end.intent is None:
+                return self.cached_end
+            intents.finish(self.log, self.cached_end, now=self.clock())
+            self.cached_end = None
+        raise Conflict(
+            f"{self.name}: found a pending operation on each of {MAX_ATTEMPTS} attempts. Your request was not"
+            " applied. Retry later."
+        )
+
+    def prepare_operation(self, *, dry_run: bool) -> LogEnd:
+        """Return the pinned log end. A dry run leaves an interrupted operation pending."""
+        if not dry_run:
+            return self.prepare_write(pin=True)
+        self.refresh()
+        return log_end(self.log, pin=True)
+
+
+class ContextAttribute(Generic[T]):
+    """A readable and assignable attribute that is stored on its owner's ``_context``, by default under its own name."""
+
+    def __init__(self, name: str = "") -> None:
+        self._name = name
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = self._name or name
+
+    def __get__(self, instance: Any, owner: type | None = None) -> T:
+        return cast("T", self if instance is None else getattr(instance._context, self._name))
+
+    def __set__(self, instance: Any, value: T) -> None:
+        setattr(instance._context, self._name, value)

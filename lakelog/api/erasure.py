@@ -1,0 +1,69 @@
+"""Erase a key from all of a topic's tables and exports."""
+
+from __future__ import annotations
+
+import logging
+from typing import Any
+
+from lakelog.api.context import TopicContext
+from lakelog.api.snapshots import expire_snapshots
+from lakelog.cleaning.receipt import receipt
+from lakelog.cleaning_results import Erased
+from lakelog.errors import Conflict
+from lakelog.inputs.keys import named
+from lakelog.latest import erased
+from lakelog.log.tail import log_end
+from lakelog.operations import erase
+from lakelog.retry import MAX_ATTEMPTS, attempts
+from lakelog.snapshots import keeping
+from lakelog.transfer import exports
+
+LOGGER = logging.getLogger("lakelog")
+
+
+def erase_key(context: TopicContext, key: Any, *, dry_run: bool) -> Erased:
+    """Permanently remove a key, such as a person's data, and return a receipt."""
+    end = context.prepare_operation(dry_run=dry_run)
+    typed_key = named(context.spark, key, context.log.types.key)
+    target = erase.Target.of(context.log, typed_key)
+    occurrences = erase.find(context.log, target)
+    if dry_run:
+        return receipt(
+            context.log,
+            typed_key,
+            target,
+            occurrences,
+            exports.find(context.log, target.digest),
+            dry_run=True,
+            now=context.clock(),
+        )
+    erased_digests = {erasure.digest for erasure in erased.entries(context.spark, context.root, context.uuid)}
+    for attempt in attempts(context.name):
+        if attempt:
+            end = context.prepare_write(pin=True)
+        if target.digest in erased_digests and not occurrences.in_tables:
+            erase.unquote(context.log, target)
+            break
+        intent = erase.begin(context.log, target, occurrences.copies, end, now=context.clock())
+        if intent is not None:
+            erase.carry_out(context.log, log_end(context.log, pin=True), intent, now=context.clock())
+            break
+    else:
+        raise Conflict(
+            f"{context.name}: could not start the erasure after {MAX_ATTEMPTS} commit conflicts. Nothing was erased."
+            " Try again later."
+        )
+    expire_snapshots(context, dry_run=False)
+    keeping.follow(context.log, context.config, now=context.clock())
+    erase.vacuum(context.log, context.prepare_write(pin=True))
+    result = receipt(
+        context.log,
+        typed_key,
+        target,
+        occurrences,
+        exports.remove(context.log, target.digest),
+        dry_run=False,
+        now=context.clock(),
+    )
+    LOGGER.info("%s: erased the key %s: %s", context.name, target.digest[:12], result.removed)
+    return result

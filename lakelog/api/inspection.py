@@ -1,0 +1,42 @@
+"""Describe a topic and list its snapshots, with or without a Spark session."""
+
+from __future__ import annotations
+
+from lakelog.api.context import TopicContext
+from lakelog.model.positions import SnapshotPlace
+from lakelog.results import Snapshot, TopicDescription
+from lakelog.snapshots import point, registry
+
+
+def describe_topic(context: TopicContext) -> TopicDescription:
+    """Return the topic's id, types, and each setting with its effective value and origin."""
+    context.refresh()
+    settings = [
+        {"name": setting.name, "value": setting.value, "origin": setting.origin, "says": setting.says}
+        for setting in context.config.effective()
+    ]
+    return TopicDescription(
+        context.name,
+        context.uuid,
+        context.types.key.simpleString(),
+        context.types.value.simpleString(),
+        context.partitions,
+        str(context.rule),
+        str(context.bronze),
+        str(context.silver),
+        settings,
+        context.config.warnings(),
+    )
+
+
+def list_snapshots(context: TopicContext) -> list[Snapshot]:
+    """List the topic's snapshots, sorted by epoch and then by end offsets."""
+    context.refresh()
+    entries = registry.listed(registry.entries(context.log.spark, context.log.root, context.log.uuid))
+    return [entry.result(context.log.root) for entry in entries]
+
+
+def list_snapshot_positions(context: TopicContext) -> list[SnapshotPlace]:
+    """List the live snapshots that a consumer can start from: those taken under the current ordering rule."""
+    log, rule = context.log, context.log.rule.to_json()
+    return [point.place_of(entry) for entry in registry.entries(log.spark, log.root, log.uuid) if entry.rule == rule]

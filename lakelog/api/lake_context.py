@@ -1,0 +1,136 @@
+"""The state that the operations on a lake share, and the lookup of its topics."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, cast
+
+from lakelog.api.context import TopicContext
+from lakelog.delta import table_properties
+from lakelog.delta.filesystem import names_in
+from lakelog.errors import Damaged, InvalidRequest, LakelogError, TopicNotFound, build_needs_spark_error
+from lakelog.lake.lake_table import LakeTable
+from lakelog.model.config import did_you_mean
+from lakelog.model.names import TableRef, check_topic_name
+from lakelog.native.table import properties as native_properties
+from lakelog.native.topic import NativeTopic
+from lakelog.text import choose_hint
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+    from lakelog.topic import Topic
+
+
+@dataclass
+class LakeContext:
+    """A lake's root, clock and metadata table. Topics open through Spark if there is a session, else delta-rs."""
+
+    session: SparkSession | None
+    root: str
+    clock: Callable[[], int]
+
+    def __post_init__(self) -> None:
+        self.table = LakeTable(self.session, self.root, native_properties if self.session is None else None)
+
+    @property
+    def spark(self) -> SparkSession:
+        """The Spark session.
+
+        Raises:
+            NotReady: The lake was opened without a session (NEEDS_SPARK).
+        """
+        if self.session is None:
+            raise build_needs_spark_error("This operation", self.root)
+        return self.session
+
+    def require_session(self, method: str) -> None:
+        """Raise `NotReady` (NEEDS_SPARK) if there is no session. Call this before any other validation."""
+        if self.session is None:
+            raise build_needs_spark_error(f"lake.{method}", self.root)
+
+    def is_lake(self) -> bool:
+        """Return whether the root contains a lake. Starts no Spark job."""
+        return self.table.properties() is not None
+
+    def list_topics(self) -> list[str]:
+        """Return the sorted names of the lake's topics. Starts no Spark job.
+
+        Raises:
+            NotFound: The root is not a lake.
+        """
+        return list(self.table.topics())
+
+    def open_registered(self, name: str) -> Topic:
+        """Open a topic, and check that the lake lists it under the same UUID."""
+        identity = self.get_registered_uuid(name)
+        try:
+            topic = self.open_topic(name)
+        except TopicNotFound as error:
+            raise (
+                self.build_not_found_error(name) if identity is None else self.build_missing_log_error(name)
+            ) from error
+        if topic.uuid != identity:
+            create = choose_hint("create_topic()", "`lakelog topic create`")
+            delete = choose_hint("delete_topic()", "`lakelog topic delete`")
+            raise TopicNotFound(
+                f"The topic {name} in {self.root} is being created or deleted, or that operation was interrupted."
+                f" Run {create} to complete the topic, or {delete} to remove it."
+            )
+        return topic
+
+    def open_topic(self, name: str) -> Topic:
+        """Open a topic, registered or not. Without a session, the result is a `NativeTopic`."""
+        if self.session is None:
+            return cast("Topic", self.open_native(name))
+        # Imported lazily because it loads all the write paths.
+        from lakelog.topic import Topic
+
+        return Topic(self.spark, self.root, name, self.clock, self.table.defaults)
+
+    def open_native(self, name: str) -> NativeTopic:
+        """Open a topic for reading through delta-rs, even if there is a session."""
+        return NativeTopic(TopicContext(None, self.root, name, self.clock, self.table.defaults))
+
+    def open_all(self, open_topic: Callable[[str], Topic]) -> list[Topic]:
+        """Open all registered topics, skipping those left on the list by an interrupted deletion."""
+        topics = []
+        for name in self.list_topics():
+            with contextlib.suppress(TopicNotFound):
+                topics.append(open_topic(name))
+        return topics
+
+    def get_registered_uuid(self, name: str) -> str | None:
+        """Return a topic's registered UUID, or None. Raise `TopicNotFound` if the name is invalid."""
+        listed = self.table.topics()
+        try:
+            check_topic_name(name)
+        except InvalidRequest as error:
+            raise self.build_not_found_error(name) from error
+        return listed.get(name)
+
+    def build_not_found_error(self, name: str) -> TopicNotFound:
+        """Build the error for an unknown topic, listing the existing ones."""
+        existing = self.list_topics()
+        listed = ", ".join(existing) or "none"
+        return TopicNotFound(
+            f"There is no topic {name} in {self.root}.{did_you_mean(str(name), existing)} Topics: {listed}.",
+            existing=existing,
+        )
+
+    def build_missing_log_error(self, name: str) -> LakelogError:
+        """Build the error for a registered topic whose log is corrupt or missing."""
+        delete = choose_hint("delete_topic()", "`lakelog topic delete`")
+        bronze = TableRef.of(self.root, name, "bronze")
+        if self.session is not None and bronze.path is not None and table_properties.read(self.spark, bronze) is None:
+            if names_in(self.spark, f"{bronze.path}/_delta_log"):
+                return Damaged(
+                    f"{bronze}: its Delta log cannot be read. A file is missing or corrupt. Restore it from a backup."
+                    f" If a deletion of the topic was interrupted, run {delete} to complete it."
+                )
+        return TopicNotFound(
+            f"The topic {name} is listed in {self.root}, but its log is not at {bronze}. A deletion was interrupted,"
+            f" or the directory was removed or replaced. Restore it from a backup, or remove the topic with {delete}."
+        )

@@ -1,0 +1,188 @@
+"""Create, import and delete topics."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import warnings
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from lakelog.api.lake_context import LakeContext
+from lakelog.arguments import is_whole, settings_in
+from lakelog.delta import frames, table_properties
+from lakelog.delta.table_properties import IDENTITY
+from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, NotFound, TopicNotFound
+from lakelog.inputs.inference import combine_settings, infer_topic
+from lakelog.log.tail import true_end
+from lakelog.model.config import TopicConfig, parse
+from lakelog.model.log_state import DELETE
+from lakelog.model.names import TableRef, absolute_root, check_topic_name
+from lakelog.model.ordering import OrderingRule
+from lakelog.model.records import Types, flat_columns
+from lakelog.operations import create, delete, intents
+from lakelog.results import TopicDeleted
+from lakelog.snapshots import registry
+from lakelog.text import choose_hint
+from lakelog.transfer import load, manifest
+
+if TYPE_CHECKING:
+    from lakelog.topic import Topic
+
+
+def create_topic(
+    context: LakeContext,
+    name: str,
+    *,
+    key: str | None,
+    value: str | None,
+    partitions: int,
+    config: Mapping[str, Any] | None,
+    like: Any,
+    key_columns: Sequence[str],
+    decode: str | Mapping[str, Any] | None,
+) -> Topic:
+    """Create a topic with its log, latest table and views."""
+    check_topic_name(name)
+    if not is_whole(partitions) or not 1 <= partitions <= 10_000:
+        option = choose_hint("partitions=", "--partitions ")
+        raise InvalidConfig(f"{option}{partitions!r}: must be an integer from 1 to 10000.")
+    stored, is_lake = parse(settings_in(config or {})), context.is_lake()
+    settings = TopicConfig(stored, context.table.defaults())
+    settings.check()
+    if like is not None:
+        inferred = infer_topic(context.spark, like, key_columns, decode)
+        key, value = key or inferred.key, value or inferred.value
+        stored = combine_settings(inferred, stored)
+        settings = TopicConfig(stored, context.table.defaults())
+        for warning in inferred.warnings:
+            warnings.warn(warning, stacklevel=3)
+    elif decode:
+        raise InvalidRequest("decode requires like=. Pass a file of sample messages.")
+    elif key_columns:
+        raise InvalidRequest(
+            "key_columns requires like=. Pass sample data as like=, or declare the key: key='order_id BIGINT'."
+        )
+    key, value = key or "BINARY", value or "BINARY"
+    types = Types(frames.declared(context.spark, key, what="key"), frames.declared(context.spark, value, what="value"))
+    flat_columns(types.key, types.value)
+    OrderingRule.from_config(settings).version_type(types.value)
+    if not is_lake:
+        context.table.create()
+    else:
+        table_properties.require_writable(context.root, context.table.opened())
+        if name in context.table.topics():
+            create.require_not_lost(context.spark, context.root, name)
+    created = create.make_log(
+        context.spark, context.root, name, types, partitions=partitions, settings=stored, now=context.clock()
+    )
+    topic = context.open_topic(name)
+    if not created and _finish_deletion(context, topic):
+        created = create.make_log(
+            context.spark, context.root, name, types, partitions=partitions, settings=stored, now=context.clock()
+        )
+        topic = context.open_topic(name)
+    # If another process created the log, give it time to complete the topic.
+    if created or not context.table.is_listed(name, topic.uuid):
+        _complete_topic(context, topic)
+    if not created:
+        hint = choose_hint(f"Open it with topic({name!r}), or choose another name.", "Choose another name.")
+        raise InvalidRequest(f"The topic {name} already exists in {context.root}. {hint}", name="TOPIC_ALREADY_EXISTS")
+    for setting, warning in settings.warnings().items():
+        warnings.warn(f"{setting}: {warning}", stacklevel=3)
+    return topic
+
+
+def _finish_deletion(context: LakeContext, topic: Topic) -> bool:
+    """Complete an interrupted deletion of the topic, and return whether there was one."""
+    end = true_end(topic.log)
+    if end.intent is None or end.intent.operation != DELETE:
+        return False
+    with contextlib.suppress(TopicNotFound):
+        intents.finish(topic.log, end, now=context.clock())
+    return True
+
+
+def import_topic(context: LakeContext, directory: str | os.PathLike[str], *, name: str | None) -> Topic:
+    """Create a topic from a directory written by `Topic.export`."""
+    path = absolute_root(os.fspath(directory))
+    if "/" not in path:
+        path = os.path.abspath(path)
+    export = manifest.read(path)
+    topic_name = export.topic if name is None else name
+    check_topic_name(topic_name)
+    if not context.is_lake():
+        context.table.create()
+    if topic_name in context.table.topics():
+        raise InvalidRequest(
+            f"The topic {topic_name} already exists in {context.root}. Import under another name.",
+            name="TOPIC_ALREADY_EXISTS",
+        )
+    if not _is_interrupted_import(context, topic_name, export.identity):
+        try:
+            load.load(
+                context.spark, context.root, topic_name, path, export, context.table.defaults(), now=context.clock()
+            )
+        except Conflict:
+            _undo_lost_import(context, topic_name)
+            raise
+    topic = context.open_topic(topic_name)
+    _complete_topic(context, topic)
+    return topic
+
+
+def _is_interrupted_import(context: LakeContext, name: str, export_id: str) -> bool:
+    """Return whether an interrupted import of the same export left an unregistered log with this name."""
+    stored = table_properties.read(context.spark, TableRef.of(context.root, name, "bronze")) or {}
+    import_info = create.imported(stored)
+    return (
+        import_info is not None and import_info[1] == export_id and not context.table.is_listed(name, stored[IDENTITY])
+    )
+
+
+def _undo_lost_import(context: LakeContext, name: str) -> None:
+    """After losing a race to create the topic, restore the winner's latest table if this import replaced it."""
+    if table_properties.appears(context.spark, TableRef.of(context.root, name, "bronze"), IDENTITY):
+        create.bring_back(context.open_topic(name).log, now=context.clock())
+
+
+def _complete_topic(context: LakeContext, topic: Topic) -> None:
+    """Create the latest table and views, then register the topic. Idempotent.
+
+    For an imported topic, also register the snapshot at which its log starts.
+    """
+    import_info = create.imported(table_properties.read(context.spark, topic.bronze) or {})
+    try:
+        create.complete(topic.log, now=context.clock())
+    except Damaged:
+        if import_info is None:
+            # The log is not new. Register the topic anyway, so that it can be opened and repaired.
+            context.table.list_topic(topic.name, topic.uuid)
+        raise
+    if import_info is not None:
+        topic.snapshot(at=import_info[0])
+    context.table.list_topic(topic.name, topic.uuid)
+
+
+def delete_topic(context: LakeContext, name: str, *, dry_run: bool) -> TopicDeleted:
+    """Permanently delete a topic's tables, files and catalog views."""
+    registered_uuid = context.get_registered_uuid(name)
+    tables = delete.own(context.spark, context.root, name)
+    if registered_uuid is None and not tables:
+        raise context.build_not_found_error(name)
+    deleted = TopicDeleted(name, [str(table) for table in tables], dry_run)
+    if dry_run:
+        return deleted
+    # Another process may delete and recreate the topic from here on, so delete only tables with this UUID.
+    log_uuid = delete.identity(context.spark, context.root, name)
+    delete.require_droppable(context.spark, context.root, tables)
+    with contextlib.suppress(NotFound, Damaged):
+        topic = context.open_topic(name)
+        if topic.uuid == log_uuid:
+            delete.announce(topic.log, now=context.clock())
+    delete.drop(context.spark, context.root, name, log_uuid)
+    remaining_uuid = context.get_registered_uuid(name)
+    if remaining_uuid is not None and remaining_uuid in (registered_uuid, log_uuid):
+        context.table.list_topic(name, None)
+        registry.forget(context.spark, context.root, remaining_uuid)
+    return deleted

@@ -1,0 +1,74 @@
+"""Merge the log into the latest table."""
+
+from __future__ import annotations
+
+import logging
+
+from lakelog.api.context import TopicContext
+from lakelog.delta.lock import LOCKED
+from lakelog.errors import Conflict, NotFound
+from lakelog.latest.merge import MergeOptions, StaleMerge, commit_merge, plan_merge
+from lakelog.model.topic_log import TopicLog
+from lakelog.quality import folder
+from lakelog.quality.merge_gate import Acceptance, MergeGate
+from lakelog.results import Merged
+from lakelog.retry import MAX_ATTEMPTS, attempts
+from lakelog.snapshots import take
+
+LOGGER = logging.getLogger("lakelog")
+
+
+def merge_topic(
+    context: TopicContext,
+    *,
+    max_records: int | None = None,
+    rebuild: bool = False,
+    expected_version: int | None = None,
+    accept: str | None = None,
+    reason: str | None = None,
+) -> Merged:
+    """Plan a merge, check quality, commit, record the verdict, and take a snapshot if one is due."""
+    acceptance = None if accept is None else Acceptance.of(context.log, accept, reason)
+    options = MergeOptions(max_records, rebuild, expected_version, None if acceptance is None else acceptance.span)
+    for attempt in attempts(context.name, reason="commit conflict with another merge"):
+        end = context.prepare_write(pin=True)
+        log = context.log
+        gate = _create_gate(log, acceptance, now=context.clock())
+        now = context.clock()
+
+        try:
+            plan = plan_merge(log, options, known=end, from_rows=attempt > 0)
+            merged = commit_merge(log, plan, now=now, admit=None if gate is None else gate.admit)
+        except StaleMerge:
+            continue
+        except Conflict as error:
+            if attempt == MAX_ATTEMPTS - 1 or error.name == LOCKED:
+                raise
+            continue
+        except NotFound:
+            # Raises TopicNotFound if the topic was deleted during the merge.
+            context.refresh()
+            raise
+        context.cached_end = plan.end
+
+        LOGGER.info(
+            "%s: merged %d records up to %s, version %s", log.name, merged.records, merged.to_offsets, merged.version
+        )
+        if gate is not None:
+            merged = gate.written(merged)
+        return take.automatically(log, merged, end, now=context.clock())
+    raise Conflict(
+        f"{context.name}: the merge failed after {MAX_ATTEMPTS} commit conflicts. Nothing was changed. Retry later."
+    )
+
+
+def merge_all(context: TopicContext) -> None:
+    """Merge until no records remain."""
+    while merge_topic(context).remaining:
+        pass
+
+
+def _create_gate(log: TopicLog, acceptance: Acceptance | None, *, now: int) -> MergeGate | None:
+    """Create the merge gate, or return None if the topic has no merge suite."""
+    suite = folder.gating(log, "merge")
+    return None if suite is None else MergeGate(log, suite, now, acceptance)

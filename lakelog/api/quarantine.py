@@ -1,0 +1,111 @@
+"""Read, requeue and drop quarantined records."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from lakelog.api.append import append_prepared, create_append_gate
+from lakelog.api.context import TopicContext
+from lakelog.errors import InvalidRequest
+from lakelog.inputs.sources import FileOptions
+from lakelog.log.append import AppendOptions
+from lakelog.log.rows import RECORD_COLUMNS
+from lakelog.model.config import did_you_mean
+from lakelog.quality import quarantine, requeue
+from lakelog.quality.requeue import Mending
+from lakelog.quality.selection import Selection
+from lakelog.quality_results import Dropped, Requeued
+from lakelog.results import Appended
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+LOGGER = logging.getLogger("lakelog")
+
+
+def read_quarantined(context: TopicContext, selection: Selection, *, closed: bool) -> DataFrame:
+    """Return the quarantined records: those excluded by the append gate or removed from the log by a restore."""
+    context.refresh()
+    rows = quarantine.as_read(selection.of(quarantine.rows(context.log, closed=closed), context.log.types.key))
+    return rows.select(*RECORD_COLUMNS, *quarantine.ABOUT, *(("outcome", "closed_at", "note") if closed else ()))
+
+
+def requeue_records(
+    context: TopicContext, selection: Selection, correction: Mending, *, overwrite: bool, dry_run: bool
+) -> Requeued:
+    """Append quarantined records to the log, optionally corrected, and remove them from the quarantine."""
+    context.prepare_write()
+    log = context.log
+
+    def select_rows() -> DataFrame:
+        return selection.of(quarantine.rows(log), log.types.key)
+
+    if dry_run:
+        return _preview_requeue(context, select_rows(), correction, selection.rule)
+    count, offsets, keys = requeue.requeue(
+        log, select_rows, correction, partial(append_requeued, context), overwrite=overwrite, now=context.clock
+    )
+    if not count:
+        _check_rule_spelling(context, selection.rule)
+    LOGGER.info("%s: requeued %d records at %s", context.name, count, offsets)
+    return Requeued(context.name, count, dict(offsets), False, keys)
+
+
+def drop_records(context: TopicContext, selection: Selection, reason: str, *, dry_run: bool) -> Dropped:
+    """Permanently discard quarantined records. Without filters, all records are dropped."""
+    if dry_run:
+        context.refresh()
+    else:
+        context.prepare_write()
+    log = context.log
+
+    def select_rows() -> DataFrame:
+        return selection.of(quarantine.rows(log), log.types.key)
+
+    count = (
+        select_rows().count()
+        if dry_run
+        else requeue.drop(log, select_rows, reason.strip(), partial(append_requeued, context), now=context.clock)
+    )
+    if not count:
+        _check_rule_spelling(context, selection.rule)
+    elif not dry_run:
+        LOGGER.info("%s: dropped %d quarantined records: %s", context.name, count, reason)
+    return Dropped(context.name, count, reason.strip(), dry_run)
+
+
+def append_requeued(context: TopicContext, source: Any, options: AppendOptions) -> Appended:
+    """Append requeued records. Only row rules without ``mostly`` apply, because this is not a regular batch."""
+    gate = None if source == [] else create_append_gate(context, whole=True, now=context.clock())
+    if gate is not None:
+        gate.requeue = True
+        gate.suite = replace(gate.suite, checks=tuple(check for check in gate.suite.row_checks if check.mostly >= 1))
+    return append_prepared(context, source, FileOptions(), replace(options, gate=gate))
+
+
+def _preview_requeue(context: TopicContext, rows: DataFrame, correction: Mending, rule: str | None) -> Requeued:
+    """Compute the result of a dry run."""
+    log, count = context.log, rows.count()
+    if not count:
+        _check_rule_spelling(context, rule)
+    keys = (
+        requeue.would_overwrite(log, rows, correction, context.prepare_write(pin=True), now=context.clock())
+        if count
+        else []
+    )
+    return Requeued(context.name, count, {}, True, keys)
+
+
+def _check_rule_spelling(context: TopicContext, rule: str | None) -> None:
+    """Reject a rule name that matches no record but looks like a misspelling of one that does."""
+    if rule is None or not quarantine.exists(context.log):
+        return
+    violated = quarantine.broken_rules(context.log)
+    hint = "" if rule in violated else did_you_mean(rule, violated)
+    if hint:
+        raise InvalidRequest(
+            f"{context.name}: no quarantined record violated {rule!r}.{hint} Violated rules: {', '.join(violated)}."
+        )

@@ -1,0 +1,48 @@
+"""Read the log through Spark, by offset, position or time."""
+
+from __future__ import annotations
+
+import datetime
+from functools import partial
+from typing import TYPE_CHECKING
+
+from lakelog.api.context import TopicContext
+from lakelog.api.inspection import list_snapshot_positions
+from lakelog.arguments import check_whole
+from lakelog.delta import frames
+from lakelog.log import bronze
+from lakelog.model.json_values import EPOCH
+from lakelog.reader_results import Position
+from lakelog.readers import read, validate
+from lakelog.readers.read import Fetched
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+
+def read_records(context: TopicContext, partition: int | None, offset: int | None, limit: int | None) -> DataFrame:
+    """Read log records, tombstones included, ordered by partition and offset."""
+    if offset is None:
+        context.refresh()
+        rows = bronze.records(context.log, partition=partition)
+    else:
+        end = context.read_end()
+        rows = bronze.records(context.log, partition=partition, offset=offset, at=end.version)
+        validate.require_within(context.log, end, partition, offset, partial(list_snapshot_positions, context))
+    rows = rows.orderBy("partition", "offset")
+    return rows if limit is None else frames.at_most(rows, limit)
+
+
+def read_since(context: TopicContext, since: Position, max_records: int | None) -> Fetched:
+    """Validate a position, and read from it to the current log end."""
+    check_whole("max_records", max_records, least=1)
+    end = context.read_end()
+    validate.require_valid(context.log, end, since, partial(list_snapshot_positions, context))
+    return read.fetched(context.log, end, since, max_records)
+
+
+def find_position_at(context: TopicContext, when: datetime.datetime) -> Position:
+    """Return the position of each partition's first record with a timestamp at or after a time."""
+    end = context.read_end()
+    ms = (when - EPOCH) // datetime.timedelta(milliseconds=1)
+    return Position(read.offset_for(context.log, end, ms), end.epoch, context.log.uuid)

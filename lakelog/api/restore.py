@@ -1,0 +1,69 @@
+"""Restore a topic to a snapshot, version or time."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+
+from lakelog.api.consumers import read_active_offsets
+from lakelog.api.context import TopicContext
+from lakelog.errors import Conflict, Damaged
+from lakelog.log.notes import WHOLE_HISTORY, foreign_commits, since_repair
+from lakelog.log.rows import open_log
+from lakelog.log.state import require_writable
+from lakelog.log.tail import LogEnd, log_end, true_end
+from lakelog.model.log_state import RESTORE
+from lakelog.results import Restored
+from lakelog.retry import MAX_ATTEMPTS, attempts
+from lakelog.snapshots import plan, restore
+from lakelog.snapshots.point import Point
+
+LOGGER = logging.getLogger("lakelog")
+
+
+def restore_topic(context: TopicContext, to: Point, *, log: str, dry_run: bool, unless_there: bool) -> Restored:
+    """Restore the latest table to a snapshot, version or time."""
+    for _ in attempts(context.name):
+        end, damaged = _prepare_restore(context, log, dry_run=dry_run)
+        target = plan.target_of(context.log, to)
+        cuts = {} if log == plan.KEEP else plan.cuts(context.log, target, end, damaged=damaged)
+        if log == plan.KEEP:
+            plan.require_replay(context.log, target, end)
+        report = plan.report(context.log, target, cuts, end, read_active_offsets(context), mode=log)
+        if unless_there and not damaged and plan.is_there_already(context.log, target, end):
+            return replace(report, epoch=end.epoch, repeated=True, dry_run=dry_run)
+        if log == plan.KEEP:
+            report = plan.with_replay(context.log, target, end, report)
+        if dry_run:
+            return plan.counted(context.log, target, cuts, report)
+        intent = restore.begin(context.log, target, cuts, end, mode=log, damaged=damaged, now=context.clock())
+        if intent is not None:
+            restore.carry_out(context.log, log_end(context.log), intent, now=context.clock())
+            LOGGER.info("%s: restored to %s, log %s", context.name, report.to, log)
+            return replace(report, epoch=intent.arguments["epoch"] or report.epoch)
+    raise Conflict(
+        f"{context.name}: could not start the restore after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
+        " Try again later."
+    )
+
+
+def _prepare_restore(context: TopicContext, log: str, *, dry_run: bool) -> tuple[LogEnd, bool]:
+    """Return the log end, and whether the log has damage that a truncating restore repairs."""
+    try:
+        if not dry_run:
+            return context.prepare_write(pin=True), False
+        context.refresh()
+        end = log_end(context.log, pin=True)
+    except Damaged as error:
+        foreign = foreign_commits(since_repair(open_log(context.log).history(WHOLE_HISTORY)))
+        # A manual DELETE can be reconstructed from the remaining rows. Other external writes cannot.
+        if log == plan.KEEP or any(row["operation"].upper() != "DELETE" for row in foreign):
+            raise
+        context.refresh()
+        end = true_end(context.log, error)
+        # This restore may replace a pending one whose snapshot is gone, but no other operation.
+        if end.intent is not None and end.intent.operation != RESTORE:
+            raise
+        return end, True
+    require_writable(context.log, end)
+    return end, False

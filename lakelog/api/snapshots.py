@@ -1,0 +1,136 @@
+"""Take, delete, expire and maintain snapshots."""
+
+from __future__ import annotations
+
+import logging
+
+from lakelog.api.context import TopicContext
+from lakelog.api.merge import merge_topic
+from lakelog.errors import Conflict, Damaged
+from lakelog.latest.progress import progress
+from lakelog.log.tail import LogEnd, log_end
+from lakelog.model import positions
+from lakelog.model.log_state import ERASE
+from lakelog.model.snapshot_id import expired
+from lakelog.results import Maintained, Snapshot, SnapshotDeleted
+from lakelog.retry import attempts
+from lakelog.snapshots import maintain, point, registry, take
+from lakelog.snapshots.point import Point
+from lakelog.snapshots.registry import Entry
+
+LOGGER = logging.getLogger("lakelog")
+
+
+def take_snapshot(
+    context: TopicContext, name: str | None, *, lifetime_ms: int | None, note: str | None, at: Point
+) -> Snapshot:
+    """Merge, then take a snapshot of the latest table that can be queried, compared and restored."""
+    if at is None and name is not None:
+        context.prepare_write()  # Reloads context.log if the topic was recreated.
+        take.require_free(context.log, name, context.prepare_write)
+    for attempt in attempts(context.name):
+        if at is None:
+            merge_topic(context)
+            end = context.prepare_write()
+            state = progress(context.log, from_rows=attempt > 0)
+            version = state.version
+        else:
+            end = context.prepare_write()
+            version = point.find(context.log, at).version
+            state = take.at_version(context.log, version) if version is not None else progress(context.log)
+            version = state.version if version is None else version
+            if state.uuid != context.log.uuid:
+                raise Damaged(
+                    f"{context.name}: version {version} of {context.log.silver} is the latest table of another log."
+                    " Nothing was created. Specify a later version, or omit it to snapshot the current state.",
+                    expected=context.log.uuid,
+                    actual=state.uuid,
+                )
+        if version is not None and state.uuid == context.log.uuid:
+            break
+    else:
+        raise Conflict(f"{context.name}: concurrent merges prevented the snapshot. Nothing was created. Try again.")
+    earlier = at is not None
+    result = take.take(
+        context.log, state, version, end, name=name, keep=lifetime_ms, note=note, now=context.clock(), earlier=earlier
+    )
+    maintain.leave_out_erased(context.log, name)
+    LOGGER.info(
+        "%s: snapshot %s %s", context.name, result.name or result.id, "taken" if result.created else "already exists"
+    )
+    return result
+
+
+def find_latest_snapshot(context: TopicContext) -> Snapshot | None:
+    """Return the newest snapshot that the log has not diverged from, or None if there is none."""
+    entries = registry.listed(registry.entries(context.log.spark, context.log.root, context.log.uuid))
+    newest = take.newest(entries, log_end(context.log)) if entries else None
+    return None if newest is None else newest.result(context.log.root)
+
+
+def delete_snapshot(context: TopicContext, name: str | Snapshot, *, dry_run: bool) -> SnapshotDeleted:
+    """Delete a snapshot. Its version of the latest table stays readable for as long as Delta retains it."""
+    context.refresh()
+    entry = point.same(context.log, name) if isinstance(name, Snapshot) else point.named(context.log, name)
+    end = log_end(context.log)
+    # Finish a pending restore first, since it may need this snapshot. Do not finish a pending erasure: it may be
+    # blocked by the unreadable snapshot that is being deleted.
+    if not dry_run and (end.intent is None or end.intent.operation != ERASE):
+        end = context.prepare_write()
+    warning = _check_sole_coverage(context, entry, end)
+    if not dry_run:
+        registry.remove(context.log.spark, context.log.root, [entry])
+    return SnapshotDeleted(context.name, entry.id.text, entry.name, dry_run, warning)
+
+
+def _check_sole_coverage(context: TopicContext, entry: Entry, end: LogEnd) -> str | None:
+    """Return a warning if this is the only snapshot that covers records removed from the log."""
+    states = {index: tail.state for index, tail in end.tails.items()}
+    removal = next((other.gone for other in states.values() if other.lacks), None)
+    if removal is None:
+        return None
+    entries = registry.entries(context.log.spark, context.log.root, context.log.uuid)
+    others = [point.place_of(other) for other in entries if other.key != entry.key]
+    if positions.covering(states, end.ends(), others) or not positions.covering(
+        states, end.ends(), [point.place_of(entry)]
+    ):
+        return None
+    return (
+        f"{removal}, and no other snapshot holds them: verify and repair cannot recompute the latest table until"
+        " you take a new snapshot"
+    )
+
+
+def expire_snapshots(context: TopicContext, *, dry_run: bool) -> list[SnapshotDeleted]:
+    """Delete expired snapshots."""
+    context.refresh()
+    entries = registry.entries(context.log.spark, context.log.root, context.log.uuid)
+    if not entries:
+        return []
+    config, newest = context.log.config, take.newest(entries, log_end(context.log))
+    keys = expired(
+        [entry.kept for entry in entries],
+        newest.key if newest else None,
+        now=context.clock(),
+        retention_ms=config.number("snapshot.retention.ms"),
+        count=config.number("snapshot.retention.count"),
+    )
+    deleted = [entry for entry in entries if entry.key in keys]
+    if deleted and not dry_run:
+        registry.remove(context.log.spark, context.log.root, deleted, as_known=True)
+        # A snapshot that was extended concurrently has not been deleted.
+        remaining = {
+            (entry.key, entry.created)
+            for entry in registry.entries(context.log.spark, context.log.root, context.log.uuid)
+        }
+        deleted = [entry for entry in deleted if (entry.key, entry.created) not in remaining]
+    return [SnapshotDeleted(context.name, entry.id.text, entry.name, dry_run) for entry in deleted]
+
+
+def maintain_topic(context: TopicContext) -> Maintained:
+    """Expire snapshots, compact small files and vacuum the topic's tables. Readers and writers are not blocked."""
+    end = context.prepare_write()
+    expired_names = [snapshot.name or snapshot.id for snapshot in expire_snapshots(context, dry_run=False)]
+    result = maintain.maintain(context.log, end, expired_names, now=context.clock())
+    LOGGER.info("%s: maintained, expired %s, promoted %s", context.name, result.expired, result.promoted)
+    return result

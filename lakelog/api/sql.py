@@ -1,0 +1,121 @@
+"""Query a lake's topics with Spark or DuckDB."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Set
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, cast
+
+from lakelog.api.lake_context import LakeContext
+from lakelog.delta.statement import planned_beyond_retention
+from lakelog.errors import InvalidRequest, LakelogError, NotFound, TopicNotFound, build_needs_spark_error
+from lakelog.lake.query import query as checked_query
+from lakelog.latest import views
+from lakelog.model.point_in_time import At
+from lakelog.model.topic_log import TopicLog
+from lakelog.native.query import ask
+from lakelog.native.stores import require_native
+from lakelog.native.topic import NativeTopic
+from lakelog.snapshots import point
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+
+def run_query(context: LakeContext, query: str, *, at: At, engine: str) -> DataFrame:
+    """Run a read-only SQL query against the lake's topics."""
+    if engine == "duckdb":
+        require_native(context.root)
+        return cast("DataFrame", ask(context.list_topics(), partial(_open_registered_native, context), query, at))
+    if engine != "spark":
+        raise InvalidRequest(f"engine={engine!r}: must be one of spark, duckdb.")
+    if context.session is None:
+        raise build_needs_spark_error("lake.sql without engine='duckdb'", context.root)
+    query = checked_query(context.spark, query)
+    return views.with_computed(lambda computed_views: _query_spark(context, query, at, computed_views))
+
+
+def _query_spark(context: LakeContext, query: str, at: At, computed_views: Set[str]) -> DataFrame:
+    """Plan a validated query in Spark. ``computed_views`` are referenced by computed names."""
+    from pyspark.errors import AnalysisException
+
+    definitions: dict[str, str] = {}
+    existing: list[str] = []
+    # Unavailable views: the version does not exist, or the topic is still listed after an interrupted deletion.
+    version_errors: dict[str, NotFound] = {}
+    missing_topics: dict[str, str] = {}
+    for name in context.list_topics():
+        referenced = views.named(name, query, computed_views)
+        if not referenced:
+            existing += views.names(name)
+            continue
+        try:
+            # Pass only the referenced views, because Spark resolves the tables of every view it is given.
+            definitions |= {
+                view: select for view, select in _define_views(context, name, at).items() if view in referenced
+            }
+            existing += views.names(name)
+            if at is None and {name, f"{name}_deleted"}.intersection(referenced):
+                context.open_topic(name).require_sound()
+        except TopicNotFound:
+            missing_topics |= dict.fromkeys(referenced, name)
+        except NotFound as error:
+            if at is None:
+                raise
+            version_errors |= dict.fromkeys(referenced, error)
+    if version_errors and not definitions:
+        raise next(iter(version_errors.values()))
+    statement = views.over(definitions, query)
+    try:
+        # A snapshot stays readable beyond Delta's retention. `_define_views` has already validated the version.
+        with planned_beyond_retention(context.spark):
+            frame = context.spark.sql(statement)
+            # Spark Connect analyzes lazily, so force the analysis here.
+            frame.schema  # noqa: B018
+        return frame
+    except AnalysisException as error:
+        # Drop the position: it refers to the generated statement, not to the user's query.
+        first_line = re.sub(r" *\(line \d+, pos \d+\)", "", str(error).strip().splitlines()[0])
+        if "TABLE_OR_VIEW_NOT_FOUND" in first_line:
+            not_found = views.unknown(first_line, existing)
+            view = not_found.details["table"].lower()
+            raise (
+                context.build_missing_log_error(missing_topics[view])
+                if view in missing_topics
+                else version_errors.get(view, not_found)
+            ) from error
+        raise InvalidRequest(f"Invalid query: {first_line}", name="INVALID_QUERY") from error
+
+
+def _define_views(context: LakeContext, name: str, at: At) -> dict[str, str]:
+    """Return the SELECT statement for each view of a topic. Raise `NotFound` if ``at`` is not readable."""
+    topic = context.open_topic(name)
+    target = point.find(topic.log, at)
+    if target.copy is None and target.version is None:
+        return views.selects(name, topic.silver, topic.bronze, topic.types)
+    silver = target.copy or topic.silver
+    version = None if target.copy is not None else target.version
+    stored_type = point.stored(topic.log, target).schema["value"].dataType
+    return views.selects(name, silver, topic.bronze, topic.types, version, stored_type)
+
+
+def _open_registered_native(context: LakeContext, name: str) -> NativeTopic:
+    """Open a registered topic without Spark."""
+    try:
+        return context.open_native(name)
+    except TopicNotFound as error:
+        raise context.build_missing_log_error(name) from error
+
+
+def find_file_owners(context: LakeContext, path: str) -> Iterator[TopicLog]:
+    """Yield the topics that may own a file. In a catalog, which chooses its own paths, that is every topic."""
+    for name in context.list_topics():
+        if f"/{name}/silver/" in path or "/" not in context.root:
+            log = None
+            # A topic that cannot be opened was not read by the query.
+            with suppress(LakelogError):
+                log = context.open_topic(name).log
+            if log is not None:
+                yield log

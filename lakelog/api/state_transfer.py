@@ -1,0 +1,62 @@
+"""Pair a state of the latest table with the log that follows it, for a new consumer or an export."""
+
+from __future__ import annotations
+
+import os
+
+from lakelog.api.context import TopicContext
+from lakelog.model.names import absolute_root
+from lakelog.model.ordering import OrderingRule
+from lakelog.model.positions import SnapshotPlace
+from lakelog.reader_results import Exported
+from lakelog.readers import bootstrap
+from lakelog.readers.bootstrap import Bootstrap
+from lakelog.snapshots import plan, point
+from lakelog.snapshots.point import Point
+from lakelog.transfer import export
+
+
+def bootstrap_consumer(context: TopicContext, snapshot: Point) -> Bootstrap:
+    """Return the starting state for a new consumer."""
+    context.refresh()
+    merged = bootstrap.current(context.log)
+    place = bootstrap.latest(context.log, merged) if snapshot is None else _resolve_position(context, snapshot)
+    return bootstrap.bootstrap(
+        context.log, context.read_end(), merged, place, lambda start: point.rows_to_read_on(context.log, start.point)
+    )
+
+
+def export_topic(context: TopicContext, directory: str | os.PathLike[str], snapshot: Point) -> Exported:
+    """Export a snapshot, the log after it, and the topic's types, settings and epochs as Parquet files."""
+    target = absolute_root(os.fspath(directory))
+    context.refresh()
+    at = _resolve_position(context, snapshot).point
+    resolved = point.find(context.log, at)
+    stored = point.stored(context.log, resolved)
+    merged = plan.control_of(context.log, resolved)
+    start = bootstrap.place_of(merged, at) if isinstance(at, int) else _resolve_position(context, at)
+    with point.reading(lambda _: [context.log], [at], context.name):
+        return export.export(
+            context.log,
+            os.path.abspath(target) if "/" not in target else target,
+            start,
+            merged,
+            stored,
+            context.read_end(),
+            now=context.clock(),
+        )
+
+
+def _resolve_position(context: TopicContext, at: Point) -> SnapshotPlace:
+    """Resolve a snapshot name, version or time. Reject a state built under another ordering rule."""
+    resolved = point.find(context.log, at)
+    if resolved.entry is not None:
+        bootstrap.require_rule(
+            context.log,
+            OrderingRule.from_json(resolved.entry.rule),
+            f"the snapshot {resolved.entry.name or resolved.entry.id.text}",
+        )
+        return point.place_of(resolved.entry)
+    if resolved.version is None:
+        return bootstrap.latest(context.log, bootstrap.current(context.log))
+    return bootstrap.at_version(context.log, resolved.version)

@@ -1,0 +1,89 @@
+"""Advance the log start offsets and delete the records below them."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+
+from lakelog.api.context import TopicContext
+from lakelog.api.inspection import list_snapshot_positions
+from lakelog.api.merge import merge_all
+from lakelog.cleaning import retention
+from lakelog.cleaning_results import RecordsDeleted
+from lakelog.errors import InvalidRequest, Refused
+from lakelog.latest.progress import progress
+from lakelog.log.tail import log_end
+from lakelog.model.ordering import OrderingRule
+from lakelog.operations import truncate
+from lakelog.operations.truncate import Held
+from lakelog.reader_results import Truncated
+from lakelog.readers import positions
+from lakelog.snapshots import point, registry
+
+LOGGER = logging.getLogger("lakelog")
+
+
+def truncate_log(context: TopicContext, to_snapshot: str, *, dry_run: bool) -> Truncated:
+    """Move each partition's log start to a snapshot's end offset and delete the records below it."""
+    if dry_run:
+        context.refresh()
+    else:
+        context.prepare_write()
+    entry = point.named(context.log, to_snapshot)
+    if entry.rule != context.log.rule.to_json():
+        raise Refused(
+            f"{context.name}: the snapshot {entry.name or entry.id.text} was made under the rule"
+            f" {OrderingRule.from_json(entry.rule)}, but the topic now uses {context.log.rule}, so it cannot replace"
+            " the log. Nothing was changed. Take a new snapshot and truncate to that.",
+            name="RULE_CHANGED",
+            expected=str(context.log.rule),
+            actual=str(OrderingRule.from_json(entry.rule)),
+        )
+    # Raises if the snapshot that is to replace the records cannot be read.
+    point.stored(context.log, point.of(context.log, entry))
+    place = point.place_of(entry)
+    if not dry_run:
+        # Reject the request before merging anything.
+        truncate.require_possible(context.log, log_end(context.log, pin=True), place, read_log_holds(context))
+        merge_all(context)
+    truncated = truncate.truncate(
+        context.log, place, partial(read_log_holds, context), dry_run=dry_run, now=context.clock()
+    )
+    if not dry_run:
+        LOGGER.info("%s: truncated to %s: %d records removed", context.name, truncated.to_offsets, truncated.records)
+    return truncated
+
+
+def delete_records(context: TopicContext, partition: int, offset: int, *, dry_run: bool) -> RecordsDeleted:
+    """Advance a partition's log start offset and remove the records below it, like Kafka's DeleteRecords."""
+    end = context.prepare_operation(dry_run=dry_run)
+    if not 0 <= partition < context.partitions:
+        raise InvalidRequest(
+            f"{context.name}: there is no partition {partition}; partitions are 0 to {context.partitions - 1}."
+        )
+    start = retention.require_deletable(context.log, end, read_log_holds(context), partition, offset)
+    if dry_run:
+        current_start = end.tails[partition].state.start
+        return RecordsDeleted(
+            context.name, partition, current_start, start, retention.records_below(context.log, partition, start), True
+        )
+    merge_all(context)
+    end = context.prepare_write(pin=True)
+    start = retention.require_deletable(context.log, end, read_log_holds(context), partition, offset)
+    before = end.tails[partition].state.start
+    merged = progress(context.log, from_rows=True).next
+    removed = retention.move(context.log, end, {**end.starts(), partition: start}, merged, now=context.clock())
+    LOGGER.info("%s: the log of partition %d starts at %d: %d records removed", context.name, partition, start, removed)
+    return RecordsDeleted(context.name, partition, before, start, removed)
+
+
+def read_log_holds(context: TopicContext) -> Held:
+    """Read the snapshots and consumer positions that limit how far the log can be truncated."""
+    now, log = context.clock(), context.log
+    entries = registry.entries(log.spark, log.root, log.uuid)
+    kept = [point.place_of(entry) for entry in entries if entry.kept_until is not None and entry.kept_until > now]
+    return Held(
+        list_snapshot_positions(context),
+        kept,
+        [consumer for consumer in positions.registered(context.log) if consumer.holds(now)],
+    )
