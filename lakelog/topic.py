@@ -41,7 +41,6 @@ from lakelog.formats.csv import CsvOptions
 from lakelog.inputs.identity import InputIdentity
 from lakelog.inputs.sources import FileOptions
 from lakelog.latest import status
-from lakelog.log.append import AppendOptions
 from lakelog.log.tail import log_end
 from lakelog.log.tokens import Token
 from lakelog.model.config import TopicConfig
@@ -279,9 +278,17 @@ class Topic:
             >>> topic.append("changes.csv", select="order_id AS id, item", delete_when="is_deleted")
         """
         mapping = RowMapping.of(select, where, delete_when, preset)
-        options = AppendOptions(expected_offset, token, epoch, problems)
         files = FileOptions(format, CsvOptions(delimiter, encoding, null), decode)
-        return append.append_records(self._context, source, files, options, mapping)
+        return append.append_records(
+            self._context,
+            source,
+            files,
+            mapping,
+            expected_offset=expected_offset,
+            token=token,
+            epoch=epoch,
+            problems=problems,
+        )
 
     def load(
         self,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -18,6 +19,7 @@ from lakelog.log import append
 from lakelog.log.append import AppendOptions, CapturedEnd
 from lakelog.log.changes import resolve_changes
 from lakelog.log.terms import require_same_settings
+from lakelog.log.tokens import Token
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import ddl, flat_columns
 from lakelog.model.topic_log import TopicLog
@@ -32,14 +34,23 @@ NO_MAPPING = RowMapping()
 
 
 def append_records(
-    context: TopicContext, source: Any, files: FileOptions, options: AppendOptions, mapping: RowMapping
+    context: TopicContext,
+    source: Any,
+    files: FileOptions,
+    mapping: RowMapping,
+    *,
+    expected_offset: Mapping[int, int] | None,
+    token: str | Token | None,
+    epoch: int | None,
+    problems: int,
 ) -> Appended:
     """Prepare the topic for writing, and append records through its quality gate."""
     context.prepare_write()
-    expects_offset = any(offset >= 0 for offset in (options.expected_offset or {}).values())
+    options = AppendOptions(expected_offset, token, epoch, problems)
+    expects_offset = any(offset >= 0 for offset in (expected_offset or {}).values())
     conditional = expects_offset and context.config.flag("check.expected.offsets")
     now = context.clock()
-    gate = create_append_gate(context, whole=conditional, now=now, named=options.token is not None)
+    gate = create_append_gate(context, whole=conditional, now=now, named=token is not None)
     return append_prepared(context, source, files, replace(options, gate=gate or OpenGate(context.log, now)), mapping)
 
 

@@ -34,11 +34,12 @@ def merge_topic(
         end = context.prepare_write(pin=True)
         log = context.log
         gate = _create_gate(log, acceptance, now=context.clock())
-        now = context.clock()
 
         try:
-            plan = plan_merge(log, options, known=end, from_rows=attempt > 0)
-            merged = commit_merge(log, plan, now=now, admit=None if gate is None else gate.admit)
+            plan = plan_merge(log, options, now=context.clock(), known=end, from_rows=attempt > 0)
+            if gate is not None and plan.winners is not None:
+                gate.admit(plan.winners)
+            merged = commit_merge(log, plan)
         except StaleMerge:
             continue
         except Conflict as error:

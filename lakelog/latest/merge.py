@@ -1,4 +1,4 @@
-"""Run one merge attempt: validate the latest table against the log, choose the offset range, and commit."""
+"""The steps of a merge attempt: check the latest table against the log, compute the changes, and commit them."""
 
 from __future__ import annotations
 
@@ -60,23 +60,39 @@ class MergeOptions:
         max_records: An approximate limit, rounded up to complete appends.
         rebuild: Rebuild the latest table from the entire log.
         expected_version: Merge only if the latest table is at this version.
-        admit: Called with the pending changes. It raises an error to reject them.
         span: Merge exactly this range, or fail.
     """
 
     max_records: int | None = None
     rebuild: bool = False
     expected_version: int | None = None
-    admit: upsert.Admit | None = None
     span: Span | None = None
 
 
-def merge(
-    log: TopicLog, options: MergeOptions, *, now: int, known: LogEnd | None, from_rows: bool = False
-) -> tuple[Merged | None, LogEnd | None]:
-    """Make one merge attempt, reading the latest table's progress first and then the log at a pinned version.
+class StaleMerge(Exception):
+    """The latest table changed after the merge read it. No records were merged, and the caller should plan again."""
 
-    The latest table is unchanged after any of the errors below.
+
+@dataclass(frozen=True)
+class MergePlan:
+    """The pinned log end that a merge read, the offsets it merges up to, and its commit if there is any work."""
+
+    end: LogEnd
+    to_offsets: dict[int, int]
+    pending: upsert.PendingCommit | None = None
+
+    @property
+    def winners(self) -> upsert.Winners | None:
+        """The changes for a quality gate to check, if any."""
+        return None if self.pending is None else self.pending.winners
+
+
+def plan_merge(
+    log: TopicLog, options: MergeOptions, *, now: int, known: LogEnd | None, from_rows: bool = False
+) -> MergePlan:
+    """Compute a merge, reading the latest table's progress first and then the log at a pinned version.
+
+    Nothing is written, except to update an outdated schema of the latest table.
 
     Args:
         log: The topic's log.
@@ -85,16 +101,13 @@ def merge(
         known: A cached log end.
         from_rows: Read the progress from the control rows instead of the commit metadata. Used after a failed attempt.
 
-    Returns:
-        The result and the log end. The result is None if the caller should retry, because another writer changed the
-            latest table or its schema had to be updated first.
-
     Raises:
+        StaleMerge: The schema had to be updated first.
         VersionMismatch: The latest table is not at the expected version.
         Refused: The latest table was built with a different ordering rule (RULE_CHANGED).
         LogIncomplete: A rebuild needs records that were removed.
         Damaged: The latest table is missing, belongs to another log, or has records that the log has lost.
-        Conflict: A concurrent commit changed the same buckets, or a multi-table operation is pending.
+        Conflict: The schema update hit a commit conflict, or a multi-table operation is pending.
     """
     known_rows = rebuild.found(log) if options.rebuild else None
     state = _progress(log, options, from_rows)
@@ -114,15 +127,15 @@ def merge(
     if state is None or needs_rebuild:
         require_whole(log, log.name, end, remedy=not_whole(log, state))
         _require_span(log, options, Span.of(end.starts(), places(end)))
-        version, step = rebuild.rebuild(
-            log, end.starts(), places(end), known_rows, bronze_version=end.version, now=now, admit=options.admit
+        pending = rebuild.prepare_rebuild(
+            log, end.starts(), places(end), known_rows, bronze_version=end.version, now=now
         )
-        return (None if version is None else _merged(log.name, version, step, end.ends())), end
+        return MergePlan(end, end.ends(), pending)
     require_rule(log, state)
     require_same_log(log, state, end)
     require_reached(log, state, end)
     if evolution.reconcile(log, evolution.require_own(log)):
-        return None, end
+        raise StaleMerge
     if options.span is None:
         positions = _up_to(log, state, end, options.max_records)
     else:
@@ -130,9 +143,24 @@ def merge(
         _require_span(log, options, Span.of(state.next, positions))
     ends = {index: position.end for index, position in positions.items()}
     if ends == state.next:
-        return Merged(log.name, None, ends, ends), end
-    version, step = upsert.merge(log, state, positions, bronze_version=end.version, now=now, admit=options.admit)
-    return (None if version is None else _merged(log.name, version, step, end.ends())), end
+        return MergePlan(end, ends)
+    return MergePlan(end, ends, upsert.prepare_upsert(log, state, positions, bronze_version=end.version, now=now))
+
+
+def commit_merge(log: TopicLog, plan: MergePlan) -> Merged:
+    """Commit a planned merge, provided that the latest table's progress is still what the plan read.
+
+    Raises:
+        StaleMerge: Another merge, rebuild or restore committed first.
+        Conflict: A concurrent commit changed the same buckets, or the table lock timed out.
+        Damaged: The latest table has duplicates of a merged key.
+    """
+    if plan.pending is None:
+        return Merged(log.name, None, plan.to_offsets, plan.to_offsets)
+    version = plan.pending.commit()
+    if version is None:
+        raise StaleMerge
+    return _merged(log.name, version, plan.pending.step, plan.end.ends())
 
 
 def _require_span(log: TopicLog, options: MergeOptions, actual: Span) -> None:

@@ -17,7 +17,7 @@ from lakelog.latest.control_rows import CONTROL_BUCKET, control_rows, fingerprin
 from lakelog.latest.fill import fill, large
 from lakelog.latest.fold import fold
 from lakelog.latest.progress import LogPlace, Progress
-from lakelog.latest.upsert import PROGRESS_MOVED, Admit, Step, Winners, gated
+from lakelog.latest.upsert import PROGRESS_MOVED, PendingCommit, Step, Winners, gated
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.topic_log import TopicLog
 
@@ -52,7 +52,6 @@ def rebuild(
     *,
     bronze_version: int,
     now: int,
-    admit: Admit | None = None,
     remember: Mapping[int, int] | None = None,
 ) -> tuple[int | None, Step]:
     """Replace all rows of the latest table by merging the entire log under the current rule. Resets the counts.
@@ -68,7 +67,6 @@ def rebuild(
         known: The result of `found`. Read it before the log end, so that any later merge or restore is detected.
         bronze_version: The version of the log table at that end.
         now: The current time in milliseconds.
-        admit: Called with the pending changes. It raises an error to reject them.
         remember: For a cleaned log, the offset in each partition below which tombstones may have been removed. If the
             rule is unchanged, the table's own record of those deletes is carried over, up to the log end.
 
@@ -80,10 +78,25 @@ def rebuild(
 
     Cost: reads the entire log and writes the latest table once.
     """
+    pending = prepare_rebuild(log, starts, positions, known, bronze_version=bronze_version, now=now, remember=remember)
+    return pending.commit(), pending.step
+
+
+def prepare_rebuild(
+    log: TopicLog,
+    starts: Mapping[int, int],
+    positions: Mapping[int, LogPlace],
+    known: list[dict[str, Any]] | Unread | None,
+    *,
+    bronze_version: int,
+    now: int,
+    remember: Mapping[int, int] | None = None,
+) -> PendingCommit:
+    """Compute the commit of `rebuild` without writing it."""
     start = dict(starts)
     ends = {index: position.end for index, position in positions.items()}
     counts: dict[int, dict[str, int]] = {}
-    data = None
+    data, winners = None, None
     readable = known if isinstance(known, list) else []
     generation, ours = _generation(log, readable, now)
     # Versions stored under a different rule are not comparable, and may even have a different type.
@@ -102,11 +115,14 @@ def rebuild(
             changes, retained = silver.carried(log, remembered, ends, changes)
         counts, data = compared.counts, silver.stored_rows(log, changes, now)
         data = data if remembered is None else data.unionAll(retained)
-        if admit is not None:
-            admit(Winners(changes, Step(start, ends, counts), None, positions, anew=True))
+        winners = Winners(changes, Step(start, ends, counts), None, positions, anew=True)
     carried = remembered is not None and data is not None
     after = Progress.start(positions, counts, rule=log.rule, uuid=log.uuid, generation=generation, remembers=carried)
-    return _written(log, after, data, known, replace=known is not None, ours=ours, now=now), Step(start, ends, counts)
+    return PendingCommit(
+        winners,
+        Step(start, ends, counts),
+        lambda: _written(log, after, data, known, replace=known is not None, ours=ours, now=now),
+    )
 
 
 def create(

@@ -70,29 +70,31 @@ class Winners:
     anew: bool = False
 
 
-Admit = Callable[[Winners], None]
+@dataclass(frozen=True)
+class PendingCommit:
+    """A merge or rebuild that is computed but not yet written.
+
+    Attributes:
+        winners: The changes for a quality gate to check, or None for the rebuild of an empty log.
+        step: The offset range and counts.
+        commit: Writes the changes and returns the new version, or None if the merge progress has changed since it was
+            read. It raises `Conflict` if a concurrent commit changed the same buckets.
+    """
+
+    winners: Winners | None
+    step: Step
+    commit: Callable[[], int | None]
 
 
-def merge(
-    log: TopicLog,
-    state: Progress,
-    positions: Mapping[int, LogPlace],
-    *,
-    bronze_version: int,
-    now: int,
-    admit: Admit | None = None,
-) -> tuple[int | None, Step]:
-    """Merge the log up to ``positions`` into the latest table in one commit.
+def prepare_upsert(
+    log: TopicLog, state: Progress, positions: Mapping[int, LogPlace], *, bronze_version: int, now: int
+) -> PendingCommit:
+    """Compute the commit that merges the log up to ``positions`` into the latest table.
 
     The log is read at ``bronze_version``, and the latest table at the version in ``state``. The commit succeeds only if
-    all control rows still match ``state``; every merge, rebuild and restore changes them. ``admit`` is called with the
-    pending changes and raises an error to reject them.
-
-    Returns:
-        The new version (None if the progress changed and must be read again) and the step's offsets and counts.
+    all control rows still match ``state``; every merge, rebuild and restore changes them.
 
     Raises:
-        Conflict: A concurrent commit changed the same buckets.
         Damaged: The latest table has duplicates of a merged key.
 
     Cost: reads the log range once, and the keys and ranks of the affected buckets once. A MERGE then rewrites the files
@@ -104,19 +106,21 @@ def merge(
     folded = None if initial_load else fold(log, state.next, ends, bronze_version)
     silver_version = None if state.empty else state.version
     compared = fill(log, state.next, ends, bronze_version) if folded is None else compare(log, folded, silver_version)
-    if admit is not None:
-        admit(Winners(compared.changes, Step(state.next, ends, compared.counts), state.version, positions))
+    winners = Winners(compared.changes, Step(state.next, ends, compared.counts), state.version, positions)
     after = state.after(positions, compared.counts)
     upsert = Upsert(log, table, folded, compared, state, after, now)
-    try:
-        version = upsert.overwritten() if initial_load or _mostly_touched(log, table, compared) else upsert.merged()
-    except Exception as error:
-        if condition_of(error).startswith("DELTA_MULTIPLE_SOURCE_ROW"):
-            raise more_than_once(log, "two identical rows") from error
-        if not raised(error, PROGRESS_MOVED):
-            raise
-        version = None
-    return version, Step(state.next, ends, compared.counts, compared.late_after_delete)
+
+    def commit() -> int | None:
+        try:
+            return upsert.overwritten() if initial_load or _mostly_touched(log, table, compared) else upsert.merged()
+        except Exception as error:
+            if condition_of(error).startswith("DELTA_MULTIPLE_SOURCE_ROW"):
+                raise more_than_once(log, "two identical rows") from error
+            if not raised(error, PROGRESS_MOVED):
+                raise
+            return None
+
+    return PendingCommit(winners, Step(state.next, ends, compared.counts, compared.late_after_delete), commit)
 
 
 def write_progress(log: TopicLog, before: Progress, after: Progress, *, now: int) -> bool:

@@ -82,8 +82,9 @@ def carry_out(log: TopicLog, intent: Intent, *, now: int) -> tuple[Merged, int |
     """Restore the snapshot and merge the log after it. Return the merge result and silver's version."""
     restore.carry_out(log, log_end(log), intent, now=now)
     for attempt in attempts(log.name):
-        merged, _ = merge.merge(log, merge.MergeOptions(), now=now, known=None, from_rows=attempt > 0)
-        if merged is not None:
+        with contextlib.suppress(merge.StaleMerge):
+            planned = merge.plan_merge(log, merge.MergeOptions(), now=now, known=None, from_rows=attempt > 0)
+            merged = merge.commit_merge(log, planned)
             version = merged.version if merged.version is not None else progress(log).version
             return merged, version
     raise Conflict(

@@ -11,6 +11,7 @@ import pytest
 
 from jobs.clean import main
 from lakelog import Lake, Merged, Topic
+from lakelog.api import merge
 from lakelog.errors import LogIncomplete, OffsetOutOfRange
 from tests.conftest import NOON, Answer, Clock
 from tests.tables import versions
@@ -183,15 +184,15 @@ def test_unmerged_records_are_not_cleaned(lake: Lake, monkeypatch: pytest.Monkey
     topic = lake.create_topic("t", config={"segment.bytes": 14, "min.cleanable.dirty.ratio": 0})
     for value in (b"1" * 20, b"2" * 20):
         topic.append([{"key": b"a", "value": value}])
-    merge, later = topic.merge, iter([b"3" * 20, b"4" * 20, b"5" * 20])
+    merge_topic, later = merge.merge_topic, iter([b"3" * 20, b"4" * 20, b"5" * 20])
 
-    def overtaken() -> Merged:
-        merged = merge()
+    def overtaken(context) -> Merged:
+        merged = merge_topic(context)
         for value in later:
             topic.append([{"key": b"a", "value": value}, {"key": b"k" + value[:1], "value": value}])
         return merged
 
-    monkeypatch.setattr(topic, "merge", overtaken)
+    monkeypatch.setattr(merge, "merge_topic", overtaken)
     assert topic.clean(force=True).records == 1
     monkeypatch.undo()
     assert [row["offset"] for row in topic.read().orderBy("offset").collect()] == [1, *range(2, 8)]

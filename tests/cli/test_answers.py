@@ -14,7 +14,7 @@ import pytest
 from pyspark.sql import SparkSession
 
 from lakelog import Conflict, Lake
-from lakelog.latest import merge
+from lakelog.api import merge
 from lakelog.terminal.progress import watching
 from tests.conftest import Answer
 
@@ -138,20 +138,20 @@ def test_operations_and_retries_are_logged(
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
     tries = iter([Conflict("commit conflict")])
-    once = merge.merge
+    once = merge.plan_merge
 
     def second(*given: object, **named: object) -> object:
         for error in tries:
             raise error
         return once(*given, **named)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(merge, "merge", second)
+    monkeypatch.setattr(merge, "plan_merge", second)
     topic.merge()
     topic.configure({"segment.ms": 5000})
     entries = [(one.levelname, one.getMessage()) for one in caplog.records if one.name == "lakelog"]
 
     assert entries[0] == ("INFO", "orders: appended 1 records at {0: (0, 1)}, version 1")
-    assert entries[1] == ("WARNING", "orders: commit conflict; attempt 2 of 20")
+    assert entries[1] == ("WARNING", "orders: commit conflict with another merge; attempt 2 of 20")
     assert [record.retry_attempt for record in caplog.records if hasattr(record, "retry_attempt")] == [2]
     assert entries[2] == ("INFO", "orders: merged 1 records up to {0: 1}, version 1")
     assert entries[3] == ("INFO", "orders: configured {'segment.ms': 5000}")

@@ -98,7 +98,7 @@ def test_commit_file_matches_describe_history(lake: Lake) -> None:
 def test_append_sees_other_writers_settings_and_records(lake: Lake) -> None:
     mine = topic_of(lake, "t")
     mine.append([record("a")])
-    assert log_end(mine.log, known=mine._end) is mine._end
+    assert log_end(mine.log, known=mine._context.cached_end) is mine._context.cached_end
     lake.spark.sql(f"ALTER TABLE {mine.bronze.sql()} SET TBLPROPERTIES ('lakelog.max.message.bytes' = '5')")
     before = versions(lake.root, "t")
     with pytest.raises(InvalidRecords, match="max.message.bytes=5"):
@@ -124,7 +124,7 @@ def test_changed_lake_default_applies_immediately(lake: Lake) -> None:
 def test_recreated_topic_invalidates_the_cache(lake: Lake) -> None:
     mine = topic_of(lake, "t")
     mine.append([record("a")])
-    known = mine._end
+    known = mine._context.cached_end
     other = type(lake)(lake.spark, lake.root, clock=lake.clock)
     other.delete_topic("t")
     topic_of(other, "t").append([record("x"), record("y")])
@@ -194,7 +194,7 @@ def test_concurrent_append_to_another_partition_is_merged(lake: Lake) -> None:
     version, _, end = bronze.append(mine.log, batch, batch_id="x", now=now, terms=bronze.Terms(), captured=captured)
 
     assert (version, end) == (captured.version + 2, None)
-    mine._end = end
+    mine._context.cached_end = end
     merged = mine.merge()
     assert (merged.inserted, merged.remaining, merged.to_offsets) == (2, 0, {0: 1, 1: 1})
 
@@ -203,13 +203,13 @@ def test_concurrent_append_to_another_partition_is_merged(lake: Lake) -> None:
 def test_only_appends_are_tracked_through_commit_metadata(lake: Lake) -> None:
     mine, other = topic_of(lake, "t", partitions=3), lake.topic("t")
     mine.append([record("a", 0)])
-    known = mine._end
+    known = mine._context.cached_end
     assert followed(mine.log, known) == known
     other.append([record("b", 1), record("c", 2)])
     other.configure({"segment.ms": 1})
     assert followed(mine.log, known) is None
     mine.append([record("d", 0)])
-    known = mine._end
+    known = mine._context.cached_end
     lake.clock.tick(10)
     other.append([record("e", 0)], token="e")
     other.append([record("f", 2)])
@@ -223,7 +223,7 @@ def test_only_appends_are_tracked_through_commit_metadata(lake: Lake) -> None:
     )
     assert found.tails[0].segment == 2
     assert mine.append([record("g", 0)]).offsets == {0: (3, 4)}
-    known = mine._end
+    known = mine._context.cached_end
     lake.delete_topic("t")
     again = topic_of(lake, "t", partitions=3)
     for key in "abcdefg":

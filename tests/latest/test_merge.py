@@ -79,7 +79,7 @@ def test_stale_merge_writes_nothing(lake: Lake) -> None:
     done = topic.merge()
     topic.append([{**records(("c", 1))[0], "partition": 0}])
     end = log_end(topic.log)
-    version, _ = upsert.merge(topic.log, before, places(end), bronze_version=end.version, now=1)
+    version = upsert.prepare_upsert(topic.log, before, places(end), bronze_version=end.version, now=1).commit()
     assert version is None
     assert tables.history(lake.spark, topic.silver, 1)[0]["version"] == done.version
     assert topic.merge().inserted == 1
@@ -88,7 +88,7 @@ def test_stale_merge_writes_nothing(lake: Lake) -> None:
     topic.merge(rebuild=True)
     topic.append([{**records(("d", 1))[0], "partition": 1}])
     end = log_end(topic.log)
-    assert upsert.merge(topic.log, before, places(end), bronze_version=end.version, now=1)[0] is None
+    assert upsert.prepare_upsert(topic.log, before, places(end), bronze_version=end.version, now=1).commit() is None
     assert topic.merge().inserted == 1
 
 

@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
+from lakelog import Topic
 from lakelog.latest import status, views
-from lakelog.latest_table import LatestTable
 from lakelog.log import bronze
 from lakelog.snapshots import point
 
 
-class Opened(LatestTable):
-    """A fake topic whose configuration is stale until it is refreshed."""
+class StaleContext:
+    """A fake topic context whose configuration is stale until it is refreshed."""
 
     name = "t"
     known: Any = "old"
@@ -29,6 +29,11 @@ class Opened(LatestTable):
 
     def refresh(self) -> None:
         self.known = "new"
+
+
+class Opened(Topic):
+    def __init__(self):
+        self._context = StaleContext()
 
 
 class Frame:

@@ -139,7 +139,7 @@ def test_rebuild_does_not_undo_concurrent_changes(lake: Lake, monkeypatch: pytes
     topic.append([record("bad", 0)])
     topic.merge()
     with monkeypatch.context() as patch:
-        overtaken_once(patch, rebuild, "rebuild", lambda: other.restore("s"))
+        overtaken_once(patch, rebuild, "prepare_rebuild", lambda: other.restore("s"))
         topic.merge(rebuild=True)
     assert live(topic) == {"person": "v", "b": "v"}
 
@@ -149,18 +149,18 @@ def test_rebuild_does_not_undo_concurrent_changes(lake: Lake, monkeypatch: pytes
 
     version = topic.status().silver_version
     with monkeypatch.context() as patch:
-        overtaken_once(patch, rebuild, "rebuild", merge_more)
+        overtaken_once(patch, rebuild, "prepare_rebuild", merge_more)
         with pytest.raises(VersionMismatch):
             topic.merge(rebuild=True, expected_version=version)
     assert live(topic) == {"person": "v", "b": "v", "c": "v"}
     with monkeypatch.context() as patch:
-        seen = overtaken_once(patch, rebuild, "rebuild", lambda: other.erase("person"))
+        seen = overtaken_once(patch, rebuild, "prepare_rebuild", lambda: other.erase("person"))
         with pytest.raises(LogIncomplete):
             topic.merge(rebuild=True)
     assert (seen[0].removed["silver"], live(topic)) == (1, {"b": "v", "c": "v"})
     with monkeypatch.context() as patch:
         patch.setattr(repair, "_of_silver", lambda *given: (["something"], False))
-        overtaken_once(patch, rebuild, "rebuild", lambda: other.erase("b"))
+        overtaken_once(patch, rebuild, "prepare_rebuild", lambda: other.erase("b"))
         topic.repair()
     assert (live(topic), topic.verify().problems) == ({"c": "v"}, [])
 
@@ -184,7 +184,7 @@ def test_repair_of_missing_table_does_not_undo_concurrent_changes(
         other.append([record("b", 0)])
         other.merge()
 
-    overtaken_once(monkeypatch, rebuild, "rebuild", repair_and_go_on)
+    overtaken_once(monkeypatch, rebuild, "prepare_rebuild", repair_and_go_on)
     assert topic.repair().done == []
     assert (topic.status().unmerged_records, live(topic), topic.verify().problems) == (0, {"a": "v", "b": "v"}, [])
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from lakelog import topic as topics
+from lakelog.api import context
 from lakelog.errors import Conflict, Damaged, InvalidRecords
 from lakelog.inputs import staging
 from lakelog.log import guard
@@ -85,7 +85,7 @@ def test_validation_setting_change_aborts_append(lake: Lake, monkeypatch: pytest
 
 
 @pytest.mark.parametrize(
-    ("owner", "name", "refusal"), [(Token, "remembered", Conflict), (topics, "log_end", InvalidRecords)]
+    ("owner", "name", "refusal"), [(Token, "remembered", Conflict), (context, "log_end", InvalidRecords)]
 )
 def test_append_sees_settings_changed_before_it_reads_the_log(
     owner: Any, name: str, refusal: type[Exception], lake: Lake, monkeypatch: pytest.MonkeyPatch

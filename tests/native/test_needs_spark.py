@@ -92,7 +92,7 @@ def test_topic_methods_work_or_raise_needs_spark(lake: Lake) -> None:
     verbs = public(Topic) | {"spark"}
     for verb in sorted(verbs - public(topic)):
         assert str(refusal(lambda verb=verb: getattr(topic, verb))).startswith(f"topic.{verb} needs Spark"), verb
-    for verb in sorted(verbs & public(NativeTopic)):
+    for verb in sorted(name for name in verbs & public(NativeTopic) if callable(getattr(Topic, name))):
         mine, other = (inspect.signature(getattr(one, verb)).parameters for one in (NativeTopic, Topic))
         assert list(mine) == list(other), f"{verb}: the signatures must match, including arguments that need Spark"
     with pytest.raises(AttributeError, match="'Topic' object has no attribute 'no_such_verb'"):
@@ -115,3 +115,16 @@ def test_out_of_range_date_error_matches_spark(lake: Lake) -> None:
     for reading in (lake.topic("t").reading, lake.reading):
         with pytest.raises(InvalidRequest, match="outside the years 1 to 9999"), reading():
             datetime.date(10_000, 1, 1)
+
+
+@pytest.mark.parametrize(
+    "open_topic", [lambda lake: lake.topic("t"), lambda lake: Topic(None, lake.root, "t", lake.clock, dict)]
+)
+def test_assigned_clock_reaches_operations(lake, monkeypatch, open_topic):
+    monkeypatch.setattr("lakelog.topic.read_status", lambda log, known, now: (now, None))
+    monkeypatch.setattr("lakelog.native.topic.read_status", lambda log, now: (now, None))
+    lake.clock = lambda: 1
+    topic, other = open_topic(lake), open_topic(lake)
+    assert topic == other
+    topic.clock = lambda: 2
+    assert (topic.status(), other.status()) == (2, 1)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 from lakelog import GateFailed, InvalidRequest, Refused
+from lakelog.api.quarantine import append_requeued
 from lakelog.log.append import AppendOptions
 from lakelog.quality import quarantine, requeue
 from tests.conftest import Clock
@@ -90,15 +92,20 @@ def test_interrupted_requeue_never_appends_twice(lake: Lake, tmp_path: Path) -> 
     assert quarantine.claim(log, quarantine.rows(log), "requeue-slow") == 2
     done = orders.requeue(key=1, fix={"amount": "abs(amount)"})
     assert (done.records, done.offsets) == (1, {0: (1, 2)})
-    late = orders._requeued([record(1, amount=1), record(2, amount=2)], AppendOptions(token="requeue-slow"))
+    late = append_requeued(
+        orders._context, [record(1, amount=1), record(2, amount=2)], AppendOptions(token="requeue-slow")
+    )
     assert (late.repeated, late.records) == (True, 0), "the token was used by an empty batch"
 
     assert quarantine.claim(log, quarantine.rows(log), "requeue-cut-off") == 1
-    orders._requeued([record(2, amount=2)], AppendOptions(token="requeue-cut-off"))
+    append_requeued(orders._context, [record(2, amount=2)], AppendOptions(token="requeue-cut-off"))
     again = orders.requeue(fix={"amount": "abs(amount)"})
     assert (again.records, again.offsets, orders.quarantined().count()) == (1, {}, 0)
     assert sorted((row["key"], row["value"]["amount"]) for row in orders.read().collect()) == [(1, 1), (2, 2), (3, 1)]
-    assert requeue.settled(log, lambda: quarantine.rows(log), orders._requeued, now=orders.clock) == 0
+    assert (
+        requeue.settled(log, lambda: quarantine.rows(log), partial(append_requeued, orders._context), now=orders.clock)
+        == 0
+    )
 
 
 @pytest.mark.soak
@@ -132,7 +139,7 @@ def test_drop_skips_claimed_records(lake: Lake, tmp_path: Path, monkeypatch: pyt
 
     def requeues() -> None:
         assert quarantine.claim(log, quarantine.rows(log).filter("key = 1"), "requeue-beside") == 1
-        orders._requeued([record(1, amount=1)], AppendOptions(token="requeue-beside"))
+        append_requeued(orders._context, [record(1, amount=1)], AppendOptions(token="requeue-beside"))
 
     late(monkeypatch, quarantine, "close", requeues)
     assert orders.drop("never in the log").records == 1

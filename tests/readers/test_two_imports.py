@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import Conflict, Damaged, InvalidRequest, Lake
+from lakelog.api import lifecycle
 from lakelog.delta import table_properties
 from lakelog.delta.table_properties import IDENTITY
 from lakelog.latest.progress import progress
@@ -143,7 +144,7 @@ def test_lost_imported_table_is_not_recreated_empty(
     """The import is interrupted after creating the log. Then the latest table, which has the only rows, is lost."""
     monkeypatch.setattr(table_properties, "PATIENCE", 0.1)
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(lake, "_complete", cut_off)
+        patch.setattr(lifecycle, "_complete_topic", cut_off)
         lake.import_topic(exported, name="i")
     silver = Path(lake.root, "i", "silver")
     shutil.rmtree(silver)
@@ -168,7 +169,7 @@ def test_unlisted_topic_without_latest_table_is_repairable(lake: Lake, monkeypat
     put(topic, **ROWS)
     topic.merge()
     shutil.rmtree(topic.silver.path or "")
-    lake._own.list_topic("t", None)
+    lake._context.table.list_topic("t", None)
     with pytest.raises(Damaged, match=r"Run repair\(\)"):
         lake.create_topic("t", key="STRING", value="STRING")
     assert not Path(topic.silver.path or "").exists()

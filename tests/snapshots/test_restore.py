@@ -237,9 +237,9 @@ def test_next_write_finishes_restore_and_fences_stale_merge(lake: Lake, monkeypa
     known = progress(orders.log)
     version = versions(lake.root, "t")["bronze"] - 1
     put(other, b="1")
-    late, _ = upsert.merge(
+    late = upsert.prepare_upsert(
         orders.log, known, {0: LogPlace(2, 0, "x"), 1: LogPlace(0, 0, None)}, bronze_version=version, now=0
-    )
+    ).commit()
     assert late is None, "the control rows changed after the merge read them"
     other.merge()
     assert (live(other), other.status().epoch, other.ends()) == ({"a": "1", "b": "1"}, 1, {0: 2, 1: 0})
