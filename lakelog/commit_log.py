@@ -133,9 +133,9 @@ class CommitLog:
         self._require_same(current.uuid)
         if current.epoch != self.epoch:
             raise FencedEpoch(
-                f"{self.topic.name}: the log was restored or repaired since it was read: epoch {current.epoch} instead of"
-                f" {self.epoch}. Records may have been removed and their offsets reused. Call bootstrap() and decide"
-                " again.",
+                f"{self.topic.name}: the log was restored or repaired since it was read: epoch {current.epoch}"
+                f" instead of {self.epoch}. Records may have been removed and their offsets reused. Call bootstrap()"
+                " and decide again.",
                 expected=self.epoch,
                 actual=current.epoch,
             )
