@@ -14,6 +14,7 @@ import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from lakelog.api.append import append_prepared
 from lakelog.delta import kafka, tables
 from lakelog.delta.kafka import Connection
 from lakelog.errors import Conflict, ExpectedOffsetMismatch, FencedEpoch, InvalidConfig, LakelogError
@@ -28,6 +29,7 @@ from lakelog.log.tail import LogEnd, log_end
 from lakelog.model.mirroring import Mirrored, require_writer
 from lakelog.model.records import columns, looked_up
 from lakelog.results import Appended
+from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.running_results import Taken, TakenBatch
 from lakelog.sources import offsets, secrets
 from lakelog.sources.directory import appended, joined
@@ -35,7 +37,6 @@ from lakelog.sources.kafka_source import KafkaSource
 from lakelog.sources.offsets import Step
 from lakelog.topic import Topic
 
-ATTEMPTS = 20
 # How far back from an end offset to search for the last message. Transaction markers occupy offsets too.
 LAST_MESSAGE_WINDOW = 100
 
@@ -107,9 +108,11 @@ def _said(topic: Topic, source: KafkaSource, firsts: Mapping[int, int], epoch: i
     """
     empty = topic.spark.createDataFrame([], columns(key=topic.types.key, value=topic.types.value))
     token = SourceToken.of(source.identity, [offsets.entry({}, offsets.start(firsts))])
-    topic._ready()
+    topic._context.prepare_write()
     try:
-        return not topic._append(empty, FileOptions(), AppendOptions(token=token, epoch=epoch)).repeated
+        return not append_prepared(
+            topic._context, empty, FileOptions(), AppendOptions(token=token, epoch=epoch)
+        ).repeated
     except FencedEpoch:
         return False
 
@@ -123,8 +126,8 @@ def _mirrored(topic: Topic, source: KafkaSource, connection: Connection, ends: M
             setting="message.timestamp.type",
         )
     mirrored = Mirrored(source.identity, {})
-    for _ in range(ATTEMPTS):
-        end = topic._ready(pin=True)
+    for _ in attempts(topic.name):
+        end = topic._context.prepare_write(pin=True)
         if any(tail.state.mirror is not None or tail.batch is not None or tail.end for tail in end.tails.values()):
             require_writer(topic.name, end.tails, mirrored)
             return {index: tail.end for index, tail in sorted(end.tails.items())}
@@ -134,7 +137,8 @@ def _mirrored(topic: Topic, source: KafkaSource, connection: Connection, ends: M
         if _begin(topic, source, end, starts):
             return {index: tail.end for index, tail in sorted(log_end(topic.log).tails.items())}
     raise Conflict(
-        f"{topic.name}: could not start the mirror after {ATTEMPTS} commit conflicts. Nothing was written. Retry later."
+        f"{topic.name}: could not start the mirror after {MAX_ATTEMPTS} commit conflicts. Nothing was written."
+        " Retry later."
     )
 
 
@@ -177,9 +181,10 @@ def take(topic: Topic, source: KafkaSource, *, tell: Callable[[int, int], None] 
             if result is None:
                 # Another process consumed part of the range, or the log was restored.
                 conflicts += 1
-                if conflicts == ATTEMPTS:
+                if conflicts == MAX_ATTEMPTS:
                     raise Conflict(
-                        f"{topic.name}: other processes consumed {source} first on {ATTEMPTS} attempts. Retry later."
+                        f"{topic.name}: other processes consumed {source} first on {MAX_ATTEMPTS} attempts."
+                        " Retry later."
                     )
                 position = look(topic, source)
                 at, known = position.at, position.known
