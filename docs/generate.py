@@ -169,7 +169,7 @@ def format_signature(name: str, function: Any) -> str:
         for parameter in signature.parameters.values()
         if parameter.name not in ("self", "cls")
     ]
-    text = name + re.sub(r"<[^>]*>+", "...", str(inspect.Signature(parameters)))
+    text = name + re.sub(r"<function \S+ at \w+>", "...", str(inspect.Signature(parameters)))
     if not inspect.isclass(function):
         text += f" -> {signature.return_annotation}"
     return format_code(textwrap.fill(text, 100, subsequent_indent="    "))

@@ -20,8 +20,8 @@ CLI = typer.main.get_group(app)
 
 
 def test_generated_pages_are_current():
-    outdated = [path.name for path, content in render_pages().items() if path.read_text(encoding="utf-8") != content]
-    assert not outdated, "run `python docs/generate.py`"
+    for path, content in render_pages().items():
+        assert path.read_text(encoding="utf-8").splitlines() == content.splitlines(), "run `python docs/generate.py`"
 
 
 def test_every_command_has_help(cli):

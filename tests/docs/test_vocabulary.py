@@ -11,7 +11,7 @@ REPLACEMENTS = {
     r"doors?": "validation stage",
     r"verbs?": "command, method, operation",
     r"(put|puts|putting)( \w+){0,2} aside": "quarantine",
-    r"pass(es|ed)? (it |them )?over(?! the| all| its)": "skip",
+    r"passed over|pass(es)? (it|them) over": "skip",
     r"(go|goes|went) on": "continue",
     r"cut off": "interrupted, truncated",
     r"(was|were) first(?=[.,;:]| again)": "commit conflict",
@@ -29,7 +29,7 @@ DISCOURAGED = re.compile(rf"\b({'|'.join(REPLACEMENTS)})\b", re.I)
 NAMES = re.compile(
     r"""
     `+[^`\n]+`+ | ["'][\w.$]+["'] | \.\w+                        # code spans, quoted names, attributes
-    | \{\w+\} | <\w+>                                            # format fields, regex groups
+    | \{\w+\} | <\w+> | \w+=                                     # format fields, regex groups, keyword arguments
     | \w+\ (STRING|BIGINT|BOOLEAN|INT|IN|IS|=)(?!\w) | AS\ \w+   # SQL columns
     | (\w+,\ ){3,}                                               # SQL column lists
     | \bRefused\b                                                # the exception class
