@@ -34,6 +34,8 @@ from typing import Any
 UNSUPPORTED_FEATURE = "UNSUPPORTED_FEATURE"
 # Name of the `Damaged` raised when an append failed and the log cannot be read to see whether it committed.
 OUTCOME_UNKNOWN = "OUTCOME_UNKNOWN"
+# Error name for a lock timeout. Callers do not retry it, because that would repeat the wait.
+TABLE_LOCKED = "TABLE_LOCKED"
 
 
 class LakelogError(Exception):

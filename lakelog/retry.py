@@ -8,8 +8,7 @@ from random import SystemRandom
 from time import sleep
 from typing import TypeVar
 
-from lakelog.delta.lock import LOCKED
-from lakelog.errors import Conflict
+from lakelog.errors import TABLE_LOCKED, Conflict
 
 T = TypeVar("T")
 
@@ -52,6 +51,6 @@ def retry_on_conflict(subject: object, write: Callable[[], T], limit: int = MAX_
         try:
             return write()
         except Conflict as error:
-            if error.name == LOCKED or attempt == limit - 1:
+            if error.name == TABLE_LOCKED or attempt == limit - 1:
                 raise
     raise ValueError(f"limit must be at least 1, got {limit}")

@@ -36,7 +36,6 @@ from lakelog.cleaning.roll import roll
 from lakelog.cleaning.topic_status import read_lag, read_status
 from lakelog.cleaning_results import Cleaned, Erased, Explained, RecordsDeleted, Rolled, WhatIf
 from lakelog.errors import InvalidRequest
-from lakelog.formats.arrow import as_pandas, as_polars
 from lakelog.formats.csv import CsvOptions
 from lakelog.inputs.identity import InputIdentity
 from lakelog.inputs.sources import FileOptions
@@ -44,6 +43,7 @@ from lakelog.latest import status
 from lakelog.log.tail import log_end
 from lakelog.log.tokens import Token
 from lakelog.model.config import TopicConfig
+from lakelog.model.conversions import as_pandas, as_polars
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule

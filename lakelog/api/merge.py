@@ -5,8 +5,7 @@ from __future__ import annotations
 import logging
 
 from lakelog.api.context import TopicContext
-from lakelog.delta.lock import LOCKED
-from lakelog.errors import Conflict, NotFound
+from lakelog.errors import TABLE_LOCKED, Conflict, NotFound
 from lakelog.latest.merge import MergeOptions, StaleMerge, commit_merge, plan_merge
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import folder
@@ -43,7 +42,7 @@ def merge_topic(
         except StaleMerge:
             continue
         except Conflict as error:
-            if attempt == MAX_ATTEMPTS - 1 or error.name == LOCKED:
+            if attempt == MAX_ATTEMPTS - 1 or error.name == TABLE_LOCKED:
                 raise
             continue
         except NotFound:

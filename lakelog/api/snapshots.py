@@ -25,12 +25,15 @@ def take_snapshot(
     context: TopicContext, name: str | None, *, lifetime_ms: int | None, note: str | None, at: Point
 ) -> Snapshot:
     """Merge, then take a snapshot of the latest table that can be queried, compared and restored."""
+    entries = None
     if at is None and name is not None:
         context.prepare_write()  # Reloads context.log if the topic was recreated.
-        take.require_free(context.log, name, context.prepare_write)
+        entries = registry.entries(context.spark, context.root, context.uuid)
+        take.require_free(context.log, name, entries, context.prepare_write)
     for attempt in attempts(context.name):
         if at is None:
-            merge_topic(context)
+            if merge_topic(context).version is not None:
+                entries = None  # The merge may have taken a snapshot itself.
             end = context.prepare_write()
             state = progress(context.log, from_rows=attempt > 0)
             version = state.version
@@ -52,7 +55,16 @@ def take_snapshot(
         raise Conflict(f"{context.name}: concurrent merges prevented the snapshot. Nothing was created. Try again.")
     earlier = at is not None
     result = take.take(
-        context.log, state, version, end, name=name, keep=lifetime_ms, note=note, now=context.clock(), earlier=earlier
+        context.log,
+        state,
+        version,
+        end,
+        name=name,
+        keep=lifetime_ms,
+        note=note,
+        now=context.clock(),
+        earlier=earlier,
+        entries=entries,
     )
     maintain.leave_out_erased(context.log, name)
     LOGGER.info(

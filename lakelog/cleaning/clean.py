@@ -23,8 +23,7 @@ from lakelog.cleaning.planned import Plan, without
 from lakelog.cleaning.segments import Segments
 from lakelog.cleaning.tombstones import Tombstones
 from lakelog.delta import frames
-from lakelog.delta.lock import LOCKED
-from lakelog.errors import Conflict, LakelogError
+from lakelog.errors import TABLE_LOCKED, Conflict, LakelogError
 from lakelog.latest.progress import Progress, progress
 from lakelog.log import guard, state
 from lakelog.log.notes import note
@@ -219,7 +218,7 @@ def _rewritten(
         return errors, _after(end, dropping.rewrite(log, rows, end, group, planned.to, now=planned.now))
     except LakelogError as error:
         partitions = sorted({index for index, _ in group})
-        if len(partitions) == 1 or error.name == LOCKED:
+        if len(partitions) == 1 or error.name == TABLE_LOCKED:
             return dict.fromkeys(partitions, error), end
         for partition in partitions:
             failed, end = _rewritten(

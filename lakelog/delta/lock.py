@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from lakelog.delta.location import on_this_disk
-from lakelog.errors import Conflict, InvalidRequest
+from lakelog.errors import TABLE_LOCKED, Conflict, InvalidRequest
 from lakelog.model.names import TableRef
 
 if TYPE_CHECKING:
@@ -28,8 +28,6 @@ if TYPE_CHECKING:
 
 # Seconds to wait for the lock. A merge or a large append can hold it for minutes.
 PATIENCE = 600.0
-# Error name for a lock timeout. Callers do not retry it, because that would repeat the wait.
-LOCKED = "TABLE_LOCKED"
 # Polling interval in seconds.
 PAUSE = 0.02
 # Error codes from file systems that do not support locks.
@@ -152,7 +150,7 @@ class _TableLock:
         return Conflict(
             f"Another writer has held {self.file} for {PATIENCE:.0f} seconds. Nothing was written. Try again when it"
             " has finished; run `fuser` on that file to identify the process.",
-            name=LOCKED,
+            name=TABLE_LOCKED,
         )
 
     def _unusable(self, error: OSError) -> InvalidRequest:

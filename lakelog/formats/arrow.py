@@ -9,13 +9,11 @@ import functools
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidRequest, NotReady
+from lakelog.errors import InvalidRequest
 from lakelog.formats.files import read_by
 from lakelog.formats.parquet import different
 
 if TYPE_CHECKING:
-    import pandas
-    import polars
     import pyarrow
     from pyspark.sql import DataFrame, SparkSession
 
@@ -62,32 +60,6 @@ def _table(source: Any) -> tuple[pyarrow.Table, Sequence[str | None]]:
         return pyarrow.table(source.collect() if _is_lazy(source) else source), ()
     except (pyarrow.ArrowException, TypeError, ValueError) as error:
         raise InvalidRequest(f"Cannot convert the input to Arrow: {str(error).splitlines()[0][:300]}.") from error
-
-
-def as_polars(table: pyarrow.Table) -> polars.DataFrame:
-    """Convert an Arrow table to polars. Raises `NotReady` if polars is not installed."""
-    try:
-        import polars
-    except ImportError as error:
-        raise NotReady("polars is not installed: pip install polars.") from error
-    return polars.DataFrame(table)
-
-
-def as_pandas(table: pyarrow.Table) -> pandas.DataFrame:
-    """Convert an Arrow table to pandas, keeping time zones and `Decimal` values.
-
-    Integers and booleans always use nullable dtypes (``Int64``, ``boolean``), so that a column's type does not depend
-    on its values and no integer is rounded to a float.
-    """
-    import pandas
-    import pyarrow
-
-    nullable = {getattr(pyarrow, f"int{bits}")(): getattr(pandas, f"Int{bits}Dtype")() for bits in (8, 16, 32, 64)}
-    # Arrow looks up dtypes by column name, and a query result can repeat a name.
-    numbered = table.rename_columns([str(index) for index in range(table.num_columns)])
-    frame = numbered.to_pandas(types_mapper={**nullable, pyarrow.bool_(): pandas.BooleanDtype()}.get)
-    frame.columns = table.column_names
-    return frame
 
 
 def _from_pandas(source: Any) -> tuple[pyarrow.Table, Sequence[str | None]]:

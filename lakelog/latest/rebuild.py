@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import table_properties, tables
 from lakelog.delta.errors import door, raised
-from lakelog.delta.lock import LOCKED, held
+from lakelog.delta.lock import held
 from lakelog.delta.table_properties import IDENTITY
-from lakelog.errors import Conflict, Damaged, NotFound
+from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, NotFound
 from lakelog.latest import silver
 from lakelog.latest.compare import compare
 from lakelog.latest.control_rows import CONTROL_BUCKET, control_rows, fingerprint, has_control, said
@@ -186,7 +186,7 @@ def _written(
             user_metadata=after.note(),
         )
     except Conflict as error:
-        if error.name == LOCKED:
+        if error.name == TABLE_LOCKED:
             raise
         if not replace:
             # The other writer occupies the path before its table becomes visible.

@@ -13,9 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import tables
 from lakelog.delta.errors import condition_of, raised
-from lakelog.delta.lock import LOCKED
 from lakelog.delta.reader import open_table
-from lakelog.errors import Conflict
+from lakelog.errors import TABLE_LOCKED, Conflict
 from lakelog.latest import silver
 from lakelog.latest.compare import Compared, compare, more_than_once
 from lakelog.latest.control_rows import CONTROL_BUCKET, fingerprint_of
@@ -137,7 +136,7 @@ def write_progress(log: TopicLog, before: Progress, after: Progress, *, now: int
             user_metadata=after.note(),
         )
     except Conflict as error:
-        if error.name == LOCKED:
+        if error.name == TABLE_LOCKED:
             raise
         return False
     except Exception as error:

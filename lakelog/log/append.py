@@ -10,9 +10,10 @@ from typing import Any, Protocol
 
 from lakelog.arguments import check_offsets, check_whole
 from lakelog.delta import tables
-from lakelog.delta.lock import LOCKED, held
+from lakelog.delta.lock import held
 from lakelog.errors import (
     OUTCOME_UNKNOWN,
+    TABLE_LOCKED,
     Conflict,
     ExpectedOffsetMismatch,
     FencedEpoch,
@@ -287,7 +288,7 @@ def fence(log: TopicLog, batch: str, *, now: int) -> bool:
             ):
                 return not tokens.marked(log, [batch])
         except Conflict as error:
-            if error.name == LOCKED:
+            if error.name == TABLE_LOCKED:
                 raise
     raise Conflict(f"{log.table}: gave up after {bronze.ATTEMPTS} commit conflicts. Nothing was written. Retry later.")
 

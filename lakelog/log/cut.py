@@ -10,9 +10,8 @@ from typing import TYPE_CHECKING, Any
 from lakelog.delta import frames, tables
 from lakelog.delta.commits import carries, carrying, marked, signed
 from lakelog.delta.errors import raised
-from lakelog.delta.lock import LOCKED
 from lakelog.delta.statement import committing, during
-from lakelog.errors import Conflict
+from lakelog.errors import TABLE_LOCKED, Conflict
 from lakelog.log import withdrawn
 from lakelog.log.guard import STATE_MOVED, insisted, state_condition
 from lakelog.log.rows import control_frame, in_segments, log_rows
@@ -127,7 +126,7 @@ def cut(
             is not None
         )
     except Conflict as error:
-        if error.name == LOCKED:
+        if error.name == TABLE_LOCKED:
             raise
         return False
     finally:

@@ -7,8 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from lakelog.delta import table_properties, tables
-from lakelog.delta.lock import LOCKED
-from lakelog.errors import Conflict, InvalidConfig, LogIncomplete
+from lakelog.errors import TABLE_LOCKED, Conflict, InvalidConfig, LogIncomplete
 from lakelog.log import guard, inspection
 from lakelog.log.notes import note
 from lakelog.log.rows import STATE_SEGMENT, control_frame
@@ -78,7 +77,7 @@ def change_state(
             log, frame, tails, None, now=now, count=len(rows), user_metadata=metadata, of_state=of_state
         )
     except Conflict as error:
-        if error.name == LOCKED:
+        if error.name == TABLE_LOCKED:
             raise
         return None
 

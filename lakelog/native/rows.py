@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.arguments import check_whole
 from lakelog.errors import InvalidRequest
-from lakelog.formats.arrow import as_pandas
 from lakelog.model.config import did_you_mean
+from lakelog.model.conversions import as_pandas
 from lakelog.model.kinds import Kind, struct
 from lakelog.native.shapes import arrow_of
 

@@ -12,11 +12,11 @@ from lakelog.arguments import check_whole
 from lakelog.cleaning.topic_status import read_lag, read_status
 from lakelog.delta.errors import damaged, door
 from lakelog.errors import build_needs_spark_error
-from lakelog.formats.arrow import as_pandas, as_polars
 from lakelog.latest import views
 from lakelog.latest.progress import progress, require_held
 from lakelog.log.tail import log_end
 from lakelog.model.config import TopicConfig
+from lakelog.model.conversions import as_pandas, as_polars
 from lakelog.model.kinds import Kind
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 
 from lakelog.delta import past, table_properties, tables
 from lakelog.delta.filesystem import holds_files
-from lakelog.delta.lock import LOCKED, held
+from lakelog.delta.lock import held
 from lakelog.delta.reader import open_table
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, PARTITIONS, PREFIX, TYPES
-from lakelog.errors import Conflict, Damaged, InvalidRequest, NotFound
+from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, InvalidRequest, NotFound
 from lakelog.latest import evolution, rebuild, views
 from lakelog.latest.progress import LOOK_BACK, LogPlace, stored
 from lakelog.log import bronze
@@ -140,7 +140,7 @@ def bring_back(log: TopicLog, *, now: int) -> bool:
         except NotFound:
             return False
         except Conflict as error:
-            if error.name == LOCKED:
+            if error.name == TABLE_LOCKED:
                 raise
     raise Conflict(
         f"{log.silver}: could not recover the latest table of {log.name} after {MAX_ATTEMPTS} commit conflicts."

@@ -11,8 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from lakelog.delta import frames, past, tables
-from lakelog.delta.lock import LOCKED
-from lakelog.errors import Conflict, Damaged, OffsetOutOfRange, Refused
+from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, OffsetOutOfRange, Refused
 from lakelog.latest.progress import progress
 from lakelog.log import cut, state
 from lakelog.log.notes import note
@@ -322,11 +321,11 @@ def remove_below(log: TopicLog, end: LogEnd, identity: str) -> int:
             if partial:
                 cut.remove(log, _rest(end, sorted(partial)), user_metadata=metadata)
         except Conflict as error:
-            if error.name == LOCKED:
+            if error.name == TABLE_LOCKED:
                 raise Conflict(
                     f"{log.name}: the log start has moved, but the table lock timed out before the records below it"
                     " were removed. The next write will remove them.",
-                    name=LOCKED,
+                    name=TABLE_LOCKED,
                 ) from error
             continue
         return sum(part.records for part in parts)

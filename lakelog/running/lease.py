@@ -21,9 +21,8 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, tables
-from lakelog.delta.lock import LOCKED
 from lakelog.delta.statement import interpreted
-from lakelog.errors import Conflict
+from lakelog.errors import TABLE_LOCKED, Conflict
 from lakelog.lake.lake import Lake
 from lakelog.lake.lake_table import RUNS
 from lakelog.model.names import TableRef
@@ -142,7 +141,7 @@ def _written(lake: Lake, lease: Lease) -> bool:
             scatter=False,
         )
     except Conflict as error:
-        if error.name == LOCKED:
+        if error.name == TABLE_LOCKED:
             raise
         return False
     return result is not None
@@ -171,7 +170,7 @@ def prolonged(lake: Lake, lease: Lease, *, lease_ms: int = LEASE_MS) -> Lease:
     try:
         tables.append(frames.small_frame(lake.spark, RUNS, [renewed.row()]).coalesce(1), table_of(lake.root))
     except Conflict as error:
-        if error.name == LOCKED:
+        if error.name == TABLE_LOCKED:
             raise
         # Leases are advisory, so retry at the next check.
         logging.getLogger("lakelog").warning(

@@ -39,20 +39,22 @@ def needed_ms(ages: dict[int, int], entries: Sequence[Entry], *, now: int) -> in
     return max((min(-(-(span + SLACK_MS) // DAY_MS) * DAY_MS, silver.AGES_MS) for span in spans), default=0)
 
 
-def kept_ms(log: TopicLog, *, now: int, more: Sequence[Entry] = ()) -> int:
-    """Return the retention that the topic's registered snapshots and ``more`` need.
+def kept_ms(log: TopicLog, *, now: int, entries: Sequence[Entry] | None = None) -> int:
+    """Return the retention that ``entries`` need, by default the topic's registered snapshots.
 
     Expired snapshots count until `expire_snapshots` removes them, because the newest one is kept regardless of age.
 
-    Cost: reads the registry and, if there are snapshots, silver's history.
+    Cost: reads silver's history if a snapshot is stored as one of its versions.
     """
-    entries = [entry for entry in [*registry.entries(log.spark, log.root, log.uuid), *more] if entry.copy is None]
-    return needed_ms(read_commit_ages(log.spark, log.silver), entries, now=now) if entries else 0
+    if entries is None:
+        entries = registry.entries(log.spark, log.root, log.uuid)
+    versions = [entry for entry in entries if entry.copy is None]
+    return needed_ms(read_commit_ages(log.spark, log.silver), versions, now=now) if versions else 0
 
 
-def raise_for(log: TopicLog, more: Sequence[Entry], *, now: int) -> bool:
-    """Extend silver's retention to cover the registered snapshots and ``more``. Return whether it changed."""
-    return silver.follow(log.spark, log.silver, log.config, kept_ms(log, now=now, more=more), raising=True)
+def raise_for(log: TopicLog, entries: Sequence[Entry] | None = None, *, now: int) -> bool:
+    """Extend silver's retention to cover ``entries``, by default the registered ones. Return whether it changed."""
+    return silver.follow(log.spark, log.silver, log.config, kept_ms(log, now=now, entries=entries), raising=True)
 
 
 def follow(log: TopicLog, config: TopicConfig, *, now: int) -> None:

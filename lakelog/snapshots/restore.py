@@ -207,7 +207,7 @@ def _bring_back(log: TopicLog, plan: Order, intent: Intent, known: LogEnd, *, no
             target_progress = _wanted(log, plan)
             rewrite = plan.copy is None and not keeping.loses_nothing(log, plan.version, now=now)
             # A rewrite keeps silver's current retention, which an interrupted RESTORE may have shortened.
-            if rewrite and keeping.raise_for(log, [], now=now):
+            if rewrite and keeping.raise_for(log, now=now):
                 continue
             if not stands(log, version, _overwrite(log, plan, anew=rewrite), now=now):
                 continue

@@ -40,6 +40,7 @@ def take(
     now: int,
     automatic: bool = False,
     earlier: bool = False,
+    entries: Sequence[Entry] | None = None,
 ) -> Snapshot:
     """Register a silver state as a snapshot.
 
@@ -54,6 +55,7 @@ def take(
         now: the time in milliseconds.
         automatic: whether a merge triggered the snapshot.
         earlier: ``version`` is a past version, so check that its files still exist.
+        entries: the topic's snapshots, if the caller has just read them.
 
     Returns:
         The snapshot. An existing one with the same end offsets and epoch is returned under the requested name with
@@ -74,8 +76,9 @@ def take(
     below = [index for index, start in end.starts().items() if entry.id.ends[index] < start]
     if below:
         return _below(log, entry, end, below[0])
-    for _ in attempts(log.name):
-        entries = registry.entries(log.spark, log.root, log.uuid)
+    for attempt in attempts(log.name):
+        if attempt or entries is None:
+            entries = registry.entries(log.spark, log.root, log.uuid)
         same_id = [other for other in entries if other.id.text == entry.id.text]
         existing = (
             next((other for other in entries if other.name == name), None)
@@ -85,14 +88,14 @@ def take(
         if existing is not None and existing.id.text != entry.id.text:
             raise _exists(existing, entry.id)
         if existing is not None:
-            snapshot = _again(log, existing, entry, now=now, earlier=earlier)
+            snapshot = _again(log, entries, existing, entry, now=now, earlier=earlier)
             if snapshot is not None:
                 return snapshot
             continue
         if earlier:
             point.require_files(log, version)
         if name is not None:
-            keeping.raise_for(log, [entry], now=now)
+            keeping.raise_for(log, [*entries, entry], now=now)
         if registry.add(log.spark, log.root, entry):
             older = [other for other in same_id if _is_older(other, entry, earlier=earlier)]
             registry.put_in_place(log.spark, log.root, *[_replaced(other, entry) for other in older])
@@ -103,21 +106,22 @@ def take(
     )
 
 
-def require_free(log: TopicLog, name: str, end: Callable[[], LogEnd]) -> None:
+def require_free(log: TopicLog, name: str, entries: Sequence[Entry], end: Callable[[], LogEnd]) -> None:
     """Check before merging that ``name`` is unused, or already names the state that the merge will produce.
 
     Args:
         log: the topic's log.
         name: a name that has passed `check_name`.
+        entries: the topic's snapshots.
         end: reads the log end. It is called after the registry read, so no registered snapshot is ahead of it.
 
     Raises:
         Refused: another snapshot has the name (SNAPSHOT_EXISTS).
         Damaged: the merge progress cannot be read.
 
-    Cost: one registry read. If the name exists, also reads the log end and the merge progress.
+    Cost: if the name exists, reads the log end and the merge progress.
     """
-    existing = next((entry for entry in registry.entries(log.spark, log.root, log.uuid) if entry.name == name), None)
+    existing = next((entry for entry in entries if entry.name == name), None)
     if existing is None:
         return
     requested = progress(log).after(places(end()), {}).snapshot_id
@@ -196,7 +200,9 @@ def _replaced(existing: Entry, new: Entry) -> Entry:
     return replace(existing, version=new.version, generation=new.generation, rule=new.rule, copy=None)
 
 
-def _again(log: TopicLog, existing: Entry, requested: Entry, *, now: int, earlier: bool) -> Snapshot | None:
+def _again(
+    log: TopicLog, entries: Sequence[Entry], existing: Entry, requested: Entry, *, now: int, earlier: bool
+) -> Snapshot | None:
     """Reuse an existing snapshot: keep the later expiry time, and repoint it if silver was rebuilt.
 
     Return None if the entry was changed or deleted concurrently.
@@ -204,7 +210,7 @@ def _again(log: TopicLog, existing: Entry, requested: Entry, *, now: int, earlie
     older = _is_older(existing, requested, earlier=earlier)
     updated = registry.kept_longer(_replaced(existing, requested) if older else existing, requested.kept_until)
     if updated != existing:
-        keeping.raise_for(log, [updated], now=now)
+        keeping.raise_for(log, [*entries, updated], now=now)
         write = registry.put_in_place if older else registry.keep_longer
         if not write(log.spark, log.root, updated):
             return None

@@ -5,8 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from lakelog import retry
-from lakelog.delta.lock import LOCKED
-from lakelog.errors import Conflict, Damaged
+from lakelog.errors import TABLE_LOCKED, Conflict, Damaged
 
 
 @pytest.fixture
@@ -57,7 +56,7 @@ def test_last_conflict_propagates(delays):
     assert len(delays) == 1
 
 
-@pytest.mark.parametrize("error", [Conflict("timed out", name=LOCKED), Damaged("corrupt")])
+@pytest.mark.parametrize("error", [Conflict("timed out", name=TABLE_LOCKED), Damaged("corrupt")])
 def test_other_errors_are_not_retried(delays, error):
     with pytest.raises(type(error), match=str(error)):
         retry.retry_on_conflict("orders", Mock(side_effect=[error, 7]))
