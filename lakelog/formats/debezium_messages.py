@@ -38,9 +38,19 @@ class JsonParser:
         self._side = side
         self._scan = json.JSONDecoder(parse_float=Decimal, parse_constant=int).raw_decode  # int rejects a bare NaN.
         self._prefix, self._schema = '{"schema":{},"payload":', NO_SCHEMA
+        self._prefix_bytes = self._prefix.encode()
+        self._parse_fast = _load_fast_parser()
 
     def parse(self, data: bytes, scan: Callable[[str, int], tuple[Any, int]] | None = None) -> Any:
         """Parse exactly one JSON value, or raise `InvalidMessage`."""
+        if self._parse_fast is not None:
+            try:
+                if not data.startswith((b'{"schema":', b'{"key":{"schema":')):
+                    return self._parse_fast(data)
+                if data.startswith(self._prefix_bytes) and data.endswith(b"}"):
+                    return {"schema": self._schema, "payload": self._parse_fast(data[len(self._prefix_bytes) : -1])}
+            except Exception:
+                pass  # The standard parser decides what is invalid, so that errors do not depend on what is installed.
         try:
             text = data.decode().strip()
             document, end = (scan or self.scan)(text, 0)
@@ -58,6 +68,7 @@ class JsonParser:
             if not text.startswith(self._prefix, start):
                 self._schema, end = self._scan(text, start + len('{"schema":'))
                 self._prefix = text[start:end] + ',"payload":'
+                self._prefix_bytes = self._prefix.encode()
             payload_start = start + len(self._prefix)
             if text.startswith(',"payload":{', payload_start - len(',"payload":')):
                 payload, end = self._scan(text, payload_start)
@@ -122,6 +133,17 @@ class MessageParser:
                 value, end = self._values.scan(text, end + len(',"value":'))
                 return {**json.loads('{"key":null' + text[end:]), "key": key, "value": value}, len(text)
         return self._values.scan(text, start)
+
+
+def _load_fast_parser() -> Callable[[bytes], Any] | None:
+    """Return msgspec's parser, which is three times as fast as the standard one, if the executor has it."""
+    try:
+        import msgspec
+
+        parse = msgspec.json.Decoder(float_hook=Decimal).decode
+    except (ImportError, TypeError):  # Old versions have no float_hook.
+        return None
+    return parse
 
 
 def _advise_registry(data: bytes) -> str:

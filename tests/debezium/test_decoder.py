@@ -65,10 +65,12 @@ def derive(lines, key=()):
 
 
 @pytest.mark.parametrize("name", IN_ORDER)
-def test_captures_decode_to_the_rows_of_postgresql(name):
+def test_captures_decode_to_the_rows_of_postgresql(name, monkeypatch):
     records = decode_scenario(name, OPTIONS.get(name))
     assert fold(records) == read_expected(name)
     assert not any(record["warnings"] for record in records)
+    monkeypatch.setitem(sys.modules, "msgspec", None)
+    assert decode_scenario(name, OPTIONS.get(name)) == records
 
 
 @pytest.mark.parametrize("name", ["key_composite", "pk_update", "reinsert_noschema", "flattened_rewrite_noschema"])
