@@ -105,7 +105,7 @@ def _build_headers_sql() -> str:
     # A snapshot row starts with the lowest rank. `resolve_changes` raises it if its key has earlier changes.
     lowest = build_header_sql(changes.POSITION_HEADER, "0L")
     return (
-        "if(position IS NULL, headers, concat(coalesce(headers, array()), CASE event"
+        "if(position IS NULL, if(size(headers) = 0, NULL, headers), concat(headers, CASE event"
         f" WHEN '{SNAPSHOT}' THEN array({lowest}, {build_header_sql(changes.SNAPSHOT_HEADER, 'position')})"
         f" WHEN '{TRUNCATE}' THEN array({build_header_sql(changes.TRUNCATE_HEADER, 'position')})"
         f" ELSE array({position}) END))"

@@ -145,7 +145,8 @@ class KafkaRecords(Requesting):
             "block" if self.files else "0L AS block",
             "bigint(offset) AS line",
             "int(partition) AS partition",
-            f"CAST(headers AS {HEADERS}) AS headers",
+            # Spark's Arrow writer needs quadratic time for a run of NULL arrays.
+            f"coalesce(CAST(headers AS {HEADERS}), array()) AS headers",
             "unix_millis(timestamp) AS kafka_ms",
             *(f"coalesce(binary({side}{'_text' * (side in readers)}), binary({side})) AS {side}" for side in SIDES),
             f"coalesce({''.join(f'{side}_problem, ' for side in readers)}string(NULL)) AS problem",
