@@ -10,6 +10,7 @@ from lakelog import InvalidRecords
 from lakelog.formats.decoding import Decoding
 from lakelog.inputs.kafka import KafkaRecords
 from lakelog.model.changes import POSITION_ORDERING
+from lakelog.model.records import Types, declared_type
 from tests.debezium.captures import (
     OPTIONS,
     REMEDIES,
@@ -20,6 +21,8 @@ from tests.debezium.captures import (
     list_columns,
     read_expected,
 )
+from tests.quality.folders import rows as row_rule
+from tests.quality.folders import write
 
 RULES = {
     "header": POSITION_ORDERING,
@@ -137,6 +140,21 @@ def test_truncate_of_an_empty_topic_is_remembered(lake):
     assert read_statuses(topic) == {-128: "new"}
 
 
+@pytest.mark.long
+def test_truncate_with_mapping_and_quarantine(lake, tmp_path):
+    suites = write(tmp_path, "orders", append=[row_rule("positive", "id > 0")])
+    config = {**POSITION_ORDERING, "quality.suites": suites, "quality.on.failure": "quarantine"}
+    topic = lake.create_topic("orders", key="id BIGINT", value="status STRING", config={**config, **ANY_TIME})
+    unavailable = build_change("u", 2, 40, "__debezium_unavailable_value")
+    messages = [build_change("r", 1, 10), build_change("t", None, 20), build_change("c", 2, 30), unavailable]
+    topic.append(
+        build_records(lake.spark, messages, TRUNCATE), select=["id", "upper(status) AS status"], where="id > 0"
+    )
+    assert read_statuses(topic) == {2: "LIVE"}
+    (raw,) = (json.loads(row["raw"]) for row in topic.quarantined().collect())
+    assert (raw["offset"], json.loads(raw["value"])) == (3, unavailable["value"])
+
+
 def test_file_errors_name_the_line_and_the_option(lake, tmp_path):
     topic, path = create_topic(lake, "offset"), tmp_path / "values.ndjson"
     path.write_text("\n\n".join(json.dumps(json.loads(line)["value"]) for line in SCENARIOS["truncate"]["lines"]))
@@ -161,8 +179,6 @@ def test_types_are_inferred_from_all_messages(spark):
 
 
 def test_json_column_becomes_a_variant(spark):
-    from lakelog.model.records import Types, declared_type
-
     records = build_records(spark, [json.loads(line) for line in SCENARIOS["type_jsonb"]["lines"]])
     types = Types(declared_type("BIGINT", what="key"), declared_type("val VARIANT", what="value"))
     rows = records.request(types).rows.selectExpr("key", "try_variant_get(value.val, '$.n', 'int')").collect()
