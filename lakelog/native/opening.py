@@ -32,6 +32,8 @@ PAUSES = (0.02, 0.05, 0.1, 0.2, 0.4)
 NO_CHECKPOINT = re.compile(r"Invalid Checkpoint: Had a _last_checkpoint hint but didn't find any")
 # Spark reads invalid UTF-8 by substituting replacement characters.
 NO_TEXT = re.compile(r"(?i)non[- ]UTF-?8|invalid UTF-?8")
+# A data file written before a field was added inside a map.
+EVOLVED_MAP = re.compile(r"Cannot cast (struct field|column) .* from (type |')Map\(")
 LOST = re.compile(r"[^\s\"'(]+\.parquet|(?<=_delta_log/)\d{20}[\w.-]*")
 FORBIDDEN = re.compile(r"Permission denied|os error 13\b")
 MISSING = re.compile(r"(?i)no such file|not found|NotFound|does not exist")
@@ -186,6 +188,8 @@ def _translated(error: Exception, ref: TableRef, at: int | None) -> LakelogError
         return NotReady(
             f"{ref} cannot be read ({prefix}Permission denied). Grant this user read access, or use another root."
         )
+    if EVOLVED_MAP.search(str(error)):
+        return _unsupported(ref, "a field was added inside a map.")
     if NO_TEXT.search(str(error)) or (
         isinstance(error, DeltaError) and BEYOND.search(first_line) and not MISSING.search(first_line)
     ):

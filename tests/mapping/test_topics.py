@@ -7,7 +7,7 @@ import pyarrow
 import pytest
 from pyarrow import parquet
 
-from lakelog import ExpectedOffsetMismatch, GateFailed, InvalidRecords, InvalidRequest, Lake
+from lakelog import ExpectedOffsetMismatch, GateFailed, InvalidRecords, InvalidRequest
 from lakelog.operations import configure
 from tests.quality.folders import rows, write
 
@@ -62,7 +62,7 @@ def test_only_an_accepted_batch_adds_columns(lake):
 
 
 @pytest.mark.long
-def test_old_rows_read_null_in_added_nested_fields(lake):
+def test_old_rows_read_null_in_added_nested_fields(lake, cli):
     value = "lines ARRAY<STRUCT<qty: INT>>, named MAP<STRING, STRUCT<qty: INT>>"
     topic = lake.create_topic("t", key="id BIGINT", value=value)
     topic.append({"key": {"id": 1}, "value": {"lines": [{"qty": 1}], "named": {"k": {"qty": 2}}}})
@@ -73,8 +73,9 @@ def test_old_rows_read_null_in_added_nested_fields(lake):
     old = (1, [(1, None)], {"k": (2, None)}, None)
     assert read_latest(topic, "id", "lines", "named", "seen") == [old, (2, [(None, 3)], None, seen)]
     assert topic.latest(at=version).select("id", "lines", "named", "seen").collect() == [old]
-    native = Lake(lake.root).topic("t").latest().toArrow().sort_by("id")
-    assert native["lines"].to_pylist() == [[{"qty": 1, "tax": None}], [{"qty": None, "tax": 3}]]
+    # delta-rs cannot read the old files of such a map, so the command falls back to Spark.
+    printed = cli(f"latest t --root {lake.root}")
+    assert printed.code == 0 and printed.out.count('{"k": {"qty": 2, "tax": null}}') == 1, printed
     topic.configure(value=topic.types.value.simpleString().replace("qty:int", "qty:bigint")[:-1] + ",more:variant>")
     assert topic.verify().ok
 
