@@ -761,7 +761,7 @@ class Topic:
         Cost: one read of the snapshot registry.
         """
         self.refresh()
-        return point.named(self.log, name).result(self.log.root)
+        return point.named(self.log, name).to_result(self.log.root)
 
     def delete_snapshot(self, name: str | Snapshot, *, dry_run: bool = False) -> SnapshotDeleted:
         """Delete a snapshot. Its version of the latest table stays readable for as long as Delta retains it.

@@ -28,6 +28,7 @@ from lakelog.operations import configure
 from lakelog.quality import folder
 from lakelog.quality.gate import AppendGate, OpenGate
 from lakelog.results import Appended
+from lakelog.text import format_count
 
 LOGGER = logging.getLogger("lakelog")
 NO_MAPPING = RowMapping()
@@ -82,7 +83,11 @@ def append_prepared(
                 result, context.cached_end = append.admit_and_commit(log, request, batch, options, captured, now)
 
     LOGGER.info(
-        "%s: appended %d records at %s, version %s", context.name, result.records, result.offsets, result.version
+        "%s: appended %s at %s, version %s",
+        context.name,
+        format_count(result.records, "record"),
+        result.offsets,
+        result.version,
     )
     for warning in result.warnings:
         LOGGER.info("%s: %s", context.name, warning)

@@ -15,6 +15,7 @@ from lakelog.log import bulk
 from lakelog.log.append import AppendOptions, CapturedEnd
 from lakelog.model.mapping import RowMapping
 from lakelog.results import Loaded
+from lakelog.text import format_count
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -50,6 +51,12 @@ def load_files(
             gate=gate,
         )
     if gate is not None and gate.verdict is not None and loaded.version is not None:
-        loaded = replace(loaded, run=gate.recorded(loaded.version), warnings=gate.verdict.warnings())
-    LOGGER.info("%s: loaded %d records in %d chunks at %s", context.name, loaded.records, loaded.chunks, loaded.offsets)
+        loaded = replace(loaded, run=gate.record_verdict(loaded.version), warnings=gate.verdict.warnings())
+    LOGGER.info(
+        "%s: loaded %s in %s at %s",
+        context.name,
+        format_count(loaded.records, "record"),
+        format_count(loaded.chunks, "chunk"),
+        loaded.offsets,
+    )
     return replace(loaded, warnings={**request.warnings, **loaded.warnings})

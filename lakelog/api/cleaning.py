@@ -29,8 +29,8 @@ def plan_cleaning(context: TopicContext, *, force: bool, max_bytes: int | None, 
     moves = retention.moves(log, end, read_log_holds(context), now=now)
     rows = clean.winners_of(log, state, end, ahead=True)
     planned = clean.plan(log, end, rows, end.ends(), starts=moves.starts, force=force, max_bytes=max_bytes, now=now)
-    retired = moves.retired(end.starts(), moves.starts)
-    return planned.result(
+    retired = moves.list_deleted_segments(end.starts(), moves.starts)
+    return planned.to_result(
         context.name, dry_run=True, starts=end.starts(), retired=retired, errors={}, blocked=moves.blocked
     )
 
@@ -57,11 +57,11 @@ def clean_log(context: TopicContext, *, force: bool, max_bytes: int | None, roll
     rows = clean.winners_of(log, state, end, ahead=False)
     planned = clean.plan(log, end, rows, state.next, force=force, max_bytes=max_bytes, now=now)
     planned, errors = clean.carry_out(log, planned, rows, lambda: _require_same_rule(context, log, state))
-    retired = moves.retired(before, starts)
-    result = planned.result(
+    retired = moves.list_deleted_segments(before, starts)
+    result = planned.to_result(
         context.name, dry_run=False, starts=before, retired=retired, errors=errors, blocked=moves.blocked
     )
-    message = "%s: cleaned: %d records, %d past retention, %d tombstones expired, %d stamped"
+    message = "%s: cleaned; records: %d dropped, %d past retention; tombstones: %d expired, %d stamped"
     LOGGER.info(message, context.name, result.records, result.past_retention, result.expired, result.stamped)
     for index, error in errors.items():
         LOGGER.warning("%s: partition %d was not cleaned: %s", context.name, index, error)

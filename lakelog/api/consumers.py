@@ -24,5 +24,5 @@ def read_active_offsets(context: TopicContext) -> dict[str, dict[int, int]]:
     return {
         consumer.group: dict(consumer.position.offsets)
         for consumer in positions.registered(context.log)
-        if consumer.holds(now)
+        if consumer.is_active(now)
     }

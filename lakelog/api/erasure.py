@@ -25,7 +25,7 @@ def erase_key(context: TopicContext, key: Any, *, dry_run: bool) -> Erased:
     """Permanently remove a key, such as a person's data, and return a receipt."""
     end = context.prepare_operation(dry_run=dry_run)
     typed_key = named(context.spark, key, context.log.types.key)
-    target = erase.Target.of(context.log, typed_key)
+    target = erase.Target.from_key(context.log, typed_key)
     occurrences = erase.find(context.log, target)
     if dry_run:
         return receipt(

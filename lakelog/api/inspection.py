@@ -33,7 +33,7 @@ def list_snapshots(context: TopicContext) -> list[Snapshot]:
     """List the topic's snapshots, sorted by epoch and then by end offsets."""
     context.refresh()
     entries = registry.listed(registry.entries(context.log.spark, context.log.root, context.log.uuid))
-    return [entry.result(context.log.root) for entry in entries]
+    return [entry.to_result(context.log.root) for entry in entries]
 
 
 def list_snapshot_positions(context: TopicContext) -> list[SnapshotPlace]:

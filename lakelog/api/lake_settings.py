@@ -18,7 +18,7 @@ from lakelog.snapshots import keeping
 
 def describe_defaults(context: LakeContext) -> list[dict[str, Any]]:
     """List the lake-wide defaults. Starts no Spark job."""
-    context.table.opened()
+    context.table.require_lake()
     stored = context.table.defaults()
     defaults = []
     for setting in SETTINGS.values():
@@ -38,7 +38,7 @@ def describe_defaults(context: LakeContext) -> list[dict[str, Any]]:
 
 def configure_lake(context: LakeContext, settings: Mapping[str, Any]) -> None:
     """Set lake-wide defaults. They apply to every topic that does not override them."""
-    table_properties.require_writable(context.root, context.table.opened())
+    table_properties.require_writable(context.root, context.table.require_lake())
     parsed = parse({name: value for name, value in settings_in(settings).items() if value is not None}, lake=True)
     valid_names = {setting.lake_name for setting in SETTINGS.values() if not setting.fixed}
     for name in settings:
@@ -59,7 +59,7 @@ def configure_lake(context: LakeContext, settings: Mapping[str, Any]) -> None:
 
 def upgrade_lake(context: LakeContext) -> Upgraded:
     """Upgrade the lake's tables and catalog views to the current storage format."""
-    stored = context.table.opened()
+    stored = context.table.require_lake()
     from lakelog.operations import upgrade
 
     changes = [

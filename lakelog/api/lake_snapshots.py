@@ -20,7 +20,7 @@ def snapshot_lake(context: LakeContext, name: str, *, keep: Keep, note: str | No
             name="SNAPSHOT_EXISTS",
         )
     return [
-        existing[topic.uuid].result(context.root)
+        existing[topic.uuid].to_result(context.root)
         if topic.uuid in existing
         else topic.snapshot(name, keep=keep, note=note)
         for topic in topics
@@ -42,4 +42,4 @@ def list_lake_snapshots(context: LakeContext) -> list[Snapshot]:
     """List the snapshots of all topics, sorted by topic, epoch and end offsets."""
     uuids = {topic.uuid for topic in context.open_all(context.open_registered)}
     entries = registry.entries(context.session, context.root)
-    return [entry.result(context.root) for entry in registry.listed(entries) if entry.uuid in uuids]
+    return [entry.to_result(context.root) for entry in registry.listed(entries) if entry.uuid in uuids]

@@ -70,7 +70,7 @@ def create_topic(
     if not is_lake:
         context.table.create()
     else:
-        table_properties.require_writable(context.root, context.table.opened())
+        table_properties.require_writable(context.root, context.table.require_lake())
         if name in context.table.topics():
             create.require_not_lost(context.spark, context.root, name)
     created = create.make_log(
@@ -83,7 +83,7 @@ def create_topic(
         )
         topic = context.open_topic(name)
     # If another process created the log, give it time to complete the topic.
-    if created or not context.table.is_listed(name, topic.uuid):
+    if created or not context.table.wait_for_topic(name, topic.uuid):
         _complete_topic(context, topic)
     if not created:
         hint = choose_hint(f"Open it with topic({name!r}), or choose another name.", "Choose another name.")
@@ -136,7 +136,9 @@ def _is_interrupted_import(context: LakeContext, name: str, export_id: str) -> b
     stored = table_properties.read(context.spark, TableRef.of(context.root, name, "bronze")) or {}
     import_info = create.imported(stored)
     return (
-        import_info is not None and import_info[1] == export_id and not context.table.is_listed(name, stored[IDENTITY])
+        import_info is not None
+        and import_info[1] == export_id
+        and not context.table.wait_for_topic(name, stored[IDENTITY])
     )
 
 
@@ -157,11 +159,11 @@ def _complete_topic(context: LakeContext, topic: Topic) -> None:
     except Damaged:
         if import_info is None:
             # The log is not new. Register the topic anyway, so that it can be opened and repaired.
-            context.table.list_topic(topic.name, topic.uuid)
+            context.table.register_topic(topic.name, topic.uuid)
         raise
     if import_info is not None:
         topic.snapshot(at=import_info[0])
-    context.table.list_topic(topic.name, topic.uuid)
+    context.table.register_topic(topic.name, topic.uuid)
 
 
 def delete_topic(context: LakeContext, name: str, *, dry_run: bool) -> TopicDeleted:
@@ -183,6 +185,6 @@ def delete_topic(context: LakeContext, name: str, *, dry_run: bool) -> TopicDele
     delete.drop(context.spark, context.root, name, log_uuid)
     remaining_uuid = context.get_registered_uuid(name)
     if remaining_uuid is not None and remaining_uuid in (registered_uuid, log_uuid):
-        context.table.list_topic(name, None)
+        context.table.register_topic(name, None)
         registry.forget(context.spark, context.root, remaining_uuid)
     return deleted

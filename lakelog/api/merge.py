@@ -13,6 +13,7 @@ from lakelog.quality.merge_gate import Acceptance, MergeGate
 from lakelog.results import Merged
 from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import take
+from lakelog.text import format_count
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -52,7 +53,11 @@ def merge_topic(
         context.cached_end = plan.end
 
         LOGGER.info(
-            "%s: merged %d records up to %s, version %s", log.name, merged.records, merged.to_offsets, merged.version
+            "%s: merged %s up to %s, version %s",
+            log.name,
+            format_count(merged.records, "record"),
+            merged.to_offsets,
+            merged.version,
         )
         if gate is not None:
             merged = gate.written(merged)

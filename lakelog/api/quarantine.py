@@ -19,6 +19,7 @@ from lakelog.quality.requeue import Mending
 from lakelog.quality.selection import Selection
 from lakelog.quality_results import Dropped, Requeued
 from lakelog.results import Appended
+from lakelog.text import format_count
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -29,7 +30,7 @@ LOGGER = logging.getLogger("lakelog")
 def read_quarantined(context: TopicContext, selection: Selection, *, closed: bool) -> DataFrame:
     """Return the quarantined records: those excluded by the append gate or removed from the log by a restore."""
     context.refresh()
-    rows = quarantine.as_read(selection.of(quarantine.rows(context.log, closed=closed), context.log.types.key))
+    rows = quarantine.as_read(selection.filter_rows(quarantine.rows(context.log, closed=closed), context.log.types.key))
     return rows.select(*RECORD_COLUMNS, *quarantine.ABOUT, *(("outcome", "closed_at", "note") if closed else ()))
 
 
@@ -41,7 +42,7 @@ def requeue_records(
     log = context.log
 
     def select_rows() -> DataFrame:
-        return selection.of(quarantine.rows(log), log.types.key)
+        return selection.filter_rows(quarantine.rows(log), log.types.key)
 
     if dry_run:
         return _preview_requeue(context, select_rows(), correction, selection.rule)
@@ -50,7 +51,7 @@ def requeue_records(
     )
     if not count:
         _check_rule_spelling(context, selection.rule)
-    LOGGER.info("%s: requeued %d records at %s", context.name, count, offsets)
+    LOGGER.info("%s: requeued %s at %s", context.name, format_count(count, "record"), offsets)
     return Requeued(context.name, count, dict(offsets), False, keys)
 
 
@@ -63,7 +64,7 @@ def drop_records(context: TopicContext, selection: Selection, reason: str, *, dr
     log = context.log
 
     def select_rows() -> DataFrame:
-        return selection.of(quarantine.rows(log), log.types.key)
+        return selection.filter_rows(quarantine.rows(log), log.types.key)
 
     count = (
         select_rows().count()

@@ -77,7 +77,7 @@ def find_latest_snapshot(context: TopicContext) -> Snapshot | None:
     """Return the newest snapshot that the log has not diverged from, or None if there is none."""
     entries = registry.listed(registry.entries(context.log.spark, context.log.root, context.log.uuid))
     newest = take.newest(entries, log_end(context.log)) if entries else None
-    return None if newest is None else newest.result(context.log.root)
+    return None if newest is None else newest.to_result(context.log.root)
 
 
 def delete_snapshot(context: TopicContext, name: str | Snapshot, *, dry_run: bool) -> SnapshotDeleted:
@@ -98,7 +98,7 @@ def delete_snapshot(context: TopicContext, name: str | Snapshot, *, dry_run: boo
 def _check_sole_coverage(context: TopicContext, entry: Entry, end: LogEnd) -> str | None:
     """Return a warning if this is the only snapshot that covers records removed from the log."""
     states = {index: tail.state for index, tail in end.tails.items()}
-    removal = next((other.gone for other in states.values() if other.lacks), None)
+    removal = next((other.missing_description for other in states.values() if other.needs_snapshot), None)
     if removal is None:
         return None
     entries = registry.entries(context.log.spark, context.log.root, context.log.uuid)

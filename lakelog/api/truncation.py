@@ -19,6 +19,7 @@ from lakelog.operations.truncate import Held
 from lakelog.reader_results import Truncated
 from lakelog.readers import positions
 from lakelog.snapshots import point, registry
+from lakelog.text import format_count
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -50,7 +51,12 @@ def truncate_log(context: TopicContext, to_snapshot: str, *, dry_run: bool) -> T
         context.log, place, partial(read_log_holds, context), dry_run=dry_run, now=context.clock()
     )
     if not dry_run:
-        LOGGER.info("%s: truncated to %s: %d records removed", context.name, truncated.to_offsets, truncated.records)
+        LOGGER.info(
+            "%s: truncated to %s: %s removed",
+            context.name,
+            truncated.to_offsets,
+            format_count(truncated.records, "record"),
+        )
     return truncated
 
 
@@ -73,7 +79,13 @@ def delete_records(context: TopicContext, partition: int, offset: int, *, dry_ru
     before = end.tails[partition].state.start
     merged = progress(context.log, from_rows=True).next
     removed = retention.move(context.log, end, {**end.starts(), partition: start}, merged, now=context.clock())
-    LOGGER.info("%s: the log of partition %d starts at %d: %d records removed", context.name, partition, start, removed)
+    LOGGER.info(
+        "%s: the log of partition %d starts at %d: %s removed",
+        context.name,
+        partition,
+        start,
+        format_count(removed, "record"),
+    )
     return RecordsDeleted(context.name, partition, before, start, removed)
 
 
@@ -85,5 +97,5 @@ def read_log_holds(context: TopicContext) -> Held:
     return Held(
         list_snapshot_positions(context),
         kept,
-        [consumer for consumer in positions.registered(context.log) if consumer.holds(now)],
+        [consumer for consumer in positions.registered(context.log) if consumer.is_active(now)],
     )

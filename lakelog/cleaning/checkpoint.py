@@ -31,7 +31,7 @@ class Checkpoint:
     after: int | None = None
 
     @classmethod
-    def none(cls, start: int) -> Checkpoint:
+    def initial(cls, start: int) -> Checkpoint:
         """Return the checkpoint of a log that was never cleaned."""
         return cls(0, start, 0, {})
 
@@ -41,7 +41,7 @@ class Checkpoint:
         """Return a checkpoint with the next sequence number."""
         return Checkpoint(self.sequence + 1, dirty, now, segments, before, after)
 
-    def row(self, partition: int, epoch: int, topic: str, batch: str) -> tuple[Any, ...]:
+    def to_row(self, partition: int, epoch: int, topic: str, batch: str) -> tuple[Any, ...]:
         """Serialize the checkpoint as a control row."""
         segment_sizes = [[base, *sizes] for base, sizes in sorted(self.segments.items())]
         content: dict[str, Any] = {

@@ -189,7 +189,7 @@ def carry_out(
     end = _announce(log, planned)
     if planned.drops:
         require_rule()
-    for group in groups(planned.going, GROUP_OCTETS, GROUP_SEGMENTS):
+    for group in groups(planned.segments_to_rewrite, GROUP_OCTETS, GROUP_SEGMENTS):
         failed, end = _rewritten(
             log, planned, rows, end, [(index, segment) for index, segment in group if index not in errors]
         )
@@ -200,7 +200,7 @@ def carry_out(
     executed = _write_tombstones(log, planned, errors)
     if not _write_checkpoints(log, planned, errors, end):
         _write_checkpoints(log, planned, errors, log_end(log))
-    return executed.carried_out(rewritten, errors), errors
+    return executed.restrict_to_executed(rewritten, errors), errors
 
 
 def _rewritten(
@@ -333,7 +333,7 @@ def _write_checkpoints(log: TopicLog, planned: Plan, errors: Mapping[int, Lakelo
         before = sum(retained.octets for retained in partition_log.segments if retained.end > partition_log.start)
         after = before - sum(dropped.octets for (partition, _), dropped in planned.drops.items() if partition == index)
         rows.append(
-            checkpoint.next(dirty, planned.now, sizes, before=before, after=after).row(
+            checkpoint.next(dirty, planned.now, sizes, before=before, after=after).to_row(
                 index, end.tails[index].epoch, log.uuid, uuid.uuid4().hex
             )
         )

@@ -89,7 +89,7 @@ def explain(log: TopicLog, configured: TopicLog, end: LogEnd, state: Progress, k
         context = _Place(log, logs[index], decisions[index], state.next[index], horizon)
         with tables.door(log.table):
             records = [
-                context.told(row, ranking[row["offset"]])
+                context.explain_record(row, ranking[row["offset"]])
                 for row in sorted(partition_rows, key=lambda row: row["offset"])
             ]
         current = next((row["s_offset"] for row in partition_rows if row["s_offset"] is not None), None)
@@ -158,12 +158,12 @@ class _Place:
     merged: int
     horizon: int | None
 
-    def told(self, row: Row, outcome: Outcome) -> ExplainedRecord:
+    def explain_record(self, row: Row, outcome: Outcome) -> ExplainedRecord:
         types = {"value": self.log.types.value, "version": self.log.rule.version_type(self.log.types.value)}
         segment = next(
             (candidate for candidate in self.segments.segments if candidate.base <= row["offset"] < candidate.end), None
         )
-        action, at = self.action(row, outcome, segment)
+        action, at = self.predict_action(row, outcome, segment)
         headers = [] if row["headers"] is None else [[header["key"], header["value"]] for header in row["headers"]]
         return ExplainedRecord(
             row["offset"],
@@ -184,7 +184,7 @@ class _Place:
             None if at is None else as_datetime(at),
         )
 
-    def action(self, row: Row, outcome: Outcome, segment: Segment | None) -> tuple[str, int | None]:
+    def predict_action(self, row: Row, outcome: Outcome, segment: Segment | None) -> tuple[str, int | None]:
         """Return what the cleaner will do with a record and, if known, the earliest time."""
         if not row["in_log"] or segment is None:
             return GONE, None
@@ -194,7 +194,7 @@ class _Place:
             if not row["tombstone"]:
                 return LATEST, None
             return (TOMBSTONE, None) if self.horizon is None else (STAMPED, self.horizon)
-        skip_reason = self.decision.why_not(segment, self.segments.active)
+        skip_reason = self.decision.get_skip_reason(segment, self.segments.active)
         if skip_reason == LAG:
             return LAG, segment.largest_ms + self.log.config.number("min.compaction.lag.ms")
         return (ACTIVE, None) if skip_reason == ACTIVE else (GOES, None) if skip_reason is None else (WAITS, None)
@@ -256,4 +256,4 @@ def what_if(log: TopicLog, configured: TopicLog, end: LogEnd) -> WhatIf:
 
 def _incomplete(end: LogEnd) -> Sequence[int]:
     """Return the partitions from which records have been removed."""
-    return [index for index, tail in sorted(end.tails.items()) if not tail.state.whole]
+    return [index for index, tail in sorted(end.tails.items()) if not tail.state.is_complete]

@@ -91,7 +91,7 @@ class Decision:
         total = self.clean_octets + self.cleanable_octets
         return self.cleanable_octets / total if total else 0.0
 
-    def why_not(self, segment: Segment, active: int) -> str | None:
+    def get_skip_reason(self, segment: Segment, active: int) -> str | None:
         """Return the reason for skipping a segment, or None if it is cleaned."""
         if segment.base >= active:
             return ACTIVE

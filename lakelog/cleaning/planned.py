@@ -51,21 +51,21 @@ class Plan:
         return sum(counts[name] for counts in self.figures.values())
 
     @property
-    def going(self) -> list[tuple[int, Segment]]:
+    def segments_to_rewrite(self) -> list[tuple[int, Segment]]:
         """The (partition, segment) pairs that lose records."""
         logs = sorted(self.held.logs.items())
         return [
             (index, segment) for index, log in logs for segment in log.segments if (index, segment.base) in self.drops
         ]
 
-    def carried_out(self, rewritten: Collection[tuple[int, int]], failed: Collection[int]) -> Plan:
+    def restrict_to_executed(self, rewritten: Collection[tuple[int, int]], failed: Collection[int]) -> Plan:
         """Reduce the plan to the rewritten segments and the tombstones of the partitions that did not fail."""
         counts = without(self.figures, failed)
         return replace(
             self, drops={key: dropped for key, dropped in self.drops.items() if key in rewritten}, figures=counts
         )
 
-    def result(
+    def to_result(
         self,
         topic: str,
         *,
@@ -99,7 +99,7 @@ class Plan:
                 decision.cleanable_octets,
                 round(decision.dirty_ratio, 6),
                 decision.delay_ms,
-                [*_retired(retired.get(index, [])), *self._segments(logs[index], decision)],
+                [*_retired(retired.get(index, [])), *self._describe_segments(logs[index], decision)],
                 blocked.get(index, []),
                 None if index not in errors else str(errors[index]),
                 None if index not in errors else errors[index].exit_code,
@@ -124,7 +124,7 @@ class Plan:
             None if last is None else self.now - last,
         )
 
-    def _segments(self, log: PartitionLog, decision: Decision) -> list[SegmentCleaning]:
+    def _describe_segments(self, log: PartitionLog, decision: Decision) -> list[SegmentCleaning]:
         results = []
         for segment in log.segments:
             if segment.end <= log.start:
@@ -136,7 +136,7 @@ class Plan:
                     segment.end,
                     segment.records,
                     segment.octets,
-                    decision.why_not(segment, log.active),
+                    decision.get_skip_reason(segment, log.active),
                     dropped.superseded,
                     dropped.expired,
                     dropped.unkeyed,

@@ -30,7 +30,7 @@ class Moves:
     blocked: dict[int, list[str]]
     logs: Mapping[int, PartitionLog] = field(default_factory=dict)
 
-    def retired(self, before: Mapping[int, int], starts: Mapping[int, int]) -> dict[int, list[Segment]]:
+    def list_deleted_segments(self, before: Mapping[int, int], starts: Mapping[int, int]) -> dict[int, list[Segment]]:
         """Return the segments of each partition that end between its old and new log start offsets."""
         return {
             index: [segment for segment in log.segments if before[index] < segment.end <= starts[index]]
@@ -112,7 +112,7 @@ def move(log: TopicLog, end: LogEnd, starts: Mapping[int, int], merged: Mapping[
             ):
                 raise Conflict(f"{log.name}: another writer changed the log state. Nothing was changed. Try again.")
             state.require_writable(log, known)
-        states = {index: tail.state.cut_below(starts[index], intent) for index, tail in known.tails.items()}
+        states = {index: tail.state.truncate_below(starts[index], intent) for index, tail in known.tails.items()}
         changed = state.change_state(log, known, states, "intent", now=now)
         known = log_end(log, pin=True)
         current_states = {index: tail.state for index, tail in known.tails.items()}

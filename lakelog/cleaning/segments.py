@@ -71,7 +71,7 @@ def assembled(
     """Combine the segments as appended with the newest (epoch, checkpoint) of each partition."""
     logs, effective = {}, {}
     for index, tail in sorted(end.tails.items()):
-        epoch, checkpoint = stored.get(index, (tail.epoch, Checkpoint.none(tail.state.start)))
+        epoch, checkpoint = stored.get(index, (tail.epoch, Checkpoint.initial(tail.state.start)))
         # Everything appended after a restore is dirty, regardless of the checkpoint.
         checkpoint = replace(
             checkpoint, dirty=min([checkpoint.dirty, *(first for number, first in tail.state.epochs if number > epoch)])

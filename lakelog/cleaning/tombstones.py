@@ -72,7 +72,7 @@ class Tombstones:
         row = "t.tombstone AND t.partition = s.partition"
         expire = f"t.control IS NULL AND {horizon} <= {self.now} AND t.offset < s.expire_below"
         stamp = "t.control IS NULL AND t.delete_horizon IS NULL AND t.offset < s.stamp_below"
-        forget, moved = self._forget()
+        forget, moved = self._build_drop_conditions()
         delete_now = "FALSE" if log.rule.versioned else "TRUE"
         if moved is not None and self.version_retention_ms == 0 and self.late is not None:
             delete_now = " AND ".join(["TRUE", *(f"NOT ({condition})" for condition in _places(self.late))])
@@ -111,7 +111,7 @@ class Tombstones:
                 " changed. Run clean again."
             ) from error
 
-    def _forget(self) -> tuple[str, str | None]:
+    def _build_drop_conditions(self) -> tuple[str, str | None]:
         """Return SQL conditions for the versions to drop and for detecting a later merge (None if nothing is dropped).
 
         Both run in one transaction, so an earlier merge is detected and a concurrent one conflicts.

@@ -117,7 +117,7 @@ def shell(
     session = shells.Shell(
         main, options, commands, settings.open_native if native else None, engine or ("duckdb" if native else "spark")
     )
-    code = shells.converse(session) if shells.is_terminal() else session.script(standard_input())
+    code = shells.converse(session) if shells.is_terminal() else session.run_script(standard_input())
     if code:
         raise typer.Exit(code)
 
@@ -153,7 +153,7 @@ def main(argv: Sequence[str] | None = None, signals: Signals | None = None) -> i
     caught: BaseException | None = None
     code = 0
     try:
-        with _while_read(), warnings.catch_warnings(), signals.guarding():
+        with _while_read(), warnings.catch_warnings(), signals.handle_signals():
             warnings.simplefilter("ignore")
             code = int(
                 typer.main.get_command(app).main(

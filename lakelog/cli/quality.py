@@ -65,10 +65,10 @@ def check(
     if init:
         with output.working(f"{topic}: profiling the table"):
             result = target.init_suites(folder)
-        return call.answer(result, told.initialized)
+        return call.print_result(result, told.initialized)
     with output.working(f"{topic}: auditing"):
         verdict = target.check(page=page)
-    call.answer(verdict, told.verdict)
+    call.print_result(verdict, told.verdict)
     if not verdict.ok:
         raise typer.Exit(GateFailed.exit_code)
     return None
@@ -152,7 +152,7 @@ def requeue(
             overwrite=overwrite,
             dry_run=dry_run,
         )
-    call.answer(result, told.requeued)
+    call.print_result(result, told.requeued)
 
 
 @verb(quarantine, example="lakelog quarantine drop orders --reason 'test orders' --yes")
@@ -183,7 +183,7 @@ def drop(
     if not dry_run:
         call.confirm(f"Drop {format_count(result.records, 'quarantined record')} from {topic}")
         result = target.drop(reason, **filters)
-    call.answer(result, told.dropped)
+    call.print_result(result, told.dropped)
 
 
 def _fixes(values: list[str]) -> dict[str, str]:

@@ -53,14 +53,14 @@ def sql(
     output.check_form(format)
     _check_at(at)
     if query == "-":
-        call.require_input_free([query])
+        call.require_stdin_available([query])
         query = standard_input().read().removeprefix("\ufeff")
     _, keyword = begun(query)
     if engine not in ("spark", "duckdb"):
         raise InvalidRequest(
             f"--engine {engine}: must be one of spark, duckdb.{did_you_mean(engine, ('spark', 'duckdb'))}"
         )
-    lake = call.lake() if engine == "spark" else call.reading(engine="native")
+    lake = call.lake() if engine == "spark" else call.open_for_reading(engine="native")
     if at is not None and at.isdecimal() and len(lake.topics()) > 1:
         raise InvalidRequest(
             f"--at {at}: each topic has its own version numbers. Pass a time, or read one topic with"
@@ -90,7 +90,7 @@ def latest(
 
     output.check_form(format)
     _check_at(at)
-    source = call.reading([topic], engine).topic(topic)
+    source = call.open_for_reading([topic], engine).topic(topic)
     with source.reading(at):
         result = (source.deleted(at) if deleted else source.latest(at)).orderBy("_partition", "_offset")
         rows.frame(result, format, limit=limit, whole=call.json)
@@ -114,11 +114,11 @@ def verify(
         with output.working(f"{topic}: verifying and repairing"):
             repaired = call.lake([topic]).topic(topic).repair()
         problems = [spoken(problem, topic) for problem in repaired.problems]
-        return call.answer(replace(repaired, problems=problems), output.repaired)
+        return call.print_result(replace(repaired, problems=problems), output.repaired)
     with output.working(f"{topic}: verifying"):
         report = call.lake([topic]).topic(topic).verify(sample=sample)
     problems = [spoken(problem, topic) for problem in report.problems]
-    call.answer(replace(report, problems=problems), output.verified)
+    call.print_result(replace(report, problems=problems), output.verified)
     if not report.ok:
         raise typer.Exit(Damaged.exit_code)
     return None

@@ -59,7 +59,7 @@ def read(
         from lakelog.terminal.root import no_native
 
         engine = no_native(engine, "--since and --follow")
-    source = call.reading([topic], engine).topic(topic)
+    source = call.open_for_reading([topic], engine).topic(topic)
     with door(topic):
         if follow:
             return _follow(source, position_of(source, since or "end"), format, limit)
@@ -150,7 +150,7 @@ def commit(
         return output.line(
             f"{topic}: the group {group} {'is no longer registered' if was_registered else 'was not registered'}"
         )
-    return call.answer(source.commit(group, position_of(source, position)), _committed)
+    return call.print_result(source.commit(group, position_of(source, position)), _committed)
 
 
 def _committed(result: Committed) -> None:
@@ -174,7 +174,7 @@ def lag(
     engine: Engine = "auto",
 ) -> None:
     """Show how far each consumer group is behind the log end."""
-    lake = call.reading(topic or (), engine)
+    lake = call.open_for_reading(topic or (), engine)
     results = standing.of_each(lake, topic or (), lambda item: item.lag(cleaning=cleaning), engine)
     lags = [item for item in results if not isinstance(item, standing.Unknown)]
     failures = [item for item in results if isinstance(item, standing.Unknown)]
@@ -239,14 +239,14 @@ def truncate(
     source = call.lake([topic], writing=not dry_run).topic(topic)
     if before is not None:
         partition, offset = map(int, before.split(":"))
-        if call.asks and not dry_run:
+        if call.will_prompt and not dry_run:
             told.records_deleted(source.delete_records(partition, offset, dry_run=True), line=output.say)
         if not dry_run:
             call.confirm(f"Remove the records of partition {partition} of {topic} below offset {offset} from its log")
         with output.working(f"{topic}: truncating"):
             deleted = source.delete_records(partition, offset, dry_run=dry_run)
-        return call.answer(deleted, told.records_deleted)
-    if call.asks and not dry_run:
+        return call.print_result(deleted, told.records_deleted)
+    if call.will_prompt and not dry_run:
         planned = source.truncate(str(to_snapshot), dry_run=True)
         told.truncated(planned, line=output.say)
         # Pin the previewed snapshot: "latest" may change while the user decides.
@@ -255,7 +255,7 @@ def truncate(
         call.confirm(f"Remove the records of {topic} below the snapshot {to_snapshot} from its log")
     with output.working(f"{topic}: truncating"):
         result = source.truncate(str(to_snapshot), dry_run=dry_run)
-    return call.answer(result, told.truncated)
+    return call.print_result(result, told.truncated)
 
 
 Rule = Annotated[
@@ -278,7 +278,7 @@ def explain(
     from lakelog.terminal.input import key_of, settings_of
 
     source = call.lake([topic]).topic(topic)
-    call.answer(source.explain(key_of(key, source), config=settings_of(rule, "--if")), told.explained)
+    call.print_result(source.explain(key_of(key, source), config=settings_of(rule, "--if")), told.explained)
 
 
 @verb(readers, example="lakelog what-if orders --if compaction.strategy=timestamp")
@@ -293,4 +293,4 @@ def what_if(call: Call, topic: Name, rule: Rule = None) -> None:
         )
     with output.working(f"{topic}: comparing the rules"):
         result = call.lake([topic]).topic(topic).what_if(settings)
-    call.answer(result, told.what_if)
+    call.print_result(result, told.what_if)

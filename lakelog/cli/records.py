@@ -93,7 +93,7 @@ def append(
         raise InvalidRequest(
             "--bulk cannot be combined with --token, --expected-offset, --epoch, --decode, --preset or standard input."
         )
-    call.require_input_free(files)
+    call.require_stdin_available(files)
     require_files(files, format, messages=bool(decode))
     options = csv_options | mapping.arguments() | messages_of(False, decode)
     with problems_to(problems, topic) as listed:
@@ -108,11 +108,11 @@ def append(
                 loaded = target.load(
                     paths, format=form, **options, identity=of_files(paths), chunk=chunk, tell=tell, problems=listed
                 )
-                return call.answer(loaded, output.loaded)
+                return call.print_result(loaded, output.loaded)
             result = target.append(
                 paths, format=form, **options, expected_offset=expected, token=token, epoch=epoch, problems=listed
             )
-    return call.answer(result, output.appended)
+    return call.print_result(result, output.appended)
 
 
 def merge(

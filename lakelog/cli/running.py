@@ -140,7 +140,7 @@ def _begun(
     settings = call.settings()
     sources = sources_of(settings, topic, directories, {}, needed=False)
     lake = call.lake([topic], writing=True, sources=sources)
-    for warning in settings.unknown_topics(lake):
+    for warning in settings.check_configured_topics(lake):
         output.say(f"Warning: {warning}")
     return sources, lake, wait_ms, settings.lookup(topic)
 
@@ -212,7 +212,7 @@ def status(
 
         report_files.require_writable("--html", html)
         charts.require()
-    lake = call.reading(topic or (), engine)
+    lake = call.open_for_reading(topic or (), engine)
     statuses = standing.of_each(lake, topic or (), lambda item: item.status(), engine)
     if html is not None:
         _page(lake, statuses, html)

@@ -120,7 +120,7 @@ class Shell:
                 [*self.options, *(word.lower() for word in words[1:]), "--help"], Signals(ends_session=False)
             )
         if first == "engine":
-            return self._choose(words[1:])
+            return self._set_engine(words[1:])
         unknown = unknown_word(text, self.verbs)
         if unknown is not None:
             known = [*self.verbs, *COMMANDS, *(word.lower() for word in BEGINNINGS)]
@@ -140,13 +140,13 @@ class Shell:
             command[1:1] = ["--engine", self.engine]
         return self.main([*self.options, *command], Signals(ends_session=False))
 
-    def _choose(self, words: Sequence[str]) -> int:
+    def _set_engine(self, words: Sequence[str]) -> int:
         if len(words) == 1 and words[0].lower() in ENGINES:
             self.engine = words[0].lower()
             return 0
         raise InvalidRequest(f"The engine must be {' or '.join(ENGINES)} (currently {self.engine}).")
 
-    def script(self, lines: Iterable[str]) -> int:
+    def run_script(self, lines: Iterable[str]) -> int:
         """Run a script. Stop at the first failing statement, print its line number and return its exit code."""
         for number, statement in statements(lines, self.verbs, lambda: self.engine):
             code = self.run(statement)
@@ -159,7 +159,7 @@ class Shell:
 
     # ---- completion ----
 
-    def candidates(self, before: str) -> list[str]:
+    def list_completions(self, before: str) -> list[str]:
         """Return completions for the text before the cursor: commands, topics, columns or SQL keywords."""
         words = before.split()
         typed = "" if not words or before[-1:].isspace() else re.split(r"[\s(,=.]", before)[-1]
@@ -179,7 +179,7 @@ class Shell:
             topics = self._topics()
             views = [name for topic in topics for name in (topic, f"{topic}_deleted", f"{topic}_log")]
             mentioned = [topic for topic in topics if re.search(rf"(?<!\w){topic}(_deleted)?(?!\w)", before)]
-            columns = [name for topic in mentioned or topics[:20] for name in self._columns_of(topic)]
+            columns = [name for topic in mentioned or topics[:20] for name in self._list_columns(topic)]
             choices = [*views, *columns, *SQL_WORDS]
         return sorted(
             {choice for choice in choices if choice.lower().startswith(typed.lower())},
@@ -194,7 +194,7 @@ class Shell:
         except LakelogError:
             return []
 
-    def _columns_of(self, topic: str) -> list[str]:
+    def _list_columns(self, topic: str) -> list[str]:
         if self.lake is not None and topic not in self._columns:
             with contextlib.suppress(LakelogError):
                 opened: Any = self.lake().topic(topic)
@@ -222,7 +222,7 @@ def converse(shell: Shell) -> int:
         def get_completions(self, document: Any, complete_event: Any) -> Iterator[Completion]:
             before = document.text_before_cursor
             typed = re.split(r"[\s(,=.]", before)[-1]
-            for candidate in shell.candidates(before):
+            for candidate in shell.list_completions(before):
                 yield Completion(candidate, start_position=-len(typed))
 
     file = history_file()

@@ -64,7 +64,7 @@ def create(
 @verb(snapshots, "list", example="lakelog snapshot list orders")
 def list_snapshots(call: Call, topic: Topics = None, engine: Engine = "auto") -> None:
     """List the snapshots of one topic or of all topics."""
-    lake = call.reading([topic] if topic else (), engine)
+    lake = call.open_for_reading([topic] if topic else (), engine)
     results = lake.topic(topic).snapshots() if topic else lake.snapshots()
     if call.json:
         return output.document({"snapshots": [result.to_dict() for result in results]})
@@ -74,7 +74,7 @@ def list_snapshots(call: Call, topic: Topics = None, engine: Engine = "auto") ->
 @verb(snapshots, example="lakelog snapshot describe orders before-migration")
 def describe(call: Call, topic: Name, name: Which, engine: Engine = "auto") -> None:
     """Show a snapshot's offsets, storage and expiry."""
-    call.answer(call.reading([topic], engine).topic(topic).describe_snapshot(name), told.snapshot)
+    call.print_result(call.open_for_reading([topic], engine).topic(topic).describe_snapshot(name), told.snapshot)
 
 
 @verb(snapshots, example="lakelog snapshot diff orders before-migration now")
@@ -115,7 +115,7 @@ def delete(
             output.say(f"{topic}: {result.warning}.")
         call.confirm(f"Delete the snapshot {result.name or result.id} of {topic}")
         result = target.delete_snapshot(snapshot)
-    call.answer(result, told.snapshot_deleted)
+    call.print_result(result, told.snapshot_deleted)
 
 
 @verb(snapshots, example="lakelog snapshot export orders ./orders-export")
@@ -131,7 +131,7 @@ def export(
     source = call.lake([topic]).topic(topic)
     with output.working(f"{topic}: exporting"):
         result = source.export(directory, snapshot)
-    call.answer(result, _exported)
+    call.print_result(result, _exported)
 
 
 def _exported(result: Exported) -> None:
@@ -159,7 +159,7 @@ def import_topic(
     with output.working("importing"):
         topic = call.lake(creating=True).import_topic(directory, name=name)
         result = Imported.of(topic.describe(), topic.status())
-    call.answer(result, told.imported)
+    call.print_result(result, told.imported)
 
 
 def restore(
@@ -303,13 +303,13 @@ def erase(
         with output.working(f"{topic}: looking for the key"):
             planned = target.erase(parsed_key, dry_run=True)
         if dry_run:
-            return call.answer(planned, told.erased)
+            return call.print_result(planned, told.erased)
         if any(planned.removed.values()) or planned.snapshots:
             told.erased(planned, line=output.say)
             call.confirm(f"Permanently erase this key from {topic}")
     with output.working(f"{topic}: erasing"):
         result = target.erase(parsed_key)
-    return call.answer(result, told.erased)
+    return call.print_result(result, told.erased)
 
 
 def register(app: typer.Typer) -> None:

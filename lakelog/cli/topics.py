@@ -74,7 +74,7 @@ def create(
             raise InvalidRequest("--decode, --key-columns and --dry-run require --like FILE.")
         lake = call.lake(creating=True)
     else:
-        call.require_input_free([like])
+        call.require_stdin_available([like])
         require_files([like], format, messages=bool(decode))
         decoding = messages_of(False, decode).get("decode")
         lake = call.lake(creating=True)
@@ -95,13 +95,13 @@ def create(
         output.say(" ".join(arguments))
         call.confirm(f"Create the topic {topic} in {lake.root} with these types")
     description = lake.create_topic(topic, key=key, value=value, partitions=partitions, config=settings).describe()
-    return call.answer(description, output.created)
+    return call.print_result(description, output.created)
 
 
 @verb(topics, "list", example="lakelog topic list")
 def list_topics(call: Call, engine: Engine = "auto") -> None:
     """List the topics of the lake."""
-    names = call.reading(engine=engine).topics()
+    names = call.open_for_reading(engine=engine).topics()
     if call.json:
         return output.document({"topics": names})
     for name in names:
@@ -112,7 +112,7 @@ def list_topics(call: Call, engine: Engine = "auto") -> None:
 @verb(topics, example="lakelog topic describe orders")
 def describe(call: Call, topic: Name, engine: Engine = "auto") -> None:
     """Show a topic's types, tables and effective settings."""
-    call.answer(call.reading([topic], engine).topic(topic).describe(), output.described)
+    call.print_result(call.open_for_reading([topic], engine).topic(topic).describe(), output.described)
 
 
 @verb(topics, example="lakelog topic configure orders --config segment.ms=86400000")
@@ -130,7 +130,7 @@ def configure(
     parse({name: text for name, text in changes.items() if text is not None})
     changed = call.lake([topic], writing=True).topic(topic).configure(changes, value=value)
     warnings = {name: spoken(sentence, topic) for name, sentence in changed.warnings.items()}
-    call.answer(replace(changed, warnings=warnings), output.described)
+    call.print_result(replace(changed, warnings=warnings), output.described)
 
 
 @verb(topics, example="lakelog topic delete orders --yes")
@@ -144,13 +144,13 @@ def delete(
     planned = lake.delete_topic(topic, dry_run=True)
     if not dry_run:
         call.confirm(f"Delete the topic {topic} of {lake.root} with all its records")
-    call.answer(planned if dry_run else lake.delete_topic(topic), output.deleted)
+    call.print_result(planned if dry_run else lake.delete_topic(topic), output.deleted)
 
 
 @verb(lakes, "describe", example="lakelog lake describe")
 def describe_lake(call: Call, engine: Engine = "auto") -> None:
     """Show the lake-wide defaults."""
-    lake = call.reading(engine=engine)
+    lake = call.open_for_reading(engine=engine)
     entries = lake.describe()
     if call.json:
         return output.document({"root": lake.root, "config": entries})
@@ -175,7 +175,7 @@ def configure_lake(call: Call, setting: Settings = None, unset: Unset = None) ->
 @verb(lakes, "upgrade", example="lakelog lake upgrade")
 def upgrade_lake(call: Call) -> None:
     """Upgrade the lake's tables to the current format. Stop all older lakelog writers first."""
-    call.answer(call.lake().upgrade(), output.upgraded)
+    call.print_result(call.lake().upgrade(), output.upgraded)
 
 
 def _quote(declaration: str) -> str:

@@ -87,28 +87,28 @@ class ClassArchive:
                     os.replace(pending, self.file)
                     with self._lock.open("a") as lock_file:
                         lock_file.write(f" {self.file.stat().st_size}")
-                    self._remove_others()
+                    self._remove_old_archives()
             finally:
                 del _pending[self.file]
                 pending.unlink(missing_ok=True)
 
-    def make_later(self) -> None:
+    def schedule_recording(self) -> None:
         """Schedule a detached, low-priority process to create the archive when this process exits.
 
         Gives up after `ATTEMPTS` failures, because containers and services kill leftover processes.
         """
-        if self.file not in _later and not self._tried_enough():
+        if self.file not in _later and not self._is_out_of_attempts():
             _later.add(self.file)
             atexit.register(self._begin)
 
-    def _tried_enough(self) -> bool:
+    def _is_out_of_attempts(self) -> bool:
         try:
             return self._lock.read_text().count(".") >= ATTEMPTS
         except (OSError, ValueError):
             return False
 
     def _begin(self) -> None:
-        if self.exists or self._tried_enough():
+        if self.exists or self._is_out_of_attempts():
             return
         environment = {name: value for name, value in os.environ.items() if name != "JDK_JAVA_OPTIONS"}
         with contextlib.suppress(OSError):
@@ -131,7 +131,7 @@ class ClassArchive:
         """The lock file. It contains one dot per attempt, followed by the archive's size."""
         return self.file.with_suffix(".lock")
 
-    def _remove_others(self) -> None:
+    def _remove_old_archives(self) -> None:
         """Delete all but the newest archives."""
         archives = sorted(self.file.parent.glob("*.jsa"), key=lambda archive: archive.stat().st_mtime, reverse=True)
         for old in archives[KEPT:]:

@@ -67,7 +67,7 @@ class Connection:
         fixed = {"kafka.bootstrap.servers": self.servers, "includeHeaders": "true", "failOnDataLoss": "true"}
         return {ISOLATION: "read_committed", **self.options, **fixed}
 
-    def scrubbed(self, text: str) -> str:
+    def redact(self, text: str) -> str:
         """Redact the secrets in a text."""
         for secret in sorted(self.secrets, key=len, reverse=True):
             text = text.replace(secret, "***")
@@ -184,7 +184,7 @@ def door(connection: Connection) -> Iterator[None]:
         yield
     except LakelogError as error:
         if any(secret in str(error) for secret in connection.secrets):
-            error.args = (connection.scrubbed(str(error)),)
+            error.args = (connection.redact(str(error)),)
             raise error from None
         raise
     except Exception as error:
@@ -193,7 +193,7 @@ def door(connection: Connection) -> Iterator[None]:
         if translation is None and not has_secret:
             raise
         if translation is None:
-            first_line = connection.scrubbed(str(error).strip().splitlines()[0][:300])
+            first_line = connection.redact(str(error).strip().splitlines()[0][:300])
             translation = InvalidConfig(
                 f"{connection}: the source cannot be read: {first_line}. Nothing was written. Correct the"
                 " source's options."
@@ -203,7 +203,7 @@ def door(connection: Connection) -> Iterator[None]:
 
 def translated(text: str, connection: Connection) -> LakelogError | None:
     """Translate a Spark or Java error message. Return None if it is not about Kafka."""
-    text = connection.scrubbed(text)
+    text = connection.redact(text)
     if LOST.search(text):
         return Lost(f"{connection}: messages were deleted while they were being read. Nothing was written. Retry.")
     if MISSING.search(text):

@@ -87,10 +87,10 @@ class _TableLock:
     def acquire(self) -> None:
         deadline = time.monotonic() + PATIENCE
         if not self.turn.acquire(timeout=PATIENCE):
-            raise self._too_long()
+            raise self._build_timeout_error()
         try:
             if self.depth == 0:
-                self.descriptor = self._locked(deadline)
+                self.descriptor = self._lock_file(deadline)
             self.depth += 1
         except BaseException:
             self.turn.release()
@@ -103,14 +103,14 @@ class _TableLock:
             self.descriptor = None
         self.turn.release()
 
-    def _locked(self, deadline: float) -> int | None:
+    def _lock_file(self, deadline: float) -> int | None:
         """Lock the file and return its descriptor, or None if the file system does not support locks."""
         try:
             import fcntl
         except ImportError:  # Windows
             return None
         while True:
-            descriptor = self._opened()
+            descriptor = self._open_file()
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 # If the file was deleted after we opened it, other writers are locking a different one.
@@ -121,12 +121,12 @@ class _TableLock:
             except BlockingIOError as error:
                 if time.monotonic() > deadline:
                     os.close(descriptor)
-                    raise self._too_long() from error
+                    raise self._build_timeout_error() from error
                 time.sleep(PAUSE)
             except OSError as error:
                 os.close(descriptor)
                 if error.errno not in WITHOUT_LOCKS:
-                    raise self._unusable(error) from error
+                    raise self._build_access_error(error) from error
                 warnings.warn(
                     f"{self.file}: this file system does not support locks, so concurrent writers can lose commits."
                     " Let only one process write at a time.",
@@ -135,7 +135,7 @@ class _TableLock:
                 return None
             os.close(descriptor)
 
-    def _opened(self) -> int:
+    def _open_file(self) -> int:
         try:
             os.makedirs(os.path.dirname(self.file), exist_ok=True)
             try:
@@ -144,16 +144,16 @@ class _TableLock:
                 # The file belongs to another user. Read access is enough to lock it.
                 return os.open(self.file, os.O_RDONLY | os.O_CLOEXEC)
         except OSError as error:
-            raise self._unusable(error) from error
+            raise self._build_access_error(error) from error
 
-    def _too_long(self) -> Conflict:
+    def _build_timeout_error(self) -> Conflict:
         return Conflict(
             f"Another writer has held {self.file} for {PATIENCE:.0f} seconds. Nothing was written. Try again when it"
             " has finished; run `fuser` on that file to identify the process.",
             name=TABLE_LOCKED,
         )
 
-    def _unusable(self, error: OSError) -> InvalidRequest:
+    def _build_access_error(self, error: OSError) -> InvalidRequest:
         return InvalidRequest(
             f"{self.file} cannot be locked: {error.strerror}. Nothing was written. Give every writer of this lake"
             " write access to that directory."

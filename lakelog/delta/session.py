@@ -321,7 +321,7 @@ def _classes(jars: Sequence[Path], master: str, config: Mapping[str, str], java_
     archive = class_archive(class_path)
     archive_options = archive.java_options() if archive else ""
     if archive and not archive_options:
-        archive.make_later()
+        archive.schedule_recording()
     return {
         "spark.driver.extraClassPath": os.pathsep.join(map(str, class_path)),
         "spark.driver.extraJavaOptions": f"{java_options} {archive_options}".strip(),

@@ -53,7 +53,7 @@ def let_in(rules: RowRules) -> Column:
     """Test whether a row is accepted: it is valid and fails no blocking rule."""
     from pyspark.sql import functions as F
 
-    return F.col("problem").isNull() & ~rules.kept_out()
+    return F.col("problem").isNull() & ~rules.is_excluded()
 
 
 def figures(rules: RowRules) -> list[Column]:

@@ -146,7 +146,7 @@ class Batch:
     assumed: bool = False
     warnings: Mapping[str, int] = field(default_factory=dict)
 
-    def located(self) -> DataFrame:
+    def with_positions(self) -> DataFrame:
         """Return the rows with their position in the request (``record``) and in their partition (``position``).
 
         Cost: a shuffle and sort if the batch spans several partitions, otherwise none.
@@ -211,7 +211,7 @@ def staged(
     rows = validated(log, request.rows, now)
     deferred: RowRules | None = None
     if rules is not None and assume and request.repeatable:
-        rules, deferred = rules.parted()
+        rules, deferred = rules.split_by_effect()
     if rules is not None:
         rows = judged(rows, log.types, rules, now, unless="problem")
     if not request.repeatable:
@@ -264,7 +264,7 @@ def _problem(rules: RowRules) -> Column:
     from pyspark.sql import functions as F
 
     names = F.array_join(rules.names(splitting=True), ", ")
-    return F.coalesce("problem", F.when(rules.kept_out(), F.concat(F.lit("GATE_FAILED\tbreaks "), names)))
+    return F.coalesce("problem", F.when(rules.is_excluded(), F.concat(F.lit("GATE_FAILED\tbreaks "), names)))
 
 
 def _without_problems(

@@ -38,7 +38,7 @@ def run(verb: str, arguments: Sequence[str] | None = None) -> int:
     if verb != "run":
         return _reported(command).exit_code
     signals, outcomes = Signals(), list[Outcome]()
-    with signals.guarding():
+    with signals.handle_signals():
         outcomes.append(_reported(command, signals))
     if not outcomes:
         # The signal arrived before the run started.

@@ -56,7 +56,7 @@ def perform(args: Namespace, signals: Signals | None = None) -> Outcome:
     try:
         settings = load(root=args.root, config=args.config)
         sources = _sources(args, settings) if args.verb == "append" else []
-        return _VERBS[args.verb](Work(args, settings.reading(sources).open_lake(), sources))
+        return _VERBS[args.verb](Work(args, settings.with_sources(sources).open_lake(), sources))
     except LakelogError as error:
         return failed(error, args.topic)
 
@@ -88,9 +88,9 @@ def _run(args: Namespace, signals: Signals) -> Outcome:
         report_files.require_writable("--metrics-file", args.metrics_file)
         wait_ms = keep_ms(args.wait, what="--wait") or 0
         sources = settings.sources.get(args.topic, ())
-        lake = settings.reading(sources).open_lake()
-        signals.started(lake.spark)
-        for sentence in settings.unknown_topics(lake):
+        lake = settings.with_sources(sources).open_lake()
+        signals.register_session(lake.spark)
+        for sentence in settings.check_configured_topics(lake):
             sys.stderr.write(f"Warning: {sentence}\n")
     except BaseException as error:
         signals.defer()

@@ -46,7 +46,7 @@ class LakeTable:
         """The table's location."""
         return TableRef.of(self.root, "_lakelog", "runs")
 
-    def _stored(self) -> dict[str, str] | None:
+    def _read_properties(self) -> dict[str, str] | None:
         """Read the table's properties without validating them."""
         return self.read(self.table) if self.read else table_properties.read(self.spark, self.table)
 
@@ -57,13 +57,13 @@ class LakeTable:
             InvalidConfig: The lake was written by a newer version of lakelog.
             Damaged: The stored format version is not a number.
         """
-        stored = self._stored()
+        stored = self._read_properties()
         if stored is None or FORMAT not in stored:
             return None
         table_properties.require_readable(self.root, stored, self.table)
         return stored
 
-    def opened(self) -> dict[str, str]:
+    def require_lake(self) -> dict[str, str]:
         """Return the table's properties. Raise `NotFound` if the root is not a lake."""
         stored = self.properties()
         if stored is None:
@@ -77,7 +77,7 @@ class LakeTable:
 
     def topics(self) -> dict[str, str]:
         """Return the UUID of each registered topic by name. Raise `NotFound` if the root is not a lake."""
-        stored = self.opened()
+        stored = self.require_lake()
         return {
             name.removeprefix(LISTED): identity for name, identity in sorted(stored.items()) if name.startswith(LISTED)
         }
@@ -89,17 +89,17 @@ class LakeTable:
             Damaged: A stored value is invalid.
         """
         settings = {setting.lake_name: setting for setting in SETTINGS.values()}
-        return table_properties.settings(self.table, self._stored() or {}, settings)
+        return table_properties.settings(self.table, self._read_properties() or {}, settings)
 
     def set_defaults(self, defaults: Mapping[str, str | None]) -> None:
         """Set defaults and remove those given as None, in at most two commits."""
         table_properties.change(self.spark, self.table, {PREFIX + name: text for name, text in defaults.items()})
 
-    def list_topic(self, name: str, identity: str | None) -> None:
+    def register_topic(self, name: str, identity: str | None) -> None:
         """Register a topic, or unregister it if ``identity`` is None. Retries on commit conflicts."""
         retry_on_conflict(self.root, lambda: table_properties.change(self.spark, self.table, {LISTED + name: identity}))
 
-    def is_listed(self, name: str, identity: str) -> bool:
+    def wait_for_topic(self, name: str, identity: str) -> bool:
         """Wait a few seconds for another process to register a topic, and return whether it did."""
         return table_properties.appears(self.spark, self.table, LISTED + name, identity)
 
@@ -112,7 +112,7 @@ class LakeTable:
             Conflict: Timed out waiting for another process to initialize the lake.
         """
         if "/" in self.root:
-            self._refuse_foreign_files()
+            self._require_empty_root()
         else:
             with tables.door(self.root):
                 schemas = self.spark.sql(
@@ -129,7 +129,7 @@ class LakeTable:
         except Conflict:
             table_properties.wait_for(self.spark, self.table, FORMAT)
 
-    def _refuse_foreign_files(self) -> None:
+    def _require_empty_root(self) -> None:
         # An interrupted or running initialization leaves only the _lakelog directory.
         unrelated = [
             name for name in names_in(self.spark, self.root) if not name.startswith(".") and name != "_lakelog"

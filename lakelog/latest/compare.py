@@ -67,7 +67,7 @@ def compare(log: TopicLog, folded: Fold, at: int | None) -> Compared:
 
     with tables.door(log.silver), plan_once(log.spark, folded.size <= FEW):
         rows = frames.kept(_beside(log, folded, at)) if at is not None else alone(folded)
-        change = folded.winning() & (F.col("old_rank").isNull() | (F.col("rank") > F.col("old_rank")))
+        change = folded.is_winner() & (F.col("old_rank").isNull() | (F.col("rank") > F.col("old_rank")))
         metrics = figures(log, folded, rows, change)
         require_once(log, metrics)
         counts = {row["partition"]: {name: int(row[name] or 0) for name in COUNTS} for row in metrics}
@@ -126,7 +126,7 @@ def _beside(log: TopicLog, folded: Fold, at: int) -> DataFrame:
     from pyspark.sql import functions as F
 
     old = past.pinned(log.spark, log.silver, at).filter(F.col("bucket") > CONTROL_BUCKET)
-    winners = folded.rows.filter(folded.winning())
+    winners = folded.rows.filter(folded.is_winner())
     if log.config.number("silver.buckets") > 1:
         buckets = [row["bucket"] for row in winners.select("bucket").distinct().collect()]
         old = old.filter(F.col("bucket").isin(buckets))
@@ -140,7 +140,7 @@ def _beside(log: TopicLog, folded: Fold, at: int) -> DataFrame:
     )
     keys = winners.select("partition", "key", F.col("offset").alias("new_offset"))
     # Compute the rank and file ID after the join, so that only matching rows pay for them.
-    matches = old.join(folded.hinted(keys, "key"), ["partition", "key"]).select(
+    matches = old.join(folded.broadcast_if_small(keys, "key"), ["partition", "key"]).select(
         F.col("partition").alias("m_partition"),
         "new_offset",
         F.col("offset").alias("old_offset"),
@@ -153,7 +153,9 @@ def _beside(log: TopicLog, folded: Fold, at: int) -> DataFrame:
     same_key = (F.col("partition") == F.col("m_partition")) & (winner == F.col("new_offset"))
     # A version column can be a string of any length. Estimate the stored versions' size from the incoming values.
     wide_columns = ["value"] * (log.rule.strategy == "column")
-    return folded.rows.join(folded.hinted(matches, *wide_columns), same_key, "left").drop("m_partition", "new_offset")
+    return folded.rows.join(folded.broadcast_if_small(matches, *wide_columns), same_key, "left").drop(
+        "m_partition", "new_offset"
+    )
 
 
 def figures(log: TopicLog, folded: Fold, rows: DataFrame, change: Column) -> list:  # type: ignore[type-arg]
@@ -173,7 +175,7 @@ def figures(log: TopicLog, folded: Fold, rows: DataFrame, change: Column) -> lis
         ties, ignored = F.count_if(tie), F.count_if(lost & no_version)
     live, was_live = ~F.col("tombstone"), F.col("old_offset").isNotNull() & ~F.col("old_tombstone")
     totals = [F.count(F.lit(1)).alias("records"), F.count_if(~keyed).alias("unkeyed")]
-    list_offsets, matched = folded.size <= LISTED, folded.winning() & F.col("old_offset").isNotNull()
+    list_offsets, matched = folded.size <= LISTED, folded.is_winner() & F.col("old_offset").isNotNull()
     replaced = (
         F.collect_list(F.when(change, F.col("old_offset"))) if list_offsets else F.lit(None).cast("array<bigint>")
     )

@@ -43,7 +43,7 @@ def fill(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: i
         repeated = sum(total["repeated"] for total in totals.values())
         if repeated:
             ranking = _best(log, rows, by_hash, repeated, size)
-            for row in figures(log, ranking, alone(ranking), ranking.winning()):
+            for row in figures(log, ranking, alone(ranking), ranking.is_winner()):
                 totals[row["partition"]] |= {name: totals[row["partition"]][name] + (row[name] or 0) for name in RANKED}
             rows = _winners(rows, by_hash, ranking, totals)
         else:
@@ -122,10 +122,10 @@ def _winners(rows: DataFrame, by_hash: DataFrame, ranking: Fold, totals: Mapping
     loser_count = sum(total["records"] - total["unkeyed"] for total in totals.values()) - winner_count
     if loser_count > BROADCAST >= winner_count:
         winning = (
-            by_hash.filter(ONE).select(*join_keys).unionAll(ranking.rows.filter(ranking.winning()).select(*join_keys))
+            by_hash.filter(ONE).select(*join_keys).unionAll(ranking.rows.filter(ranking.is_winner()).select(*join_keys))
         )
         return rows.join(F.broadcast(winning), join_keys, "left_semi")
-    losing = ranking.rows.filter(~ranking.winning()).select(*join_keys)
+    losing = ranking.rows.filter(~ranking.is_winner()).select(*join_keys)
     return rows.filter("key IS NOT NULL").join(
         F.broadcast(losing) if loser_count <= BROADCAST else losing, join_keys, "left_anti"
     )

@@ -44,13 +44,13 @@ class Fold:
     size: int
     records: DataFrame | None = None
 
-    def winning(self) -> Column:
+    def is_winner(self) -> Column:
         """Build the condition that a row wins its key within the range."""
         from pyspark.sql import functions as F
 
         return F.col("key").isNotNull() & (F.col("rank") == F.col("best"))
 
-    def hinted(self, frame: DataFrame, *wide_columns: str) -> DataFrame:
+    def broadcast_if_small(self, frame: DataFrame, *wide_columns: str) -> DataFrame:
         """Add a broadcast hint to a DataFrame if it is small enough for the driver's memory.
 
         Args:
@@ -70,7 +70,7 @@ class Fold:
         key = F.expr(octets("key", self.types.key))
         value = F.expr(octets("value", self.types.value)) + header_octets(F.col("headers"))
         with interpreted(self.rows.sparkSession, self.size <= FEW):
-            return frames.sums(self.rows.filter(self.winning()), key=key, value=value)
+            return frames.sums(self.rows.filter(self.is_winner()), key=key, value=value)
 
 
 def fold(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> Fold:

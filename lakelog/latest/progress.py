@@ -130,7 +130,7 @@ class Progress:
                 )
         return Progress(marks)
 
-    def restored(self, identity: str) -> Progress:
+    def with_restore_id(self, identity: str) -> Progress:
         """Tag the progress with a restore ID, which fences every merge that read the previous progress."""
         marks = {
             index: Mark(
@@ -152,7 +152,7 @@ class Progress:
         return {index: json.loads(mark.control) for index, mark in self.marks.items()}
 
     @property
-    def is_told(self) -> bool:
+    def is_valid(self) -> bool:
         """Whether every control row has a valid position, topic ID, rule, generation and counts."""
         try:
             numbers = [part for index, mark in self.marks.items() for part in (index, mark.offset, mark.epoch)]
@@ -209,7 +209,7 @@ class Progress:
         """Sum the counts of all partitions since the table was created or rebuilt."""
         return {name: sum(control["counts"].get(name, 0) for control in self.controls.values()) for name in COUNTS}
 
-    def note(self) -> str | None:
+    def to_commit_metadata(self) -> str | None:
         """Encode the progress as commit metadata. Return None if it is too long or would hide a manual rollback."""
         if self.by_hand:
             return None
@@ -334,7 +334,7 @@ def from_control_rows(
         Damaged: The control rows are missing, duplicated or invalid.
     """
     state = Progress({row["partition"]: Mark(row["offset"], row["epoch"], row["control"]) for row in rows}, version)
-    if not rows or len(state.marks) < len(rows) or not state.is_told:
+    if not rows or len(state.marks) < len(rows) or not state.is_valid:
         raise not_as_left(table, remedy)
     return state
 

@@ -176,14 +176,16 @@ def _written(
     rows = control if data is None else data.unionAll(control)
     try:
         if replace and ours:
-            return tables.overwrite(rows, log.silver, partitioned_by=("bucket",), user_metadata=after.note())
+            return tables.overwrite(
+                rows, log.silver, partitioned_by=("bucket",), user_metadata=after.to_commit_metadata()
+            )
         return tables.create(
             rows,
             log.silver,
             partitioned_by=("bucket",),
             properties=silver.table_settings(log),
             replace=replace,
-            user_metadata=after.note(),
+            user_metadata=after.to_commit_metadata(),
         )
     except Conflict as error:
         if error.name == TABLE_LOCKED:

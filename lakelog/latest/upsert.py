@@ -111,7 +111,11 @@ def prepare_upsert(
 
     def commit() -> int | None:
         try:
-            return upsert.overwritten() if initial_load or _mostly_touched(log, table, compared) else upsert.merged()
+            return (
+                upsert.commit_by_overwrite()
+                if initial_load or _mostly_touched(log, table, compared)
+                else upsert.commit_by_merge()
+            )
         except Exception as error:
             if condition_of(error).startswith("DELTA_MULTIPLE_SOURCE_ROW"):
                 raise more_than_once(log, "two identical rows") from error
@@ -133,7 +137,7 @@ def write_progress(log: TopicLog, before: Progress, after: Progress, *, now: int
             f" AND s.match_digest = {digest_sql('t')}",
             clauses=f"WHEN MATCHED THEN UPDATE SET * {STOP}",
             scatter=False,
-            user_metadata=after.note(),
+            user_metadata=after.to_commit_metadata(),
         )
     except Conflict as error:
         if error.name == TABLE_LOCKED:
@@ -166,7 +170,7 @@ class Upsert:
     after: Progress
     now: int
 
-    def merged(self) -> int | None:
+    def commit_by_merge(self) -> int | None:
         """Commit with one MERGE that joins on the offsets of the replaced rows."""
         from pyspark.sql import functions as F
 
@@ -174,7 +178,7 @@ class Upsert:
         control = silver.control_frame(self.log, self.after, self.now, replaces=self.before)
         source = silver.stored_rows(self.log, self.compared.changes, self.now, *match).unionAll(control)
         return tables.merge(
-            source if self.folded is None else self.folded.hinted(source, "key", "value"),
+            source if self.folded is None else self.folded.broadcast_if_small(source, "key", "value"),
             self.table,
             on=(
                 f"t.bucket IN ({', '.join(map(str, [CONTROL_BUCKET, *self.compared.buckets]))}) AND t.bucket = s.bucket"
@@ -186,10 +190,10 @@ class Upsert:
             f" AND s.bucket > {CONTROL_BUCKET} THEN INSERT * {STOP}",
             scatter=self.log.config.number("silver.buckets") > 1,
             adaptive=True,
-            user_metadata=self.after.note(),
+            user_metadata=self.after.to_commit_metadata(),
         )
 
-    def overwritten(self) -> int | None:
+    def commit_by_overwrite(self) -> int | None:
         """Commit by overwriting the affected buckets with their surviving rows plus the changes.
 
         This needs no shuffle or outer join. The surviving rows and control rows are read in the same transaction, and
@@ -206,11 +210,11 @@ class Upsert:
             replaced = compared.changes.filter("old_offset IS NOT NULL").select(
                 "bucket", "partition", F.col("old_offset").alias("offset")
             )
-            surviving = surviving.join(self.folded.hinted(replaced), list(join_keys), "left_anti")
+            surviving = surviving.join(self.folded.broadcast_if_small(replaced), list(join_keys), "left_anti")
         rows = surviving.select(*names).unionAll(silver.stored_rows(log, compared.changes, self.now))
         rows = rows.unionAll(gated(silver.control_frame(log, self.after, self.now), current, self.before.fingerprint))
         where = F.col("bucket").isin([CONTROL_BUCKET, *compared.buckets])
-        return tables.replace(rows, self.table, where, user_metadata=self.after.note())
+        return tables.replace(rows, self.table, where, user_metadata=self.after.to_commit_metadata())
 
 
 def gated(control: DataFrame, current: DataFrame, expected: str) -> DataFrame:

@@ -260,11 +260,11 @@ def _wrong(tail: Tail, merged: int | None) -> list[str]:
 def _uncovered(end: LogEnd, snapshots: Sequence[SnapshotPlace], lost: Sequence[SnapshotPlace]) -> list[str]:
     """Report records that are missing from the log and are not covered by a readable snapshot."""
     states = {index: tail.state for index, tail in end.tails.items()}
-    incomplete = [state for state in states.values() if state.lacks]
+    incomplete = [state for state in states.values() if state.needs_snapshot]
     if not incomplete or positions.covering(states, end.ends(), snapshots):
         return []
     return [
-        f"{incomplete[0].gone}, and {_no_snapshot(lost)} covers the missing records, so the latest table"
+        f"{incomplete[0].missing_description}, and {_no_snapshot(lost)} covers the missing records, so the latest table"
         " cannot be verified. If you trust it, take a snapshot so that later merges can be verified"
     ]
 
@@ -276,10 +276,10 @@ def _no_snapshot(lost: Sequence[SnapshotPlace]) -> str:
 
 
 def _unproved(end: LogEnd, lost: Sequence[SnapshotPlace]) -> str | None:
-    incomplete = [tail.state for _, tail in sorted(end.tails.items()) if tail.state.lacks]
+    incomplete = [tail.state for _, tail in sorted(end.tails.items()) if tail.state.needs_snapshot]
     if not incomplete:
         return None
     return (
-        f"{incomplete[0].gone}, and there is {_no_snapshot(lost)} after which the log is complete, so the latest"
+        f"{incomplete[0].missing_description}, and there is {_no_snapshot(lost)} after which the log is complete, so the latest"
         " table was not recomputed. Take a snapshot so that later merges can be verified"
     )

@@ -112,7 +112,7 @@ def append(
     Cost: one Spark job for the guard and one for the write. Each failed attempt adds a batch lookup and a read of the
     log end. Per-key conditions scan the keys of the affected partitions.
     """
-    touched = terms.touched(batch.shares)
+    touched = terms.list_guarded_partitions(batch.shares)
     epoch, current = captured.epoch, captured
     for attempt in attempts(log.table, ATTEMPTS):
         if attempt:
@@ -144,7 +144,7 @@ def append(
             attempts=attempt + 1,
             checked=current.version,
             ends=LogEnd(0, new_tails, current.noted).ends(),
-            tails={index: new_tails[index].to_note() for index in assignments},
+            tails={index: new_tails[index].to_commit_metadata() for index in assignments},
         )
         rows, count = _rows(log, batch, assignments, epoch, batch_id, now, current, terms)
         tails = {index: current.tails[index] for index in touched}
@@ -222,7 +222,7 @@ def _rows(
     )
     after = captured.version
     control = [
-        control_row(index, assignment.segment, assignment.end - 1, epoch, assignment.row(after), batch_id)
+        control_row(index, assignment.segment, assignment.end - 1, epoch, assignment.to_control(after), batch_id)
         for index, assignment in assignments.items()
     ]
     if terms.token is not None:
@@ -250,7 +250,7 @@ def _numbered(log: TopicLog, batch: Batch, assignments: Mapping[int, Piece], *, 
         ).otherwise(fail)
         return batch.rows.select("*", segment.alias("segment"), source_offset.alias("offset"))
     offset = F.when(F.col("position") < size, F.col("position") + start).otherwise(fail)
-    return batch.located().select("*", segment.alias("segment"), offset.alias("offset"))
+    return batch.with_positions().select("*", segment.alias("segment"), offset.alias("offset"))
 
 
 # ---- reading ----

@@ -195,5 +195,5 @@ def _part(batch: Batch, first: int, end: int, now: int) -> Batch:
     """Return the records at positions ``first`` to ``end`` (exclusive) as a separate batch."""
     from pyspark.sql import functions as F
 
-    rows = batch.located().filter(F.col("record").between(first, end - 1)).drop("position", "record")
+    rows = batch.with_positions().filter(F.col("record").between(first, end - 1)).drop("position", "record")
     return staging.summed(rows, now)

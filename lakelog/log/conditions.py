@@ -36,7 +36,7 @@ def expectations(batch: Batch) -> dict[int, Expectation]:
         return {}
     implied = F.col("expected_offset") - F.col("position")
     rows = (
-        batch.located()
+        batch.with_positions()
         .filter(F.col("expected_offset") > UNCONDITIONAL)
         .groupBy("partition")
         .agg(F.min(implied).alias("least"), F.max(implied).alias("most"))
@@ -106,7 +106,7 @@ def _with_offsets(batch: Batch, ends: Mapping[int, int]) -> DataFrame:
     from pyspark.sql import functions as F
 
     starts = frames.small_frame(batch.rows.sparkSession, "e_partition INT, e_end BIGINT", sorted(ends.items()))
-    rows = batch.located().join(F.broadcast(starts), F.col("partition") == F.col("e_partition"))
+    rows = batch.with_positions().join(F.broadcast(starts), F.col("partition") == F.col("e_partition"))
     return rows.withColumn("offset", F.col("e_end") + F.col("position"))
 
 
@@ -128,7 +128,7 @@ def _duplicate_of(log: TopicLog, batch: Batch, partition: int, start: int) -> in
     if partition_batch is None or start < 0:
         return None
     compared = {"key": log.types.key, "value": log.types.value}
-    incoming = batch.located().filter(F.col("partition") == partition)
+    incoming = batch.with_positions().filter(F.col("partition") == partition)
     incoming = incoming.select(
         (F.col("position") + F.lit(start)).alias("offset"),
         *[_comparable(name, data_type).alias(name) for name, data_type in compared.items()],

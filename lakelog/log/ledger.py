@@ -74,7 +74,7 @@ class SourceToken(Token):
         return directory_of(self.source)
 
     @property
-    def places(self) -> dict[str, int]:
+    def row_offsets(self) -> dict[str, int]:
         """The row offset of each entry, keyed by the digest of its source and name."""
         return {
             digest: int(digest[:16], 16) >> 1 for digest in (_digest(self.source, entry.name) for entry in self.entries)
@@ -82,7 +82,7 @@ class SourceToken(Token):
 
     def guard(self, rows: str, log: TopicLog, now: int) -> str:
         """Build the SQL condition that the log view ``rows`` contains none of the entries."""
-        row_offsets = self.places
+        row_offsets = self.row_offsets
         return (
             f"(SELECT count(*) FROM {rows} WHERE partition = {TOKEN_PARTITION} AND segment = {self.segment}"  # noqa: S608
             f" AND offset IN ({', '.join(map(str, row_offsets.values()))})"
@@ -98,7 +98,7 @@ class SourceToken(Token):
         """
         control_rows = []
         offsets = offsets or {index: (end, end) for index, end in ends.items()}
-        for entry, (digest, row_offset) in zip(self.entries, self.places.items(), strict=True):
+        for entry, (digest, row_offset) in zip(self.entries, self.row_offsets.items(), strict=True):
             content = {
                 "type": TYPE,
                 "source": self.source,
@@ -118,7 +118,7 @@ class SourceToken(Token):
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
         """Return the result of an append that ingested any of the entries, or None. Cost: one metadata query."""
 
-        row_offsets = self.places
+        row_offsets = self.row_offsets
         if not row_offsets:
             return None
         condition = f"segment = {directory_of(self.source)} AND `offset` IN ({listed(row_offsets.values())})"

@@ -115,7 +115,7 @@ def require_whole(log: TopicLog, name: str, end: LogEnd, *, remedy: str = "") ->
     """
     for index, tail in sorted(end.tails.items()):
         state = tail.state
-        if not state.whole:
+        if not state.is_complete:
             raise LogIncomplete(
                 f"{name}: records below offset {max(state.start, state.cleaned)} were removed from partition {index}"
                 f" (original start offset {state.origin}, now {state.start}). Some of them might win under a different"

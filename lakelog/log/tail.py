@@ -58,7 +58,7 @@ class LogEnd:
     @property
     def lacks(self) -> bool:
         """Whether the state shows that the latest table cannot be rebuilt from the log alone."""
-        return any(tail.state.lacks for tail in self.tails.values())
+        return any(tail.state.needs_snapshot for tail in self.tails.values())
 
     @property
     def intent(self) -> Intent | None:
@@ -287,7 +287,7 @@ def followed(log: TopicLog, known: LogEnd) -> LogEnd | None:
         if metadata.get("lakelog") != "append" or "tails" not in metadata:
             return None
         tails |= {
-            int(index): tails[int(index)].appended(metadata["batch"], tail) for index, tail in metadata["tails"].items()
+            int(index): tails[int(index)].advance(metadata["batch"], tail) for index, tail in metadata["tails"].items()
         }
         end_hints |= {int(index): int(end) for index, end in metadata["ends"].items()}
         version, batch_id = version + 1, metadata["batch"]

@@ -53,7 +53,7 @@ class Terms:
     mirrored: Mirrored | None = None
     as_of: LogEnd | None = None
 
-    def touched(self, partitions: Collection[int]) -> list[int]:
+    def list_guarded_partitions(self, partitions: Collection[int]) -> list[int]:
         """List the partitions the guard must check. An append with only a token checks partition 0."""
         known = () if self.as_of is None else self.as_of.tails
         return sorted({*partitions, *self.expectations, *(self.mirrored.spans if self.mirrored else ()), *known}) or [0]

@@ -27,7 +27,7 @@ class Expectation:
         """Return whether every record would get its expected offset in a log that ends at ``end``."""
         return self.least == self.most == end
 
-    def and_end(self, end: int) -> Expectation:
+    def with_end(self, end: int) -> Expectation:
         """Return a copy that also requires the log to end at ``end``."""
         return Expectation(self.partition, min(self.least, end), max(self.most, end))
 
@@ -58,6 +58,6 @@ def combined(from_records: Mapping[int, Expectation], from_argument: Mapping[int
     conditions = dict(from_records)
     for partition, end in from_argument.items():
         conditions[partition] = (
-            conditions[partition].and_end(end) if partition in conditions else Expectation(partition, end, end)
+            conditions[partition].with_end(end) if partition in conditions else Expectation(partition, end, end)
         )
     return conditions

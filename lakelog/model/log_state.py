@@ -68,17 +68,17 @@ class PartitionState:
         return cls(partition, 1, batch, 0, ((0, origin),), origin, origin, origin, origin)
 
     @property
-    def tells_from(self) -> int:
+    def complete_from(self) -> int:
         """The offset from which the log is complete, except for expired tombstones (see ``deletes_from``)."""
         return max(self.start, self.records_from)
 
     @property
-    def lacks(self) -> bool:
+    def needs_snapshot(self) -> bool:
         """Whether rebuilding the latest table requires a snapshot, because early records are missing."""
-        return self.tells_from > self.origin
+        return self.complete_from > self.origin
 
     @property
-    def gone(self) -> str:
+    def missing_description(self) -> str:
         """A clause for error messages that describes the missing records."""
         if self.start > self.origin and self.start >= self.records_from:
             return (
@@ -88,7 +88,7 @@ class PartitionState:
         return f"the log of partition {self.partition} lacks records below offset {self.records_from} (found by repair)"
 
     @property
-    def whole(self) -> bool:
+    def is_complete(self) -> bool:
         """Whether nothing was ever removed from the log."""
         return self.start == self.origin and self.cleaned <= self.origin
 
@@ -100,7 +100,7 @@ class PartitionState:
         """Return the next state, with ``changes`` applied."""
         return replace(self, sequence=self.sequence + 1, batch=batch, **changes)
 
-    def cut_below(self, start: int, intent: Intent) -> PartitionState:
+    def truncate_below(self, start: int, intent: Intent) -> PartitionState:
         """Return the next state, with ``intent`` pending and the log start offset raised to at least ``start``."""
         if start <= self.start:
             return self.next(intent.id, intent=intent)
@@ -112,7 +112,7 @@ class PartitionState:
             deletes_from=max(self.deletes_from, start),
         )
 
-    def mirroring(self, batch: str, source: str, first: int) -> PartitionState:
+    def start_mirroring(self, batch: str, source: str, first: int) -> PartitionState:
         """Return the next state of an empty log that starts mirroring ``source`` at offset ``first``."""
         return self.next(
             batch,
@@ -131,7 +131,7 @@ class PartitionState:
         epoch = self.epoch + 1 if number is None else number
         return self.next(batch, epoch=epoch, epochs=(*before, (epoch, first)), **changes)
 
-    def begun_anew(
+    def restart_at_snapshot(
         self, batch: str, first: int, *, number: int, last: int, taken: int, **changes: Any
     ) -> PartitionState:
         """Return the next state of a log that restarts at a snapshot's end and adopts the snapshot's history.

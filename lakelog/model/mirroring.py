@@ -34,7 +34,7 @@ class Mirrored:
         offsets = ",".join(f"{partition}:{first}" for partition, first in sorted(starts.items()))
         return f"mirror of {self.source} from {offsets}"
 
-    def pieces(
+    def assign(
         self, tails: Mapping[int, Tail], batches: Mapping[int, Share], *, segment_bytes: int, segment_ms: int
     ) -> dict[int, Piece]:
         """Assign segments, and advance each partition to the end of its range even if it has no records.
@@ -84,7 +84,7 @@ def placed(
 ) -> dict[int, Piece]:
     """Assign offsets to a batch: the next offsets of each partition, or the source's offsets when mirroring."""
     if mirrored is not None:
-        return mirrored.pieces(tails, batches, segment_bytes=segment_bytes, segment_ms=segment_ms)
+        return mirrored.assign(tails, batches, segment_bytes=segment_bytes, segment_ms=segment_ms)
     return {
         partition: place(tails[partition], batch, segment_bytes=segment_bytes, segment_ms=segment_ms)
         for partition, batch in sorted(batches.items())

@@ -127,7 +127,7 @@ def covering(
     candidates = [
         snapshot
         for snapshot in candidates
-        if all(snapshot.ends[partition] >= state.tells_from for partition, state in states.items())
+        if all(snapshot.ends[partition] >= state.complete_from for partition, state in states.items())
     ]
     return sorted(candidates, key=lambda snapshot: snapshot.order)
 
@@ -140,8 +140,8 @@ def missed(state: PartitionState, offset: int, *, versioned: bool) -> bool:
     shows that it lost.
     """
     if offset == state.origin == state.start and not versioned:
-        return offset < state.tells_from
-    return offset < max(state.tells_from, state.deletes_from)
+        return offset < state.complete_from
+    return offset < max(state.complete_from, state.deletes_from)
 
 
 def stands(state: PartitionState, log_end: int, offset: int, epoch: int, *, versioned: bool) -> Answer:

@@ -59,11 +59,11 @@ class RowRules:
     quarantine: bool = False
 
     @property
-    def splitting(self) -> int:
+    def exclusion_mask(self) -> int:
         """The bitmask of the rules that exclude records."""
         return sum(1 << index for index, rule in enumerate(self.rules) if rule.splits)
 
-    def parted(self) -> tuple[RowRules, RowRules]:
+    def split_by_effect(self) -> tuple[RowRules, RowRules]:
         """Split into the rules that only count violations and the rules that exclude records."""
         counting = tuple(rule for rule in self.rules if not rule.splits)
         return replace(self, rules=counting), replace(self, rules=tuple(rule for rule in self.rules if rule.splits))
@@ -81,11 +81,11 @@ class RowRules:
             return F.array().cast("array<string>")
         return F.array_compact(F.array(*[F.when(bit(index), F.lit(rule.name)) for index, rule in reported]))
 
-    def kept_out(self) -> Column:
+    def is_excluded(self) -> Column:
         """Test whether an evaluated row violates a rule that excludes it."""
         from pyspark.sql import functions as F
 
-        return F.col(BROKEN).bitwiseAND(F.lit(self.splitting)) != 0
+        return F.col(BROKEN).bitwiseAND(F.lit(self.exclusion_mask)) != 0
 
     def counts(self) -> list[Column]:
         """Build the aggregates ``rule_0``, ``rule_1``, ... that count each rule's violations."""

@@ -34,11 +34,11 @@ class Tail:
         """The current log epoch."""
         return self.state.epoch
 
-    def to_note(self) -> list[int | None]:
+    def to_commit_metadata(self) -> list[int | None]:
         """Serialize the tail for an append's commit metadata."""
         return [self.end, self.segment, self.octets, self.first_ms]
 
-    def appended(self, batch: str, metadata: Sequence[int | None]) -> Tail:
+    def advance(self, batch: str, metadata: Sequence[int | None]) -> Tail:
         """Return the tail after an append, given its commit metadata. An append never changes ``state``."""
         end, segment, size, first_ms = metadata
         return Tail(self.partition, end or 0, segment or 0, size or 0, first_ms, batch, self.state)
@@ -84,7 +84,7 @@ class Piece:
     undated: bool
     holes: int = 0
 
-    def row(self, after: int) -> dict[str, Any]:
+    def to_control(self, after: int) -> dict[str, Any]:
         """Build the content of the batch's control row. ``after`` is the log table version that the append read."""
         sizes = {"octets": self.octets, "first": self.first_ms, "largest": self.largest_ms, "records": self.records}
         optional = {**({"undated": True} if self.undated else {}), **({"holes": self.holes} if self.holes else {})}

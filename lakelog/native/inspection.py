@@ -31,7 +31,7 @@ def problems(table: Table, partitions: int) -> list[str]:
     """
     data_partitions = '("partition" IS NULL OR "partition" >= 0)'
     batches: Batches = {}
-    for row in table.records(
+    for row in table.query_rows(
         'SELECT "partition", "batch", count(*) AS records, count(DISTINCT "offset") AS offsets,'
         ' min("offset") AS first, max("offset") AS last,'
         ' sum(CASE WHEN "segment" IS NULL OR "epoch" IS NULL THEN 1 ELSE 0 END) AS unmarked'
@@ -39,7 +39,7 @@ def problems(table: Table, partitions: int) -> list[str]:
     ):
         batches.setdefault(row["partition"], {})[row["batch"]] = {**NOTHING, **row}
     states: dict[Any, tuple[Any, ...]] = {}
-    for row in table.records(
+    for row in table.query_rows(
         f'SELECT "partition", "segment", "offset", "epoch", "batch", "control" FROM t WHERE {data_partitions}'
         f' AND ("segment" IS NULL OR "segment" >= 0 OR "segment" = {STATE_SEGMENT}) AND "control" IS NOT NULL'
     ):

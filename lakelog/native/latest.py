@@ -65,7 +65,7 @@ def shown(table: Table, key: Kind, value: Kind, *, deleted: bool) -> Rows:
             f" WHERE bucket > {CONTROL_BUCKET} AND control IS NULL AND {'' if deleted else 'NOT '}tombstone"
             f"{f' ORDER BY {sort_keys}' if sort_keys else ''}{'' if limit is None else f' LIMIT {limit}'}"
         )
-        for batch in table.batches(query):
+        for batch in table.query_batches(query):
             columns = {
                 source: shaped(batch.column(source), stored_schema[source].dataType, data_type)
                 for source, data_type in column_types.items()

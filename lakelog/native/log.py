@@ -38,8 +38,10 @@ def records(table: Table, value: Kind, *, partition: int | None = None, offset: 
         names = ", ".join(f'"{name}"' for name in RECORD_COLUMNS)
         query = f"SELECT {names} FROM t WHERE {' AND '.join(filters)}"
         remaining = limit
-        for slice_filter in slices(table.places(), limit, partition, offset) if tuple(order_by) == PLACE else [""]:
-            for batch in table.batches(query + slice_filter + _ending(order_by, remaining)):
+        for slice_filter in (
+            slices(table.list_record_files(), limit, partition, offset) if tuple(order_by) == PLACE else [""]
+        ):
+            for batch in table.query_batches(query + slice_filter + _ending(order_by, remaining)):
                 yield batch.set_column(
                     RECORD_COLUMNS.index("value"),
                     "value",

@@ -36,13 +36,13 @@ def table_at(ref: TableRef, point: int | datetime.datetime, *, now: int) -> Tabl
 
     Cost: also opens the current version, and the commit file of the requested one.
     """
-    table = Table(ref, Table(ref).version_at(point) if isinstance(point, datetime.datetime) else point)
+    table = Table(ref, Table(ref).find_version_at(point) if isinstance(point, datetime.datetime) else point)
     try:
         current = Table(ref)
     except Damaged:
         return table
     retention = current.properties.get(RETENTION, DEFAULT)
-    retention_seconds, committed = seconds(retention), table.committed()
+    retention_seconds, committed = seconds(retention), table.read_commit_time()
     if (
         table.version >= current.version
         or retention_seconds is None

@@ -151,7 +151,7 @@ def register(
         Damaged: The latest table is damaged.
         NotFound: The version does not exist. No view is registered.
     """
-    topic_views = topic.views_of(names, at)
+    topic_views = topic.read_views(names, at)
     for name, rows in [(name, (rows.limit(0) if empty else rows).toArrow()) for name, rows in topic_views.items()]:
         if name in behind:
             db.from_arrow(rows).create(f"memory.main.{_quoted(name)}")

@@ -67,7 +67,7 @@ class Table:
         with door(self.ref, self.at):
             return [_commit(commit) for commit in commits.newest(self.ref, self.version, limit)]
 
-    def committed(self) -> float | None:
+    def read_commit_time(self) -> float | None:
         """Read this version's commit time in epoch seconds. Return None if its commit file is missing."""
         with door(self.ref, self.at):
             (newest,) = commits.newest(self.ref, self.version, 1)
@@ -85,7 +85,7 @@ class Table:
         folder = quote(location(self.ref), safe=":/")
         return [path if ":/" in path else f"{folder}/{path}" for path in paths]
 
-    def broken_files(self) -> list[str]:
+    def find_broken_files(self) -> list[str]:
         """Describe each data file that is missing or has the wrong size. Only local tables are checked.
 
         Raises:
@@ -99,7 +99,7 @@ class Table:
             files = zip(*(actions[name].to_pylist() for name in ("path", "size_bytes")), strict=True)
             return [problem for name, size in files if (problem := _wrong(path, unquote(name), size))]
 
-    def places(self) -> list[tuple[int, int, int, int]]:
+    def list_record_files(self) -> list[tuple[int, int, int, int]]:
         """Return the sorted (partition, minimum offset, rows, bytes) of each file that holds log records.
 
         The minimum offset is 0 for a file without statistics. Reads only the Delta log.
@@ -116,14 +116,14 @@ class Table:
             if int(segment or 0) >= 0 and partition is not None
         )
 
-    def version_at(self, at: datetime.datetime) -> int:
+    def find_version_at(self, at: datetime.datetime) -> int:
         """Return the last version committed at or before a timestamp.
 
         Raises:
             NotFound: The timestamp is before the earliest available commit.
         """
         ms = (at - EPOCH) // datetime.timedelta(milliseconds=1)
-        times = self._commit_times()
+        times = self._read_commit_times()
         versions = [version for version, commit_ms in times if commit_ms <= ms]
         if not versions:
             oldest = datetime.datetime.fromtimestamp(times[0][1] / 1000, tz=datetime.timezone.utc).isoformat()
@@ -133,7 +133,7 @@ class Table:
             )
         return versions[-1]
 
-    def batches(self, query: str) -> Iterator[pyarrow.RecordBatch]:
+    def query_batches(self, query: str) -> Iterator[pyarrow.RecordBatch]:
         """Run a DataFusion SQL query, in which this table is named ``t``, and yield the result in batches.
 
         Raises:
@@ -149,13 +149,13 @@ class Table:
             builder.execute(MICROSECONDS)
             yield from pyarrow.RecordBatchReader.from_stream(builder.register("t", self._opened).execute(query))
 
-    def records(self, query: str) -> list[dict[str, Any]]:
+    def query_rows(self, query: str) -> list[dict[str, Any]]:
         """Run a query with a small result and return its rows as dicts. See `batches`."""
-        return [row for batch in self.batches(query) for row in batch.to_pylist()]
+        return [row for batch in self.query_batches(query) for row in batch.to_pylist()]
 
     def select(self, query: str, **strings: str) -> list[dict[str, Any]]:
         """Run a metadata query. See `TableReader.select`."""
-        return self.records(translate(query, strings))
+        return self.query_rows(translate(query, strings))
 
     @property
     def columns(self) -> list[str]:
@@ -168,10 +168,10 @@ class Table:
 
     def aged_history(self) -> list[dict[str, Any]]:
         """Return all commits, newest first, each with its ``age`` in milliseconds by the system clock."""
-        times, now = dict(self._commit_times()), time.time_ns() // 1_000_000
+        times, now = dict(self._read_commit_times()), time.time_ns() // 1_000_000
         return [{**commit, "age": now - times[commit["version"]]} for commit in self.history(self.version + 1)]
 
-    def _commit_times(self) -> list[tuple[int, int]]:
+    def _read_commit_times(self) -> list[tuple[int, int]]:
         """Return (version, milliseconds) for every available commit, oldest first.
 
         As in Spark, a local table uses in-commit timestamps where enabled, and otherwise file modification times,
@@ -187,7 +187,7 @@ class Table:
                     for commit in reversed(commits.newest(self.ref, self.version, self.version + 1))
                 ]
         times: list[tuple[int, int]] = []
-        folder, enabled_from = os.path.join(path, "_delta_log"), self._times_kept()
+        folder, enabled_from = os.path.join(path, "_delta_log"), self._find_in_commit_timestamps_start()
         for name in sorted(
             name for name in os.listdir(folder) if re.fullmatch(r"\d{20}\.json", name) and int(name[:20]) < enabled_from
         ):
@@ -203,7 +203,7 @@ class Table:
             ]
         return times + in_commit_times[::-1]
 
-    def _times_kept(self) -> int:
+    def _find_in_commit_timestamps_start(self) -> int:
         """Return the first version with an in-commit timestamp, or ``sys.maxsize`` if they are disabled."""
         stored = self.properties
         if stored.get(KEEPS_TIMES, "").lower() != "true":

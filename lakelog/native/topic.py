@@ -106,12 +106,12 @@ class NativeTopic:
     def latest(self, at: At = None) -> Rows:
         """Return the latest row of each live key. See `Topic.latest`."""
         self.refresh()
-        return latest.shown(self._silver(at), self.key, self.value, deleted=False)
+        return latest.shown(self._open_latest(at), self.key, self.value, deleted=False)
 
     def deleted(self, at: At = None) -> Rows:
         """Return the tombstones in the latest table. See `Topic.deleted`."""
         self.refresh()
-        return latest.shown(self._silver(at), self.key, self.value, deleted=True)
+        return latest.shown(self._open_latest(at), self.key, self.value, deleted=True)
 
     def reading(self, *points: At) -> AbstractContextManager[None]:
         """Translate errors from converting rows to Python. `Rows` translates file errors itself."""
@@ -163,7 +163,7 @@ class NativeTopic:
         rows = log.records(bronze, self.value, partition=partition, offset=offset).orderBy(*log.PLACE)
         return rows if limit is None else rows.limit(limit)
 
-    def views_of(self, names: Sequence[str], at: At = None) -> dict[str, Rows]:
+    def read_views(self, names: Sequence[str], at: At = None) -> dict[str, Rows]:
         """Return the named views, without reloading the configuration. Both latest-table views share one version.
 
         Raises:
@@ -174,7 +174,7 @@ class NativeTopic:
         rows_by_view: dict[str, Rows] = {}
         # Open the latest table first, so that it is never ahead of the log view.
         if at is not None or live_view in names or deleted_view in names:
-            silver = self._silver(at)
+            silver = self._open_latest(at)
             for view, deleted in ((live_view, False), (deleted_view, True)):
                 rows_by_view[view] = latest.shown(silver, self.key, self.value, deleted=deleted)
         if log_view in names:
@@ -188,7 +188,7 @@ class NativeTopic:
     def describe_snapshot(self, name: str) -> Snapshot:
         """Return one snapshot. See `Topic.describe_snapshot`."""
         self.refresh()
-        return named(self._context.log, name).result(self.root)
+        return named(self._context.log, name).to_result(self.root)
 
     def lag(self, *, cleaning: bool = False) -> Lag:
         """Return the lag of each consumer group. See `Topic.lag`."""
@@ -205,7 +205,7 @@ class NativeTopic:
         merged = progress(self._context.log, silver=silver)
         bronze = Table(self.bronze)
         for table in (bronze, silver):
-            broken = table.broken_files()
+            broken = table.find_broken_files()
             if broken:
                 more = f" (and {len(broken) - 1} more)" if len(broken) > 1 else ""
                 raise damaged(table.ref, f"{broken[0]}{more}")
@@ -213,7 +213,7 @@ class NativeTopic:
 
     # ---- helpers ----
 
-    def _silver(self, at: Point) -> Table:
+    def _open_latest(self, at: Point) -> Table:
         """Open the latest table at a snapshot, version or timestamp, or open and validate its current version.
 
         Raises:

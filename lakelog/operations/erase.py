@@ -53,7 +53,7 @@ class Target:
     quoted: tuple[str, ...]
 
     @classmethod
-    def of(cls, log: TopicLog, key: NamedKey) -> Target:
+    def from_key(cls, log: TopicLog, key: NamedKey) -> Target:
         """Compute the digests of a key, with one single-row Spark job."""
         variants = _spellings(key.value)
         rows = keys.frame(log.spark, variants, key.kind)
@@ -66,7 +66,7 @@ class Target:
         return cls(collected[0]["digest"], tuple(sorted(text_digest(log.uuid, text) for text in texts)))
 
     @classmethod
-    def of_intent(cls, intent: Intent) -> Target:
+    def from_intent(cls, intent: Intent) -> Target:
         """Parse the digests from an intent."""
         return cls(intent.arguments["digest"], tuple(intent.arguments["quoted"]))
 
@@ -227,7 +227,7 @@ def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
     Raises:
         Conflict: every attempt hit a commit conflict.
     """
-    target = Target.of_intent(intent)
+    target = Target.from_intent(intent)
     # The open intent blocks appends, so every process sees the same end offsets.
     erasure = Erasure(log.uuid, intent.id, target.digest, end.epoch, end.ends(), intent.arguments["at"])
     erased.add(log.spark, log.root, erasure)
@@ -271,7 +271,9 @@ def _silver(log: TopicLog, intent: Intent, erasures: list[Erasure], *, now: int)
     """Fence silver so that merges in progress cannot commit, then delete the key."""
     for _ in attempts(log.name):
         before = progress(log, from_rows=True)
-        if before.restore != intent.id and not upsert.write_progress(log, before, before.restored(intent.id), now=now):
+        if before.restore != intent.id and not upsert.write_progress(
+            log, before, before.with_restore_id(intent.id), now=now
+        ):
             continue
         try:
             erased.sweep(log.spark, log.silver, log.uuid, erasures, user_metadata=json.dumps({"lakelog": ERASE}))

@@ -67,7 +67,9 @@ def _unheld(log: TopicLog, end: LogEnd) -> Places:
     """Compute `Spans.unheld`. Return no ranges if the latest table is unreadable or was modified manually."""
     from pyspark.sql import functions as F
 
-    cleaned = {index: (tail.state.tells_from, min(tail.state.cleaned, tail.end)) for index, tail in end.tails.items()}
+    cleaned = {
+        index: (tail.state.complete_from, min(tail.state.cleaned, tail.end)) for index, tail in end.tails.items()
+    }
     if all(first >= stop for first, stop in cleaned.values()):
         return {}
     join_columns = ["partition", "offset"]
@@ -101,21 +103,21 @@ class Missing:
     alone: bool = True
 
     @property
-    def kept(self) -> bool:
+    def keeps_latest_table(self) -> bool:
         """Whether the latest table is left unchanged."""
         return self.base is None and not self.alone
 
-    def hole(self, index: int) -> int | None:
+    def find_first_gap(self, index: int) -> int | None:
         """Return the first offset of a partition that the rebuilt latest table may be missing, if any."""
         first, stop = self.spans.all.get(index, (0, 0))
         snapshot_end = 0 if self.base is None else self.base.id.ends[index]
-        return None if self.kept or snapshot_end >= stop else max(first, snapshot_end)
+        return None if self.keeps_latest_table or snapshot_end >= stop else max(first, snapshot_end)
 
     def records_from(self, index: int) -> int:
         """Return the offset from which a partition has every record that the latest table is built from, or 0."""
         first, stop = self.spans.all.get(index, (0, 0))
         snapshot_end = 0 if self.base is None else self.base.id.ends[index]
-        return stop if self.kept else snapshot_end if first < min(snapshot_end, stop) else 0
+        return stop if self.keeps_latest_table else snapshot_end if first < min(snapshot_end, stop) else 0
 
     def batch_rows(self, log: TopicLog, end: LogEnd) -> batch_rows.Lost:
         """Return the lost batch rows to rewrite, including those at the end of ``base``, where merges resume."""
@@ -126,15 +128,15 @@ class Missing:
                 last[index] = (offset, mismatch.merged, end.tails[index].state.epoch_at(offset))
         return batch_rows.lost(log, last)
 
-    def told(self, log: TopicLog, end: LogEnd, snapshots: Snapshots, *, now: int) -> list[str]:
+    def describe(self, log: TopicLog, end: LogEnd, snapshots: Snapshots, *, now: int) -> list[str]:
         """Describe the missing records, the snapshots that contain them and the tokens that still claim them."""
         lost = self.spans.all
         messages = [
             f"records are missing from partition {index}; the latest table was left unchanged"
             for index in sorted(lost)
-            if self.kept
+            if self.keeps_latest_table
         ]
-        holes = {index: hole for index in sorted(lost) if (hole := self.hole(index)) is not None}
+        holes = {index: hole for index in sorted(lost) if (hole := self.find_first_gap(index)) is not None}
         for index, hole in holes.items():
             names = [str(snapshot.point) for snapshot in snapshots.live if snapshot.ends.get(index, 0) > hole]
             suffix = f"; they are in the snapshots {', '.join(names)}" if names else ""

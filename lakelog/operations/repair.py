@@ -62,7 +62,7 @@ def new_epoch(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired | No
         base = replay.target(log, end, snapshots.live, spans.all) if end.lacks else None
         gaps = Missing(spans, base, alone=not end.lacks)
         epoch, states = _next_epoch(log, end, gaps, uuid.uuid4().hex)
-        rows, notes = gaps.batch_rows(log, end), gaps.told(log, end, snapshots, now=now)
+        rows, notes = gaps.batch_rows(log, end), gaps.describe(log, end, snapshots, now=now)
         if state.change_state(log, end, states, "repair", now=now, more=rows):
             actions = [
                 *_begun(epoch, states, rows),
@@ -122,7 +122,7 @@ def repair(
                 end.epoch,
                 {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()},
             )
-        rows, notes = gaps.batch_rows(log, end), gaps.told(log, end, snapshots, now=now) if changed else []
+        rows, notes = gaps.batch_rows(log, end), gaps.describe(log, end, snapshots, now=now) if changed else []
         if state.change_state(log, end, states, "repair", now=now, more=rows):
             version = carry_out(log, intent, now=now) if base is None else replay.carry_out(log, intent, now=now)[1]
             actions = _begun(epoch if changed else None, states, rows)
@@ -166,7 +166,7 @@ def _next_epoch(
     """
     epoch = 1 + max([epochs.greatest(log, end), *(group.position.epoch for group in positions.registered(log))])
     epoch_starts = {
-        index: tail.end if (hole := gaps.hole(index)) is None else min(hole, tail.end)
+        index: tail.end if (hole := gaps.find_first_gap(index)) is None else min(hole, tail.end)
         for index, tail in end.tails.items()
     }
     return epoch, {

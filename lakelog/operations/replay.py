@@ -62,13 +62,13 @@ def _is_of(log: TopicLog, candidate: Target, end: LogEnd) -> bool:
 def require_possible(log: TopicLog, end: LogEnd, base: Target | None) -> None:
     """Raise `LogIncomplete` if records were removed from the log and there is no snapshot to start from."""
     for index, tail in sorted(end.tails.items()):
-        if base is None and tail.state.lacks:
+        if base is None and tail.state.needs_snapshot:
             raise LogIncomplete(
-                f"{log.name}: cannot rebuild the latest table: {tail.state.gone}, and there is no usable snapshot to"
+                f"{log.name}: cannot rebuild the latest table: {tail.state.missing_description}, and there is no usable snapshot to"
                 " start from. Nothing was changed. Restore the topic to a snapshot or an earlier version, truncating"
                 " the log. If none is readable, import an export of the topic under another name.",
                 expected=tail.state.origin,
-                actual=tail.state.tells_from,
+                actual=tail.state.complete_from,
                 partition=index,
             )
 

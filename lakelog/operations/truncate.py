@@ -75,7 +75,8 @@ def blockers(
     for snapshot in dependents.kept:
         affected = [index for index, end in starts.items() if snapshot.ends[index] < end]
         replayable = all(
-            snapshot.ends[index] >= max(current.tells_from, current.deletes_from) for index, current in states.items()
+            snapshot.ends[index] >= max(current.complete_from, current.deletes_from)
+            for index, current in states.items()
         )
         if affected and replayable and positions.on_history(states, log_ends, snapshot):
             messages.append(
@@ -91,17 +92,17 @@ def require_covered(log: TopicLog, end: LogEnd, dependents: Held) -> None:
     without a snapshot by design.
     """
     states = {index: tail.state for index, tail in end.tails.items()}
-    incomplete = next((partition for partition in states.values() if partition.lacks), None)
+    incomplete = next((partition for partition in states.values() if partition.needs_snapshot), None)
     if (
         incomplete is not None
         and not log.config.policy("delete")
         and not positions.covering(states, end.ends(), dependents.snapshots)
     ):
         raise Damaged(
-            f"{log.name}: {incomplete.gone}, and no snapshot holds them. Nothing was deleted. Check the latest"
+            f"{log.name}: {incomplete.missing_description}, and no snapshot holds them. Nothing was deleted. Check the latest"
             f" table with {verify_hint(log.name)}, then take a snapshot.",
             expected=incomplete.origin,
-            actual=incomplete.tells_from,
+            actual=incomplete.complete_from,
         )
 
 
@@ -140,7 +141,7 @@ def truncate(log: TopicLog, snapshot: SnapshotPlace, holders: Holders, *, dry_ru
                 " Try again."
             )
         intent = Intent(TRUNCATE, uuid.uuid4().hex, {"snapshot": str(snapshot)})
-        states = {index: tail.state.cut_below(starts[index], intent) for index, tail in end.tails.items()}
+        states = {index: tail.state.truncate_below(starts[index], intent) for index, tail in end.tails.items()}
         if state.change_state(log, end, states, "intent", now=now):
             carry_out(log, log_end(log, pin=True), intent, now=now)
             return replace(planned, dry_run=False)

@@ -98,7 +98,7 @@ class AppendGate:
         rows = conditions.empty(self.log, placed=False)
         errors = conditions.unsound(rules.rules, rows) | conditions.missing_columns(self.suite.set_checks, rows)
         if errors:
-            raise self._broken(errors)
+            raise self._record_broken(errors)
         try:
             return stage(rules, assume)
         except LakelogError:
@@ -112,22 +112,22 @@ class AppendGate:
 
             errors = conditions.raising(rules.rules, stage_subset)
             if errors:
-                raise self._broken(errors) from error
-            return self._staged_again(stage, rules, assume)
+                raise self._record_broken(errors) from error
+            return self._retry_staging(stage, rules, assume)
 
-    def _staged_again(self, stage: Stage, rules: RowRules, assume: bool) -> Batch:
+    def _retry_staging(self, stage: Stage, rules: RowRules, assume: bool) -> Batch:
         """Retry with all rules after none raised alone. The error was transient, or their combination causes it."""
         try:
             return stage(rules, assume)
         except LakelogError:
             raise
         except Exception as error:
-            raise self._broken({rule.name: conditions.first_line(error) for rule in rules.rules}) from error
+            raise self._record_broken({rule.name: conditions.first_line(error) for rule in rules.rules}) from error
 
-    def _broken(self, errors: dict[str, str]) -> LakelogError:
+    def _record_broken(self, errors: dict[str, str]) -> LakelogError:
         """Record a verdict for rules that could not be evaluated, and return the error to raise."""
         findings = [judgement.broken(check, errors[check.name]) for check in self.suite.checks if check.name in errors]
-        return self._refused(self._verdict(findings, None))
+        return self._record_failure(self._build_verdict(findings, None))
 
     def validate(self, batch: Batch) -> None:
         """Evaluate the suite on a staged batch and set `verdict`. Quarantines nothing.
@@ -140,14 +140,16 @@ class AppendGate:
         screened = batch.screening
         assert screened is not None
         splits = self._can_quarantine(batch)
-        findings = self._of_records(screened, splits=splits)
-        verdict = self._verdict(findings, screened, splits=splits)
+        findings = self._build_findings(screened, splits=splits)
+        verdict = self._build_verdict(findings, screened, splits=splits)
         if verdict.ok and self.suite.set_checks:
             rows = conditions.flat_rows(self.log, batch.rows, self.now)
-            findings += engine.run(self.suite.set_checks, rows, parameters=self._parameters(screened, splits=splits))
-            verdict = self._verdict(findings, screened, splits=splits)
+            findings += engine.run(
+                self.suite.set_checks, rows, parameters=self._compute_metrics(screened, splits=splits)
+            )
+            verdict = self._build_verdict(findings, screened, splits=splits)
         if not verdict.ok:
-            raise self._refused(verdict, screened)
+            raise self._record_failure(verdict, screened)
         self.verdict = verdict
 
     def _can_quarantine(self, batch: Batch) -> bool:
@@ -228,10 +230,10 @@ class AppendGate:
             return replace(answer, quarantined=quarantined)
         if self.verdict is None:
             return answer
-        run = self.recorded(answer.version)
+        run = self.record_verdict(answer.version)
         return replace(answer, quarantined=self.verdict.quarantined, warnings=self.verdict.warnings(), run=run)
 
-    def recorded(self, version: int | None) -> str | None:
+    def record_verdict(self, version: int | None) -> str | None:
         """Record the verdict of a batch committed at ``version``. Return the run ID, or None if recording failed."""
         assert self.verdict is not None
         self.verdict = replace(self.verdict, version=version)
@@ -239,13 +241,13 @@ class AppendGate:
 
     # ---- findings ----
 
-    def _of_records(self, screened: Screening, *, splits: bool) -> list[Finding]:
+    def _build_findings(self, screened: Screening, *, splits: bool) -> list[Finding]:
         """Build the findings for row rules, malformed records and metrics."""
         checked = screened.records - screened.invalid
         findings = [
             judgement.of_rows(
                 check,
-                checked=checked - screened.broken.get(check.beside, 0),
+                checked=checked - screened.broken.get(check.skipped_counter, 0),
                 failing=screened.broken.get(check.name, 0),
                 aside=splits,
             )
@@ -268,12 +270,12 @@ class AppendGate:
                 )
             )
         return findings + [
-            judgement.of_figure(check, self._parameters(screened, splits=splits))
+            judgement.of_figure(check, self._compute_metrics(screened, splits=splits))
             for check in self.suite.checks
             if check.type == FIGURE
         ]
 
-    def _parameters(self, screened: Screening, *, splits: bool) -> dict[str, Any]:
+    def _compute_metrics(self, screened: Screening, *, splits: bool) -> dict[str, Any]:
         """Compute a batch's metrics. An all-or-nothing batch has no quarantined records."""
         quarantined = screened.aside if splits else 0
         share = quarantined / screened.records if screened.records else 0.0
@@ -284,7 +286,7 @@ class AppendGate:
             "now": as_datetime(self.now),
         }
 
-    def _verdict(self, findings: list[Finding], screened: Screening | None, *, splits: bool = False) -> Verdict:
+    def _build_verdict(self, findings: list[Finding], screened: Screening | None, *, splits: bool = False) -> Verdict:
         quarantined = screened.aside if screened is not None and splits else 0
         outcome = judgement.outcome(findings, quarantined=quarantined)
         records = None if screened is None else screened.records
@@ -301,7 +303,7 @@ class AppendGate:
             quarantined if outcome == QUARANTINED else 0,
         )
 
-    def _refused(self, verdict: Verdict, screened: Screening | None = None) -> LakelogError:
+    def _record_failure(self, verdict: Verdict, screened: Screening | None = None) -> LakelogError:
         """Record a failed verdict and return the error to raise."""
         verdicts.record(self.log, verdict, now=self.now)
         problems = [] if screened is None else screened.problems
@@ -312,13 +314,13 @@ class AppendGate:
         return judgement.refusal(
             verdict,
             what=REFUSED,
-            remedy=example.strip() + (" " if example else "") + self._remedy(verdict),
+            remedy=example.strip() + (" " if example else "") + self._choose_advice(verdict),
             problems=problems,
             count=count,
             records=[problem["record"] for problem in problems],
         )
 
-    def _remedy(self, verdict: Verdict) -> str:
+    def _choose_advice(self, verdict: Verdict) -> str:
         """Choose the advice for a rejected batch."""
         if verdict.of(BROKEN):
             return judgement.SUITE.format("append")

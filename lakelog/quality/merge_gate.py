@@ -105,7 +105,7 @@ class MergeGate:
         errors = conditions.unsound(rules.rules, rows) | conditions.missing_columns(self.suite.set_checks, rows)
         findings = [judgement.broken(check, errors[check.name]) for check in self.suite.checks if check.name in errors]
         if not findings:
-            findings = self._findings(rules, winners)
+            findings = self._evaluate(rules, winners)
         outcome = judgement.outcome(findings)
         if outcome == FAILED and self.acceptance is not None and self.acceptance.covers(findings, self.suite):
             outcome = ACCEPTED
@@ -160,22 +160,27 @@ class MergeGate:
 
     # ---- findings ----
 
-    def _findings(self, rules: RowRules, winners: Winners) -> list[Finding]:
+    def _evaluate(self, rules: RowRules, winners: Winners) -> list[Finding]:
         """Evaluate all checks. A check that raises is reported as broken."""
         try:
-            counts = self._counts(rules, winners)
+            counts = self._count_winners(rules, winners)
         except LakelogError:
             raise
         except Exception as error:
-            errors = conditions.raising(rules.rules, lambda subset: self._counts(RowRules(tuple(subset)), winners))
+            errors = conditions.raising(
+                rules.rules, lambda subset: self._count_winners(RowRules(tuple(subset)), winners)
+            )
             errors = errors or {rule.name: conditions.first_line(error) for rule in rules.rules}
             return [judgement.broken(check, errors[check.name]) for check in self.suite.checks if check.name in errors]
         violations, row_count = counted(rules, counts), counts["winners"]
-        metrics = self._figures(winners, counts)
+        metrics = self._compute_metrics(winners, counts)
         findings = []
         for index, check in enumerate(self.suite.row_checks):
             finding = judgement.of_rows(
-                check, checked=row_count - violations.get(check.beside, 0), failing=violations[check.name], aside=False
+                check,
+                checked=row_count - violations.get(check.skipped_counter, 0),
+                failing=violations[check.name],
+                aside=False,
             )
             if finding.outcome == FAILED:
                 failing = judged(winners.rows, self.log.types, rules, self.now).filter(bit(index))
@@ -186,7 +191,7 @@ class MergeGate:
                 finding = judgement.of_figure(check, metrics)
                 counts_deletes = any(word in str(check.kwargs["figure"]) for word in ("delete", "drop", "live_after"))
                 findings.append(
-                    replace(finding, keys=_first(self._gone(winners)))
+                    replace(finding, keys=_first(self._select_deleted(winners)))
                     if finding.outcome == FAILED and counts_deletes
                     else finding
                 )
@@ -195,21 +200,21 @@ class MergeGate:
             findings += engine.run(self.suite.set_checks, flat, parameters={**metrics, "now": as_datetime(self.now)})
         return findings
 
-    def _counts(self, rules: RowRules, winners: Winners) -> dict[str, int]:
+    def _count_winners(self, rules: RowRules, winners: Winners) -> dict[str, int]:
         """Count winners, live rows, deletions and each rule's violations in one aggregation."""
         from pyspark.sql import functions as F
 
         rows = judged(winners.rows, self.log.types, rules, self.now)
         aggregates = {
             "winners": F.count(F.lit(1)),
-            "going": F.count_if(self._goes(winners)),
+            "going": F.count_if(self._deletes_live_key(winners)),
             "live": F.count_if(~F.col("tombstone")),
         }
         with tables.door(self.log.silver):
             row = rows.agg(*[column.alias(name) for name, column in aggregates.items()], *rules.counts()).collect()[0]
         return {name: int(count or 0) for name, count in row.asDict().items()}
 
-    def _goes(self, winners: Winners) -> Column:
+    def _deletes_live_key(self, winners: Winners) -> Column:
         """Test whether a winner deletes a live key."""
         from pyspark.sql import functions as F
 
@@ -217,7 +222,7 @@ class MergeGate:
             return F.lit(False)
         return F.col("tombstone") & F.col("old_offset").isNotNull() & ~F.col("old_tombstone")
 
-    def _figures(self, winners: Winners, counts: dict[str, int]) -> dict[str, Any]:
+    def _compute_metrics(self, winners: Winners, counts: dict[str, int]) -> dict[str, Any]:
         """Compute the merge's metrics. Those that need a table scan are computed only if a check uses them."""
         step = winners.step
         metrics: dict[str, Any] = {name: step.total(name) for name in ("records", "inserted", "updated", "late")}
@@ -235,10 +240,10 @@ class MergeGate:
         }
         return {**metrics, "deleted": deleted, "live_before": before, "live_after": after, **shares}
 
-    def _gone(self, winners: Winners) -> DataFrame:
+    def _select_deleted(self, winners: Winners) -> DataFrame:
         """Select the keys that the merge deletes. In a rebuild, these are live keys absent from the new table."""
         if not winners.anew:
-            return winners.rows.filter(self._goes(winners))
+            return winners.rows.filter(self._deletes_live_key(winners))
         try:
             current = silver.rows(self.log)
         except LakelogError:

@@ -48,10 +48,10 @@ class Mending:
     fix: Fix = Fix()
     corrected: Any = None
 
-    def text(self) -> str | None:
+    def describe(self) -> str | None:
         """Describe the correction for the ``note`` column."""
         if self.corrected is None:
-            return self.fix.text()
+            return self.fix.describe()
         return f"corrected by {self.corrected}" if isinstance(self.corrected, str) else "corrected"
 
     def _require_readable(self, log: TopicLog, rows: DataFrame) -> None:
@@ -79,7 +79,7 @@ class Mending:
                 name="INVALID_RECORD",
             )
 
-    def applied(self, log: TopicLog, rows: DataFrame, now: int) -> DataFrame:
+    def apply(self, log: TopicLog, rows: DataFrame, now: int) -> DataFrame:
         """Return the corrected quarantine rows, with the original partition in ``old_partition``.
 
         Raises:
@@ -92,7 +92,7 @@ class Mending:
         rows = rows.withColumn("old_partition", F.col("partition"))
         if self.corrected is None:
             self._require_readable(log, rows)
-            return self.fix.applied(log, rows, now)
+            return self.fix.apply(log, rows, now)
         count = rows.count()
         request = requested(log.spark, self.corrected, FileOptions(), log.types)
         with tables.door(log.name), tables.source_door():
@@ -110,7 +110,7 @@ class Mending:
             )
         index = (F.row_number().over(frames.whole(*order())) - 1).cast("bigint")
         numbered = rows.withColumn("n", index).drop(*RECORD)
-        replacements = batch.located().select(*RECORD, "record").withColumnRenamed("record", "corrected_record")
+        replacements = batch.with_positions().select(*RECORD, "record").withColumnRenamed("record", "corrected_record")
         return numbered.join(replacements, F.col("n") == F.col("corrected_record")).drop("n", "corrected_record")
 
 
@@ -209,7 +209,7 @@ def requeue(
             f"{log.name}: a concurrent command treated this requeue as interrupted and canceled it."
             " Nothing was written. Try again."
         )
-    quarantine.close(log, claimed, quarantine.REQUEUED, note=correction.text(), token=token, now=now())
+    quarantine.close(log, claimed, quarantine.REQUEUED, note=correction.describe(), token=token, now=now())
     return written.records + recovered, written.offsets, overwritten
 
 
@@ -220,7 +220,7 @@ def would_overwrite(log: TopicLog, rows: DataFrame, correction: Mending, end: Lo
         InvalidRequest: The correction cannot be applied.
     """
     try:
-        return rivals.newer(log, correction.applied(log, rows, now), end)
+        return rivals.newer(log, correction.apply(log, rows, now), end)
     except LakelogError:
         raise
     except Exception as error:
@@ -270,7 +270,7 @@ def _appended(
         # Read the log end first. An erasure that finishes later changes the log state, which the append detects.
         end = log_end(log, pin=True)
         remaining = erased.without(claimed, log.uuid, erased.entries(log.spark, log.root, log.uuid))
-        corrected = correction.applied(log, remaining, now())
+        corrected = correction.apply(log, remaining, now())
         keys = rivals.newer(log, corrected, end)
         if keys and not overwrite:
             sample = f"{', '.join(keys[:20])}{', …' if len(keys) > 20 else ''}"

@@ -60,7 +60,7 @@ class Selection:
     since: datetime.datetime | None = None
     until: datetime.datetime | None = None
 
-    def of(self, rows: DataFrame, key: DataType) -> DataFrame:
+    def filter_rows(self, rows: DataFrame, key: DataType) -> DataFrame:
         """Filter quarantine rows. ``key`` is the topic's key type.
 
         Raises:
@@ -94,7 +94,7 @@ class Fix:
 
     expressions: Mapping[str, str] = field(default_factory=dict)
 
-    def applied(self, log: TopicLog, rows: DataFrame, now: int) -> DataFrame:
+    def apply(self, log: TopicLog, rows: DataFrame, now: int) -> DataFrame:
         """Apply the expressions to quarantine rows, and update the partition of records whose key changes.
 
         Raises:
@@ -159,7 +159,7 @@ class Fix:
                     ).otherwise(partition)
         return wide.select(*[column.alias(name) for name, column in columns.items()])
 
-    def text(self) -> str | None:
+    def describe(self) -> str | None:
         """Describe the fix for the ``note`` column."""
         return "; ".join(f"{name} = {expression}" for name, expression in self.expressions.items()) or None
 

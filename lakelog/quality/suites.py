@@ -79,7 +79,7 @@ class Check:
     where: str = ""
 
     @property
-    def beside(self) -> str:
+    def skipped_counter(self) -> str:
         """The name of the counter for rows to which the rule does not apply."""
         return f"{self.name} (not about)"
 
@@ -89,7 +89,7 @@ class Check:
         return self.condition is not None and self.mostly >= 1 and self.severity == "critical"
 
     @property
-    def counted(self) -> bool:
+    def is_builtin(self) -> bool:
         """Whether a gate evaluates the rule without Great Expectations."""
         return self.condition is not None or self.type == FIGURE
 
@@ -111,13 +111,13 @@ class Suite:
     @property
     def set_checks(self) -> list[Check]:
         """The checks that require Great Expectations."""
-        return [check for check in self.checks if not check.counted]
+        return [check for check in self.checks if not check.is_builtin]
 
     def rules(self, *, quarantine: bool) -> RowRules:
         """Convert the row checks to rules, in order, followed by the counters for non-applicable rows."""
         rules = [RowRule(check.name, check.condition or "", check.splits) for check in self.row_checks]
         counters = [
-            RowRule(check.beside, check.applies, splits=False, counts_alone=True)
+            RowRule(check.skipped_counter, check.applies, splits=False, counts_alone=True)
             for check in self.row_checks
             if check.applies is not None
         ]
@@ -144,7 +144,9 @@ def suite(topic: str, stage: str, files: Sequence[tuple[str, str]]) -> Suite:
                 raise InvalidConfig(f"{path}, expectation {number}: {error}", file=path, expectation=number) from error
     # Counts are keyed by name, so the counters for non-applicable rows must be unique too.
     names = [
-        name for entry in checks for name in ([entry.name] if entry.applies is None else [entry.name, entry.beside])
+        name
+        for entry in checks
+        for name in ([entry.name] if entry.applies is None else [entry.name, entry.skipped_counter])
     ]
     duplicates = sorted({name for name in names if names.count(name) > 1})
     if duplicates:

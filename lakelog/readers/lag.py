@@ -44,7 +44,7 @@ def _lag_of(end: LogEnd, group: Registration, records: int, first: int | None, n
         age,
         group.committed_ms,
         group.expires_ms,
-        not group.holds(now),
+        not group.is_active(now),
         _answer(end, group.position, versioned),
     )
 

@@ -35,14 +35,14 @@ class Registration:
     expires_ms: int
 
     @classmethod
-    def of(cls, row: Mapping[str, Any], config: TopicConfig) -> Registration:
+    def from_row(cls, row: Mapping[str, Any], config: TopicConfig) -> Registration:
         """Build a registration from the columns group_id, offsets, epoch, uuid and ms."""
         position = Position.from_dict(
             {"offsets": json.loads(row["offsets"]), "epoch": row["epoch"], "uuid": row["uuid"]}
         )
         return cls(row["group_id"], position, row["ms"], row["ms"] + config.number("offsets.retention.ms"))
 
-    def holds(self, now: int) -> bool:
+    def is_active(self, now: int) -> bool:
         """Return whether the registration has not expired, and so still blocks truncation."""
         return now < self.expires_ms
 
@@ -65,7 +65,7 @@ def registered(log: TopicLog) -> list[Registration]:
         FROM t WHERE topic = :topic AND uuid = :uuid
     """
     rows = select_if_exists(log.spark, table_of(log.root), query, topic=log.name, uuid=log.uuid)
-    return [Registration.of(row, log.config) for row in sorted(rows, key=lambda row: row["group_id"])]
+    return [Registration.from_row(row, log.config) for row in sorted(rows, key=lambda row: row["group_id"])]
 
 
 def commit(log: TopicLog, group: str, position: Position, *, now: int) -> Registration:

@@ -189,7 +189,7 @@ def _out_of_range(
     elif start <= offset < deletes_from:
         reason += f", but deletes below {deletes_from} were removed, so the read could miss one"
     advice = ""
-    if offset < max(tail.state.tells_from, deletes_from):
+    if offset < max(tail.state.complete_from, deletes_from):
         advice = (
             " Bootstrap from the latest table and resume from its position."
             if snapshot is None

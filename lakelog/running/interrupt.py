@@ -75,7 +75,7 @@ class Signals:
         return as_lakelogs(error) if self.received is None else Interrupted(self.received)
 
     @contextlib.contextmanager
-    def guarding(self) -> Iterator[None]:
+    def handle_signals(self) -> Iterator[None]:
         """End the block cleanly on a signal. Has no effect outside the main thread.
 
         A second signal kills the process at once, except for Ctrl-C in the shell.
@@ -104,7 +104,7 @@ class Signals:
             for number, handler in previous.items():
                 signal.signal(number, handler)
 
-    def started(self, session: SparkSession) -> None:
+    def register_session(self, session: SparkSession) -> None:
         """Register the session to stop on a signal, and reinstall the handlers, since Spark installs its own."""
         self._session = session
         if threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGTERM) == self._end:

@@ -72,5 +72,5 @@ def _keep(lake: Lake, lease: Lease, lease_ms: int, ended: threading.Event) -> No
 def _newest_number(root: str, topic: str) -> int:
     """Return the topic's highest lease number, or 0 if it has none."""
     quoted = topic.replace("'", "''")
-    rows = native.Table(table_of(root)).records(f"SELECT report FROM t WHERE verb = '{VERB}' AND topic = '{quoted}'")  # noqa: S608
+    rows = native.Table(table_of(root)).query_rows(f"SELECT report FROM t WHERE verb = '{VERB}' AND topic = '{quoted}'")  # noqa: S608
     return max((int(json.loads(row["report"])["number"]) for row in rows), default=0)

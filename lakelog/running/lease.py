@@ -62,7 +62,7 @@ class Lease:
             return False
         return self.until > now or (self.until + THERE_MS > now and self.holder.is_beside())
 
-    def told(self) -> dict[str, Any]:
+    def to_error_details(self) -> dict[str, Any]:
         """Return the lease as error details."""
         return {
             "lease": self.number,
@@ -164,7 +164,7 @@ def prolonged(lake: Lake, lease: Lease, *, lease_ms: int = LEASE_MS) -> Lease:
             f"{lease.topic}: this run's lease expired and {last.holder} has taken over. Completed steps remain in"
             " effect, and the other run does the rest.",
             name=LOST,
-            **last.told(),
+            **last.to_error_details(),
         )
     renewed = replace(lease, until=now + lease_ms)
     try:
@@ -228,5 +228,5 @@ def under_way(last: Lease, now: int, *, waited: bool) -> Conflict:
         f"{last.topic}: another run is in progress: {last.holder} has held lease {last.number} since {since}. {expiry}."
         f" No step was run. {advice}{remedy}",
         name=NAME,
-        **last.told(),
+        **last.to_error_details(),
     )

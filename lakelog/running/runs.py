@@ -65,7 +65,7 @@ def _by_spark(spark: SparkSession, table: TableRef, run: Run) -> None:
 def _by_delta_rs(table: TableRef, run: Run) -> None:
     """Append the row with delta-rs, unless Spark wrote it before it stopped."""
     with held(None, table):
-        existing = native.Table(table).records(
+        existing = native.Table(table).query_rows(
             f"SELECT count(*) AS n FROM t WHERE verb = '{VERB}' AND run_id = '{run.run}'"  # noqa: S608
         )
         if not existing[0]["n"]:

@@ -167,7 +167,7 @@ def require_replay(log: TopicLog, target: Target, end: LogEnd) -> None:
             )
         if tail.state.records_from > stop:
             raise LogIncomplete(
-                f"{log.name}: {tail.state.gone}, so the log cannot be replayed from offset {stop}. Nothing was"
+                f"{log.name}: {tail.state.missing_description}, so the log cannot be replayed from offset {stop}. Nothing was"
                 f" changed. Restore with {option}, or choose a later snapshot.",
                 expected=stop,
                 actual=tail.state.records_from,

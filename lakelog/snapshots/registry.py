@@ -73,7 +73,7 @@ class Entry:
         """Return the snapshot's separate table, or None if it is a version of silver."""
         return None if self.copy is None else TableRef.of(root, self.topic, self.copy)
 
-    def result(self, root: str, *, created: bool = False) -> Snapshot:
+    def to_result(self, root: str, *, created: bool = False) -> Snapshot:
         """Convert the entry to the public result type."""
         from lakelog.model.ordering import OrderingRule
 
@@ -96,13 +96,13 @@ class Entry:
         )
 
     @classmethod
-    def of(cls, row: Mapping[str, Any]) -> Entry:
+    def from_row(cls, row: Mapping[str, Any]) -> Entry:
         """Build an entry from the `READ` columns plus ``created`` and ``kept_until`` in milliseconds."""
         ends = {int(index): end for index, end in json.loads(row["ends"]).items()}
         values = {name: row[name] for name in READ if name not in ("epoch", "ends")}
         return cls(id=SnapshotId(row["epoch"], ends), created=row["created"], kept_until=row["kept_until"], **values)
 
-    def row(self) -> tuple[Any, ...]:
+    def to_row(self) -> tuple[Any, ...]:
         """Return the values in the table's column order."""
         ends = json.dumps({str(index): end for index, end in sorted(self.id.ends.items())})
         times = [None if ms is None else as_datetime(ms) for ms in (self.created, self.kept_until)]
@@ -136,7 +136,7 @@ def entries(spark: SparkSession | None, root: str, uuid: str | None = None) -> l
         SELECT {", ".join(READ)}, unix_millis(created_at) AS created, unix_millis(kept_until) AS kept_until
         FROM t WHERE :uuid IN (uuid, '')
     """
-    return in_order(map(Entry.of, select_if_exists(spark, table_of(root), query, uuid=uuid or "")))
+    return in_order(map(Entry.from_row, select_if_exists(spark, table_of(root), query, uuid=uuid or "")))
 
 
 def in_order(unsorted: Iterable[Entry]) -> list[Entry]:
@@ -255,7 +255,7 @@ def kept_longer(entry: Entry, kept_until: int | None) -> Entry:
 
 def _merged(spark: SparkSession, root: str, changed: Sequence[Entry], clauses: str) -> bool:
     return _stored(root).merge(
-        spark, [entry.row() for entry in changed], on="t.uuid = s.uuid AND t.key = s.key", clauses=clauses
+        spark, [entry.to_row() for entry in changed], on="t.uuid = s.uuid AND t.key = s.key", clauses=clauses
     )
 
 

@@ -55,7 +55,7 @@ class Order:
     taken: int
 
     @classmethod
-    def of(cls, intent: Intent) -> Order:
+    def from_intent(cls, intent: Intent) -> Order:
         """Parse the plan from an intent."""
         arguments = intent.arguments
         cuts = {int(index): Cut(*numbers) for index, numbers in arguments["cuts"].items()}
@@ -136,7 +136,7 @@ def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
         Damaged: the snapshot's files were removed.
         Conflict: every attempt hit a commit conflict.
     """
-    plan = Order.of(intent)
+    plan = Order.from_intent(intent)
     if plan.epoch is not None and end.epoch < plan.epoch:
         # The requeued records are about to be quarantined as RESTORED. Their originals must not be requeued again.
         requeue.close_appended(log, now=now)
@@ -166,7 +166,7 @@ def _cut(log: TopicLog, plan: Order, intent: Intent, known: LogEnd, *, now: int)
                 for name in ("cleaned", "deletes_from", "records_from", "origin")
             }
             if truncation.anew and index in plan.last:
-                states[index] = before.begun_anew(
+                states[index] = before.restart_at_snapshot(
                     identity,
                     truncation.end,
                     number=plan.epoch,
@@ -221,7 +221,7 @@ def _bring_back(log: TopicLog, plan: Order, intent: Intent, known: LogEnd, *, no
                 table_properties.change(log.spark, log.silver, properties)
             evolution.reconcile(log, tables.read(log.spark, log.silver).schema)
             # A merge based on the restored state may have committed in between. The next attempt undoes it.
-            if upsert.write_progress(log, target_progress, target_progress.restored(intent.id), now=now):
+            if upsert.write_progress(log, target_progress, target_progress.with_restore_id(intent.id), now=now):
                 return end
         except Conflict as error:
             if error.name != Conflict.name:

@@ -99,7 +99,7 @@ def take(
         if registry.add(log.spark, log.root, entry):
             older = [other for other in same_id if _is_older(other, entry, earlier=earlier)]
             registry.put_in_place(log.spark, log.root, *[_replaced(other, entry) for other in older])
-            return entry.result(log.root, created=not same_id or bool(older))
+            return entry.to_result(log.root, created=not same_id or bool(older))
     raise Conflict(
         f"{log.name}: could not register the snapshot after {MAX_ATTEMPTS} commit conflicts. Nothing was created."
         " Try again."
@@ -181,7 +181,7 @@ def _below(log: TopicLog, entry: Entry, end: LogEnd, partition: int) -> Snapshot
             expected=entry.id.ends[partition],
             actual=end.starts()[partition],
         )
-    return entry.result(log.root)
+    return entry.to_result(log.root)
 
 
 def _is_older(existing: Entry, new: Entry, *, earlier: bool) -> bool:
@@ -214,7 +214,7 @@ def _again(
         write = registry.put_in_place if older else registry.keep_longer
         if not write(log.spark, log.root, updated):
             return None
-    return updated.result(log.root, created=older)
+    return updated.to_result(log.root, created=older)
 
 
 def automatically(log: TopicLog, merged: Merged, end: LogEnd, *, now: int) -> Merged:

@@ -98,18 +98,18 @@ class Call:
         """Open the lake on a Spark session. Checks that need no Spark run first, so that mistakes fail fast."""
         from lakelog.terminal import root
 
-        settings = self.settings().reading(sources)
+        settings = self.settings().with_sources(sources)
         root.require(settings, topics, creating=creating, writing=writing)
         with output.working("starting Spark"):
             lake = settings.open_lake()
-        self.signals.started(lake.spark)
+        self.signals.register_session(lake.spark)
         if creating or writing:
             warning = unarbitrated(lake.root, lambda name: setting(lake.spark, name))
             if warning:
                 output.say(f"Warning: {warning}")
         return lake
 
-    def reading(self, topics: Sequence[str] = (), engine: str = "auto") -> Lake:
+    def open_for_reading(self, topics: Sequence[str] = (), engine: str = "auto") -> Lake:
         """Open the lake for reading, without Spark if ``engine`` and the root allow it."""
         from lakelog.terminal import root
 
@@ -120,20 +120,20 @@ class Call:
         root.require(settings, topics, spark=False)
         return settings.open_native()
 
-    def answer(self, result: Result, text: Callable[[Any], None]) -> None:
+    def print_result(self, result: Result, text: Callable[[Any], None]) -> None:
         """Print a result as JSON if ``--json`` was given, otherwise with the ``text`` printer."""
         if self.json:
             output.line(result.to_json())
         else:
             text(result)
 
-    def require_input_free(self, files: Sequence[str]) -> None:
+    def require_stdin_available(self, files: Sequence[str]) -> None:
         """Raise `InvalidRequest` if a command inside the shell names stdin, which the shell itself is reading."""
         if "-" in files and not self.signals.ends_session:
             raise InvalidRequest("Commands in the shell cannot read standard input (-). Specify a file.")
 
     @property
-    def asks(self) -> bool:
+    def will_prompt(self) -> bool:
         """Whether `confirm` will prompt the user, who should see a preview first."""
         return not self.yes and sys.stdin.isatty()
 

@@ -84,7 +84,7 @@ class Settings:
             )
         return self.root
 
-    def reading(self, sources: Sequence[Source]) -> Settings:
+    def with_sources(self, sources: Sequence[Source]) -> Settings:
         """Return settings for a session that can read the given sources."""
         return replace(self, kafka=self.kafka or any(isinstance(source, KafkaSource) for source in sources))
 
@@ -101,7 +101,7 @@ class Settings:
         )
         return Lookup(str(self.file), problem)
 
-    def unknown_topics(self, lake: Lake) -> list[str]:
+    def check_configured_topics(self, lake: Lake) -> list[str]:
         """Return a warning for each configured topic that does not exist. Reads the lake table if any is configured."""
         known: list[str] = []
         with contextlib.suppress(LakelogError):

@@ -110,7 +110,7 @@ def _latest(
         partitioned_by=("bucket",),
         properties=silver.table_settings(log),
         replace=exists,
-        user_metadata=state.note(),
+        user_metadata=state.to_commit_metadata(),
     )
 
 

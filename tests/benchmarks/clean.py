@@ -68,7 +68,7 @@ def run(folder: Path, rounds: int, scale: float) -> dict[str, list[float]]:
             state = progress(log, from_rows=True)
             rows = clean.winners_of(log, state, end, ahead=False)
             plan = clean.plan(log, end, rows, merged=state.next, force=True, max_bytes=None, now=now)
-        groups = clean.groups(plan.going, clean.GROUP_OCTETS, clean.GROUP_SEGMENTS)
+        groups = clean.groups(plan.segments_to_rewrite, clean.GROUP_OCTETS, clean.GROUP_SEGMENTS)
         with measured(table, metrics["rewrite"]):
             for group in groups:
                 dropping.rewrite(log, rows, end, group, plan.to, now=now)

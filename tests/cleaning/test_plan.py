@@ -182,4 +182,4 @@ def test_selection_and_skip_reasons(
     """Both lag comparisons are strict: newer than now - min lag, and older than now - max lag."""
     found = decide(given, TopicConfig(config), now=DAY, force=force)
     assert (found.selected, found.reason, found.first_dirty, found.to) == decided
-    assert tuple(found.why_not(segment, given.active) for segment in given.segments) == why
+    assert tuple(found.get_skip_reason(segment, given.active) for segment in given.segments) == why

@@ -134,7 +134,7 @@ def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
     assert cli("verify orders").code == 0
 
     # An interrupted creation: the log exists, but the topic is not registered.
-    lake._context.table.list_topic("prices", None)
+    lake._context.table.register_topic("prices", None)
     unlisted = cli("read prices")
     assert unlisted.code == 5
     assert "`lakelog topic create` to complete the topic, or `lakelog topic delete` to remove it" in unlisted.err

@@ -150,10 +150,10 @@ def test_operations_and_retries_are_logged(
     topic.configure({"segment.ms": 5000})
     entries = [(one.levelname, one.getMessage()) for one in caplog.records if one.name == "lakelog"]
 
-    assert entries[0] == ("INFO", "orders: appended 1 records at {0: (0, 1)}, version 1")
+    assert entries[0] == ("INFO", "orders: appended 1 record at {0: (0, 1)}, version 1")
     assert entries[1] == ("WARNING", "orders: commit conflict with another merge; attempt 2 of 20")
     assert [record.retry_attempt for record in caplog.records if hasattr(record, "retry_attempt")] == [2]
-    assert entries[2] == ("INFO", "orders: merged 1 records up to {0: 1}, version 1")
+    assert entries[2] == ("INFO", "orders: merged 1 record up to {0: 1}, version 1")
     assert entries[3] == ("INFO", "orders: configured {'segment.ms': 5000}")
 
 

@@ -145,7 +145,7 @@ def test_signal_in_finalizer_is_repeated(monkeypatch: pytest.MonkeyPatch) -> Non
             os.kill(os.getpid(), signal.SIGTERM)
             ended.append(signals.received)
 
-    with signals.guarding():
+    with signals.handle_signals():
         Finalized()
         time.sleep(30)
         pytest.fail("the command kept running")
@@ -166,8 +166,8 @@ def test_shutdown_and_report_are_not_interrupted(monkeypatch: pytest.MonkeyPatch
         done.append("ended")
 
     monkeypatch.setattr(stopping, "end", end)
-    with signals.guarding():
-        signals.started(object())  # type: ignore[arg-type]
+    with signals.handle_signals():
+        signals.register_session(object())  # type: ignore[arg-type]
         try:
             os.kill(os.getpid(), signal.SIGTERM)
             time.sleep(30)
@@ -206,7 +206,7 @@ def work(signals):
         connection.close()
         finalizer.join()
 
-    signals.started(SimpleNamespace(stop=stop))
+    signals.register_session(SimpleNamespace(stop=stop))
     signal.raise_signal(signal.SIGTERM)
 """
 

@@ -129,7 +129,7 @@ def test_shell_options_apply_to_statements(
     cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     seen: list[Sequence[str]] = []
-    monkeypatch.setattr(Shell, "script", lambda self, lines: seen.append(self.options))
+    monkeypatch.setattr(Shell, "run_script", lambda self, lines: seen.append(self.options))
     for options in ([], ["--yes"], ["--json", "--debug"], ["--json", "--yes"]):
         assert cli(["--root", f"{tmp_path}/lake", *options, "shell"]).code == 0
         assert set(seen.pop()) == {"--root", f"{tmp_path}/lake", *options}
@@ -282,11 +282,11 @@ def test_misspelled_option_is_not_a_comment(cli: Callable[..., Answer]) -> None:
 
 def test_completion_without_lake() -> None:
     shell = Shell(lambda argv, signals: main(argv, signals), [], VERBS)
-    assert shell.candidates("st") == ["status"]
-    assert shell.candidates("topic ") == ["list", "describe"]
-    assert shell.candidates("engine s") == ["spark"]
-    assert shell.candidates("latest orders --format ") == ["table", "json", "csv"]
-    assert "SELECT" in shell.candidates("")
+    assert shell.list_completions("st") == ["status"]
+    assert shell.list_completions("topic ") == ["list", "describe"]
+    assert shell.list_completions("engine s") == ["spark"]
+    assert shell.list_completions("latest orders --format ") == ["table", "json", "csv"]
+    assert "SELECT" in shell.list_completions("")
 
 
 def test_script_stops_at_first_failure(cli: Callable[..., Answer], tmp_path: Path) -> None:
@@ -339,9 +339,9 @@ def test_script_output_matches_commands(cli: Callable[..., Answer], root: str, e
 
 def test_topic_and_column_completion(root: str) -> None:
     shell = Shell(Calls(), [], VERBS, lambda: Lake(root))
-    assert shell.candidates("status ") == ["orders", "people"]
-    assert shell.candidates("latest orders pe") == ["people"]
-    assert shell.candidates("SELECT * FROM o") == [
+    assert shell.list_completions("status ") == ["orders", "people"]
+    assert shell.list_completions("latest orders pe") == ["people"]
+    assert shell.list_completions("SELECT * FROM o") == [
         "orders",
         "orders_deleted",
         "orders_log",
@@ -350,12 +350,18 @@ def test_topic_and_column_completion(root: str) -> None:
         "ON",
         "OR",
     ]
-    assert shell.candidates("SELECT count(") == shell.candidates("SELECT ") != []
-    assert shell.candidates("SELECT * FROM orders WHERE ") != shell.candidates("SELECT * FROM people WHERE ")
-    assert shell.candidates("SELECT * FROM orders WHERE PRI") == shell.candidates("SELECT orders.pri") == ["price"]
-    assert shell.candidates("SELECT * FROM orders_deleted WHERE st") == ["state"]
-    assert shell.candidates("SELECT * FROM people WHERE pri") == [], "people has no price"
-    assert shell.candidates("SELECT * FROM people WHERE _") == ["_partition", "_offset", "_timestamp", "_version"]
+    assert shell.list_completions("SELECT count(") == shell.list_completions("SELECT ") != []
+    assert shell.list_completions("SELECT * FROM orders WHERE ") != shell.list_completions(
+        "SELECT * FROM people WHERE "
+    )
+    assert (
+        shell.list_completions("SELECT * FROM orders WHERE PRI")
+        == shell.list_completions("SELECT orders.pri")
+        == ["price"]
+    )
+    assert shell.list_completions("SELECT * FROM orders_deleted WHERE st") == ["state"]
+    assert shell.list_completions("SELECT * FROM people WHERE pri") == [], "people has no price"
+    assert shell.list_completions("SELECT * FROM people WHERE _") == ["_partition", "_offset", "_timestamp", "_version"]
 
 
 def test_row_limit_advice_works(cli: Callable[..., Answer], tmp_path: Path) -> None:

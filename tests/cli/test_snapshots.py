@@ -75,7 +75,7 @@ def test_confirmation_pins_the_snapshot(
         later(f"beside{len(asked)}")
 
     monkeypatch.setattr(Call, "confirm", confirm)
-    monkeypatch.setattr(Call, "asks", True)
+    monkeypatch.setattr(Call, "will_prompt", True)
     assert cli("truncate t --to-snapshot latest").code == 0
     assert topic.start().offsets == {0: 1}
     assert cli("snapshot delete t latest").code == 0

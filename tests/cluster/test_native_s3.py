@@ -132,7 +132,7 @@ def test_interrupted_run_is_recorded_on_s3_without_spark(
     again = record(store.root, made[0], None)
 
     assert [one.recorded for one in made] == [True, True] and again is True
-    rows = Table(table_of(store.root)).records("SELECT run_id, topic, error FROM t ORDER BY run_id")
+    rows = Table(table_of(store.root)).query_rows("SELECT run_id, topic, error FROM t ORDER BY run_id")
     assert rows == [
         {"run_id": one.run, "topic": "orders", "error": "INTERRUPTED"} for one in sorted(made, key=lambda one: one.run)
     ]

@@ -58,7 +58,7 @@ def test_keys_of_every_type_match(lake: Lake, new_york: None) -> None:
         key = keys.named(lake.spark, value, kind)
         rows = lake.spark.sql(f"SELECT CAST({sql} AS {ddl(kind)}) AS key")
         found = rows.select(key.test(), F.expr(erased.digest_sql(log.uuid, kind))).collect()
-        assert [tuple(row) for row in found] == [(True, erase.Target.of(log, key).digest)], text
+        assert [tuple(row) for row in found] == [(True, erase.Target.from_key(log, key).digest)], text
 
 
 def test_erase_reports_nested_timestamp_key_in_statistics(lake: Lake, new_york: None) -> None:

@@ -123,7 +123,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("impatient")
 def test_create_completes_unregistered_topic(lake: Lake) -> None:
     topic = lake.create_topic("t")
-    lake._context.table.list_topic("t", None)
+    lake._context.table.register_topic("t", None)
     assert lake.topics() == []
     with pytest.raises(TopicNotFound, match=r"Run create_topic\(\) to complete the topic"):
         lake.topic("t")
@@ -199,7 +199,7 @@ def test_delete_removes_partial_topics(lake: Lake) -> None:
     shutil.rmtree(lake.topic("t").bronze.path or "")
     (Path(lake.topic("u").bronze.path or "") / "_delta_log" / f"{0:020}.json").unlink()
     # Simulate an interrupted creation: the log exists but is not registered.
-    lake._context.table.list_topic("v", None)
+    lake._context.table.register_topic("v", None)
     shutil.rmtree(Path(lake.root) / "v" / "silver")
     for name, left in (("t", ["silver"]), ("u", ["bronze", "silver"]), ("v", ["bronze"])):
         planned = lake.delete_topic(name, dry_run=True)

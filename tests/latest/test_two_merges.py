@@ -87,7 +87,7 @@ def test_merges_of_different_partitions_both_finish(lake: Lake, monkeypatch: pyt
 def test_control_rows_override_stale_metadata(lake: Lake) -> None:
     """Older releases could write metadata that lags behind the rows. It must not block merges."""
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
-    note = progress(topic.log).note()
+    note = progress(topic.log).to_commit_metadata()
     topic.append([record("a", 0), record("b", 1)])
     topic.merge()
     lake.spark.conf.set("spark.databricks.delta.commitInfo.userMetadata", note or "")

@@ -157,8 +157,8 @@ def test_log_is_sorted_slice_by_slice(bronze: Table, records: Rows, monkeypatch:
         asked_for.append(query)
         yield from read(table, query)
 
-    read = Table.batches
-    monkeypatch.setattr(Table, "batches", batches)
+    read = Table.query_batches
+    monkeypatch.setattr(Table, "query_batches", batches)
     monkeypatch.setattr(log, "SLICE", 2)
     found = [(row["partition"], row["offset"]) for row in records.collect()]
     assert found == [(partition, offset) for partition in (0, 1) for offset in range(6)]

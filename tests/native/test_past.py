@@ -59,13 +59,13 @@ def test_past_version_beyond_retention_is_rejected(table: TableRef) -> None:
         with pytest.raises(NotFound, match="cannot be read any more or does not exist.*86400 seconds") as refused:
             past.table_at(table, point, now=now())
         assert refused.value.name == "SNAPSHOT_NOT_FOUND"
-    assert past.table_at(table, 1, now=now() - 3 * DAY // 2).records("SELECT n FROM t") == [{"n": 1}], (
+    assert past.table_at(table, 1, now=now() - 3 * DAY // 2).query_rows("SELECT n FROM t") == [{"n": 1}], (
         "still readable half a day after the commit"
     )
     for point in (2, datetime.datetime.now(datetime.timezone.utc)):
         assert past.table_at(table, point, now=now() + 90 * DAY).version == 2
     # Registered snapshots are opened like this, without the retention check.
-    assert Table(table, 0).records("SELECT n FROM t") == [{"n": 0}]
+    assert Table(table, 0).query_rows("SELECT n FROM t") == [{"n": 0}]
 
 
 def test_missing_file_is_damage_only_in_current_version(table: TableRef) -> None:
@@ -75,11 +75,11 @@ def test_missing_file_is_damage_only_in_current_version(table: TableRef) -> None
         with pytest.raises(
             NotFound, match=f"cannot be read any more or does not exist: files of version {at} were removed"
         ) as refused:
-            Table(table, at).records("SELECT n FROM t")
+            Table(table, at).query_rows("SELECT n FROM t")
         assert refused.value.name == "SNAPSHOT_NOT_FOUND"
     for newest in (None, 2):
         with pytest.raises(Damaged, match="missing or corrupt"):
-            Table(table, newest).records("SELECT n FROM t")
+            Table(table, newest).query_rows("SELECT n FROM t")
 
 
 def test_missing_file_shared_with_current_version_is_damage(table: TableRef) -> None:
@@ -88,14 +88,14 @@ def test_missing_file_shared_with_current_version_is_damage(table: TableRef) -> 
         file.unlink()
     for at, wrong in ((1, NotFound), (2, Damaged)):
         with pytest.raises(wrong, match="files of version 1 were removed" if at == 1 else "is missing"):
-            Table(table, at).records("SELECT n FROM t")
+            Table(table, at).query_rows("SELECT n FROM t")
 
 
 def test_version_without_commit_file_uses_checkpoint(table: TableRef) -> None:
     DeltaTable(table.path or "", version=1).create_checkpoint()
     for version in (0, 1):
         Path(table.path or "", "_delta_log", f"{version:020}.json").unlink()
-    assert past.table_at(table, 1, now=now()).records("SELECT n FROM t") == [{"n": 1}], (
+    assert past.table_at(table, 1, now=now()).query_rows("SELECT n FROM t") == [{"n": 1}], (
         "the commit time is unknown, so retention does not apply"
     )
 
@@ -124,14 +124,14 @@ def test_in_commit_timestamps_override_file_times(table: TableRef, begun: int | 
     for version, when in times.items():
         for later in (0, DAY - 1):
             at = datetime.datetime.fromtimestamp((when + later) / 1000, tz=datetime.timezone.utc)
-            assert Table(table).version_at(at) == version, (version, later)
+            assert Table(table).find_version_at(at) == version, (version, later)
     with pytest.raises(NotFound, match="its versions go back to"):
-        Table(table).version_at(datetime.datetime.fromtimestamp((times[0] - 2) / 1000, tz=datetime.timezone.utc))
+        Table(table).find_version_at(datetime.datetime.fromtimestamp((times[0] - 2) / 1000, tz=datetime.timezone.utc))
     configured(path, "delta.enableInCommitTimestamps", "false")
     for file in commits(path):
         os.utime(file, (now / 1000 + 60, now / 1000 + 60))
     with pytest.raises(NotFound, match="its versions go back to"):
-        Table(table).version_at(datetime.datetime.fromtimestamp(times[2] / 1000, tz=datetime.timezone.utc))
+        Table(table).find_version_at(datetime.datetime.fromtimestamp(times[2] / 1000, tz=datetime.timezone.utc))
 
 
 @pytest.mark.long

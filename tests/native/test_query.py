@@ -84,7 +84,7 @@ OF_DUCKDB = ("duckdb_columns", "duckdb_databases", "duckdb_tables", "duckdb_view
 @pytest.mark.parametrize("query", ["SHOW TABLES", "SHOW ALL TABLES", "DESCRIBE", "SHOW DATABASES"])
 def test_topics_may_share_duckdb_view_names(query: str) -> None:
     def opened(name: str) -> Any:
-        return SimpleNamespace(views_of=lambda names, at: {one: asked(f"SELECT 1 AS of_{name}") for one in names})
+        return SimpleNamespace(read_views=lambda names, at: {one: asked(f"SELECT 1 AS of_{name}") for one in names})
 
     listed = sorted(view for name in (*OF_DUCKDB, "orders") for view in (name, f"{name}_deleted", f"{name}_log"))
     found = ask((*OF_DUCKDB, "orders"), opened, query, None).collect()
@@ -97,7 +97,7 @@ def test_topics_may_share_duckdb_view_names(query: str) -> None:
 
 def test_show_lists_topic_named_in_statement() -> None:
     def opened(name: str) -> Any:
-        return SimpleNamespace(views_of=lambda names, at: {one: asked("SELECT 1 AS n") for one in names})
+        return SimpleNamespace(read_views=lambda names, at: {one: asked("SELECT 1 AS n") for one in names})
 
     for query in ("SHOW TABLES", "SHOW ALL TABLES", "SHOW TABLES -- orders", "/* tables_log */ SHOW TABLES"):
         found = ask(("orders", "tables"), opened, query, None).collect()
@@ -107,7 +107,7 @@ def test_show_lists_topic_named_in_statement() -> None:
 
 
 def test_computed_view_names_resolve() -> None:
-    topic = SimpleNamespace(views_of=lambda names, at: {one: asked(f"SELECT '{one}' AS name") for one in names})
+    topic = SimpleNamespace(read_views=lambda names, at: {one: asked(f"SELECT '{one}' AS name") for one in names})
     for table in (
         "query_table('orders' || '_log')",
         "query_table('ord' || 'ers_log')",

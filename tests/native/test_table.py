@@ -57,13 +57,13 @@ def test_history_versions_come_from_file_names(ref: TableRef) -> None:
     file_of(ref, 5).write_text(json.dumps({"txn": {"appId": "another", "version": 1}}) + "\n")
     silent = Table(ref)
     assert notes(silent, 2) == [(5, None), (4, "note 4")], "commitInfo is optional"
-    assert (silent.history(1)[0]["operation"], silent.committed()) == (
+    assert (silent.history(1)[0]["operation"], silent.read_commit_time()) == (
         "",
         file_of(ref, 5).stat().st_mtime_ns // 1_000_000 / 1000,
     )
     DeltaTable(ref.path or "").create_checkpoint()
     file_of(ref, 5).unlink()
-    assert (notes(Table(ref), 3), Table(ref).committed()) == ([(5, None)], None), "only the checkpoint remains"
+    assert (notes(Table(ref), 3), Table(ref).read_commit_time()) == ([(5, None)], None), "only the checkpoint remains"
 
 
 @pytest.mark.parametrize("version", [4, 1_795_725_600, 2**70])

@@ -54,9 +54,9 @@ def test_int96_timestamps(tmp_path: Path) -> None:
         line.get("add", {})["size"] = file.stat().st_size
     commit.write_text("".join(json.dumps(line) + "\n" for line in lines))
     table = Table(TableRef(str(tmp_path / "t")))
-    assert pyarrow.Table.from_batches(table.batches("SELECT * FROM t ORDER BY z")).cast(rows.schema).equals(rows)
+    assert pyarrow.Table.from_batches(table.query_batches("SELECT * FROM t ORDER BY z")).cast(rows.schema).equals(rows)
     later = "z > arrow_cast('2200-01-01', 'Timestamp(Microsecond, Some(\"UTC\"))')"
-    assert table.records(f"SELECT count(*) AS n FROM t WHERE {later}") == [{"n": 2}]
+    assert table.query_rows(f"SELECT count(*) AS n FROM t WHERE {later}") == [{"n": 2}]
 
 
 def test_read_output_round_trips_in_any_time_zone(

@@ -171,7 +171,7 @@ def test_checks_are_classified() -> None:
         stock("expect_column_values_to_not_be_null", column="status"),
         stock("expect_table_row_count_to_be_between", min_value=1),
     )
-    assert [(one.name, one.splits, one.counted) for one in found.checks] == [
+    assert [(one.name, one.splits, one.is_builtin) for one in found.checks] == [
         ("key_present", True, True),
         ("warned", False, True),
         ("most", False, True),
@@ -180,7 +180,7 @@ def test_checks_are_classified() -> None:
         ("table_row_count_to_be_between", False, False),
     ]
     rules = found.rules(quarantine=True)
-    assert (len(rules.rules), rules.splitting) == (4, 0b1001)
+    assert (len(rules.rules), rules.exclusion_mask) == (4, 0b1001)
 
 
 @pytest.mark.parametrize(

@@ -81,7 +81,7 @@ def test_diverged_snapshot_does_not_block() -> None:
 
 
 def test_registration_expires() -> None:
-    assert [reader("g", 0).holds(now) for now in (0, 999, 1000, 2000)] == [True, True, False, False]
+    assert [reader("g", 0).is_active(now) for now in (0, 999, 1000, 2000)] == [True, True, False, False]
 
 
 def an_export(folder: Path) -> Manifest:

@@ -42,7 +42,12 @@ def test_reader_below_missing_records_loads_snapshot() -> None:
         assert stands(log, 7, offset, 0) == Answer(SNAPSHOT)
         assert fetch(log, 7, offset, 0, lambda: held[1:]) == Answer(SNAPSHOT, snapshot=held[2])
     assert stands(log, 7, 3, 0) == fetch(log, 7, 3, 0, lambda: held[1:]) == Answer(VALID)
-    assert (log.lacks, log.tells_from, state().lacks, state(start=3).lacks) == (True, 3, False, True)
+    assert (log.needs_snapshot, log.complete_from, state().needs_snapshot, state(start=3).needs_snapshot) == (
+        True,
+        3,
+        False,
+        True,
+    )
     assert PartitionState.from_row(0, 0, "b", log.to_json("t")) == log
 
 
@@ -136,7 +141,7 @@ def test_empty_epoch_does_not_diverge() -> None:
 def test_reader_of_abandoned_epoch_loads_snapshot() -> None:
     """Snapshots end at offsets 1 and 2 of epoch 0. Restore the first (epoch 1), then the second (epoch 2)."""
     back = PartitionState.first(0, "b").next_epoch("b", 1, number=1, start=0)
-    log = back.begun_anew("b", 2, number=2, last=0, taken=0)
+    log = back.restart_at_snapshot("b", 2, number=2, last=0, taken=0)
 
     assert (log.epochs, log.start) == (((0, 0), (2, 2)), 2)
     assert usable({0: log}, {0: 3}, [SnapshotPlace(0, {0: 2})]) == [SnapshotPlace(0, {0: 2})]
@@ -148,7 +153,7 @@ def test_reader_of_abandoned_epoch_loads_snapshot() -> None:
     assert [fetch(log, 3, offset, 1, lambda: []).answer for offset in (2, 3)] == [SNAPSHOT] * 2
     assert stands(log, 3, 3, 2) == Answer(VALID)
     # The snapshot's last record is from epoch 1, unknown to this log. It was taken in epoch 3, which is empty here.
-    branch = log.begun_anew("b", 5, number=4, last=1, taken=3)
+    branch = log.restart_at_snapshot("b", 5, number=4, last=1, taken=3)
     assert branch.epochs == ((0, 0), (1, 4), (3, 5), (4, 5))
     assert [stands(branch, 6, 5, epoch).answer for epoch in (1, 2, 3, 4)] == [VALID, SNAPSHOT, VALID, VALID]
 

@@ -169,7 +169,7 @@ def test_unlisted_topic_without_latest_table_is_repairable(lake: Lake, monkeypat
     put(topic, **ROWS)
     topic.merge()
     shutil.rmtree(topic.silver.path or "")
-    lake._context.table.list_topic("t", None)
+    lake._context.table.register_topic("t", None)
     with pytest.raises(Damaged, match=r"Run repair\(\)"):
         lake.create_topic("t", key="STRING", value="STRING")
     assert not Path(topic.silver.path or "").exists()

@@ -226,16 +226,16 @@ def test_errors_name_missing_offsets() -> None:
 
 def tail(end: int, *, mirror: str | None = "kafka orders", batch: str | None = "b") -> Tail:
     state = PartitionState.first(0, "topic")
-    return Tail(0, end, 0, 100, 1000, batch, state if mirror is None else state.mirroring("x", mirror, 0))
+    return Tail(0, end, 0, 100, 1000, batch, state if mirror is None else state.start_mirroring("x", mirror, 0))
 
 
 def test_mirror_advances_over_gaps() -> None:
     limits = {"segment_bytes": 1 << 30, "segment_ms": 1 << 40}
-    piece = Mirrored("kafka orders", {0: (5, 20)}).pieces({0: tail(5)}, {0: Share(0, 4, 50, 2000, 3000)}, **limits)[0]
+    piece = Mirrored("kafka orders", {0: (5, 20)}).assign({0: tail(5)}, {0: Share(0, 4, 50, 2000, 3000)}, **limits)[0]
     assert (piece.start, piece.end, piece.records, piece.holes, piece.octets) == (5, 20, 4, 11, 150)
-    piece = Mirrored("kafka orders", {0: (5, 9)}).pieces({0: tail(5)}, {}, **limits)[0]
+    piece = Mirrored("kafka orders", {0: (5, 9)}).assign({0: tail(5)}, {}, **limits)[0]
     assert (piece.end, piece.records, piece.holes, piece.first_ms, piece.segment) == (9, 0, 4, 1000, 0)
-    assert piece.row(3) == {
+    assert piece.to_control(3) == {
         "type": "batch",
         "after": 3,
         "octets": 100,
@@ -245,7 +245,7 @@ def test_mirror_advances_over_gaps() -> None:
         "holes": 4,
     }
     with pytest.raises(ExpectedOffsetMismatch, match="ends at 7, but the source was read from offset 5"):
-        Mirrored("kafka orders", {0: (5, 9)}).pieces({0: tail(7)}, {}, **limits)
+        Mirrored("kafka orders", {0: (5, 9)}).assign({0: tail(7)}, {}, **limits)
     assert Mirrored("s", {0: (5, 9)}).token == Mirrored("s", {0: (5, 30)}).token != Mirrored("s", {0: (6, 9)}).token
 
 
@@ -257,8 +257,8 @@ def test_a_mirror_has_one_writer() -> None:
         with pytest.raises(Refused) as rejected:
             require_writer("orders", {0: tail(5, mirror=known)}, writer)
         assert rejected.value.name == "LOG_MIRRORED"
-    state = PartitionState.first(3, "topic").mirroring("x", "kafka orders", 40)
-    assert (state.origin, state.start, state.epochs, state.whole) == (40, 40, ((0, 40),), True)
+    state = PartitionState.first(3, "topic").start_mirroring("x", "kafka orders", 40)
+    assert (state.origin, state.start, state.epochs, state.is_complete) == (40, 40, ((0, 40),), True)
     assert PartitionState.from_row(3, 0, "x", state.to_json("topic")) == state
 
 

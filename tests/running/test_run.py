@@ -328,7 +328,7 @@ def test_signal_after_last_step_is_ignored(lake: Lake, monkeypatch: pytest.Monke
 
     monkeypatch.setattr(running, "place", terminated)
     made: list[Run] = []
-    with signals.guarding():
+    with signals.handle_signals():
         made.append(run(lake, "orders", signals=signals, report=tmp_path / "r.json"))
     assert (made[0].outcome, made[0].exit_code, made[0].recorded, signals.late) == ("done", 0, True, signal.SIGTERM)
     assert json.loads((tmp_path / "r.json").read_text()) == made[0].to_dict()

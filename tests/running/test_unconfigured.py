@@ -40,16 +40,16 @@ def test_lookup_explains_missing_configuration(tmp_path: Path, monkeypatch: pyte
     assert [settings.lookup(name).missing for name in ("oders", "empty")] == [None, None], "an empty section counts"
 
     lake: Any = SimpleNamespace(topics=lambda: ["empty", "orders"])
-    assert settings.unknown_topics(lake) == [
+    assert settings.check_configured_topics(lake) == [
         f"{toml}: there is no topic oders in {tmp_path}/lake. Did you mean orders?"
     ]
 
     def missing() -> list[str]:
         raise NotFound("not a lake")
 
-    assert settings.unknown_topics(SimpleNamespace(topics=missing)) == []  # type: ignore[arg-type]
+    assert settings.check_configured_topics(SimpleNamespace(topics=missing)) == []  # type: ignore[arg-type]
     toml.write_text('root = "./lake"\n')
-    assert load(environment={}).unknown_topics(None) == []  # type: ignore[arg-type]
+    assert load(environment={}).check_configured_topics(None) == []  # type: ignore[arg-type]
 
 
 def test_error_lists_earlier_sources() -> None:
