@@ -16,7 +16,7 @@ import typer
 
 import lakelog
 from lakelog.cli.main import app
-from lakelog.job.parameters import _parser
+from lakelog.job.parameters import _build_parser
 from lakelog.model.config import SETTINGS
 
 REFERENCE = Path(__file__).parent / "reference"
@@ -108,7 +108,7 @@ def render_jobs() -> Iterator[str]:
     yield "## Job scripts"
     yield "Run a [job](../guides/scheduling.md#job-scripts) as `python jobs/NAME.py` or `lakelog-job NAME`."
     # argparse has no public way to list a parser's arguments.
-    (jobs,) = (action for action in _parser()._actions if isinstance(action, argparse._SubParsersAction))
+    (jobs,) = (action for action in _build_parser()._actions if isinstance(action, argparse._SubParsersAction))
     for name, parser in jobs.choices.items():
         rows = []
         for action in parser._actions[1:]:

@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.append import append_prepared, create_append_gate
-from lakelog.arguments import is_whole
+from lakelog.arguments import is_int
 from lakelog.errors import ExpectedOffsetMismatch, FencedEpoch, InvalidRequest
 from lakelog.inputs.sources import FileOptions
 from lakelog.log.append import AppendOptions
@@ -42,7 +42,7 @@ class CommitLog:
 
     def __init__(self, topic: Topic, partition: int = 0) -> None:
         _require_checks(topic)
-        if not is_whole(partition) or not 0 <= partition < topic.partitions:
+        if not is_int(partition) or not 0 <= partition < topic.partitions:
             raise InvalidRequest(
                 f"{topic.name}: there is no partition {partition!r}; partitions are 0 to {topic.partitions - 1}."
             )

@@ -12,13 +12,13 @@ from typing import Any
 from lakelog.text import format_count
 
 
-def _plain(value: Any) -> Any:
+def _to_json_value(value: Any) -> Any:
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return {field.name: _plain(getattr(value, field.name)) for field in dataclasses.fields(value)}
+        return {field.name: _to_json_value(getattr(value, field.name)) for field in dataclasses.fields(value)}
     if isinstance(value, dict):
-        return {str(key): _plain(item) for key, item in value.items()}
+        return {str(key): _to_json_value(item) for key, item in value.items()}
     if isinstance(value, (list, tuple)):
-        return [_plain(item) for item in value]
+        return [_to_json_value(item) for item in value]
     if isinstance(value, (bytes, bytearray)):
         return {"hex": bytes(value).hex()}
     if isinstance(value, (datetime.datetime, datetime.date)):
@@ -38,7 +38,7 @@ def format_warnings(warnings: Mapping[str, int]) -> list[str]:
     return lines
 
 
-def html_table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+def render_html_table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     """Render an HTML table for notebooks."""
     import html
 
@@ -52,7 +52,7 @@ class Result:
 
     def to_dict(self) -> dict[str, Any]:
         """Convert to plain JSON types. Partition numbers become string keys and times become ISO 8601."""
-        plain: dict[str, Any] = _plain(self)
+        plain: dict[str, Any] = _to_json_value(self)
         return plain
 
     def to_json(self) -> str:

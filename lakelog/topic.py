@@ -31,7 +31,7 @@ from lakelog.api import (
     truncation,
 )
 from lakelog.api.context import ContextAttribute, TopicContext
-from lakelog.arguments import check_share, check_whole
+from lakelog.arguments import validate_int, validate_share
 from lakelog.cleaning.roll import roll
 from lakelog.cleaning.topic_status import read_lag, read_status
 from lakelog.cleaning_results import Cleaned, Erased, Explained, RecordsDeleted, Rolled, WhatIf
@@ -40,19 +40,19 @@ from lakelog.formats.csv import CsvOptions
 from lakelog.inputs.identity import InputIdentity
 from lakelog.inputs.sources import FileOptions
 from lakelog.latest import status
-from lakelog.log.tail import log_end
+from lakelog.log.tail import read_log_end
 from lakelog.log.tokens import Token
 from lakelog.model.config import TopicConfig
-from lakelog.model.conversions import as_pandas, as_polars
+from lakelog.model.conversions import to_pandas, to_polars
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
-from lakelog.model.point_in_time import Time, moment
+from lakelog.model.point_in_time import Time, parse_version_or_time
 from lakelog.model.records import Types
-from lakelog.model.snapshot_id import Keep, check_name, keep_ms
+from lakelog.model.snapshot_id import Keep, check_name, parse_duration_ms
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import pages, verdicts
-from lakelog.quality.requeue import Mending
+from lakelog.quality.requeue import Correction
 from lakelog.quality.selection import Fix, Selection
 from lakelog.quality_results import Dropped, Initialized, Requeued, Verdict
 from lakelog.reader_results import Committed, Exported, Lag, Position, Truncated, Validated
@@ -70,7 +70,7 @@ from lakelog.results import (
     SnapshotDeleted,
     TopicDescription,
     Verified,
-    html_table,
+    render_html_table,
 )
 from lakelog.snapshots import point
 from lakelog.snapshots.plan import KEEP, TRUNCATE
@@ -117,7 +117,7 @@ class Topic:
         return f"<Topic {self.name}: {', '.join(f'{name} {fact}' for name, fact in self._summarize().items())}>"
 
     def _repr_html_(self) -> str:
-        return html_table(["topic", *self._summarize()], [[self.name, *self._summarize().values()]])
+        return render_html_table(["topic", *self._summarize()], [[self.name, *self._summarize().values()]])
 
     def _summarize(self) -> dict[str, str]:
         types = {"key": self.types.key.simpleString(), "value": self.types.value.simpleString()}
@@ -317,7 +317,7 @@ class Topic:
             encoding: As in `append`.
             null: As in `append`.
             identity: Identifies the input across attempts, for example by name, size and digest. The result of
-                `inputs.identity.of_files` also detects files that change while they are read.
+                `identity.identify_files` also detects files that change while they are read.
             chunk: Records per commit.
             tell: Called with (records done, total records) after each chunk.
             problems: The number of invalid records that an error lists.
@@ -380,7 +380,7 @@ class Topic:
         records rewrite no data file. A merge suite adds one Spark job for its row rules, one to three for each
         aggregate expectation, and a small commit for the verdict.
         """
-        check_whole("max_records", max_records, least=1)
+        validate_int("max_records", max_records, least=1)
         return merge.merge_topic(
             self._context,
             max_records=max_records,
@@ -420,7 +420,7 @@ class Topic:
     def rows(self, at: Point = None) -> DataFrame:
         """Return the latest table as stored: one row per partition and key, tombstones included, unordered."""
         self.refresh()
-        return point.rows(self.log, at)
+        return point.read_rows(self.log, at)
 
     @contextmanager
     def reading(self, *points: Point) -> Iterator[None]:
@@ -430,7 +430,7 @@ class Topic:
             NotFound: Files of that version were removed (SNAPSHOT_NOT_FOUND).
             Damaged: A table file is missing or corrupt.
         """
-        with point.reading(lambda _: [self.log], points or (None,), self.name):
+        with point.translate_read_errors(lambda _: [self.log], points or (None,), self.name):
             yield
 
     def to_arrow(self, at: Point = None) -> pyarrow.Table:
@@ -441,7 +441,7 @@ class Topic:
 
     def to_pandas(self, at: Point = None) -> pandas.DataFrame:
         """Collect `latest` into a pandas DataFrame, with nullable integer and boolean types."""
-        return as_pandas(self.to_arrow(at))
+        return to_pandas(self.to_arrow(at))
 
     def to_polars(self, at: Point = None) -> polars.DataFrame:
         """Collect `latest` into a polars DataFrame.
@@ -449,7 +449,7 @@ class Topic:
         Raises:
             NotReady: polars is not installed.
         """
-        return as_polars(self.to_arrow(at))
+        return to_polars(self.to_arrow(at))
 
     def register(self, at: Point = None) -> None:
         """Register the topic's temporary views, for example ``orders``, ``orders_deleted`` and ``orders_log``."""
@@ -457,13 +457,13 @@ class Topic:
 
     def require_sound(self) -> None:
         """Raise `Damaged` if the latest table was changed outside lakelog."""
-        status.require_sound(self.log)
+        status.require_valid_progress(self.log)
 
     # ---- reading the log ----
 
     def ends(self) -> dict[int, int]:
         """Return each partition's log end offset: the offset its next record will get."""
-        return log_end(self.log).ends()
+        return read_log_end(self.log).ends()
 
     def position(self) -> Position:
         """Return the position at the end of the log."""
@@ -486,7 +486,7 @@ class Topic:
         Raises:
             InvalidRequest: ``at`` is not a time.
         """
-        when = moment(at)
+        when = parse_version_or_time(at)
         if not isinstance(when, datetime.datetime):
             raise InvalidRequest(f"offset_for({at!r}): give a time like 2026-05-06T12:00:00.")
         return records.find_position_at(self._context, when)
@@ -543,8 +543,8 @@ class Topic:
         if max_records is not None:
             raise InvalidRequest(f"{self.name}: max_records requires since=. Use limit to read by offset.")
         for argument, number in (("partition", partition), ("offset", offset)):
-            check_whole(argument, number)
-        check_whole("limit", limit, least=0)
+            validate_int(argument, number)
+        validate_int("limit", limit, least=0)
         return records.read_records(self._context, partition, offset, limit)
 
     def follow(
@@ -590,7 +590,7 @@ class Topic:
             OffsetOutOfRange: The log no longer contains all later changes, and no snapshot covers the gap.
         """
         list_snapshots = partial(inspection.list_snapshot_positions, self._context)
-        return validate.fetch(self.log, self._context.read_end(), partition, offset, epoch, list_snapshots)
+        return validate.validate_fetch(self.log, self._context.read_end(), partition, offset, epoch, list_snapshots)
 
     def validate(self, position: Position) -> Validated:
         """Check a consumer's position as `read` would, but return the outcome instead of raising an error.
@@ -646,18 +646,20 @@ class Topic:
             InvalidRequest: The group name is invalid, or the position belongs to another topic.
             Conflict: Too many commit conflicts with other consumers. Retry later.
         """
-        positions.require_group(group)
+        positions.validate_group_name(group)
         return consumers.commit_position(self._context, group, position)
 
     def committed(self, group: str) -> Position | None:
         """Return a group's last committed position, even if it has expired, or None if there is none."""
         self.refresh()
-        return next((consumer.position for consumer in positions.registered(self.log) if consumer.group == group), None)
+        return next(
+            (consumer.position for consumer in positions.read_groups(self.log) if consumer.group == group), None
+        )
 
     def forget(self, group: str) -> bool:
         """Remove a group's position, so that it no longer holds back truncation. Return whether there was one."""
         self.refresh()
-        return positions.forget(self.log, group)
+        return positions.unregister(self.log, group)
 
     def lag(self, *, cleaning: bool = False) -> Lag:
         """Report each consumer group's lag in offsets, records and time, and whether its position is still valid.
@@ -730,7 +732,7 @@ class Topic:
         Cost: a merge, a few metadata reads and one small commit, whatever the number of keys. If ``keep`` exceeds the
         latest table's retention, one more commit extends it.
         """
-        lifetime_ms = keep_ms(keep)
+        lifetime_ms = parse_duration_ms(keep)
         if name is not None:
             check_name(name)
         return snapshots.take_snapshot(self._context, name, lifetime_ms=lifetime_ms, note=note, at=at)
@@ -761,7 +763,7 @@ class Topic:
         Cost: one read of the snapshot registry.
         """
         self.refresh()
-        return point.named(self.log, name).to_result(self.log.root)
+        return point.find_snapshot(self.log, name).to_result(self.log.root)
 
     def delete_snapshot(self, name: str | Snapshot, *, dry_run: bool = False) -> SnapshotDeleted:
         """Delete a snapshot. Its version of the latest table stays readable for as long as Delta retains it.
@@ -874,7 +876,7 @@ class Topic:
 
         Cost: the reads of a merge and of `clean`.
         """
-        check_whole("max_bytes", max_bytes, least=1)
+        validate_int("max_bytes", max_bytes, least=1)
         return cleaning.plan_cleaning(self._context, force=force, max_bytes=max_bytes, roll_idle=roll_idle)
 
     def clean(
@@ -917,7 +919,7 @@ class Topic:
         """
         if dry_run:
             return self.plan_cleaning(force=force, max_bytes=max_bytes, roll_idle=roll_idle)
-        check_whole("max_bytes", max_bytes, least=1)
+        validate_int("max_bytes", max_bytes, least=1)
         return cleaning.clean_log(self._context, force=force, max_bytes=max_bytes, roll_idle=roll_idle)
 
     def roll(self) -> Rolled:
@@ -981,8 +983,8 @@ class Topic:
 
         Cost: a merge and the removal of entire segments. Only the segment that contains the offset is rewritten.
         """
-        check_whole("partition", partition, needed=True)
-        check_whole("offset", offset, needed=True)
+        validate_int("partition", partition, needed=True)
+        validate_int("offset", offset, needed=True)
         return truncation.delete_records(self._context, partition, offset, dry_run=dry_run)
 
     def erase(self, key: Any, *, dry_run: bool = False) -> Erased:
@@ -1107,7 +1109,7 @@ class Topic:
 
         Cost: reads the log's history, scans the log twice and joins the result with the latest table.
         """
-        check_share("sample", sample)
+        validate_share("sample", sample)
         return integrity.verify_topic(self._context, sample=sample)
 
     def repair(self) -> Repaired:
@@ -1171,7 +1173,7 @@ class Topic:
         Cost: at most one small Spark job.
         """
         self.refresh()
-        return verdicts.runs(self.log, door=door, limit=limit)
+        return verdicts.read_verdicts(self.log, door=door, limit=limit)
 
     def write_page(self, path: str) -> None:
         """Write the 100 most recent verdicts to a self-contained HTML page that works offline.
@@ -1304,7 +1306,7 @@ class Topic:
         if fix and corrected is not None:
             raise InvalidRequest("Give a fix or corrected records, not both.")
         selection = Selection(rule, key, partition, first, end, source, token)
-        correction = Mending(Fix(fix or {}), corrected)
+        correction = Correction(Fix(fix or {}), corrected)
         return quarantine.requeue_records(self._context, selection, correction, overwrite=overwrite, dry_run=dry_run)
 
     def drop(

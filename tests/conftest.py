@@ -63,13 +63,13 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.skip(reason=str(marker.args[0])))
 
 
-def _kafka() -> bool:
+def _has_kafka_jars() -> bool:
     """Return whether the Kafka connector jars are available. Only tests that use a broker need them."""
     from lakelog import NotReady
-    from lakelog.delta.prerequisites import kafka_jars
+    from lakelog.delta.prerequisites import fetch_kafka_jars
 
     try:
-        return bool(kafka_jars(print))
+        return bool(fetch_kafka_jars(print))
     except NotReady as error:
         warnings.warn(str(error), ResourceWarning, stacklevel=1)
         return False
@@ -81,7 +81,7 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
     from lakelog.delta.session import local_session
 
     if CONNECT:
-        yield from _connect_session(str(tmp_path_factory.mktemp("warehouse")))
+        yield from _start_connect_session(str(tmp_path_factory.mktemp("warehouse")))
         return
     with pytest.MonkeyPatch.context() as patch:
         if QUICK:
@@ -90,7 +90,7 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
             "lakelog-tests",
             master="local[2]",
             memory="3g",
-            kafka=_kafka(),
+            kafka=_has_kafka_jars(),
             config={
                 "spark.sql.shuffle.partitions": "2",
                 "spark.sql.warehouse.dir": str(tmp_path_factory.mktemp("warehouse")),
@@ -104,14 +104,14 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
     gc.collect()
 
 
-def _connect_session(warehouse: str) -> Iterator[SparkSession]:
+def _start_connect_session(warehouse: str) -> Iterator[SparkSession]:
     """Start a Spark Connect server and yield a client session, which has no access to the JVM."""
     from pyspark.sql import SparkSession
 
-    from lakelog.delta.prerequisites import LEAKING_VARIABLES, delta_jars, kafka_jars
+    from lakelog.delta.prerequisites import SPARK_ENV_VARIABLES, fetch_delta_jars, fetch_kafka_jars
     from lakelog.delta.session import DELTA_CONF
 
-    for name in LEAKING_VARIABLES:
+    for name in SPARK_ENV_VARIABLES:
         os.environ.pop(name, None)
     # The server runs UDFs with this interpreter.
     os.environ |= {"PYSPARK_PYTHON": sys.executable, "PYSPARK_DRIVER_PYTHON": sys.executable}
@@ -122,7 +122,7 @@ def _connect_session(warehouse: str) -> Iterator[SparkSession]:
         probe.bind(("127.0.0.1", 0))
         port = probe.getsockname()[1]
     DefaultChannelBuilder.default_port = staticmethod(lambda: port)
-    jars = [*delta_jars(print), *(kafka_jars(print) if _kafka() else [])]
+    jars = [*fetch_delta_jars(print), *(fetch_kafka_jars(print) if _has_kafka_jars() else [])]
     builder = SparkSession.builder.remote("local[2]").config("spark.jars", ",".join(map(str, jars)))
     settings = {
         **DELTA_CONF,
@@ -146,10 +146,10 @@ def _connect_session(warehouse: str) -> Iterator[SparkSession]:
         session = builder.getOrCreate()
     import delta.connect.exceptions  # noqa: F401 - so that conflicts arrive as Delta's own errors
 
-    from tests.sessions import close_others
+    from tests.sessions import close_extra_sessions
 
     yield session
-    close_others()
+    close_extra_sessions()
     session.stop()
 
 
@@ -184,7 +184,7 @@ def house(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> Lake
 
 
 @dataclass(frozen=True)
-class Answer:
+class CliResult:
     """The exit code and output of a CLI command."""
 
     code: int
@@ -193,18 +193,18 @@ class Answer:
 
 
 @pytest.fixture
-def cli(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Callable[..., Answer]:
+def cli(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Callable[..., CliResult]:
     """Run the CLI in this process, with a command as a string or list, and optional piped input."""
     from lakelog.cli.main import main
 
     for name in ("LAKELOG_ROOT", "LAKELOG_CONFIG"):
         monkeypatch.delenv(name, raising=False)
 
-    def run(command: str | list[str], stdin: str = "") -> Answer:
+    def run(command: str | list[str], stdin: str = "") -> CliResult:
         capsys.readouterr()
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(stdin.encode())))
         code = main(shlex.split(command) if isinstance(command, str) else command)
         captured = capsys.readouterr()
-        return Answer(code, captured.out, captured.err)
+        return CliResult(code, captured.out, captured.err)
 
     return run

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 
-def late(patch: pytest.MonkeyPatch, owner: Any, name: str, other: Any) -> None:
+def run_before_first_call(patch: pytest.MonkeyPatch, owner: Any, name: str, other: Any) -> None:
     """Patch ``owner.name`` to run ``other``, a competing writer, before its first call."""
     function, done = getattr(owner, name), []
 

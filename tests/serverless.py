@@ -24,10 +24,17 @@ ALLOWED = {
     "spark.sql.session.timeZone",
     "spark.sql.shuffle.partitions",
 }
-FRAMES = ("cache", "persist", "createGlobalTempView", "createOrReplaceGlobalTempView", "foreach", "foreachPartition")
+UNSUPPORTED_DATAFRAME_METHODS = (
+    "cache",
+    "persist",
+    "createGlobalTempView",
+    "createOrReplaceGlobalTempView",
+    "foreach",
+    "foreachPartition",
+)
 
 
-def _refuse(feature: str) -> Any:
+def _make_unsupported(feature: str) -> Any:
     from pyspark.errors import PySparkNotImplementedError
 
     def reject(*_: Any, **__: Any) -> Any:
@@ -38,7 +45,7 @@ def _refuse(feature: str) -> Any:
     return reject
 
 
-def _by_name(method: str, original: Any) -> Any:
+def _restrict_conf(method: str, original: Any) -> Any:
     """Wrap a ``spark.conf`` method to reject settings outside `ALLOWED`."""
     from pyspark.errors import AnalysisException
 
@@ -52,25 +59,25 @@ def _by_name(method: str, original: Any) -> Any:
 
 
 @contextlib.contextmanager
-def serverless(spark: SparkSession) -> Iterator[SparkSession]:
+def simulate_serverless(spark: SparkSession) -> Iterator[SparkSession]:
     """Apply the serverless restrictions for the duration of a block."""
     with pytest.MonkeyPatch.context() as patch:
         settings, frame, catalog = type(spark.conf), type(spark.range(1)), type(spark.catalog)
         for name in ("set", "get", "unset"):
-            patch.setattr(settings, name, _by_name(name, getattr(settings, name)))
-        for name in FRAMES:
-            patch.setattr(frame, name, _refuse(name))
+            patch.setattr(settings, name, _restrict_conf(name, getattr(settings, name)))
+        for name in UNSUPPORTED_DATAFRAME_METHODS:
+            patch.setattr(frame, name, _make_unsupported(name))
         for name in ("cacheTable", "uncacheTable", "clearCache"):
-            patch.setattr(catalog, name, _refuse(name))
+            patch.setattr(catalog, name, _make_unsupported(name))
         # Classic PySpark needs sparkContext and _jvm, so test_house.py checks their use statically instead.
-        patch.setattr(type(spark), "newSession", _refuse("newSession"), raising=False)
-        patch.setattr(frame, "rdd", property(_refuse("rdd")), raising=False)
+        patch.setattr(type(spark), "newSession", _make_unsupported("newSession"), raising=False)
+        patch.setattr(frame, "rdd", property(_make_unsupported("rdd")), raising=False)
         stream = type(spark.readStream.format("rate").load().writeStream)
         trigger = stream.trigger
 
         def restrict_trigger(self: Any, **kwargs: Any) -> Any:
             if "availableNow" not in kwargs:
-                _refuse(f"a trigger by {', '.join(kwargs)}")()
+                _make_unsupported(f"a trigger by {', '.join(kwargs)}")()
             return trigger(self, **kwargs)
 
         patch.setattr(stream, "trigger", restrict_trigger)

@@ -10,18 +10,18 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
-_others: list[SparkSession] = []
+_extra_sessions: list[SparkSession] = []
 
 
-def another(spark: SparkSession) -> SparkSession:
+def create_session(spark: SparkSession) -> SparkSession:
     """Create a session with separate settings and temporary views on the same Spark instance."""
     if not CONNECT:
         return spark.newSession()
-    _others.append(spark.cloneSession())  # type: ignore[attr-defined]
-    return _others[-1]
+    _extra_sessions.append(spark.cloneSession())  # type: ignore[attr-defined]
+    return _extra_sessions[-1]
 
 
-def close_others() -> None:
+def close_extra_sessions() -> None:
     """Close the extra Connect clients. Otherwise they retry the stopped server for ten minutes at exit."""
-    while _others:
-        _others.pop().client.close()  # type: ignore[attr-defined]
+    while _extra_sessions:
+        _extra_sessions.pop().client.close()  # type: ignore[attr-defined]

@@ -26,13 +26,13 @@ FIELDS_V = (1, 2, None, -(2**63))
 FIELDS_W = ("m", None, "", "é")
 
 
-def _octets(version: int) -> bytes:
+def _encode_version(version: int) -> bytes:
     return version.to_bytes(8, "big", signed=True)
 
 
-def _headers(shape: int, version: int) -> tuple[Header, ...]:
+def _build_headers(shape: int, version: int) -> tuple[Header, ...]:
     """Build headers whose version is valid, missing, malformed, repeated or differently named."""
-    seq, other = ("seq", _octets(version)), ("seq", _octets(VERSIONS[(shape + 1) % len(VERSIONS)]))
+    seq, other = ("seq", _encode_version(version)), ("seq", _encode_version(VERSIONS[(shape + 1) % len(VERSIONS)]))
     shapes: tuple[tuple[Header, ...], ...] = (
         (seq,),
         (seq,),
@@ -40,7 +40,7 @@ def _headers(shape: int, version: int) -> tuple[Header, ...]:
         (),
         (("other", b"x"), seq),
         (other, seq),
-        (("SEQ", _octets(9)),),
+        (("SEQ", _encode_version(9)),),
         (("seq", None),),
         (("seq", b""),),
         (("seq", b"\x01"),),
@@ -53,7 +53,7 @@ def _headers(shape: int, version: int) -> tuple[Header, ...]:
 SIZES = (len(KEYS), len(VALUES), len(TIMES), len(VERSIONS), 12, 4, len(FIELDS_V), len(FIELDS_W))
 
 
-def decoded(code: int, *, struct: bool) -> Record:
+def decode_record(code: int, *, struct: bool) -> Record:
     """Decode an integer below `CODES` into a record."""
     digits = []
     for size in SIZES:
@@ -63,24 +63,24 @@ def decoded(code: int, *, struct: bool) -> Record:
     content: Any = VALUES[value]
     if struct:
         content = None if VALUES[value] is None else (FIELDS_V[v], FIELDS_W[w])
-    return Record(KEYS[key], content, TIMES[time], _headers(shape, VERSIONS[version]), flag == 1)
+    return Record(KEYS[key], content, TIMES[time], _build_headers(shape, VERSIONS[version]), flag == 1)
 
 
 CODES = math.prod(SIZES)
 
 
-def oldest(key: bytes, *, struct: bool) -> Record:
+def make_oldest_record(key: bytes, *, struct: bool) -> Record:
     """Build a live record with the lowest version under every rule."""
     return Record(
         key,
         (min(version for version in FIELDS_V if version is not None), "") if struct else b"late",
         min(TIMES),
-        (("seq", _octets(min(VERSIONS))),),
+        (("seq", _encode_version(min(VERSIONS))),),
     )
 
 
 @dataclass(frozen=True)
-class Kind:
+class RuleCase:
     """An ordering rule for the model, with the equivalent topic configuration and value type."""
 
     name: str
@@ -99,35 +99,35 @@ class Kind:
 
 _HEADER = {"compaction.strategy": "header", "compaction.strategy.header": "seq"}
 _COLUMN = {"compaction.strategy": "column", "compaction.strategy.column": "v, w"}
-_ONE = {"compaction.strategy": "column", "compaction.strategy.column": "v", "tombstone.unversioned": "lose"}
-KINDS = (
-    Kind("offset", Rule()),
-    Kind("timestamp", Rule("timestamp"), {"compaction.strategy": "timestamp"}),
-    Kind("header", Rule("header", header="seq"), _HEADER),
-    Kind(
+_SINGLE_COLUMN = {"compaction.strategy": "column", "compaction.strategy.column": "v", "tombstone.unversioned": "lose"}
+RULE_CASES = (
+    RuleCase("offset", Rule()),
+    RuleCase("timestamp", Rule("timestamp"), {"compaction.strategy": "timestamp"}),
+    RuleCase("header", Rule("header", header="seq"), _HEADER),
+    RuleCase(
         "header-barriers",
         Rule("header", header="seq", barriers=True),
         {**_HEADER, "tombstone.unversioned": "win_by_offset"},
     ),
-    Kind("column", Rule("column", columns=(0, 1), barriers=True), _COLUMN, value="v BIGINT, w STRING"),
-    Kind("column-one", Rule("column", columns=(0,)), _ONE, value="v BIGINT, w STRING"),
+    RuleCase("column", Rule("column", columns=(0, 1), barriers=True), _COLUMN, value="v BIGINT, w STRING"),
+    RuleCase("column-one", Rule("column", columns=(0,)), _SINGLE_COLUMN, value="v BIGINT, w STRING"),
 )
 # For tests that need half an hour for all six: the two most different are long tests, and the rest are soak tests.
-KINDS_BY_SUITE = [
+RULE_CASES_BY_SUITE = [
     pytest.param(
         kind, id=str(kind), marks=pytest.mark.long if kind.name in ("header-barriers", "column") else pytest.mark.soak
     )
-    for kind in KINDS
+    for kind in RULE_CASES
 ]
 
 
-def dice() -> st.SearchStrategy[random.Random]:
+def random_generators() -> st.SearchStrategy[random.Random]:
     """Draw a seeded generator, so that even Hypothesis's first, minimal example is varied."""
     return st.integers(0, 2**32 - 1).map(random.Random)
 
 
 @dataclass(frozen=True)
-class Shape:
+class Layout:
     """A topic's key type, silver layout and write method, none of which may affect the ordering."""
 
     key: str = "BINARY"
@@ -160,32 +160,32 @@ class Shape:
 
 KEY_TYPES = ("BINARY", "STRING", "name STRING, size INT")
 # One per entry of KINDS. Covers each key type with one and three buckets, deletion vectors, MERGE and overwrite.
-SHAPES = (
-    Shape("STRING", 1, vectors=True),
-    Shape("BINARY", 3, overwrites=True),
-    Shape(KEY_TYPES[2], 1),
-    Shape("STRING", 3),
-    Shape(KEY_TYPES[2], 3, vectors=True),
-    Shape("BINARY", 1, overwrites=True),
+LAYOUTS = (
+    Layout("STRING", 1, vectors=True),
+    Layout("BINARY", 3, overwrites=True),
+    Layout(KEY_TYPES[2], 1),
+    Layout("STRING", 3),
+    Layout(KEY_TYPES[2], 3, vectors=True),
+    Layout("BINARY", 1, overwrites=True),
 )
 
 
-def shapes() -> st.SearchStrategy[Shape]:
+def layouts() -> st.SearchStrategy[Layout]:
     """Draw any topic layout."""
-    return st.builds(Shape, st.sampled_from(KEY_TYPES), st.sampled_from((1, 3)), st.booleans(), st.booleans())
+    return st.builds(Layout, st.sampled_from(KEY_TYPES), st.sampled_from((1, 3)), st.booleans(), st.booleans())
 
 
 @st.composite
-def histories(draw: st.DrawFn, kind: Kind, *, count: int, longest: int = 9, beside: int = 1) -> list[list[Record]]:
+def histories(draw: st.DrawFn, kind: RuleCase, *, count: int, longest: int = 9, beside: int = 1) -> list[list[Record]]:
     """Draw ``count`` histories, ``beside`` per partition, and return each partition's records.
 
     Histories that share a partition are interleaved and have distinct keys. About one history in ten is empty.
     """
-    rng = draw(dice())
+    rng = draw(random_generators())
     partitions = []
     for low in range(0, count, beside):
         group = [
-            [decoded(rng.randrange(CODES), struct=kind.struct) for _ in range(rng.randint(0, longest))]
+            [decode_record(rng.randrange(CODES), struct=kind.struct) for _ in range(rng.randint(0, longest))]
             for _ in range(min(beside, count - low))
         ]
         turns = [number for number, history in enumerate(group) for _ in history]
@@ -200,7 +200,7 @@ def histories(draw: st.DrawFn, kind: Kind, *, count: int, longest: int = 9, besi
 
 
 @dataclass(frozen=True)
-class Cut:
+class Schedule:
     """The number of appends, which of them are followed by a merge, and the merge's ``max_records``."""
 
     batches: int
@@ -221,11 +221,11 @@ class Cut:
 
 
 @st.composite
-def cuts(draw: st.DrawFn, *, most: int = 4) -> Cut:
+def schedules(draw: st.DrawFn, *, most: int = 4) -> Schedule:
     """Draw a schedule of appends and merges."""
-    rng = draw(dice())
+    rng = draw(random_generators())
     batches = rng.randint(2, most)
-    return Cut(
+    return Schedule(
         batches,
         tuple(rng.random() < 0.6 for _ in range(batches)),
         rng.choice([None, 1, 50]),
@@ -233,7 +233,7 @@ def cuts(draw: st.DrawFn, *, most: int = 4) -> Cut:
     )
 
 
-def few(examples: int, *, derandomize: bool = True) -> Any:
+def limit_examples(examples: int, *, derandomize: bool = True) -> Any:
     """Return Hypothesis settings for Spark tests. Shrinking is off, because failures print their history."""
     return settings(
         max_examples=examples,

@@ -10,21 +10,21 @@ from pathlib import Path
 from typing import Any
 
 
-def version_of(table: Path) -> int:
+def read_table_version(table: Path) -> int:
     """Return the version of a Delta table's newest commit file."""
     return max((int(file.stem) for file in (table / "_delta_log").glob("*.json")), default=-1)
 
 
-def versions(root: str, topic: str) -> dict[str, int]:
+def read_versions(root: str, topic: str) -> dict[str, int]:
     """Return the version of each of a topic's tables, to check that an operation wrote nothing."""
     return {
-        folder.name: version_of(folder)
+        folder.name: read_table_version(folder)
         for folder in sorted(Path(root, topic).iterdir())
         if (folder / "_delta_log").is_dir()
     }
 
 
-def commits(table: Path) -> list[dict[str, Any]]:
+def read_commits(table: Path) -> list[dict[str, Any]]:
     """Return the ``commitInfo`` of each commit, oldest first."""
     history = []
     for file in sorted((table / "_delta_log").glob("*.json")):
@@ -33,9 +33,11 @@ def commits(table: Path) -> list[dict[str, Any]]:
     return history
 
 
-def append_notes(bronze: Path) -> list[dict[str, Any]]:
+def read_append_metadata(bronze: Path) -> list[dict[str, Any]]:
     """Return each append's commit metadata. Assert that none was blind, which would skip conflict detection."""
-    annotated = [(json.loads(commit["userMetadata"]), commit) for commit in commits(bronze) if "userMetadata" in commit]
+    annotated = [
+        (json.loads(commit["userMetadata"]), commit) for commit in read_commits(bronze) if "userMetadata" in commit
+    ]
     appends = [
         (metadata, commit["isBlindAppend"]) for metadata, commit in annotated if metadata.get("lakelog") == "append"
     ]
@@ -43,7 +45,7 @@ def append_notes(bronze: Path) -> list[dict[str, Any]]:
     return [metadata for metadata, _ in appends]
 
 
-def with_times_of_96_bits(root: Path) -> list[Path]:
+def find_int96_files(root: Path) -> list[Path]:
     """List the Parquet data files that use INT96 timestamps, Spark's default."""
     import pyarrow.parquet
 
@@ -58,7 +60,7 @@ def with_times_of_96_bits(root: Path) -> list[Path]:
     ]
 
 
-def unpacked(archive: Path, folder: Path) -> None:
+def unpack_lake(archive: Path, folder: Path) -> None:
     """Unpack a stored lake and shift its file times so that the newest file was written a minute ago.
 
     Delta dates a commit by its file's modification time, so the lake's versions would otherwise leave the time travel
@@ -74,7 +76,7 @@ def unpacked(archive: Path, folder: Path) -> None:
             os.utime(folder / member.name, (member.mtime + shift, member.mtime + shift))
 
 
-def write(path: Path, *lines: str) -> str:
+def write_lines(path: Path, *lines: str) -> str:
     """Write lines to a file and return its path as a string."""
     path.write_text("".join(line + "\n" for line in lines), encoding="utf-8")
     return str(path)

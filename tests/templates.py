@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 _folder = tempfile.TemporaryDirectory(prefix="lakelog-templates-")
 
 
-def made_once(build: Callable[..., Topic]) -> Callable[..., Topic]:
+def cache_lake(build: Callable[..., Topic]) -> Callable[..., Topic]:
     """Cache a topic builder: later calls with equal arguments copy the lake and restore its clock.
 
     The cache is bypassed if the lake's directory already exists.

@@ -12,7 +12,7 @@ from lakelog.delta import frames, tables
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
 from lakelog.inputs.drift import parse_with_drift
 from lakelog.inputs.mapping import apply_mapping, translate_mapping_errors
-from lakelog.inputs.request import Request, Requesting
+from lakelog.inputs.request import RecordSource, Request
 from lakelog.inputs.sources import FileOptions, open_input
 from lakelog.inputs.tabular import TabularInput
 from lakelog.log import append
@@ -21,9 +21,9 @@ from lakelog.log.changes import resolve_changes
 from lakelog.log.terms import require_same_settings
 from lakelog.log.tokens import Token
 from lakelog.model.mapping import RowMapping
-from lakelog.model.records import ddl, flat_columns
+from lakelog.model.records import format_ddl, list_flat_columns
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import plan
+from lakelog.model.widening import plan_type_changes
 from lakelog.operations import configure
 from lakelog.quality import folder
 from lakelog.quality.gate import AppendGate, OpenGate
@@ -97,13 +97,13 @@ def append_prepared(
 
 def create_append_gate(context: TopicContext, *, whole: bool, now: int, named: bool = False) -> AppendGate | None:
     """Create the append gate, or return None if the topic has no append suite."""
-    suite = folder.gating(context.log, "append")
+    suite = folder.load_gate_suite(context.log, "append")
     return None if suite is None else AppendGate(context.log, suite, now, whole=whole, named=named)
 
 
 def parse_and_evolve(
     context: TopicContext,
-    source: TabularInput | Requesting,
+    source: TabularInput | RecordSource,
     mapping: RowMapping,
     options: AppendOptions,
     captured: CapturedEnd,
@@ -116,7 +116,7 @@ def parse_and_evolve(
     # Repeats only if another writer has changed the topic's types in the meantime.
     while True:
         log, mapped = context.log, source
-        with tables.door(context.name), tables.source_door():
+        with tables.translate_errors(context.name), tables.translate_input_errors():
             if mapping:
                 mapped = apply_mapping(source, mapping, log.types, raw=raw, ignore_unknown=policy == "ignore")
             request, types = parse_with_drift(mapped, log.types, policy, raw=raw)
@@ -138,9 +138,11 @@ def _add_columns(
 ) -> str:
     """Validate a request against wider types, then widen the topic. Return the new columns as text."""
     log, value = context.log, wider.types.value
-    added = ", ".join(f"{'.'.join(change.path[1:])} {change.kind}" for change in plan(log.types.value, value))
+    added = ", ".join(
+        f"{'.'.join(change.path[1:])} {change.kind}" for change in plan_type_changes(log.types.value, value)
+    )
     try:
-        flat_columns(log.types.key, frames.declared(context.spark, ddl(value), what="value"))
+        list_flat_columns(log.types.key, frames.parse_type(context.spark, format_ddl(value), what="value"))
     except InvalidConfig as error:
         raise InvalidRequest(
             f"Cannot add {added}: {error} Nothing was written. Rename, cast or drop the column with select."

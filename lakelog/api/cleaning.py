@@ -8,11 +8,11 @@ from lakelog.api.context import TopicContext
 from lakelog.api.merge import merge_all
 from lakelog.api.truncation import read_log_holds
 from lakelog.cleaning import clean, retention
-from lakelog.cleaning.roll import is_old, roll, rolled
+from lakelog.cleaning.roll import is_old, roll, simulate_roll
 from lakelog.cleaning_results import Cleaned, still_overdue_ms
 from lakelog.errors import Conflict
-from lakelog.latest.progress import Progress, progress
-from lakelog.log.tail import log_end
+from lakelog.latest.progress import Progress, read_progress
+from lakelog.log.tail import read_log_end
 from lakelog.model.topic_log import TopicLog
 
 LOGGER = logging.getLogger("lakelog")
@@ -22,12 +22,12 @@ def plan_cleaning(context: TopicContext, *, force: bool, max_bytes: int | None, 
     """Return what `clean_log` would do now, without writing anything."""
     context.refresh()
     log, now = context.log, context.clock()
-    state = progress(log)
-    end = log_end(log, pin=True)
+    state = read_progress(log)
+    end = read_log_end(log, pin=True)
     if roll_idle:
-        end = rolled(end, lambda tail: is_old(tail, log.config.roll_ms(), now))
-    moves = retention.moves(log, end, read_log_holds(context), now=now)
-    rows = clean.winners_of(log, state, end, ahead=True)
+        end = simulate_roll(end, lambda tail: is_old(tail, log.config.roll_ms(), now))
+    moves = retention.plan_retention(log, end, read_log_holds(context), now=now)
+    rows = clean.load_winners(log, state, end, ahead=True)
     planned = clean.plan(log, end, rows, end.ends(), starts=moves.starts, force=force, max_bytes=max_bytes, now=now)
     retired = moves.list_deleted_segments(end.starts(), moves.starts)
     return planned.to_result(
@@ -43,20 +43,20 @@ def clean_log(context: TopicContext, *, force: bool, max_bytes: int | None, roll
     if roll_idle:
         roll(log, lambda tail: is_old(tail, log.config.roll_ms(), now), now=now)
         known = context.prepare_write(pin=True)
-    end = log_end(log, pin=True, known=known)
+    end = read_log_end(log, pin=True, known=known)
     before = end.starts()
-    moves = retention.moves(log, end, read_log_holds(context), now=now)
-    state = progress(log, from_rows=True)
+    moves = retention.plan_retention(log, end, read_log_holds(context), now=now)
+    state = read_progress(log, from_rows=True)
     # Segments with records appended since the merge are left for the next clean.
     starts = {index: start if start <= state.next[index] else before[index] for index, start in moves.starts.items()}
-    if starts != before or retention.lies_below(log, end):
-        retention.move(log, end, starts, state.next, now=now)
+    if starts != before or retention.has_leftover_records(log, end):
+        retention.advance_log_start(log, end, starts, state.next, now=now)
         # Read the progress after the log end, so that it reflects a restore that runs in between.
-        end = log_end(log, pin=True)
-        state = progress(log, from_rows=True)
-    rows = clean.winners_of(log, state, end, ahead=False)
+        end = read_log_end(log, pin=True)
+        state = read_progress(log, from_rows=True)
+    rows = clean.load_winners(log, state, end, ahead=False)
     planned = clean.plan(log, end, rows, state.next, force=force, max_bytes=max_bytes, now=now)
-    planned, errors = clean.carry_out(log, planned, rows, lambda: _require_same_rule(context, log, state))
+    planned, errors = clean.execute(log, planned, rows, lambda: _require_same_rule(context, log, state))
     retired = moves.list_deleted_segments(before, starts)
     result = planned.to_result(
         context.name, dry_run=False, starts=before, retired=retired, errors=errors, blocked=moves.blocked
@@ -75,7 +75,7 @@ def clean_log(context: TopicContext, *, force: bool, max_bytes: int | None, roll
 def _require_same_rule(context: TopicContext, log: TopicLog, state: Progress) -> None:
     """Raise `Conflict` if the ordering rule changed or silver was rebuilt, since other records may now win."""
     context.refresh()
-    current = progress(log)
+    current = read_progress(log)
     if {context.log.rule, current.rule} != {log.rule} or current.generation != state.generation:
         raise Conflict(
             f"{context.name}: the ordering rule was changed or the latest table was rebuilt while the clean was being"

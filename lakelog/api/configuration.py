@@ -9,7 +9,7 @@ from typing import Any
 
 from lakelog.api.context import TopicContext
 from lakelog.api.inspection import describe_topic
-from lakelog.arguments import settings_in
+from lakelog.arguments import validate_settings
 from lakelog.delta import frames
 from lakelog.latest import status
 from lakelog.model import config
@@ -27,8 +27,8 @@ def configure_topic(
     """Change settings or widen the value type."""
     context.prepare_write()
     stored = context.settings
-    value_type = frames.declared(context.log.spark, value, what="value") if value is not None else None
-    after, _ = config.changed(stored, settings_in(settings or {}), context.lake_defaults())
+    value_type = frames.parse_type(context.log.spark, value, what="value") if value is not None else None
+    after, _ = config.apply_changes(stored, validate_settings(settings or {}), context.lake_defaults())
     OrderingRule.from_config(after).version_type(value_type or context.types.value)
     if value_type is not None:
         configure.widen(context.log, value_type, now=context.clock())
@@ -38,7 +38,7 @@ def configure_topic(
         configure.change_settings(context.log, stored, settings, context.lake_defaults(), now=context.clock())
     LOGGER.info("%s: configured %s", context.name, settings if value is None else {**(settings or {}), "value": value})
     described = describe_topic(context)
-    return replace(described, warnings={**described.warnings, **status.outdated(context.log, context.name)})
+    return replace(described, warnings={**described.warnings, **status.check_rule_changed(context.log, context.name)})
 
 
 def validate_lake_defaults(context: TopicContext, lake_defaults: Mapping[str, str]) -> None:
@@ -50,4 +50,4 @@ def validate_lake_defaults(context: TopicContext, lake_defaults: Mapping[str, st
     after.check()
     rule = OrderingRule.from_config(after)
     rule.version_type(context.types.value)
-    configure.require_rule(context.log, rule)
+    configure.validate_rule_change(context.log, rule)

@@ -23,6 +23,6 @@ def read_active_offsets(context: TopicContext) -> dict[str, dict[int, int]]:
     now = context.clock()
     return {
         consumer.group: dict(consumer.position.offsets)
-        for consumer in positions.registered(context.log)
+        for consumer in positions.read_groups(context.log)
         if consumer.is_active(now)
     }

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 from lakelog.delta import table_properties
 from lakelog.delta.table_properties import IDENTITY, PARTITIONS, PREFIX, TYPES
 from lakelog.errors import Conflict, TopicNotFound, build_needs_spark_error
-from lakelog.log.tail import LogEnd, log_end
+from lakelog.log.tail import LogEnd, read_log_end
 from lakelog.model import config, kinds
 from lakelog.model.config import TopicConfig
 from lakelog.model.names import TableRef
@@ -99,7 +99,7 @@ class TopicContext:
             Damaged: A table property has an invalid value.
         """
         if self.session is None:
-            stored = native_table.properties(self.bronze)
+            stored = native_table.read_properties(self.bronze)
         else:
             stored = table_properties.read(self.session, self.bronze)
         if stored is None or IDENTITY not in stored:
@@ -107,10 +107,12 @@ class TopicContext:
             raise TopicNotFound(f"There is no topic {self.name} in {self.root}.")
         table_properties.require_readable(str(self.bronze), stored)
         if self._types is None or stored != self.properties:
-            self._types = table_properties.parsed(self.bronze, stored, TYPES, self._parse_types)
+            self._types = table_properties.parse_property(self.bronze, stored, TYPES, self._parse_types)
         self.properties = stored
-        self.partitions = table_properties.parsed(self.bronze, stored, PARTITIONS, int)
-        self.config = TopicConfig(table_properties.settings(self.bronze, stored, config.SETTINGS), self.lake_defaults())
+        self.partitions = table_properties.parse_property(self.bronze, stored, PARTITIONS, int)
+        self.config = TopicConfig(
+            table_properties.extract_settings(self.bronze, stored, config.SETTINGS), self.lake_defaults()
+        )
         self.rule = OrderingRule.from_config(self.config)
 
     def _parse_types(self, text: str) -> Types:
@@ -127,7 +129,7 @@ class TopicContext:
     def read_end(self) -> LogEnd:
         """Reload the configuration and return the log end, pinned to one version of bronze."""
         self.refresh()
-        self.cached_end = log_end(self.log, known=self.cached_end, pin=True)
+        self.cached_end = read_log_end(self.log, known=self.cached_end, pin=True)
         return self.cached_end
 
     def prepare_write(self, *, pin: bool = False) -> LogEnd:
@@ -138,7 +140,7 @@ class TopicContext:
         for _ in range(MAX_ATTEMPTS):
             self.refresh()
             table_properties.require_writable(self.name, self.properties)
-            before, self.cached_end = self.cached_end, log_end(self.log, known=self.cached_end, pin=pin)
+            before, self.cached_end = self.cached_end, read_log_end(self.log, known=self.cached_end, pin=pin)
             if self.cached_end is not before and self.cached_end.file is not None:
                 # The settings may have changed between the two reads. This is free if the table has no newer commit.
                 self.refresh()
@@ -156,7 +158,7 @@ class TopicContext:
         if not dry_run:
             return self.prepare_write(pin=True)
         self.refresh()
-        return log_end(self.log, pin=True)
+        return read_log_end(self.log, pin=True)
 
 
 class ContextAttribute(Generic[T]):

@@ -7,12 +7,12 @@ from typing import Any
 
 from lakelog.api.context import TopicContext
 from lakelog.api.snapshots import expire_snapshots
-from lakelog.cleaning.receipt import receipt
+from lakelog.cleaning.receipt import build_receipt
 from lakelog.cleaning_results import Erased
 from lakelog.errors import Conflict
-from lakelog.inputs.keys import named
+from lakelog.inputs.keys import parse_key
 from lakelog.latest import erased
-from lakelog.log.tail import log_end
+from lakelog.log.tail import read_log_end
 from lakelog.operations import erase
 from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import keeping
@@ -24,29 +24,29 @@ LOGGER = logging.getLogger("lakelog")
 def erase_key(context: TopicContext, key: Any, *, dry_run: bool) -> Erased:
     """Permanently remove a key, such as a person's data, and return a receipt."""
     end = context.prepare_operation(dry_run=dry_run)
-    typed_key = named(context.spark, key, context.log.types.key)
-    target = erase.Target.from_key(context.log, typed_key)
+    typed_key = parse_key(context.spark, key, context.log.types.key)
+    target = erase.KeyDigests.from_key(context.log, typed_key)
     occurrences = erase.find(context.log, target)
     if dry_run:
-        return receipt(
+        return build_receipt(
             context.log,
             typed_key,
             target,
             occurrences,
-            exports.find(context.log, target.digest),
+            exports.find_key(context.log, target.digest),
             dry_run=True,
             now=context.clock(),
         )
-    erased_digests = {erasure.digest for erasure in erased.entries(context.spark, context.root, context.uuid)}
+    erased_digests = {erasure.digest for erasure in erased.read_erasures(context.spark, context.root, context.uuid)}
     for attempt in attempts(context.name):
         if attempt:
             end = context.prepare_write(pin=True)
         if target.digest in erased_digests and not occurrences.in_tables:
-            erase.unquote(context.log, target)
+            erase.redact_reports(context.log, target)
             break
         intent = erase.begin(context.log, target, occurrences.copies, end, now=context.clock())
         if intent is not None:
-            erase.carry_out(context.log, log_end(context.log, pin=True), intent, now=context.clock())
+            erase.finish(context.log, read_log_end(context.log, pin=True), intent, now=context.clock())
             break
     else:
         raise Conflict(
@@ -54,14 +54,14 @@ def erase_key(context: TopicContext, key: Any, *, dry_run: bool) -> Erased:
             " Try again later."
         )
     expire_snapshots(context, dry_run=False)
-    keeping.follow(context.log, context.config, now=context.clock())
+    keeping.apply_retention(context.log, context.config, now=context.clock())
     erase.vacuum(context.log, context.prepare_write(pin=True))
-    result = receipt(
+    result = build_receipt(
         context.log,
         typed_key,
         target,
         occurrences,
-        exports.remove(context.log, target.digest),
+        exports.erase_key(context.log, target.digest),
         dry_run=False,
         now=context.clock(),
     )

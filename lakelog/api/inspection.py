@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from lakelog.api.context import TopicContext
-from lakelog.model.positions import SnapshotPlace
+from lakelog.model.positions import SnapshotPosition
 from lakelog.results import Snapshot, TopicDescription
 from lakelog.snapshots import point, registry
 
@@ -32,11 +32,15 @@ def describe_topic(context: TopicContext) -> TopicDescription:
 def list_snapshots(context: TopicContext) -> list[Snapshot]:
     """List the topic's snapshots, sorted by epoch and then by end offsets."""
     context.refresh()
-    entries = registry.listed(registry.entries(context.log.spark, context.log.root, context.log.uuid))
+    entries = registry.filter_visible(registry.read_entries(context.log.spark, context.log.root, context.log.uuid))
     return [entry.to_result(context.log.root) for entry in entries]
 
 
-def list_snapshot_positions(context: TopicContext) -> list[SnapshotPlace]:
+def list_snapshot_positions(context: TopicContext) -> list[SnapshotPosition]:
     """List the live snapshots that a consumer can start from: those taken under the current ordering rule."""
     log, rule = context.log, context.log.rule.to_json()
-    return [point.place_of(entry) for entry in registry.entries(log.spark, log.root, log.uuid) if entry.rule == rule]
+    return [
+        point.to_snapshot_position(entry)
+        for entry in registry.read_entries(log.spark, log.root, log.uuid)
+        if entry.rule == rule
+    ]

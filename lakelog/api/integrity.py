@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 from lakelog.api.context import TopicContext
 from lakelog.api.inspection import list_snapshot_positions
 from lakelog.delta import table_properties
-from lakelog.delta.tables import door
+from lakelog.delta.tables import translate_errors
 from lakelog.latest import silver, verify
 from lakelog.latest.verify import Snapshots
-from lakelog.model.positions import SnapshotPlace
+from lakelog.model.positions import SnapshotPosition
 from lakelog.operations import intents, repair
 from lakelog.results import Repaired, Verified
 from lakelog.snapshots import point
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 def verify_topic(context: TopicContext, *, sample: float) -> Verified:
     """Check the log and recompute the latest table, without changing either."""
     context.refresh()
-    with door(context.name):
+    with translate_errors(context.name):
         return verify.verify(context.log, _load_snapshots(context), sample)
 
 
@@ -33,9 +33,9 @@ def repair_topic(context: TopicContext) -> Repaired:
     table_properties.require_writable(context.name, context.properties)
     context.cached_end = None
     # Repair the log first: a pending operation can only be finished on a consistent log.
-    with door(context.name):
-        begun = repair.new_epoch(context.log, _load_snapshots(context), now=context.clock())
-        unfinished = intents.given_up(context.log, now=context.clock())
+    with translate_errors(context.name):
+        begun = repair.start_new_epoch(context.log, _load_snapshots(context), now=context.clock())
+        unfinished = intents.finish_before_repair(context.log, now=context.clock())
         context.refresh()
         return repair.repair(
             context.log, _load_snapshots(context), now=context.clock(), unfinished=unfinished, begun=begun
@@ -46,10 +46,10 @@ def _load_snapshots(context: TopicContext) -> Snapshots:
     return Snapshots(list_snapshot_positions(context), partial(_read_snapshot_rows, context))
 
 
-def _read_snapshot_rows(context: TopicContext, place: SnapshotPlace) -> DataFrame:
+def _read_snapshot_rows(context: TopicContext, place: SnapshotPosition) -> DataFrame:
     """Read a snapshot's rows, after checking that its files exist where that is possible."""
-    resolved = point.find(context.log, place.point)
-    rows = point.stored(context.log, resolved)
+    resolved = point.resolve(context.log, place.point)
+    rows = point.read_stored(context.log, resolved)
     if resolved.version is not None:
         point.require_files(context.log, resolved.version)
-    return silver.without_control(context.log, rows)
+    return silver.select_visible_rows(context.log, rows)

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, cast
 
 from lakelog.api.context import TopicContext
 from lakelog.delta import table_properties
-from lakelog.delta.filesystem import names_in
+from lakelog.delta.filesystem import list_directory
 from lakelog.errors import Damaged, InvalidRequest, LakelogError, TopicNotFound, build_needs_spark_error
 from lakelog.lake.lake_table import LakeTable
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, check_topic_name
-from lakelog.native.table import properties as native_properties
+from lakelog.native.table import read_properties
 from lakelog.native.topic import NativeTopic
 from lakelog.text import choose_hint
 
@@ -33,7 +33,7 @@ class LakeContext:
     clock: Callable[[], int]
 
     def __post_init__(self) -> None:
-        self.table = LakeTable(self.session, self.root, native_properties if self.session is None else None)
+        self.table = LakeTable(self.session, self.root, read_properties if self.session is None else None)
 
     @property
     def spark(self) -> SparkSession:
@@ -125,7 +125,7 @@ class LakeContext:
         delete = choose_hint("delete_topic()", "`lakelog topic delete`")
         bronze = TableRef.of(self.root, name, "bronze")
         if self.session is not None and bronze.path is not None and table_properties.read(self.spark, bronze) is None:
-            if names_in(self.spark, f"{bronze.path}/_delta_log"):
+            if list_directory(self.spark, f"{bronze.path}/_delta_log"):
                 return Damaged(
                     f"{bronze}: its Delta log cannot be read. A file is missing or corrupt. Restore it from a backup."
                     f" If a deletion of the topic was interrupted, run {delete} to complete it."

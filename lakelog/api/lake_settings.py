@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from lakelog.api.lake_context import LakeContext
-from lakelog.arguments import settings_in
+from lakelog.arguments import validate_settings
 from lakelog.delta import table_properties
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION
 from lakelog.errors import InvalidConfig
@@ -39,7 +39,7 @@ def describe_defaults(context: LakeContext) -> list[dict[str, Any]]:
 def configure_lake(context: LakeContext, settings: Mapping[str, Any]) -> None:
     """Set lake-wide defaults. They apply to every topic that does not override them."""
     table_properties.require_writable(context.root, context.table.require_lake())
-    parsed = parse({name: value for name, value in settings_in(settings).items() if value is not None}, lake=True)
+    parsed = parse({name: value for name, value in validate_settings(settings).items() if value is not None}, lake=True)
     valid_names = {setting.lake_name for setting in SETTINGS.values() if not setting.fixed}
     for name in settings:
         if name not in valid_names:
@@ -52,9 +52,9 @@ def configure_lake(context: LakeContext, settings: Mapping[str, Any]) -> None:
     for topic in context.open_all(context.open_topic):
         topic.require_whole_for(new_defaults)
     context.table.set_defaults({name: parsed.get(name) for name in settings})
-    if silver.SHAPING & set(settings):
+    if silver.TABLE_PROPERTY_SETTINGS & set(settings):
         for topic in context.open_all(context.open_topic):
-            keeping.follow(topic.log, topic.config, now=context.clock())
+            keeping.apply_retention(topic.log, topic.config, now=context.clock())
 
 
 def upgrade_lake(context: LakeContext) -> Upgraded:

@@ -18,23 +18,23 @@ def read_live(context: TopicContext, at: Point) -> DataFrame:
     """Return the live rows: one per partition and key, unordered."""
     context.refresh()
     if at is None:
-        status.require_sound(context.log)
-    return views.live(point.rows(context.log, at), context.types)
+        status.require_valid_progress(context.log)
+    return views.select_live(point.read_rows(context.log, at), context.types)
 
 
 def read_deleted(context: TopicContext, at: Point) -> DataFrame:
     """Return the tombstones with their payload, in the columns of `read_live`."""
     context.refresh()
     if at is None:
-        status.require_sound(context.log)
-    return views.deleted(point.rows(context.log, at), context.types)
+        status.require_valid_progress(context.log)
+    return views.select_deleted(point.read_rows(context.log, at), context.types)
 
 
 def register_views(context: TopicContext, at: Point) -> None:
     """Register the topic's temporary views, for example ``orders``, ``orders_deleted`` and ``orders_log``."""
-    live, deleted, log = views.names(context.name)
+    live, deleted, log = views.list_view_names(context.name)
     context.refresh()
-    rows = point.rows(context.log, at)
-    views.live(rows, context.types).createOrReplaceTempView(live)
-    views.deleted(rows, context.types).createOrReplaceTempView(deleted)
-    bronze.records(context.log).createOrReplaceTempView(log)
+    rows = point.read_rows(context.log, at)
+    views.select_live(rows, context.types).createOrReplaceTempView(live)
+    views.select_deleted(rows, context.types).createOrReplaceTempView(deleted)
+    bronze.read_records(context.log).createOrReplaceTempView(log)

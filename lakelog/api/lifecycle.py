@@ -9,17 +9,17 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.lake_context import LakeContext
-from lakelog.arguments import is_whole, settings_in
+from lakelog.arguments import is_int, validate_settings
 from lakelog.delta import frames, table_properties
 from lakelog.delta.table_properties import IDENTITY
 from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, NotFound, TopicNotFound
 from lakelog.inputs.inference import combine_settings, infer_topic
-from lakelog.log.tail import true_end
+from lakelog.log.tail import scan_log_end
 from lakelog.model.config import TopicConfig, parse
 from lakelog.model.log_state import DELETE
-from lakelog.model.names import TableRef, absolute_root, check_topic_name
+from lakelog.model.names import TableRef, check_topic_name, resolve_root
 from lakelog.model.ordering import OrderingRule
-from lakelog.model.records import Types, flat_columns
+from lakelog.model.records import Types, list_flat_columns
 from lakelog.operations import create, delete, intents
 from lakelog.results import TopicDeleted
 from lakelog.snapshots import registry
@@ -44,10 +44,10 @@ def create_topic(
 ) -> Topic:
     """Create a topic with its log, latest table and views."""
     check_topic_name(name)
-    if not is_whole(partitions) or not 1 <= partitions <= 10_000:
+    if not is_int(partitions) or not 1 <= partitions <= 10_000:
         option = choose_hint("partitions=", "--partitions ")
         raise InvalidConfig(f"{option}{partitions!r}: must be an integer from 1 to 10000.")
-    stored, is_lake = parse(settings_in(config or {})), context.is_lake()
+    stored, is_lake = parse(validate_settings(config or {})), context.is_lake()
     settings = TopicConfig(stored, context.table.defaults())
     settings.check()
     if like is not None:
@@ -64,21 +64,23 @@ def create_topic(
             "key_columns requires like=. Pass sample data as like=, or declare the key: key='order_id BIGINT'."
         )
     key, value = key or "BINARY", value or "BINARY"
-    types = Types(frames.declared(context.spark, key, what="key"), frames.declared(context.spark, value, what="value"))
-    flat_columns(types.key, types.value)
+    types = Types(
+        frames.parse_type(context.spark, key, what="key"), frames.parse_type(context.spark, value, what="value")
+    )
+    list_flat_columns(types.key, types.value)
     OrderingRule.from_config(settings).version_type(types.value)
     if not is_lake:
         context.table.create()
     else:
         table_properties.require_writable(context.root, context.table.require_lake())
         if name in context.table.topics():
-            create.require_not_lost(context.spark, context.root, name)
-    created = create.make_log(
+            create.require_no_orphaned_data(context.spark, context.root, name)
+    created = create.create_log(
         context.spark, context.root, name, types, partitions=partitions, settings=stored, now=context.clock()
     )
     topic = context.open_topic(name)
     if not created and _finish_deletion(context, topic):
-        created = create.make_log(
+        created = create.create_log(
             context.spark, context.root, name, types, partitions=partitions, settings=stored, now=context.clock()
         )
         topic = context.open_topic(name)
@@ -95,7 +97,7 @@ def create_topic(
 
 def _finish_deletion(context: LakeContext, topic: Topic) -> bool:
     """Complete an interrupted deletion of the topic, and return whether there was one."""
-    end = true_end(topic.log)
+    end = scan_log_end(topic.log)
     if end.intent is None or end.intent.operation != DELETE:
         return False
     with contextlib.suppress(TopicNotFound):
@@ -105,7 +107,7 @@ def _finish_deletion(context: LakeContext, topic: Topic) -> bool:
 
 def import_topic(context: LakeContext, directory: str | os.PathLike[str], *, name: str | None) -> Topic:
     """Create a topic from a directory written by `Topic.export`."""
-    path = absolute_root(os.fspath(directory))
+    path = resolve_root(os.fspath(directory))
     if "/" not in path:
         path = os.path.abspath(path)
     export = manifest.read(path)
@@ -134,7 +136,7 @@ def import_topic(context: LakeContext, directory: str | os.PathLike[str], *, nam
 def _is_interrupted_import(context: LakeContext, name: str, export_id: str) -> bool:
     """Return whether an interrupted import of the same export left an unregistered log with this name."""
     stored = table_properties.read(context.spark, TableRef.of(context.root, name, "bronze")) or {}
-    import_info = create.imported(stored)
+    import_info = create.parse_import_marker(stored)
     return (
         import_info is not None
         and import_info[1] == export_id
@@ -144,8 +146,8 @@ def _is_interrupted_import(context: LakeContext, name: str, export_id: str) -> b
 
 def _undo_lost_import(context: LakeContext, name: str) -> None:
     """After losing a race to create the topic, restore the winner's latest table if this import replaced it."""
-    if table_properties.appears(context.spark, TableRef.of(context.root, name, "bronze"), IDENTITY):
-        create.bring_back(context.open_topic(name).log, now=context.clock())
+    if table_properties.poll_for_property(context.spark, TableRef.of(context.root, name, "bronze"), IDENTITY):
+        create.recover_latest_table(context.open_topic(name).log, now=context.clock())
 
 
 def _complete_topic(context: LakeContext, topic: Topic) -> None:
@@ -153,7 +155,7 @@ def _complete_topic(context: LakeContext, topic: Topic) -> None:
 
     For an imported topic, also register the snapshot at which its log starts.
     """
-    import_info = create.imported(table_properties.read(context.spark, topic.bronze) or {})
+    import_info = create.parse_import_marker(table_properties.read(context.spark, topic.bronze) or {})
     try:
         create.complete(topic.log, now=context.clock())
     except Damaged:
@@ -169,22 +171,22 @@ def _complete_topic(context: LakeContext, topic: Topic) -> None:
 def delete_topic(context: LakeContext, name: str, *, dry_run: bool) -> TopicDeleted:
     """Permanently delete a topic's tables, files and catalog views."""
     registered_uuid = context.get_registered_uuid(name)
-    tables = delete.own(context.spark, context.root, name)
+    tables = delete.list_tables(context.spark, context.root, name)
     if registered_uuid is None and not tables:
         raise context.build_not_found_error(name)
     deleted = TopicDeleted(name, [str(table) for table in tables], dry_run)
     if dry_run:
         return deleted
     # Another process may delete and recreate the topic from here on, so delete only tables with this UUID.
-    log_uuid = delete.identity(context.spark, context.root, name)
+    log_uuid = delete.read_topic_uuid(context.spark, context.root, name)
     delete.require_droppable(context.spark, context.root, tables)
     with contextlib.suppress(NotFound, Damaged):
         topic = context.open_topic(name)
         if topic.uuid == log_uuid:
-            delete.announce(topic.log, now=context.clock())
+            delete.begin(topic.log, now=context.clock())
     delete.drop(context.spark, context.root, name, log_uuid)
     remaining_uuid = context.get_registered_uuid(name)
     if remaining_uuid is not None and remaining_uuid in (registered_uuid, log_uuid):
         context.table.register_topic(name, None)
-        registry.forget(context.spark, context.root, remaining_uuid)
+        registry.remove_topic(context.spark, context.root, remaining_uuid)
     return deleted

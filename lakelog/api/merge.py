@@ -61,7 +61,7 @@ def merge_topic(
         )
         if gate is not None:
             merged = gate.written(merged)
-        return take.automatically(log, merged, end, now=context.clock())
+        return take.snapshot_if_due(log, merged, end, now=context.clock())
     raise Conflict(
         f"{context.name}: the merge failed after {MAX_ATTEMPTS} commit conflicts. Nothing was changed. Retry later."
     )
@@ -75,5 +75,5 @@ def merge_all(context: TopicContext) -> None:
 
 def _create_gate(log: TopicLog, acceptance: Acceptance | None, *, now: int) -> MergeGate | None:
     """Create the merge gate, or return None if the topic has no merge suite."""
-    suite = folder.gating(log, "merge")
+    suite = folder.load_gate_suite(log, "merge")
     return None if suite is None else MergeGate(log, suite, now, acceptance)

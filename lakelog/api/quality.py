@@ -26,4 +26,4 @@ def init_suites(context: TopicContext, path: str | None) -> Initialized:
     target = path or context.log.config.text("quality.suites").strip()
     if not target:
         raise InvalidRequest(f"{context.name}: no folder was given for the suites. Pass one, or set quality.suites.")
-    return profile.write(context.log, target, now=context.clock())
+    return profile.write_suites(context.log, target, now=context.clock())

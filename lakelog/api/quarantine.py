@@ -15,7 +15,7 @@ from lakelog.log.append import AppendOptions
 from lakelog.log.rows import RECORD_COLUMNS
 from lakelog.model.config import did_you_mean
 from lakelog.quality import quarantine, requeue
-from lakelog.quality.requeue import Mending
+from lakelog.quality.requeue import Correction
 from lakelog.quality.selection import Selection
 from lakelog.quality_results import Dropped, Requeued
 from lakelog.results import Appended
@@ -30,19 +30,23 @@ LOGGER = logging.getLogger("lakelog")
 def read_quarantined(context: TopicContext, selection: Selection, *, closed: bool) -> DataFrame:
     """Return the quarantined records: those excluded by the append gate or removed from the log by a restore."""
     context.refresh()
-    rows = quarantine.as_read(selection.filter_rows(quarantine.rows(context.log, closed=closed), context.log.types.key))
-    return rows.select(*RECORD_COLUMNS, *quarantine.ABOUT, *(("outcome", "closed_at", "note") if closed else ()))
+    rows = quarantine.mask_unparsed(
+        selection.filter_rows(quarantine.read_rows(context.log, closed=closed), context.log.types.key)
+    )
+    return rows.select(
+        *RECORD_COLUMNS, *quarantine.METADATA_COLUMNS, *(("outcome", "closed_at", "note") if closed else ())
+    )
 
 
 def requeue_records(
-    context: TopicContext, selection: Selection, correction: Mending, *, overwrite: bool, dry_run: bool
+    context: TopicContext, selection: Selection, correction: Correction, *, overwrite: bool, dry_run: bool
 ) -> Requeued:
     """Append quarantined records to the log, optionally corrected, and remove them from the quarantine."""
     context.prepare_write()
     log = context.log
 
     def select_rows() -> DataFrame:
-        return selection.filter_rows(quarantine.rows(log), log.types.key)
+        return selection.filter_rows(quarantine.read_rows(log), log.types.key)
 
     if dry_run:
         return _preview_requeue(context, select_rows(), correction, selection.rule)
@@ -64,7 +68,7 @@ def drop_records(context: TopicContext, selection: Selection, reason: str, *, dr
     log = context.log
 
     def select_rows() -> DataFrame:
-        return selection.filter_rows(quarantine.rows(log), log.types.key)
+        return selection.filter_rows(quarantine.read_rows(log), log.types.key)
 
     count = (
         select_rows().count()
@@ -87,13 +91,13 @@ def append_requeued(context: TopicContext, source: Any, options: AppendOptions) 
     return append_prepared(context, source, FileOptions(), replace(options, gate=gate))
 
 
-def _preview_requeue(context: TopicContext, rows: DataFrame, correction: Mending, rule: str | None) -> Requeued:
+def _preview_requeue(context: TopicContext, rows: DataFrame, correction: Correction, rule: str | None) -> Requeued:
     """Compute the result of a dry run."""
     log, count = context.log, rows.count()
     if not count:
         _check_rule_spelling(context, rule)
     keys = (
-        requeue.would_overwrite(log, rows, correction, context.prepare_write(pin=True), now=context.clock())
+        requeue.find_overwritten_keys(log, rows, correction, context.prepare_write(pin=True), now=context.clock())
         if count
         else []
     )
@@ -104,7 +108,7 @@ def _check_rule_spelling(context: TopicContext, rule: str | None) -> None:
     """Reject a rule name that matches no record but looks like a misspelling of one that does."""
     if rule is None or not quarantine.exists(context.log):
         return
-    violated = quarantine.broken_rules(context.log)
+    violated = quarantine.list_violated_rules(context.log)
     hint = "" if rule in violated else did_you_mean(rule, violated)
     if hint:
         raise InvalidRequest(

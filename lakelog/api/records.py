@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.api.context import TopicContext
 from lakelog.api.inspection import list_snapshot_positions
-from lakelog.arguments import check_whole
+from lakelog.arguments import validate_int
 from lakelog.delta import frames
 from lakelog.log import bronze
 from lakelog.model.json_values import EPOCH
@@ -24,25 +24,25 @@ def read_records(context: TopicContext, partition: int | None, offset: int | Non
     """Read log records, tombstones included, ordered by partition and offset."""
     if offset is None:
         context.refresh()
-        rows = bronze.records(context.log, partition=partition)
+        rows = bronze.read_records(context.log, partition=partition)
     else:
         end = context.read_end()
-        rows = bronze.records(context.log, partition=partition, offset=offset, at=end.version)
+        rows = bronze.read_records(context.log, partition=partition, offset=offset, at=end.version)
         validate.require_within(context.log, end, partition, offset, partial(list_snapshot_positions, context))
     rows = rows.orderBy("partition", "offset")
-    return rows if limit is None else frames.at_most(rows, limit)
+    return rows if limit is None else frames.limit_rows(rows, limit)
 
 
 def read_since(context: TopicContext, since: Position, max_records: int | None) -> Fetched:
     """Validate a position, and read from it to the current log end."""
-    check_whole("max_records", max_records, least=1)
+    validate_int("max_records", max_records, least=1)
     end = context.read_end()
     validate.require_valid(context.log, end, since, partial(list_snapshot_positions, context))
-    return read.fetched(context.log, end, since, max_records)
+    return read.fetch_records(context.log, end, since, max_records)
 
 
 def find_position_at(context: TopicContext, when: datetime.datetime) -> Position:
     """Return the position of each partition's first record with a timestamp at or after a time."""
     end = context.read_end()
     ms = (when - EPOCH) // datetime.timedelta(milliseconds=1)
-    return Position(read.offset_for(context.log, end, ms), end.epoch, context.log.uuid)
+    return Position(read.find_offsets_for_time(context.log, end, ms), end.epoch, context.log.uuid)

@@ -8,10 +8,10 @@ from dataclasses import replace
 from lakelog.api.consumers import read_active_offsets
 from lakelog.api.context import TopicContext
 from lakelog.errors import Conflict, Damaged
-from lakelog.log.notes import WHOLE_HISTORY, foreign_commits, since_repair
+from lakelog.log.notes import FULL_HISTORY_LIMIT, filter_since_repair, find_external_changes
 from lakelog.log.rows import open_log
 from lakelog.log.state import require_writable
-from lakelog.log.tail import LogEnd, log_end, true_end
+from lakelog.log.tail import LogEnd, read_log_end, scan_log_end
 from lakelog.model.log_state import RESTORE
 from lakelog.results import Restored
 from lakelog.retry import MAX_ATTEMPTS, attempts
@@ -25,20 +25,20 @@ def restore_topic(context: TopicContext, to: Point, *, log: str, dry_run: bool, 
     """Restore the latest table to a snapshot, version or time."""
     for _ in attempts(context.name):
         end, damaged = _prepare_restore(context, log, dry_run=dry_run)
-        target = plan.target_of(context.log, to)
-        cuts = {} if log == plan.KEEP else plan.cuts(context.log, target, end, damaged=damaged)
+        target = plan.resolve_target(context.log, to)
+        cuts = {} if log == plan.KEEP else plan.plan_truncations(context.log, target, end, damaged=damaged)
         if log == plan.KEEP:
-            plan.require_replay(context.log, target, end)
-        report = plan.report(context.log, target, cuts, end, read_active_offsets(context), mode=log)
-        if unless_there and not damaged and plan.is_there_already(context.log, target, end):
+            plan.require_replayable(context.log, target, end)
+        report = plan.build_result(context.log, target, cuts, end, read_active_offsets(context), mode=log)
+        if unless_there and not damaged and plan.is_already_restored(context.log, target, end):
             return replace(report, epoch=end.epoch, repeated=True, dry_run=dry_run)
         if log == plan.KEEP:
-            report = plan.with_replay(context.log, target, end, report)
+            report = plan.add_replay_counts(context.log, target, end, report)
         if dry_run:
-            return plan.counted(context.log, target, cuts, report)
+            return plan.add_dry_run_counts(context.log, target, cuts, report)
         intent = restore.begin(context.log, target, cuts, end, mode=log, damaged=damaged, now=context.clock())
         if intent is not None:
-            restore.carry_out(context.log, log_end(context.log), intent, now=context.clock())
+            restore.finish(context.log, read_log_end(context.log), intent, now=context.clock())
             LOGGER.info("%s: restored to %s, log %s", context.name, report.to, log)
             return replace(report, epoch=intent.arguments["epoch"] or report.epoch)
     raise Conflict(
@@ -53,14 +53,14 @@ def _prepare_restore(context: TopicContext, log: str, *, dry_run: bool) -> tuple
         if not dry_run:
             return context.prepare_write(pin=True), False
         context.refresh()
-        end = log_end(context.log, pin=True)
+        end = read_log_end(context.log, pin=True)
     except Damaged as error:
-        foreign = foreign_commits(since_repair(open_log(context.log).history(WHOLE_HISTORY)))
+        foreign = find_external_changes(filter_since_repair(open_log(context.log).history(FULL_HISTORY_LIMIT)))
         # A manual DELETE can be reconstructed from the remaining rows. Other external writes cannot.
         if log == plan.KEEP or any(row["operation"].upper() != "DELETE" for row in foreign):
             raise
         context.refresh()
-        end = true_end(context.log, error)
+        end = scan_log_end(context.log, error)
         # This restore may replace a pending one whose snapshot is gone, but no other operation.
         if end.intent is not None and end.intent.operation != RESTORE:
             raise

@@ -7,16 +7,16 @@ import logging
 from lakelog.api.context import TopicContext
 from lakelog.api.merge import merge_topic
 from lakelog.errors import Conflict, Damaged
-from lakelog.latest.progress import progress
-from lakelog.log.tail import LogEnd, log_end
+from lakelog.latest.progress import read_progress
+from lakelog.log.tail import LogEnd, read_log_end
 from lakelog.model import positions
 from lakelog.model.log_state import ERASE
-from lakelog.model.snapshot_id import expired
+from lakelog.model.snapshot_id import find_expired
 from lakelog.results import Maintained, Snapshot, SnapshotDeleted
 from lakelog.retry import attempts
 from lakelog.snapshots import maintain, point, registry, take
 from lakelog.snapshots.point import Point
-from lakelog.snapshots.registry import Entry
+from lakelog.snapshots.registry import SnapshotEntry
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -28,19 +28,19 @@ def take_snapshot(
     entries = None
     if at is None and name is not None:
         context.prepare_write()  # Reloads context.log if the topic was recreated.
-        entries = registry.entries(context.spark, context.root, context.uuid)
-        take.require_free(context.log, name, entries, context.prepare_write)
+        entries = registry.read_entries(context.spark, context.root, context.uuid)
+        take.require_name_available(context.log, name, entries, context.prepare_write)
     for attempt in attempts(context.name):
         if at is None:
             if merge_topic(context).version is not None:
                 entries = None  # The merge may have taken a snapshot itself.
             end = context.prepare_write()
-            state = progress(context.log, from_rows=attempt > 0)
+            state = read_progress(context.log, from_rows=attempt > 0)
             version = state.version
         else:
             end = context.prepare_write()
-            version = point.find(context.log, at).version
-            state = take.at_version(context.log, version) if version is not None else progress(context.log)
+            version = point.resolve(context.log, at).version
+            state = take.read_progress_at(context.log, version) if version is not None else read_progress(context.log)
             version = state.version if version is None else version
             if state.uuid != context.log.uuid:
                 raise Damaged(
@@ -54,7 +54,7 @@ def take_snapshot(
     else:
         raise Conflict(f"{context.name}: concurrent merges prevented the snapshot. Nothing was created. Try again.")
     earlier = at is not None
-    result = take.take(
+    result = take.take_snapshot(
         context.log,
         state,
         version,
@@ -66,7 +66,7 @@ def take_snapshot(
         earlier=earlier,
         entries=entries,
     )
-    maintain.leave_out_erased(context.log, name)
+    maintain.exclude_erased_keys(context.log, name)
     LOGGER.info(
         "%s: snapshot %s %s", context.name, result.name or result.id, "taken" if result.created else "already exists"
     )
@@ -75,16 +75,20 @@ def take_snapshot(
 
 def find_latest_snapshot(context: TopicContext) -> Snapshot | None:
     """Return the newest snapshot that the log has not diverged from, or None if there is none."""
-    entries = registry.listed(registry.entries(context.log.spark, context.log.root, context.log.uuid))
-    newest = take.newest(entries, log_end(context.log)) if entries else None
+    entries = registry.filter_visible(registry.read_entries(context.log.spark, context.log.root, context.log.uuid))
+    newest = take.find_newest(entries, read_log_end(context.log)) if entries else None
     return None if newest is None else newest.to_result(context.log.root)
 
 
 def delete_snapshot(context: TopicContext, name: str | Snapshot, *, dry_run: bool) -> SnapshotDeleted:
     """Delete a snapshot. Its version of the latest table stays readable for as long as Delta retains it."""
     context.refresh()
-    entry = point.same(context.log, name) if isinstance(name, Snapshot) else point.named(context.log, name)
-    end = log_end(context.log)
+    entry = (
+        point.find_exact_snapshot(context.log, name)
+        if isinstance(name, Snapshot)
+        else point.find_snapshot(context.log, name)
+    )
+    end = read_log_end(context.log)
     # Finish a pending restore first, since it may need this snapshot. Do not finish a pending erasure: it may be
     # blocked by the unreadable snapshot that is being deleted.
     if not dry_run and (end.intent is None or end.intent.operation != ERASE):
@@ -95,16 +99,16 @@ def delete_snapshot(context: TopicContext, name: str | Snapshot, *, dry_run: boo
     return SnapshotDeleted(context.name, entry.id.text, entry.name, dry_run, warning)
 
 
-def _check_sole_coverage(context: TopicContext, entry: Entry, end: LogEnd) -> str | None:
+def _check_sole_coverage(context: TopicContext, entry: SnapshotEntry, end: LogEnd) -> str | None:
     """Return a warning if this is the only snapshot that covers records removed from the log."""
     states = {index: tail.state for index, tail in end.tails.items()}
     removal = next((other.missing_description for other in states.values() if other.needs_snapshot), None)
     if removal is None:
         return None
-    entries = registry.entries(context.log.spark, context.log.root, context.log.uuid)
-    others = [point.place_of(other) for other in entries if other.key != entry.key]
-    if positions.covering(states, end.ends(), others) or not positions.covering(
-        states, end.ends(), [point.place_of(entry)]
+    entries = registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
+    others = [point.to_snapshot_position(other) for other in entries if other.key != entry.key]
+    if positions.find_covering_snapshots(states, end.ends(), others) or not positions.find_covering_snapshots(
+        states, end.ends(), [point.to_snapshot_position(entry)]
     ):
         return None
     return (
@@ -116,11 +120,11 @@ def _check_sole_coverage(context: TopicContext, entry: Entry, end: LogEnd) -> st
 def expire_snapshots(context: TopicContext, *, dry_run: bool) -> list[SnapshotDeleted]:
     """Delete expired snapshots."""
     context.refresh()
-    entries = registry.entries(context.log.spark, context.log.root, context.log.uuid)
+    entries = registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
     if not entries:
         return []
-    config, newest = context.log.config, take.newest(entries, log_end(context.log))
-    keys = expired(
+    config, newest = context.log.config, take.find_newest(entries, read_log_end(context.log))
+    keys = find_expired(
         [entry.kept for entry in entries],
         newest.key if newest else None,
         now=context.clock(),
@@ -133,7 +137,7 @@ def expire_snapshots(context: TopicContext, *, dry_run: bool) -> list[SnapshotDe
         # A snapshot that was extended concurrently has not been deleted.
         remaining = {
             (entry.key, entry.created)
-            for entry in registry.entries(context.log.spark, context.log.root, context.log.uuid)
+            for entry in registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
         }
         deleted = [entry for entry in deleted if (entry.key, entry.created) not in remaining]
     return [SnapshotDeleted(context.name, entry.id.text, entry.name, dry_run) for entry in deleted]

@@ -9,13 +9,13 @@ from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from lakelog.api.lake_context import LakeContext
-from lakelog.delta.statement import planned_beyond_retention
+from lakelog.delta.statement import ignore_retention_for_analysis
 from lakelog.errors import InvalidRequest, LakelogError, NotFound, TopicNotFound, build_needs_spark_error
-from lakelog.lake.query import query as checked_query
+from lakelog.lake.query import validate_query
 from lakelog.latest import views
 from lakelog.model.point_in_time import At
 from lakelog.model.topic_log import TopicLog
-from lakelog.native.query import ask
+from lakelog.native.query import query_topics
 from lakelog.native.stores import require_native
 from lakelog.native.topic import NativeTopic
 from lakelog.snapshots import point
@@ -28,13 +28,15 @@ def run_query(context: LakeContext, query: str, *, at: At, engine: str) -> DataF
     """Run a read-only SQL query against the lake's topics."""
     if engine == "duckdb":
         require_native(context.root)
-        return cast("DataFrame", ask(context.list_topics(), partial(_open_registered_native, context), query, at))
+        return cast(
+            "DataFrame", query_topics(context.list_topics(), partial(_open_registered_native, context), query, at)
+        )
     if engine != "spark":
         raise InvalidRequest(f"engine={engine!r}: must be one of spark, duckdb.")
     if context.session is None:
         raise build_needs_spark_error("lake.sql without engine='duckdb'", context.root)
-    query = checked_query(context.spark, query)
-    return views.with_computed(lambda computed_views: _query_spark(context, query, at, computed_views))
+    query = validate_query(context.spark, query)
+    return views.retry_with_computed_views(lambda computed_views: _query_spark(context, query, at, computed_views))
 
 
 def _query_spark(context: LakeContext, query: str, at: At, computed_views: Set[str]) -> DataFrame:
@@ -47,16 +49,16 @@ def _query_spark(context: LakeContext, query: str, at: At, computed_views: Set[s
     version_errors: dict[str, NotFound] = {}
     missing_topics: dict[str, str] = {}
     for name in context.list_topics():
-        referenced = views.named(name, query, computed_views)
+        referenced = views.find_referenced_views(name, query, computed_views)
         if not referenced:
-            existing += views.names(name)
+            existing += views.list_view_names(name)
             continue
         try:
             # Pass only the referenced views, because Spark resolves the tables of every view it is given.
             definitions |= {
                 view: select for view, select in _define_views(context, name, at).items() if view in referenced
             }
-            existing += views.names(name)
+            existing += views.list_view_names(name)
             if at is None and {name, f"{name}_deleted"}.intersection(referenced):
                 context.open_topic(name).require_sound()
         except TopicNotFound:
@@ -67,10 +69,10 @@ def _query_spark(context: LakeContext, query: str, at: At, computed_views: Set[s
             version_errors |= dict.fromkeys(referenced, error)
     if version_errors and not definitions:
         raise next(iter(version_errors.values()))
-    statement = views.over(definitions, query)
+    statement = views.prepend_views(definitions, query)
     try:
         # A snapshot stays readable beyond Delta's retention. `_define_views` has already validated the version.
-        with planned_beyond_retention(context.spark):
+        with ignore_retention_for_analysis(context.spark):
             frame = context.spark.sql(statement)
             # Spark Connect analyzes lazily, so force the analysis here.
             frame.schema  # noqa: B018
@@ -79,7 +81,7 @@ def _query_spark(context: LakeContext, query: str, at: At, computed_views: Set[s
         # Drop the position: it refers to the generated statement, not to the user's query.
         first_line = re.sub(r" *\(line \d+, pos \d+\)", "", str(error).strip().splitlines()[0])
         if "TABLE_OR_VIEW_NOT_FOUND" in first_line:
-            not_found = views.unknown(first_line, existing)
+            not_found = views.build_unknown_table_error(first_line, existing)
             view = not_found.details["table"].lower()
             raise (
                 context.build_missing_log_error(missing_topics[view])
@@ -92,13 +94,13 @@ def _query_spark(context: LakeContext, query: str, at: At, computed_views: Set[s
 def _define_views(context: LakeContext, name: str, at: At) -> dict[str, str]:
     """Return the SELECT statement for each view of a topic. Raise `NotFound` if ``at`` is not readable."""
     topic = context.open_topic(name)
-    target = point.find(topic.log, at)
+    target = point.resolve(topic.log, at)
     if target.copy is None and target.version is None:
-        return views.selects(name, topic.silver, topic.bronze, topic.types)
+        return views.build_view_queries(name, topic.silver, topic.bronze, topic.types)
     silver = target.copy or topic.silver
     version = None if target.copy is not None else target.version
-    stored_type = point.stored(topic.log, target).schema["value"].dataType
-    return views.selects(name, silver, topic.bronze, topic.types, version, stored_type)
+    stored_type = point.read_stored(topic.log, target).schema["value"].dataType
+    return views.build_view_queries(name, silver, topic.bronze, topic.types, version, stored_type)
 
 
 def _open_registered_native(context: LakeContext, name: str) -> NativeTopic:

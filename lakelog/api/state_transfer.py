@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 
 from lakelog.api.context import TopicContext
-from lakelog.model.names import absolute_root
+from lakelog.model.names import resolve_root
 from lakelog.model.ordering import OrderingRule
-from lakelog.model.positions import SnapshotPlace
+from lakelog.model.positions import SnapshotPosition
 from lakelog.reader_results import Exported
 from lakelog.readers import bootstrap
 from lakelog.readers.bootstrap import Bootstrap
@@ -19,23 +19,27 @@ from lakelog.transfer import export
 def bootstrap_consumer(context: TopicContext, snapshot: Point) -> Bootstrap:
     """Return the starting state for a new consumer."""
     context.refresh()
-    merged = bootstrap.current(context.log)
-    place = bootstrap.latest(context.log, merged) if snapshot is None else _resolve_position(context, snapshot)
+    merged = bootstrap.read_current_progress(context.log)
+    place = bootstrap.describe_latest(context.log, merged) if snapshot is None else _resolve_position(context, snapshot)
     return bootstrap.bootstrap(
-        context.log, context.read_end(), merged, place, lambda start: point.rows_to_read_on(context.log, start.point)
+        context.log,
+        context.read_end(),
+        merged,
+        place,
+        lambda start: point.read_bootstrap_rows(context.log, start.point),
     )
 
 
 def export_topic(context: TopicContext, directory: str | os.PathLike[str], snapshot: Point) -> Exported:
     """Export a snapshot, the log after it, and the topic's types, settings and epochs as Parquet files."""
-    target = absolute_root(os.fspath(directory))
+    target = resolve_root(os.fspath(directory))
     context.refresh()
     at = _resolve_position(context, snapshot).point
-    resolved = point.find(context.log, at)
-    stored = point.stored(context.log, resolved)
-    merged = plan.control_of(context.log, resolved)
-    start = bootstrap.place_of(merged, at) if isinstance(at, int) else _resolve_position(context, at)
-    with point.reading(lambda _: [context.log], [at], context.name):
+    resolved = point.resolve(context.log, at)
+    stored = point.read_stored(context.log, resolved)
+    merged = plan.read_progress_from(context.log, resolved)
+    start = bootstrap.describe_progress(merged, at) if isinstance(at, int) else _resolve_position(context, at)
+    with point.translate_read_errors(lambda _: [context.log], [at], context.name):
         return export.export(
             context.log,
             os.path.abspath(target) if "/" not in target else target,
@@ -47,16 +51,16 @@ def export_topic(context: TopicContext, directory: str | os.PathLike[str], snaps
         )
 
 
-def _resolve_position(context: TopicContext, at: Point) -> SnapshotPlace:
+def _resolve_position(context: TopicContext, at: Point) -> SnapshotPosition:
     """Resolve a snapshot name, version or time. Reject a state built under another ordering rule."""
-    resolved = point.find(context.log, at)
+    resolved = point.resolve(context.log, at)
     if resolved.entry is not None:
         bootstrap.require_rule(
             context.log,
             OrderingRule.from_json(resolved.entry.rule),
             f"the snapshot {resolved.entry.name or resolved.entry.id.text}",
         )
-        return point.place_of(resolved.entry)
+        return point.to_snapshot_position(resolved.entry)
     if resolved.version is None:
-        return bootstrap.latest(context.log, bootstrap.current(context.log))
-    return bootstrap.at_version(context.log, resolved.version)
+        return bootstrap.describe_latest(context.log, bootstrap.read_current_progress(context.log))
+    return bootstrap.describe_version(context.log, resolved.version)

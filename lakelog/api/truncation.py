@@ -11,11 +11,11 @@ from lakelog.api.merge import merge_all
 from lakelog.cleaning import retention
 from lakelog.cleaning_results import RecordsDeleted
 from lakelog.errors import InvalidRequest, Refused
-from lakelog.latest.progress import progress
-from lakelog.log.tail import log_end
+from lakelog.latest.progress import read_progress
+from lakelog.log.tail import read_log_end
 from lakelog.model.ordering import OrderingRule
 from lakelog.operations import truncate
-from lakelog.operations.truncate import Held
+from lakelog.operations.truncate import LogDependents
 from lakelog.reader_results import Truncated
 from lakelog.readers import positions
 from lakelog.snapshots import point, registry
@@ -30,7 +30,7 @@ def truncate_log(context: TopicContext, to_snapshot: str, *, dry_run: bool) -> T
         context.refresh()
     else:
         context.prepare_write()
-    entry = point.named(context.log, to_snapshot)
+    entry = point.find_snapshot(context.log, to_snapshot)
     if entry.rule != context.log.rule.to_json():
         raise Refused(
             f"{context.name}: the snapshot {entry.name or entry.id.text} was made under the rule"
@@ -41,11 +41,11 @@ def truncate_log(context: TopicContext, to_snapshot: str, *, dry_run: bool) -> T
             actual=str(OrderingRule.from_json(entry.rule)),
         )
     # Raises if the snapshot that is to replace the records cannot be read.
-    point.stored(context.log, point.of(context.log, entry))
-    place = point.place_of(entry)
+    point.read_stored(context.log, point.locate(context.log, entry))
+    place = point.to_snapshot_position(entry)
     if not dry_run:
         # Reject the request before merging anything.
-        truncate.require_possible(context.log, log_end(context.log, pin=True), place, read_log_holds(context))
+        truncate.require_truncatable(context.log, read_log_end(context.log, pin=True), place, read_log_holds(context))
         merge_all(context)
     truncated = truncate.truncate(
         context.log, place, partial(read_log_holds, context), dry_run=dry_run, now=context.clock()
@@ -71,14 +71,21 @@ def delete_records(context: TopicContext, partition: int, offset: int, *, dry_ru
     if dry_run:
         current_start = end.tails[partition].state.start
         return RecordsDeleted(
-            context.name, partition, current_start, start, retention.records_below(context.log, partition, start), True
+            context.name,
+            partition,
+            current_start,
+            start,
+            retention.count_records_below(context.log, partition, start),
+            True,
         )
     merge_all(context)
     end = context.prepare_write(pin=True)
     start = retention.require_deletable(context.log, end, read_log_holds(context), partition, offset)
     before = end.tails[partition].state.start
-    merged = progress(context.log, from_rows=True).next
-    removed = retention.move(context.log, end, {**end.starts(), partition: start}, merged, now=context.clock())
+    merged = read_progress(context.log, from_rows=True).next
+    removed = retention.advance_log_start(
+        context.log, end, {**end.starts(), partition: start}, merged, now=context.clock()
+    )
     LOGGER.info(
         "%s: the log of partition %d starts at %d: %s removed",
         context.name,
@@ -89,13 +96,17 @@ def delete_records(context: TopicContext, partition: int, offset: int, *, dry_ru
     return RecordsDeleted(context.name, partition, before, start, removed)
 
 
-def read_log_holds(context: TopicContext) -> Held:
+def read_log_holds(context: TopicContext) -> LogDependents:
     """Read the snapshots and consumer positions that limit how far the log can be truncated."""
     now, log = context.clock(), context.log
-    entries = registry.entries(log.spark, log.root, log.uuid)
-    kept = [point.place_of(entry) for entry in entries if entry.kept_until is not None and entry.kept_until > now]
-    return Held(
+    entries = registry.read_entries(log.spark, log.root, log.uuid)
+    kept = [
+        point.to_snapshot_position(entry)
+        for entry in entries
+        if entry.kept_until is not None and entry.kept_until > now
+    ]
+    return LogDependents(
         list_snapshot_positions(context),
         kept,
-        [consumer for consumer in positions.registered(context.log) if consumer.is_active(now)],
+        [consumer for consumer in positions.read_groups(context.log) if consumer.is_active(now)],
     )

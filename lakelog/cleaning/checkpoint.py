@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from lakelog.delta.reader import TableReader
-from lakelog.log.rows import CLEANER_SEGMENT, control_row
+from lakelog.log.rows import CLEANER_SEGMENT, build_control_row
 
 
 @dataclass(frozen=True)
@@ -52,19 +52,19 @@ class Checkpoint:
             "at": self.at,
         }
         content |= {"segments": segment_sizes, "before": self.before, "after": self.after}
-        return control_row(partition, CLEANER_SEGMENT, -1 - self.sequence, epoch, content, batch)
+        return build_control_row(partition, CLEANER_SEGMENT, -1 - self.sequence, epoch, content, batch)
 
 
-def checkpoints(bronze: TableReader) -> dict[int, tuple[int, Checkpoint]]:
+def read_checkpoints(bronze: TableReader) -> dict[int, tuple[int, Checkpoint]]:
     """Return the epoch and content of the newest checkpoint of each partition that has one."""
     rows = bronze.select(f"""
         SELECT `partition`, min_by(epoch, `offset`) AS epoch, min_by(control, `offset`) AS control
         FROM t WHERE segment = {CLEANER_SEGMENT} AND `partition` >= 0 GROUP BY `partition`
     """)
-    return {row["partition"]: (row["epoch"], of_control(row["control"])) for row in rows}
+    return {row["partition"]: (row["epoch"], parse_checkpoint(row["control"])) for row in rows}
 
 
-def of_control(control: str) -> Checkpoint:
+def parse_checkpoint(control: str) -> Checkpoint:
     """Parse a checkpoint from the JSON of a control row."""
     content = json.loads(control)
     segment_sizes = {base: (records, size) for base, records, size in content["segments"]}

@@ -17,18 +17,18 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.cleaning import dropping, forgetting, segments, winners
-from lakelog.cleaning.dropping import Drops
-from lakelog.cleaning.plan import ERROR, Decision, PartitionLog, Segment, bounded, decide, groups
-from lakelog.cleaning.planned import Plan, without
-from lakelog.cleaning.segments import Segments
-from lakelog.cleaning.tombstones import Tombstones
+from lakelog.cleaning.dropping import RemovalCounts
+from lakelog.cleaning.plan import ERROR, Decision, PartitionLog, Segment, apply_byte_limit, decide, group_segments
+from lakelog.cleaning.planned import CleaningPlan, zero_failed_counts
+from lakelog.cleaning.segments import SegmentLayout
+from lakelog.cleaning.tombstones import TombstoneUpdate
 from lakelog.delta import frames
 from lakelog.errors import TABLE_LOCKED, Conflict, LakelogError
-from lakelog.latest.progress import Progress, progress
+from lakelog.latest.progress import Progress, read_progress
 from lakelog.log import guard, state
-from lakelog.log.notes import note
-from lakelog.log.rows import control_frame
-from lakelog.log.tail import LogEnd, log_end
+from lakelog.log.notes import build_metadata
+from lakelog.log.rows import build_control_frame
+from lakelog.log.tail import LogEnd, read_log_end
 from lakelog.model.topic_log import TopicLog
 from lakelog.retry import attempts, retry_on_conflict
 
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 # Maximum record bytes and segments (one file each) per commit. On a local disk this bounds how long writers wait.
-GROUP_OCTETS, GROUP_SEGMENTS = 64 << 20, 200
+MAX_COMMIT_BYTES, MAX_COMMIT_SEGMENTS = 64 << 20, 200
 
 
 def plan(
@@ -49,8 +49,8 @@ def plan(
     force: bool,
     max_bytes: int | None,
     now: int,
-) -> Plan:
-    """Plan a clean without writing. Unreadable partitions are skipped and reported in `Plan.errors`.
+) -> CleaningPlan:
+    """Plan a clean without writing. Unreadable partitions are skipped and reported in `CleaningPlan.errors`.
 
     Args:
         log: the topic's log.
@@ -59,13 +59,13 @@ def plan(
         merged: the next offset to merge in each partition. Segments with unmerged records are skipped.
         starts: the log start offsets after retention, if it has not been applied yet.
         force: ignore the dirty ratio.
-        max_bytes: the limit on dirty bytes; see `bounded`.
+        max_bytes: the limit on dirty bytes; see `apply_byte_limit`.
         now: the time in milliseconds.
 
     Cost: two small Spark jobs over control rows, one over silver's flags, and a scan of the candidate segments. If a
     file is unreadable, the reads are repeated for each partition.
     """
-    layout, errors = segments.read_each(log, end)
+    layout, errors = segments.read_available(log, end)
     if starts:
         layout = replace(
             layout,
@@ -74,25 +74,29 @@ def plan(
     decisions = {
         index: decide(partition_log, log.config, now=now, force=force) for index, partition_log in layout.logs.items()
     }
-    decisions = _merged_alone(_unread(decisions, errors), layout, merged)
+    decisions = _limit_to_merged(_skip_unreadable(decisions, errors), layout, merged)
     if max_bytes is not None:
-        decisions = bounded(decisions, layout.logs, max_bytes)
+        decisions = apply_byte_limit(decisions, layout.logs, max_bytes)
     clean_to = {index: decision.to for index, decision in decisions.items() if decision.selected}
     tombstone_counts: dict[int, dict[str, int]] = {}
     withheld: Mapping[int, Sequence[int]] | None = {}
     late: Mapping[int, Sequence[int]] | None = {}
     if log.config.policy("compact"):
         version_retention_ms = log.config.number("tombstone.version.retention.ms")
-        tombstone_counts = winners.figures(rows, clean_to, log.partitions, now=now, forget_ms=version_retention_ms)
+        tombstone_counts = winners.count_tombstone_changes(
+            rows, clean_to, log.partitions, now=now, forget_ms=version_retention_ms
+        )
         dirty = {index: clean_to.get(index, decision.first_dirty) for index, decision in decisions.items()}
         if (
             version_retention_ms == 0
             and log.rule.versioned
             and any(counts["expired"] for counts in tombstone_counts.values())
         ):
-            late = _withheld(log, end, dirty, forgetting.expiring(log, now=now))
+            late = _find_versions_to_keep(log, end, dirty, forgetting.read_expired_tombstones(log, now=now))
         if any(counts["forgotten"] for counts in tombstone_counts.values()):
-            withheld = _withheld(log, end, dirty, forgetting.due(log, now=now, forget_ms=version_retention_ms))
+            withheld = _find_versions_to_keep(
+                log, end, dirty, forgetting.read_expired_versions(log, now=now, forget_ms=version_retention_ms)
+            )
             for index, counts in tombstone_counts.items():
                 counts["forgotten"] = (
                     0 if withheld is None else max(0, counts["forgotten"] - len(withheld.get(index, ())))
@@ -100,19 +104,19 @@ def plan(
     candidates = {
         index: [
             segment
-            for segment in _looked_at(partition_log, clean_to.get(index), tombstone_counts.get(index))
+            for segment in _select_candidates(partition_log, clean_to.get(index), tombstone_counts.get(index))
             if segment.end <= merged[index]
         ]
         for index, partition_log in layout.logs.items()
     }
-    drops, scan_errors = dropping.drops(log, rows, end, clean_to, candidates, now=now)
+    drops, scan_errors = dropping.count_removals(log, rows, end, clean_to, candidates, now=now)
     errors |= scan_errors
-    return Plan(
+    return CleaningPlan(
         end,
         layout,
-        _unread(decisions, errors),
+        _skip_unreadable(decisions, errors),
         drops,
-        without(tombstone_counts, errors),
+        zero_failed_counts(tombstone_counts, errors),
         now,
         withheld,
         late,
@@ -121,7 +125,7 @@ def plan(
     )
 
 
-def _unread(decisions: Mapping[int, Decision], errors: Mapping[int, LakelogError]) -> dict[int, Decision]:
+def _skip_unreadable(decisions: Mapping[int, Decision], errors: Mapping[int, LakelogError]) -> dict[int, Decision]:
     """Deselect the partitions that could not be read."""
     return {
         index: replace(decision, selected=False, reason=ERROR) if index in errors else decision
@@ -129,18 +133,18 @@ def _unread(decisions: Mapping[int, Decision], errors: Mapping[int, LakelogError
     }
 
 
-def _withheld(
+def _find_versions_to_keep(
     log: TopicLog, end: LogEnd, dirty: Mapping[int, int], rows: DataFrame
 ) -> Mapping[int, Sequence[int]] | None:
-    """Call `forgetting.withheld`. If the log is unreadable, return None so that all versions are kept."""
+    """Call `forgetting.find_versions_to_keep`. If the log is unreadable, return None so that all versions are kept."""
     try:
-        return forgetting.withheld(log, end, dirty, rows)
+        return forgetting.find_versions_to_keep(log, end, dirty, rows)
     except LakelogError:
         return None
 
 
-def _merged_alone(
-    decisions: Mapping[int, Decision], layout: Segments, merged: Mapping[int, int]
+def _limit_to_merged(
+    decisions: Mapping[int, Decision], layout: SegmentLayout, merged: Mapping[int, int]
 ) -> dict[int, Decision]:
     """End each cleanable range before the first segment that has unmerged records."""
     limited = dict(decisions)
@@ -153,7 +157,7 @@ def _merged_alone(
     return limited
 
 
-def _looked_at(log: PartitionLog, to: int | None, tombstone_counts: Mapping[str, int] | None) -> list[Segment]:
+def _select_candidates(log: PartitionLog, to: int | None, tombstone_counts: Mapping[str, int] | None) -> list[Segment]:
     """Return the closed segments that are in the cleanable range or may contain expired tombstones."""
     first, last = (tombstone_counts["first"], tombstone_counts["last"]) if tombstone_counts else (-1, -1)
     return [
@@ -164,9 +168,9 @@ def _looked_at(log: PartitionLog, to: int | None, tombstone_counts: Mapping[str,
     ]
 
 
-def carry_out(
-    log: TopicLog, planned: Plan, rows: DataFrame, require_rule: Callable[[], None]
-) -> tuple[Plan, dict[int, LakelogError]]:
+def execute(
+    log: TopicLog, planned: CleaningPlan, rows: DataFrame, require_rule: Callable[[], None]
+) -> tuple[CleaningPlan, dict[int, LakelogError]]:
     """Execute a plan. A failure in one partition does not stop the others.
 
     Args:
@@ -186,11 +190,11 @@ def carry_out(
     rewritten: set[tuple[int, int]] = set()
     if planned.drops:
         require_rule()
-    end = _announce(log, planned)
+    end = _mark_cleaned(log, planned)
     if planned.drops:
         require_rule()
-    for group in groups(planned.segments_to_rewrite, GROUP_OCTETS, GROUP_SEGMENTS):
-        failed, end = _rewritten(
+    for group in group_segments(planned.segments_to_rewrite, MAX_COMMIT_BYTES, MAX_COMMIT_SEGMENTS):
+        failed, end = _rewrite_group(
             log, planned, rows, end, [(index, segment) for index, segment in group if index not in errors]
         )
         rewritten.update(
@@ -199,12 +203,12 @@ def carry_out(
         errors |= failed
     executed = _write_tombstones(log, planned, errors)
     if not _write_checkpoints(log, planned, errors, end):
-        _write_checkpoints(log, planned, errors, log_end(log))
+        _write_checkpoints(log, planned, errors, read_log_end(log))
     return executed.restrict_to_executed(rewritten, errors), errors
 
 
-def _rewritten(
-    log: TopicLog, planned: Plan, rows: DataFrame, end: LogEnd, group: Sequence[tuple[int, Segment]]
+def _rewrite_group(
+    log: TopicLog, planned: CleaningPlan, rows: DataFrame, end: LogEnd, group: Sequence[tuple[int, Segment]]
 ) -> tuple[dict[int, LakelogError], LogEnd]:
     """Rewrite a group of segments in one commit. If that fails, retry with one commit per partition.
 
@@ -215,34 +219,34 @@ def _rewritten(
     if not group:
         return errors, end
     try:
-        return errors, _after(end, dropping.rewrite(log, rows, end, group, planned.to, now=planned.now))
+        return errors, _advance_version(end, dropping.rewrite(log, rows, end, group, planned.to, now=planned.now))
     except LakelogError as error:
         partitions = sorted({index for index, _ in group})
         if len(partitions) == 1 or error.name == TABLE_LOCKED:
             return dict.fromkeys(partitions, error), end
         for partition in partitions:
-            failed, end = _rewritten(
+            failed, end = _rewrite_group(
                 log, planned, rows, end, [(index, segment) for index, segment in group if index == partition]
             )
             errors |= failed
     return errors, end
 
 
-def _after(end: LogEnd, version: int) -> LogEnd:
+def _advance_version(end: LogEnd, version: int) -> LogEnd:
     """Advance ``end`` to this clean's commit, which moves no offsets, unless another commit came in between."""
     return replace(end, version=version, batch=None, file=None) if version == end.version + 1 else end
 
 
-def _announce(log: TopicLog, planned: Plan) -> LogEnd:
+def _mark_cleaned(log: TopicLog, planned: CleaningPlan) -> LogEnd:
     """Record in the log state which offsets are about to be removed. Return the log end as of that commit."""
     for _ in attempts(log.name):
-        end = log_end(log, pin=True, known=planned.end)
+        end = read_log_end(log, pin=True, known=planned.end)
         state.require_writable(log, end)
-        if any(_state(end, index) != _state(planned.end, index) for index in planned.end.tails):
+        if any(_get_state_id(end, index) != _get_state_id(planned.end, index) for index in planned.end.tails):
             break
         states = {}
         for index, tail in end.tails.items():
-            last, deletes = _missing(planned.drops, index)
+            last, deletes = _get_last_removed(planned.drops, index)
             cleaned, deletes_from = max(tail.state.cleaned, last + 1), max(tail.state.deletes_from, deletes + 1)
             if (cleaned, deletes_from) != (tail.state.cleaned, tail.state.deletes_from):
                 states[index] = tail.state.next(uuid.uuid4().hex, cleaned=cleaned, deletes_from=deletes_from)
@@ -251,27 +255,27 @@ def _announce(log: TopicLog, planned: Plan) -> LogEnd:
         version = state.change_state(log, end, states, "clean", now=planned.now)
         if version is not None:
             tails = {index: replace(tail, state=states.get(index, tail.state)) for index, tail in end.tails.items()}
-            return _after(replace(end, tails=tails), version)
+            return _advance_version(replace(end, tails=tails), version)
     raise Conflict(
         f"{log.name}: another writer changed the log state during the clean. Nothing was cleaned. Try again later."
     )
 
 
-def _state(end: LogEnd, partition: int) -> tuple[int, int, str]:
+def _get_state_id(end: LogEnd, partition: int) -> tuple[int, int, str]:
     """Identify a partition's state. The epoch is not enough: a restore that keeps the log does not change it."""
     state = end.tails[partition].state
     return state.epoch, state.sequence, state.batch
 
 
-def _missing(drops: Mapping[tuple[int, int], Drops], partition: int) -> tuple[int, int]:
-    """Return the offsets of the last record and the last significant delete to remove. See `Drops`."""
+def _get_last_removed(drops: Mapping[tuple[int, int], RemovalCounts], partition: int) -> tuple[int, int]:
+    """Return the offsets of the last record and the last significant delete to remove. See `RemovalCounts`."""
     partition_drops = [dropped for (index, _), dropped in drops.items() if index == partition]
     return max((dropped.last for dropped in partition_drops), default=-1), max(
         (dropped.last_delete for dropped in partition_drops), default=-1
     )
 
 
-def _write_tombstones(log: TopicLog, planned: Plan, errors: Mapping[int, LakelogError]) -> Plan:
+def _write_tombstones(log: TopicLog, planned: CleaningPlan, errors: Mapping[int, LakelogError]) -> CleaningPlan:
     """Apply the plan to silver's tombstones. Return it without the deletions that a concurrent merge postponed."""
     if not any(planned.count(name) for name in ("expired", "stamped", "forgotten")):
         return planned
@@ -282,7 +286,7 @@ def _write_tombstones(log: TopicLog, planned: Plan, errors: Mapping[int, Lakelog
         if counts["expired"] and index not in errors
     }
     config = log.config
-    tombstones = Tombstones(
+    tombstones = TombstoneUpdate(
         stamp,
         expire,
         config.number("delete.retention.ms"),
@@ -292,9 +296,9 @@ def _write_tombstones(log: TopicLog, planned: Plan, errors: Mapping[int, Lakelog
     )
     deletes_immediately = log.rule.versioned and tombstones.version_retention_ms == 0 and planned.count("expired")
 
-    def write() -> Plan:
+    def write() -> CleaningPlan:
         # A merge since planning may have seen late records of deleted keys. Keep the versions until the next clean.
-        known = progress(log) if planned.count("forgotten") or deletes_immediately else None
+        known = read_progress(log) if planned.count("forgotten") or deletes_immediately else None
         as_planned = known is None or known.next == dict(planned.merged)
         withheld, late = (planned.withheld, planned.late) if as_planned else (None, None)
         replace(tombstones, withheld=withheld, late=late, known=known).write(log)
@@ -309,7 +313,7 @@ def _write_tombstones(log: TopicLog, planned: Plan, errors: Mapping[int, Lakelog
     return retry_on_conflict(log.name, write)
 
 
-def _write_checkpoints(log: TopicLog, planned: Plan, errors: Mapping[int, LakelogError], end: LogEnd) -> bool:
+def _write_checkpoints(log: TopicLog, planned: CleaningPlan, errors: Mapping[int, LakelogError], end: LogEnd) -> bool:
     """Record the new first dirty offsets and segment sizes. Skip partitions that are unchanged or in a new epoch.
 
     Return False, without writing, if the log state no longer matches ``end``.
@@ -339,8 +343,8 @@ def _write_checkpoints(log: TopicLog, planned: Plan, errors: Mapping[int, Lakelo
         )
     if not rows:
         return True
-    metadata = note("clean", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
-    frame = control_frame(log.spark, log.types, rows, planned.now)
+    metadata = build_metadata("clean", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
+    frame = build_control_frame(log.spark, log.types, rows, planned.now)
     known = {row[0]: end.tails[row[0]] for row in rows}
     return (
         guard.insert(log, frame, known, None, now=planned.now, count=len(rows), user_metadata=metadata, of_state=True)
@@ -348,8 +352,8 @@ def _write_checkpoints(log: TopicLog, planned: Plan, errors: Mapping[int, Lakelo
     )
 
 
-def winners_of(log: TopicLog, merge_progress: Progress, end: LogEnd, *, ahead: bool) -> DataFrame:
+def load_winners(log: TopicLog, merge_progress: Progress, end: LogEnd, *, ahead: bool) -> DataFrame:
     """Read the latest table for the cleaner. With ``ahead``, simulate a merge up to the log end first."""
     if ahead:
-        return winners.winners_ahead(log, merge_progress, end.ends(), end.version)
-    return frames.kept(winners.winners(log, merge_progress))
+        return winners.simulate_winners(log, merge_progress, end.ends(), end.version)
+    return frames.checkpoint_lazily(winners.read_winners(log, merge_progress))

@@ -15,7 +15,7 @@ OLDER_VERSION, NO_VERSION, EARLIER_OFFSET, BEFORE_DELETE = (
 
 
 @dataclass(frozen=True)
-class Contender:
+class Candidate:
     """A record to rank. ``version`` is the rank of its version among the key's records, or None if it has none."""
 
     offset: int
@@ -38,7 +38,7 @@ class Outcome:
 Rank = tuple[int, bool, int, int]
 
 
-def outcomes(contenders: Sequence[Contender], *, versioned: bool, barriers: bool) -> dict[int, Outcome]:
+def rank_records(contenders: Sequence[Candidate], *, versioned: bool, barriers: bool) -> dict[int, Outcome]:
     """Rank the records of one key in one partition, and return the outcome by offset.
 
     Args:
@@ -58,12 +58,12 @@ def outcomes(contenders: Sequence[Contender], *, versioned: bool, barriers: bool
         best = record.offset if behind[record.offset] is None else best
     by_offset = {}
     for offset, rank in ranks.items():
-        reason = None if best is None or offset == best else _reason(rank, ranks[best])
+        reason = None if best is None or offset == best else _explain_loss(rank, ranks[best])
         by_offset[offset] = Outcome(reason, None if reason is None else best, behind[offset])
     return by_offset
 
 
-def _reason(rank: Rank, winner: Rank) -> str:
+def _explain_loss(rank: Rank, winner: Rank) -> str:
     if rank[0] < winner[0]:
         return BEFORE_DELETE
     if rank[1] != winner[1]:

@@ -20,30 +20,30 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, fields
 from typing import TYPE_CHECKING
 
-from lakelog.cleaning.plan import Segment, spans
-from lakelog.cleaning.segments import by_partition
-from lakelog.cleaning.winners import due
+from lakelog.cleaning.plan import Segment, merge_offset_ranges
+from lakelog.cleaning.segments import query_with_fallback
+from lakelog.cleaning.winners import is_expired_tombstone
 from lakelog.delta import past, tables
-from lakelog.delta.errors import raised
-from lakelog.delta.statement import FEW, interpreted
+from lakelog.delta.errors import has_error_marker
+from lakelog.delta.statement import INTERPRETED_MAX_ROWS, disable_codegen
 from lakelog.errors import Conflict, LakelogError
-from lakelog.log.guard import STATE_MOVED, states_hold
-from lakelog.log.notes import note
-from lakelog.log.rows import STATE_SEGMENT, any_of, in_segments
+from lakelog.log.guard import STATE_MOVED, build_states_match_sql
+from lakelog.log.notes import build_metadata
+from lakelog.log.rows import STATE_SEGMENT, any_of, build_segment_filter
 from lakelog.log.tail import LogEnd
-from lakelog.model.records import header_octets, looked_up, octets
+from lakelog.model.records import build_lookup, build_size_sql, sum_header_bytes
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import shaped
+from lakelog.model.widening import widen_column
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 # Segments up to this total size in bytes are written by a single task, one file per segment.
-SMALL = 8 << 20
+SINGLE_TASK_BYTES = 8 << 20
 
 
 @dataclass(frozen=True)
-class Drops:
+class RemovalCounts:
     """The records and bytes to remove from a segment, by reason.
 
     ``last`` is the highest removed offset. ``last_delete`` is the highest offset of a removed significant delete (an
@@ -70,7 +70,7 @@ class Drops:
         return self.superseded_octets + self.expired_octets + self.unkeyed_octets
 
 
-def drops(
+def count_removals(
     log: TopicLog,
     rows: DataFrame,
     end: LogEnd,
@@ -78,7 +78,7 @@ def drops(
     segments: Mapping[int, Sequence[Segment]],
     *,
     now: int,
-) -> tuple[dict[tuple[int, int], Drops], dict[int, LakelogError]]:
+) -> tuple[dict[tuple[int, int], RemovalCounts], dict[int, LakelogError]]:
     """Count what compaction would remove from the given segments.
 
     Args:
@@ -98,24 +98,26 @@ def drops(
     if not bases:
         return {}, {}
 
-    def count(chosen: Collection[int]) -> dict[tuple[int, int], Drops]:
-        return _counted(log, rows, end, to, {index: bases[index] for index in chosen}, now)
+    def count(chosen: Collection[int]) -> dict[tuple[int, int], RemovalCounts]:
+        return _count_in_segments(log, rows, end, to, {index: bases[index] for index in chosen}, now)
 
-    return by_partition(bases, count)
+    return query_with_fallback(bases, count)
 
 
-def _counted(
+def _count_in_segments(
     log: TopicLog, rows: DataFrame, end: LogEnd, to: Mapping[int, int], chosen: Mapping[int, Sequence[int]], now: int
-) -> dict[tuple[int, int], Drops]:
+) -> dict[tuple[int, int], RemovalCounts]:
     """Count the removable records of the chosen segments in one Spark job."""
     from pyspark.sql import functions as F
 
-    stored = past.pinned(log.spark, log.table, end.version).filter(in_segments(chosen) & F.col("control").isNull())
-    stored = stored.withColumn("value", shaped(F.col("value"), stored.schema["value"].dataType, log.types.value))
-    barrier = F.col("tombstone") & log.rule.version().isNull() if log.rule.barriers else F.lit(False)
-    size = F.expr(f"{octets('key', log.types.key)} + {octets('value', log.types.value)}") + header_octets(
-        F.col("headers")
+    stored = past.read_pinned(log.spark, log.table, end.version).filter(
+        build_segment_filter(chosen) & F.col("control").isNull()
     )
+    stored = stored.withColumn("value", widen_column(F.col("value"), stored.schema["value"].dataType, log.types.value))
+    barrier = F.col("tombstone") & log.rule.version().isNull() if log.rule.barriers else F.lit(False)
+    size = F.expr(
+        f"{build_size_sql('key', log.types.key)} + {build_size_sql('value', log.types.value)}"
+    ) + sum_header_bytes(F.col("headers"))
     records = stored.select(
         "partition",
         "segment",
@@ -125,10 +127,10 @@ def _counted(
         size.alias("octets"),
     )
     latest = rows.filter(~F.col("remembered") & F.col("partition").isin(sorted(chosen))).select(
-        "partition", "offset", due(now).alias("due")
+        "partition", "offset", is_expired_tombstone(now).alias("due")
     )
     joined = records.join(latest, ["partition", "offset"], "left")
-    below = F.col("offset") < looked_up([to.get(index, -1) for index in range(log.partitions)], F.col("partition"))
+    below = F.col("offset") < build_lookup([to.get(index, -1) for index in range(log.partitions)], F.col("partition"))
     expired = F.coalesce("due", F.lit(False))
     unkeyed = below & F.col("keyless")
     superseded = below & ~F.col("keyless") & F.col("due").isNull()
@@ -149,9 +151,11 @@ def _counted(
             ),
         )
     )
-    with tables.door(log.table):
+    with tables.translate_errors(log.table):
         return {
-            (row["partition"], row["segment"]): Drops(**{field.name: int(row[field.name]) for field in fields(Drops)})
+            (row["partition"], row["segment"]): RemovalCounts(
+                **{field.name: int(row[field.name]) for field in fields(RemovalCounts)}
+            )
             for row in counts.collect()
         }
 
@@ -184,10 +188,10 @@ def rewrite(
     from pyspark.sql import functions as F
 
     partition_segments = {index: [segment for partition, segment in run if partition == index] for index, _ in run}
-    cleanable = looked_up([to.get(index, -1) for index in range(log.partitions)], F.col("partition"))
-    latest = F.broadcast(_marks(log, rows, partition_segments, to, now))
+    cleanable = build_lookup([to.get(index, -1) for index in range(log.partitions)], F.col("partition"))
+    latest = F.broadcast(_select_winners(log, rows, partition_segments, to, now))
     table = tables.read(log.spark, log.table)
-    where = in_segments(
+    where = build_segment_filter(
         {index: [segment.base for segment in segments] for index, segments in partition_segments.items()}
     )
     same_record = (
@@ -199,15 +203,15 @@ def rewrite(
     expired, is_latest = F.coalesce("m_due", F.lit(False)), F.col("m_due").isNotNull() & F.col("key").isNotNull()
     keep = F.col("control").isNotNull() | (~expired & (is_latest | (F.col("segment") >= cleanable)))
     kept = joined.filter(keep).select(*table.columns)
-    guarded = _gated(kept, log, end, list(partition_segments))
-    small = sum(segment.octets for _, segment in run) <= SMALL
+    guarded = _add_state_guard(kept, log, end, list(partition_segments))
+    small = sum(segment.octets for _, segment in run) <= SINGLE_TASK_BYTES
     written = guarded.coalesce(1) if small else guarded
-    metadata = note("clean", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
+    metadata = build_metadata("clean", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
     try:
-        with interpreted(log.spark, small and sum(segment.records for _, segment in run) <= FEW):
+        with disable_codegen(log.spark, small and sum(segment.records for _, segment in run) <= INTERPRETED_MAX_ROWS):
             return tables.replace(written, log.table, where, user_metadata=metadata)
     except Exception as error:
-        if not raised(error, STATE_MOVED):
+        if not has_error_marker(error, STATE_MOVED):
             raise
         raise Conflict(
             f"{log.name}: another writer changed the log state during the clean. Segments cleaned so far stay"
@@ -215,7 +219,7 @@ def rewrite(
         ) from error
 
 
-def _marks(
+def _select_winners(
     log: TopicLog, rows: DataFrame, partition_segments: Mapping[int, Sequence[Segment]], to: Mapping[int, int], now: int
 ) -> DataFrame:
     """Select the silver rows needed to filter the segments, as ``m_partition``, ``m_offset`` and ``m_due``.
@@ -229,20 +233,22 @@ def _marks(
     inside = [
         (partition == index) & (offset >= low) & (offset < high)
         for index, segments in partition_segments.items()
-        for low, high in spans(segments)
+        for low, high in merge_offset_ranges(segments)
     ]
     cleanable_ends = {
         index: max((segment.end for segment in segments if segment.base < to.get(index, -1)), default=-1)
         for index, segments in partition_segments.items()
     }
-    below = offset < looked_up([cleanable_ends.get(index, -1) for index in range(log.partitions)], partition)
+    below = offset < build_lookup([cleanable_ends.get(index, -1) for index in range(log.partitions)], partition)
     selected = (
-        rows.filter(any_of(inside) & ~F.col("remembered")).withColumn("m_due", due(now)).filter(below | F.col("m_due"))
+        rows.filter(any_of(inside) & ~F.col("remembered"))
+        .withColumn("m_due", is_expired_tombstone(now))
+        .filter(below | F.col("m_due"))
     )
     return selected.select(partition.alias("m_partition"), offset.alias("m_offset"), "m_due")
 
 
-def _gated(rows: DataFrame, log: TopicLog, end: LogEnd, partitions: Sequence[int]) -> DataFrame:
+def _add_state_guard(rows: DataFrame, log: TopicLog, end: LogEnd, partitions: Sequence[int]) -> DataFrame:
     """Make the write fail unless each partition's newest state row, read in the same transaction, matches ``end``."""
     from pyspark.sql import functions as F
 
@@ -250,7 +256,7 @@ def _gated(rows: DataFrame, log: TopicLog, end: LogEnd, partitions: Sequence[int
     states = tables.read(log.spark, log.table).filter(
         F.col("partition").isin(partitions) & (F.col("segment") == STATE_SEGMENT)
     )
-    state_matches = F.broadcast(states.agg(F.expr(states_hold(tails)).alias("g_held")))
+    state_matches = F.broadcast(states.agg(F.expr(build_states_match_sql(tails)).alias("g_held")))
     abort = F.raise_error(F.lit(STATE_MOVED)).cast("int")
     checked = rows.join(state_matches, F.lit(True), "left").withColumn(
         "epoch", F.when(F.col("g_held"), F.col("epoch")).otherwise(abort)

@@ -10,28 +10,28 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.cleaning import segments
-from lakelog.cleaning.contest import Contender, Outcome, outcomes
+from lakelog.cleaning.contest import Candidate, Outcome, rank_records
 from lakelog.cleaning.plan import ACTIVE, LAG, Decision, PartitionLog, Segment, decide
 from lakelog.cleaning_results import Explained, ExplainedPartition, ExplainedRecord, WhatIf
 from lakelog.delta import frames, tables
 from lakelog.errors import InvalidRequest
-from lakelog.inputs.keys import NamedKey
+from lakelog.inputs.keys import ParsedKey
 from lakelog.latest import recompute, silver
 from lakelog.latest.progress import Progress
 from lakelog.log import bronze
 from lakelog.log.tail import LogEnd
 from lakelog.model import config
 from lakelog.model.config import RULE_SETTINGS, did_you_mean
-from lakelog.model.json_values import plain
+from lakelog.model.json_values import to_json_value
 from lakelog.model.ordering import OrderingRule
-from lakelog.model.records import as_datetime, looked_up
+from lakelog.model.records import as_datetime, build_lookup
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
     from pyspark.sql import Row
 
 # What the cleaner does with a record.
-LATEST, TOMBSTONE, STAMPED, GOES, WAITS, NO_COMPACTION, GONE = (
+LATEST, TOMBSTONE, STAMPED, REMOVED_NEXT_CLEAN, REMOVED_WHEN_DIRTY, NO_COMPACTION, ALREADY_REMOVED = (
     "latest-stays",
     "tombstone-waits-for-a-clean",
     "tombstone-goes-at",
@@ -41,10 +41,12 @@ LATEST, TOMBSTONE, STAMPED, GOES, WAITS, NO_COMPACTION, GONE = (
     "gone",
 )
 # The maximum number of example keys in a what-if result.
-NAMED = 20
+MAX_EXAMPLES = 20
 
 
-def under(log: TopicLog, stored: Mapping[str, str], settings: Mapping[str, Any], lake: Mapping[str, str]) -> TopicLog:
+def override_ordering(
+    log: TopicLog, stored: Mapping[str, str], settings: Mapping[str, Any], lake: Mapping[str, str]
+) -> TopicLog:
     """Return the topic's log with different ordering settings, without storing them.
 
     Raises:
@@ -57,13 +59,15 @@ def under(log: TopicLog, stored: Mapping[str, str], settings: Mapping[str, Any],
             f"{unknown} is not an ordering setting.{did_you_mean(unknown, RULE_SETTINGS)}"
             f" Valid settings: {', '.join(RULE_SETTINGS)}."
         )
-    after, _ = config.changed(stored, settings, lake)
+    after, _ = config.apply_changes(stored, settings, lake)
     rule = OrderingRule.from_config(after)
     rule.version_type(log.types.value)
     return replace(log, config=after, rule=rule)
 
 
-def explain(log: TopicLog, configured: TopicLog, end: LogEnd, state: Progress, key: NamedKey, *, now: int) -> Explained:
+def explain(
+    log: TopicLog, configured: TopicLog, end: LogEnd, state: Progress, key: ParsedKey, *, now: int
+) -> Explained:
     """List the records of a key with the outcome of each.
 
     Args:
@@ -78,16 +82,16 @@ def explain(log: TopicLog, configured: TopicLog, end: LogEnd, state: Progress, k
     """
     logs = segments.read(configured, end).logs
     decisions = {index: decide(partition_log, configured.config, now=now) for index, partition_log in logs.items()}
-    stored = _rows(log, configured, end, state, key)
+    stored = _collect_records(log, configured, end, state, key)
     partitions = []
     for index in sorted({row["partition"] for row in stored}):
         partition_rows = [row for row in stored if row["partition"] == index]
-        contenders = [Contender(row["offset"], row["place"], row["tombstone"]) for row in partition_rows]
-        ranking = outcomes(contenders, versioned=log.rule.versioned, barriers=log.rule.barriers)
+        contenders = [Candidate(row["offset"], row["place"], row["tombstone"]) for row in partition_rows]
+        ranking = rank_records(contenders, versioned=log.rule.versioned, barriers=log.rule.barriers)
         horizons = [row["horizon"] for row in partition_rows if row["horizon"] is not None]
         horizon = horizons[0] if horizons else None
-        context = _Place(log, logs[index], decisions[index], state.next[index], horizon)
-        with tables.door(log.table):
+        context = _PartitionContext(log, logs[index], decisions[index], state.next[index], horizon)
+        with tables.translate_errors(log.table):
             records = [
                 context.explain_record(row, ranking[row["offset"]])
                 for row in sorted(partition_rows, key=lambda row: row["offset"])
@@ -99,17 +103,17 @@ def explain(log: TopicLog, configured: TopicLog, end: LogEnd, state: Progress, k
     return Explained(log.name, key.shown, str(log.rule), log.rule != configured.rule, partitions)
 
 
-def _rows(log: TopicLog, configured: TopicLog, end: LogEnd, state: Progress, key: NamedKey) -> list[Row]:
+def _collect_records(log: TopicLog, configured: TopicLog, end: LogEnd, state: Progress, key: ParsedKey) -> list[Row]:
     """Collect the key's log records, plus its silver row if the log no longer has it. ``place`` ranks the versions."""
     from pyspark.sql import Window
     from pyspark.sql import functions as F
 
     columns = ["partition", "offset", "epoch", "timestamp", "tombstone", "value", "headers"]
-    records = bronze.records(log, at=end.version).filter(key.test())
+    records = bronze.read_records(log, at=end.version).filter(key.test())
     starts = [end.starts()[index] for index in range(log.partitions)]
-    records = records.filter(F.col("offset") >= looked_up(starts, F.col("partition")))
+    records = records.filter(F.col("offset") >= build_lookup(starts, F.col("partition")))
     records = records.select(*columns, log.rule.version().alias("version"), log.rule.invalid_version().alias("invalid"))
-    latest = silver.rows(configured, state.version).filter(key.test())
+    latest = silver.read_rows(configured, state.version).filter(key.test())
     latest = latest.select(
         *columns,
         log.rule.version().alias("version"),
@@ -117,7 +121,7 @@ def _rows(log: TopicLog, configured: TopicLog, end: LogEnd, state: Progress, key
         F.col("delete_horizon").alias("horizon"),
     )
     if log.rule == configured.rule and log.rule.versioned:
-        deleted = silver.remembered(configured).filter(key.test())
+        deleted = silver.read_remembered_versions(configured).filter(key.test())
         latest = latest.unionAll(deleted.select(*columns, "version", F.lit(False), F.lit(None).cast("timestamp")))
     latest_offsets = latest.select(
         F.col("partition").alias("s_partition"),
@@ -125,8 +129,8 @@ def _rows(log: TopicLog, configured: TopicLog, end: LogEnd, state: Progress, key
         F.unix_millis("horizon").alias("horizon"),
     )
     same_record = (F.col("partition") == F.col("s_partition")) & (F.col("offset") == F.col("s_offset"))
-    with tables.door(log.table):
-        rows = frames.kept(
+    with tables.translate_errors(log.table):
+        rows = frames.checkpoint_lazily(
             records.join(F.broadcast(latest_offsets), same_record, "left")
             .drop("s_partition")
             .withColumn("in_log", F.lit(True))
@@ -145,11 +149,11 @@ def _rows(log: TopicLog, configured: TopicLog, end: LogEnd, state: Progress, key
             Window.partitionBy("partition", F.col("version").isNotNull()).orderBy("version")
         )
         ranked = combined.withColumn("place", F.when(F.col("version").isNotNull(), version_rank))
-        return frames.in_python(ranked.select("*", F.unix_millis("timestamp").alias("ms"))).collect()
+        return frames.prepare_for_collect(ranked.select("*", F.unix_millis("timestamp").alias("ms"))).collect()
 
 
 @dataclass(frozen=True)
-class _Place:
+class _PartitionContext:
     """The partition state needed to explain its records."""
 
     log: TopicLog
@@ -171,9 +175,9 @@ class _Place:
             None if segment is None or not row["in_log"] else segment.base,
             as_datetime(row["ms"]),
             row["tombstone"],
-            plain(row["value"], types["value"]),
+            to_json_value(row["value"], types["value"]),
             headers,
-            plain(row["version"], types["version"]),
+            to_json_value(row["version"], types["version"]),
             row["invalid"],
             row["offset"] < self.merged,
             row["in_log"],
@@ -187,7 +191,7 @@ class _Place:
     def predict_action(self, row: Row, outcome: Outcome, segment: Segment | None) -> tuple[str, int | None]:
         """Return what the cleaner will do with a record and, if known, the earliest time."""
         if not row["in_log"] or segment is None:
-            return GONE, None
+            return ALREADY_REMOVED, None
         if not self.log.config.policy("compact"):
             return NO_COMPACTION, None
         if outcome.reason is None:
@@ -197,10 +201,16 @@ class _Place:
         skip_reason = self.decision.get_skip_reason(segment, self.segments.active)
         if skip_reason == LAG:
             return LAG, segment.largest_ms + self.log.config.number("min.compaction.lag.ms")
-        return (ACTIVE, None) if skip_reason == ACTIVE else (GOES, None) if skip_reason is None else (WAITS, None)
+        return (
+            (ACTIVE, None)
+            if skip_reason == ACTIVE
+            else (REMOVED_NEXT_CLEAN, None)
+            if skip_reason is None
+            else (REMOVED_WHEN_DIRTY, None)
+        )
 
 
-def what_if(log: TopicLog, configured: TopicLog, end: LogEnd) -> WhatIf:
+def compare_rules(log: TopicLog, configured: TopicLog, end: LogEnd) -> WhatIf:
     """Count the keys whose latest record would differ under another ordering rule.
 
     Args:
@@ -213,16 +223,16 @@ def what_if(log: TopicLog, configured: TopicLog, end: LogEnd) -> WhatIf:
     from pyspark.sql import functions as F
 
     ends = end.ends()
-    current = recompute.winners(configured, ends).select(
+    current = recompute.compute_winners(configured, ends).select(
         "partition", "key", F.col("offset").alias("from_offset"), F.col("tombstone").alias("from_tombstone")
     )
-    other = recompute.winners(log, ends, remembered=False)
+    other = recompute.compute_winners(log, ends, remembered=False)
     names = {"partition": "t_partition", "key": "t_key", "offset": "to_offset", "tombstone": "to_tombstone"}
     proposed = other.select([F.col(name).alias(alias) for name, alias in names.items()])
     same_key = (F.col("partition") == F.col("t_partition")) & F.col("key").eqNullSafe(F.col("t_key"))
     both = proposed.join(current, same_key, "left")
-    with tables.door(log.table):
-        both = frames.kept(
+    with tables.translate_errors(log.table):
+        both = frames.checkpoint_lazily(
             both.select("t_partition", "t_key", "from_offset", "from_tombstone", "to_offset", "to_tombstone")
         )
         changed = ~F.col("from_offset").eqNullSafe(F.col("to_offset"))
@@ -233,14 +243,14 @@ def what_if(log: TopicLog, configured: TopicLog, end: LogEnd) -> WhatIf:
             F.count_if(changed & was_live & ~is_live).alias("deleted"),
             F.count_if(changed & ~was_live & is_live).alias("live_again"),
         ).collect()[0]
-        first = both.filter(changed).orderBy("t_partition", "to_offset").limit(NAMED)
-        sample = frames.in_python(first).collect() if counts["changed"] else []
-        keys = [plain(row["t_key"], log.types.key) for row in sample]
+        first = both.filter(changed).orderBy("t_partition", "to_offset").limit(MAX_EXAMPLES)
+        sample = frames.prepare_for_collect(first).collect() if counts["changed"] else []
+        keys = [to_json_value(row["t_key"], log.types.key) for row in sample]
     examples = [
         {"partition": row["t_partition"], "key": key, "from_offset": row["from_offset"], "to_offset": row["to_offset"]}
         for row, key in zip(sample, keys, strict=True)
     ]
-    cleaned = _incomplete(end)
+    cleaned = _find_incomplete_partitions(end)
     return WhatIf(
         log.name,
         str(configured.rule),
@@ -254,6 +264,6 @@ def what_if(log: TopicLog, configured: TopicLog, end: LogEnd) -> WhatIf:
     )
 
 
-def _incomplete(end: LogEnd) -> Sequence[int]:
+def _find_incomplete_partitions(end: LogEnd) -> Sequence[int]:
     """Return the partitions from which records have been removed."""
     return [index for index, tail in sorted(end.tails.items()) if not tail.state.is_complete]

@@ -14,60 +14,62 @@ from lakelog.latest import silver
 from lakelog.latest.control_rows import CONTROL_BUCKET
 from lakelog.log import bronze
 from lakelog.log.tail import LogEnd
-from lakelog.model.records import looked_up
+from lakelog.model.records import build_lookup
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
 # If more versions than this must be kept, the clean drops none.
-MOST = 10_000
+MAX_KEPT_VERSIONS = 10_000
 
 
-def is_due(now: int, forget_ms: int) -> Column:
+def is_version_expired(now: int, forget_ms: int) -> Column:
     """Return a condition that is true once a deleted key's version has passed its retention."""
     from pyspark.sql import functions as F
 
     return F.unix_millis("delete_horizon") <= F.lit(now - forget_ms) if forget_ms >= 0 else F.lit(False)
 
 
-def due(log: TopicLog, *, now: int, forget_ms: int) -> DataFrame:
+def read_expired_versions(log: TopicLog, *, now: int, forget_ms: int) -> DataFrame:
     """Read the versions of deleted keys that have passed their retention."""
-    return silver.remembered(log).filter(is_due(now, forget_ms))
+    return silver.read_remembered_versions(log).filter(is_version_expired(now, forget_ms))
 
 
-def expiring(log: TopicLog, *, now: int) -> DataFrame:
+def read_expired_tombstones(log: TopicLog, *, now: int) -> DataFrame:
     """Read the tombstones that have reached their delete horizon."""
     rows = tables.read(log.spark, log.silver).filter(f"bucket > {CONTROL_BUCKET} AND tombstone AND control IS NULL")
     return rows.filter(f"unix_millis(delete_horizon) <= {now}")
 
 
-def withheld(log: TopicLog, end: LogEnd, dirty: Mapping[int, int], rows: DataFrame) -> dict[int, list[int]] | None:
+def find_versions_to_keep(
+    log: TopicLog, end: LogEnd, dirty: Mapping[int, int], rows: DataFrame
+) -> dict[int, list[int]] | None:
     """Return the offsets, by partition, of the versions that must be kept, or None if there are too many to list.
 
     Args:
         log: the topic's log.
         end: the pinned log end.
         dirty: the first dirty offset of each partition after the clean.
-        rows: the silver rows to drop, from `due` or `expiring`.
+        rows: the silver rows to drop, from `read_expired_versions` or `read_expired_tombstones`.
 
     Cost: one Spark job that joins the keys of ``rows`` with those of the dirty part of the log.
     """
     from pyspark.sql import functions as F
 
-    first_dirty = looked_up([dirty[index] for index in range(log.partitions)], F.col("partition"))
-    dirty_keys = bronze.records(log, at=end.version).filter(F.col("offset") >= first_dirty)
+    first_dirty = build_lookup([dirty[index] for index in range(log.partitions)], F.col("partition"))
+    dirty_keys = bronze.read_records(log, at=end.version).filter(F.col("offset") >= first_dirty)
     dirty_keys = dirty_keys.select(F.col("partition").alias("h_partition"), F.col("key").alias("h_key"))
     same_key = (F.col("partition") == F.col("h_partition")) & (F.col("key") == F.col("h_key"))
-    with tables.door(log.table):
+    with tables.translate_errors(log.table):
         matches = (
             rows.select("partition", "key", "offset")
             .join(dirty_keys, same_key, "left_semi")
             .select("partition", "offset")
-            .limit(MOST + 1)
+            .limit(MAX_KEPT_VERSIONS + 1)
             .collect()
         )
-    if len(matches) > MOST:
+    if len(matches) > MAX_KEPT_VERSIONS:
         return None
     by_partition: dict[int, list[int]] = {}
     for row in matches:

@@ -14,7 +14,7 @@ from lakelog.model.config import LONG_MAX, TopicConfig
 
 # Why a partition is cleaned, or not.
 FORCED, RATIO, OVERDUE = "forced", "dirty-ratio", "max-compaction-lag"
-NOT_DIRTY, BELOW_RATIO, BEYOND_BYTES, NO_COMPACTION, ERROR = (
+NOT_DIRTY, BELOW_RATIO, OVER_BYTE_LIMIT, NO_COMPACTION, ERROR = (
     "nothing-dirty",
     "below-ratio",
     "max-bytes",
@@ -108,7 +108,7 @@ def decide(log: PartitionLog, config: TopicConfig, *, now: int, force: bool = Fa
     to = max(first, min(log.active, log.active if first_recent is None else first_recent))
     cleanable = sum(segment.weight for segment in dirty if segment.base < to)
     clean = sum(segment.weight for segment in log.closed if segment.end <= first)
-    delay = _delay(dirty, config.number("max.compaction.lag.ms"), now) if config.policy("compact") else 0
+    delay = _compute_delay(dirty, config.number("max.compaction.lag.ms"), now) if config.policy("compact") else 0
     ratio = cleanable / (clean + cleanable) if clean + cleanable else 0.0
     if not config.policy("compact"):
         selected, reason = False, NO_COMPACTION
@@ -123,7 +123,9 @@ def decide(log: PartitionLog, config: TopicConfig, *, now: int, force: bool = Fa
     return Decision(log.partition, selected, reason, first, to, clean, cleanable, delay, first_recent)
 
 
-def bounded(decisions: Mapping[int, Decision], logs: Mapping[int, PartitionLog], max_bytes: int) -> dict[int, Decision]:
+def apply_byte_limit(
+    decisions: Mapping[int, Decision], logs: Mapping[int, PartitionLog], max_bytes: int
+) -> dict[int, Decision]:
     """Limit the decisions to ``max_bytes`` of dirty segments, dirtiest partition first, but to at least one segment.
 
     Segments below the first dirty offset are not counted, or a clean might never get past them. Most are unchanged,
@@ -146,18 +148,18 @@ def bounded(decisions: Mapping[int, Decision], logs: Mapping[int, PartitionLog],
         limited[index] = (
             replace(decision, to=to)
             if to > decision.first_dirty
-            else replace(decision, selected=False, reason=BEYOND_BYTES)
+            else replace(decision, selected=False, reason=OVER_BYTE_LIMIT)
         )
     return limited
 
 
-def _delay(dirty: Sequence[Segment], lag: int, now: int) -> int:
+def _compute_delay(dirty: Sequence[Segment], lag: int, now: int) -> int:
     """Return how long the oldest dirty segment is overdue. As in Kafka, timestamps of 0 or less are ignored."""
     start_times = [segment.first_ms for segment in dirty if segment.first_ms is not None and segment.first_ms > 0]
     return max(0, now - lag - min(start_times)) if start_times and lag < LONG_MAX else 0
 
 
-def retained_from(log: PartitionLog, config: TopicConfig, *, now: int) -> int:
+def compute_retention_start(log: PartitionLog, config: TopicConfig, *, now: int) -> int:
     """Return the log start offset that ``cleanup.policy=delete`` requires.
 
     As in Kafka, the oldest closed segment is deleted while it is strictly older than ``retention.ms``, or while the
@@ -178,7 +180,7 @@ def retained_from(log: PartitionLog, config: TopicConfig, *, now: int) -> int:
     return max(start, log.start)
 
 
-def groups(
+def group_segments(
     segments: Sequence[tuple[int, Segment]], max_bytes: int, max_segments: int
 ) -> list[list[tuple[int, Segment]]]:
     """Group (partition, segment) pairs into commits of bounded size and count. An oversized segment gets its own."""
@@ -193,7 +195,7 @@ def groups(
     return grouped
 
 
-def spans(segments: Sequence[Segment]) -> list[tuple[int, int]]:
+def merge_offset_ranges(segments: Sequence[Segment]) -> list[tuple[int, int]]:
     """Return the segments' offset ranges, merging adjacent ones. Gaps are excluded because they can be very large."""
     ranges: list[tuple[int, int]] = []
     for segment in sorted(segments, key=lambda segment: segment.base):

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from lakelog.cleaning.dropping import Drops
+from lakelog.cleaning.dropping import RemovalCounts
 from lakelog.cleaning.plan import Decision, PartitionLog, Segment
-from lakelog.cleaning.segments import Segments
+from lakelog.cleaning.segments import SegmentLayout
 from lakelog.cleaning_results import Cleaned, PartitionCleaning, SegmentCleaning
 from lakelog.errors import LakelogError
 from lakelog.log.tail import LogEnd
 
 
 @dataclass(frozen=True)
-class Plan:
+class CleaningPlan:
     """Everything that a clean will do.
 
     Attributes:
@@ -22,7 +22,7 @@ class Plan:
         held: the segments and checkpoint of each partition.
         decisions: whether and how far each partition is cleaned.
         drops: what is removed from each (partition, segment).
-        figures: the tombstone counts of each partition, from `winners.figures`.
+        figures: the tombstone counts of each partition, from `winners.count_tombstone_changes`.
         now: the time in milliseconds.
         withheld: the offsets of deleted keys' versions that are past retention but must be kept. None keeps all.
         late: the same for expiring tombstones, when ``tombstone.version.retention.ms`` is 0.
@@ -31,9 +31,9 @@ class Plan:
     """
 
     end: LogEnd
-    held: Segments
+    held: SegmentLayout
     decisions: Mapping[int, Decision]
-    drops: Mapping[tuple[int, int], Drops]
+    drops: Mapping[tuple[int, int], RemovalCounts]
     figures: Mapping[int, Mapping[str, int]]
     now: int
     withheld: Mapping[int, Sequence[int]] | None
@@ -58,9 +58,9 @@ class Plan:
             (index, segment) for index, log in logs for segment in log.segments if (index, segment.base) in self.drops
         ]
 
-    def restrict_to_executed(self, rewritten: Collection[tuple[int, int]], failed: Collection[int]) -> Plan:
+    def restrict_to_executed(self, rewritten: Collection[tuple[int, int]], failed: Collection[int]) -> CleaningPlan:
         """Reduce the plan to the rewritten segments and the tombstones of the partitions that did not fail."""
-        counts = without(self.figures, failed)
+        counts = zero_failed_counts(self.figures, failed)
         return replace(
             self, drops={key: dropped for key, dropped in self.drops.items() if key in rewritten}, figures=counts
         )
@@ -99,7 +99,7 @@ class Plan:
                 decision.cleanable_octets,
                 round(decision.dirty_ratio, 6),
                 decision.delay_ms,
-                [*_retired(retired.get(index, [])), *self._describe_segments(logs[index], decision)],
+                [*_describe_deleted_segments(retired.get(index, [])), *self._describe_segments(logs[index], decision)],
                 blocked.get(index, []),
                 None if index not in errors else str(errors[index]),
                 None if index not in errors else errors[index].exit_code,
@@ -129,7 +129,7 @@ class Plan:
         for segment in log.segments:
             if segment.end <= log.start:
                 continue
-            dropped = self.drops.get((log.partition, segment.base), Drops())
+            dropped = self.drops.get((log.partition, segment.base), RemovalCounts())
             results.append(
                 SegmentCleaning(
                     segment.base,
@@ -150,13 +150,15 @@ class Plan:
         return results
 
 
-def without(tombstone_counts: Mapping[int, Mapping[str, int]], failed: Collection[int]) -> dict[int, Mapping[str, int]]:
+def zero_failed_counts(
+    tombstone_counts: Mapping[int, Mapping[str, int]], failed: Collection[int]
+) -> dict[int, Mapping[str, int]]:
     """Zero the tombstone counts of the ``failed`` partitions."""
     zeros = {"expired": 0, "stamped": 0, "forgotten": 0}
     return {index: {**counts, **zeros} if index in failed else counts for index, counts in tombstone_counts.items()}
 
 
-def _retired(deleted: Sequence[Segment]) -> list[SegmentCleaning]:
+def _describe_deleted_segments(deleted: Sequence[Segment]) -> list[SegmentCleaning]:
     return [
         SegmentCleaning(
             segment.base,

@@ -9,21 +9,21 @@ from functools import reduce
 from operator import or_
 
 from lakelog.cleaning import segments
-from lakelog.cleaning.plan import PartitionLog, Segment, retained_from
+from lakelog.cleaning.plan import PartitionLog, Segment, compute_retention_start
 from lakelog.delta import tables
 from lakelog.errors import Conflict, OffsetOutOfRange, Refused
 from lakelog.log import state
-from lakelog.log.tail import LogEnd, log_end
+from lakelog.log.tail import LogEnd, read_log_end
 from lakelog.model.log_state import TRUNCATE, Intent
 from lakelog.model.topic_log import TopicLog
 from lakelog.operations import truncate
-from lakelog.operations.truncate import Held
+from lakelog.operations.truncate import LogDependents
 from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.text import choose_hint
 
 
 @dataclass(frozen=True)
-class Moves:
+class RetentionPlan:
     """The planned log start offset of every partition, what blocks any of them, and their segments if read."""
 
     starts: dict[int, int]
@@ -38,39 +38,43 @@ class Moves:
         }
 
 
-def moves(log: TopicLog, end: LogEnd, dependents: Held, *, now: int) -> Moves:
+def plan_retention(log: TopicLog, end: LogEnd, dependents: LogDependents, *, now: int) -> RetentionPlan:
     """Plan the log start offsets that retention requires. Segments are read only under the ``delete`` policy."""
     starts = end.starts()
     if not log.config.policy("delete"):
-        return Moves(starts, {})
+        return RetentionPlan(starts, {})
     # An unreadable partition has no segments here and is left unchanged. The cleaning plan reports its error.
-    logs = segments.read_each(log, end)[0].logs
-    planned = allowed(
+    logs = segments.read_available(log, end)[0].logs
+    planned = apply_blockers(
         log,
         end,
-        {index: retained_from(partition_log, log.config, now=now) for index, partition_log in logs.items()},
+        {index: compute_retention_start(partition_log, log.config, now=now) for index, partition_log in logs.items()},
         dependents,
     )
     return replace(planned, logs=logs)
 
 
-def allowed(log: TopicLog, end: LogEnd, requested: Mapping[int, int], dependents: Held) -> Moves:
+def apply_blockers(
+    log: TopicLog, end: LogEnd, requested: Mapping[int, int], dependents: LogDependents
+) -> RetentionPlan:
     """Accept the requested start offsets, except where a snapshot or consumer group still needs the records."""
     states = {index: tail.state for index, tail in end.tails.items()}
     starts, blocked = end.starts(), dict[int, list[str]]()
     for index, start in sorted(requested.items()):
         if start > states[index].start:
-            blockers = truncate.blockers(
+            blockers = truncate.find_blockers(
                 states, end.ends(), {**end.starts(), index: start}, dependents, versioned=log.rule.versioned
             )
             if blockers:
                 blocked[index] = blockers
             else:
                 starts[index] = start
-    return Moves(starts, blocked)
+    return RetentionPlan(starts, blocked)
 
 
-def move(log: TopicLog, end: LogEnd, starts: Mapping[int, int], merged: Mapping[int, int], *, now: int) -> int:
+def advance_log_start(
+    log: TopicLog, end: LogEnd, starts: Mapping[int, int], merged: Mapping[int, int], *, now: int
+) -> int:
     """Set new log start offsets and remove all records below them, including leftovers from an earlier move.
 
     The first commit includes a truncation intent, so the next write finishes an interrupted removal.
@@ -104,7 +108,7 @@ def move(log: TopicLog, end: LogEnd, starts: Mapping[int, int], merged: Mapping[
     known = end
     for attempt in attempts(log.name):
         if attempt:
-            known = log_end(log, pin=True)
+            known = read_log_end(log, pin=True)
             if any(
                 tail.state != end.tails[index].state
                 for index, tail in known.tails.items()
@@ -114,21 +118,21 @@ def move(log: TopicLog, end: LogEnd, starts: Mapping[int, int], merged: Mapping[
             state.require_writable(log, known)
         states = {index: tail.state.truncate_below(starts[index], intent) for index, tail in known.tails.items()}
         changed = state.change_state(log, known, states, "intent", now=now)
-        known = log_end(log, pin=True)
+        known = read_log_end(log, pin=True)
         current_states = {index: tail.state for index, tail in known.tails.items()}
         # The commit may have succeeded although its response was lost, and another writer may have finished the work.
         if changed or all(
             current in (states[index], states[index].next(current.batch, intent=None))
             for index, current in current_states.items()
         ):
-            return truncate.carry_out(log, known, intent, now=now)
+            return truncate.finish(log, known, intent, now=now)
     raise Conflict(
         f"{log.name}: could not move the log start offset after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
         " Try again later."
     )
 
 
-def lies_below(log: TopicLog, end: LogEnd) -> bool:
+def has_leftover_records(log: TopicLog, end: LogEnd) -> bool:
     """Return whether a log with the ``delete`` policy has records below its start offset.
 
     Older lakelog versions left such records behind when interrupted.
@@ -136,15 +140,15 @@ def lies_below(log: TopicLog, end: LogEnd) -> bool:
     Cost: if a start offset has moved, one Spark job that reads only the files containing such records.
     """
     moved = {index: tail.state.start for index, tail in end.tails.items() if tail.state.start > tail.state.origin}
-    return log.config.policy("delete") and _records_below(log, moved) > 0
+    return log.config.policy("delete") and _count_below_starts(log, moved) > 0
 
 
-def records_below(log: TopicLog, partition: int, start: int) -> int:
+def count_records_below(log: TopicLog, partition: int, start: int) -> int:
     """Count a partition's records below an offset."""
-    return _records_below(log, {partition: start})
+    return _count_below_starts(log, {partition: start})
 
 
-def _records_below(log: TopicLog, starts: Mapping[int, int]) -> int:
+def _count_below_starts(log: TopicLog, starts: Mapping[int, int]) -> int:
     from pyspark.sql import functions as F
 
     if not starts:
@@ -153,11 +157,11 @@ def _records_below(log: TopicLog, starts: Mapping[int, int]) -> int:
         (F.col("partition") == index) & F.col("segment").between(0, start) & (F.col("offset") < start)
         for index, start in starts.items()
     ]
-    with tables.door(log.table):
+    with tables.translate_errors(log.table):
         return tables.read(log.spark, log.table).filter(reduce(or_, below) & F.col("control").isNull()).count()
 
 
-def require_deletable(log: TopicLog, end: LogEnd, dependents: Held, partition: int, offset: int) -> int:
+def require_deletable(log: TopicLog, end: LogEnd, dependents: LogDependents, partition: int, offset: int) -> int:
     """Validate a `delete_records` request and return the new log start offset.
 
     Raises:
@@ -182,7 +186,7 @@ def require_deletable(log: TopicLog, end: LogEnd, dependents: Held, partition: i
             actual=offset,
         )
     requested = tail.end if offset == -1 else offset
-    blocked = allowed(log, end, {partition: requested}, dependents).blocked.get(partition)
+    blocked = apply_blockers(log, end, {partition: requested}, dependents).blocked.get(partition)
     if blocked:
         forget = choose_hint("forget()", f"`lakelog commit {log.name} GROUP --forget`")
         delete = choose_hint("delete_snapshot()", f"`lakelog snapshot delete {log.name} NAME`")

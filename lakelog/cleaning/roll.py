@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from lakelog.errors import Conflict
 from lakelog.log import state
-from lakelog.log.tail import LogEnd, log_end
+from lakelog.log.tail import LogEnd, read_log_end
 from lakelog.model.segments import Tail
 from lakelog.model.topic_log import TopicLog
 from lakelog.retry import MAX_ATTEMPTS, attempts
@@ -24,16 +24,16 @@ def is_old(tail: Tail, roll_ms: int, now: int) -> bool:
     return tail.first_ms is not None and now - tail.first_ms > roll_ms
 
 
-def closed(end: LogEnd, predicate: Callable[[Tail], bool]) -> dict[int, Tail]:
+def select_rollable(end: LogEnd, predicate: Callable[[Tail], bool]) -> dict[int, Tail]:
     """Return the partitions whose active segment has records and satisfies ``predicate``."""
     return {index: tail for index, tail in end.tails.items() if has_records(tail) and predicate(tail)}
 
 
-def rolled(end: LogEnd, predicate: Callable[[Tail], bool]) -> LogEnd:
+def simulate_roll(end: LogEnd, predicate: Callable[[Tail], bool]) -> LogEnd:
     """Return the log end that `roll` would produce, without writing."""
     tails = {
         index: replace(tail, state=replace(tail.state, rolled=tail.end))
-        for index, tail in closed(end, predicate).items()
+        for index, tail in select_rollable(end, predicate).items()
     }
     return replace(end, tails={**end.tails, **tails})
 
@@ -50,9 +50,9 @@ def roll(log: TopicLog, predicate: Callable[[Tail], bool], *, now: int) -> dict[
     Cost: one small file per rolled partition. Concurrent appends retry.
     """
     for _ in attempts(log.name):
-        end = log_end(log, pin=True)
+        end = read_log_end(log, pin=True)
         state.require_writable(log, end)
-        tails = closed(end, predicate)
+        tails = select_rollable(end, predicate)
         states = {index: tail.state.next(uuid.uuid4().hex, rolled=tail.end) for index, tail in tails.items()}
         if not states or state.change_state(log, end, states, "roll", now=now):
             return {index: tail.end for index, tail in sorted(tails.items())}

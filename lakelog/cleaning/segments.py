@@ -6,57 +6,59 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
-from lakelog.cleaning.checkpoint import Checkpoint, checkpoints
-from lakelog.cleaning.plan import PartitionLog, Segment, decide, retained_from
+from lakelog.cleaning.checkpoint import Checkpoint, read_checkpoints
+from lakelog.cleaning.plan import PartitionLog, Segment, compute_retention_start, decide
 from lakelog.delta.reader import TableReader
 from lakelog.errors import LakelogError
 from lakelog.log.rows import open_log
 from lakelog.log.tail import LogEnd
 from lakelog.model.config import TopicConfig
-from lakelog.model.names import listed
+from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog
 from lakelog.status_results import CleaningStatus
 
-Place = TypeVar("Place")
-Look = TypeVar("Look")
+Key = TypeVar("Place")
+Value = TypeVar("Look")
 
 
 @dataclass(frozen=True)
-class Segments:
+class SegmentLayout:
     """The segments and cleaner checkpoint of each partition."""
 
     logs: dict[int, PartitionLog]
     checkpoints: dict[int, Checkpoint]
 
 
-def read(log: TopicLog, end: LogEnd) -> Segments:
+def read(log: TopicLog, end: LogEnd) -> SegmentLayout:
     """Read the segments at the version of ``end``. Cost: two metadata queries over the log's control column."""
     return read_with_count(open_log(log, end.version), end)[0]
 
 
-def read_with_count(bronze: TableReader, end: LogEnd) -> tuple[Segments, int]:
+def read_with_count(bronze: TableReader, end: LogEnd) -> tuple[SegmentLayout, int]:
     """Read the segments, and the number of records in them, from a table pinned at the version of ``end``."""
-    appended, records = _by_batches(bronze, end, end.tails)
-    return assembled(appended, checkpoints(bronze), end), records
+    appended, records = _read_appended_segments(bronze, end, end.tails)
+    return assemble(appended, read_checkpoints(bronze), end), records
 
 
-def read_each(log: TopicLog, end: LogEnd) -> tuple[Segments, dict[int, LakelogError]]:
+def read_available(log: TopicLog, end: LogEnd) -> tuple[SegmentLayout, dict[int, LakelogError]]:
     """Like `read`, but return an error and no segments for each partition that has an unreadable file."""
     bronze = open_log(log, end.version)
-    appended, errors = by_partition(end.tails, lambda partitions: _by_batches(bronze, end, partitions)[0])
-    return assembled(appended, checkpoints(bronze), end), errors
+    appended, errors = query_with_fallback(
+        end.tails, lambda partitions: _read_appended_segments(bronze, end, partitions)[0]
+    )
+    return assemble(appended, read_checkpoints(bronze), end), errors
 
 
-def by_partition(
-    partitions: Collection[int], query: Callable[[Collection[int]], dict[Place, Look]]
-) -> tuple[dict[Place, Look], dict[int, LakelogError]]:
+def query_with_fallback(
+    partitions: Collection[int], query: Callable[[Collection[int]], dict[Key, Value]]
+) -> tuple[dict[Key, Value], dict[int, LakelogError]]:
     """Run ``query`` on all partitions, or on each one separately if that fails. Return the results and the errors."""
     try:
         return query(partitions), {}
     except LakelogError as error:
         if len(partitions) == 1:
             return {}, dict.fromkeys(partitions, error)
-    results, errors = dict[Place, Look](), dict[int, LakelogError]()
+    results, errors = dict[Key, Value](), dict[int, LakelogError]()
     for index in sorted(partitions):
         try:
             results |= query([index])
@@ -65,9 +67,9 @@ def by_partition(
     return results, errors
 
 
-def assembled(
+def assemble(
     appended: Mapping[int, Sequence[Segment]], stored: Mapping[int, tuple[int, Checkpoint]], end: LogEnd
-) -> Segments:
+) -> SegmentLayout:
     """Combine the segments as appended with the newest (epoch, checkpoint) of each partition."""
     logs, effective = {}, {}
     for index, tail in sorted(end.tails.items()):
@@ -91,12 +93,14 @@ def assembled(
         ]
         logs[index] = PartitionLog(index, tail.state.start, tail.end, tail.active, checkpoint.dirty, tuple(segments))
         effective[index] = checkpoint
-    return Segments(logs, effective)
+    return SegmentLayout(logs, effective)
 
 
-def _by_batches(bronze: TableReader, end: LogEnd, partitions: Collection[int]) -> tuple[dict[int, list[Segment]], int]:
+def _read_appended_segments(
+    bronze: TableReader, end: LogEnd, partitions: Collection[int]
+) -> tuple[dict[int, list[Segment]], int]:
     """Return each partition's segments as their batch rows describe them, and the number of records present."""
-    selected = ">= 0" if len(partitions) == len(end.tails) else f"IN ({listed(partitions)})"
+    selected = ">= 0" if len(partitions) == len(end.tails) else f"IN ({format_sql_list(partitions)})"
     rows = bronze.select(f"""
         SELECT `partition`, segment, count(*) - count(batch_offset) AS present, max(batch_offset) + 1 AS end_offset,
                sum(records) AS records, max_by(size, batch_offset) AS size, max(largest_ms) AS largest_ms,
@@ -114,7 +118,7 @@ def _by_batches(bronze: TableReader, end: LogEnd, partitions: Collection[int]) -
         ) AS parsed GROUP BY `partition`, segment
     """)
     described = {(row["partition"], row["segment"]): row for row in rows if row["end_offset"] is not None}
-    times = _largest_times(bronze, {segment for segment, row in described.items() if row["without_largest"]})
+    times = _read_largest_timestamps(bronze, {segment for segment, row in described.items() if row["without_largest"]})
     segments: dict[int, list[Segment]] = {}
     for (partition, base), row in sorted(described.items()):
         largest_ms = times.get((partition, base), row["largest_ms"]) or 0
@@ -124,21 +128,21 @@ def _by_batches(bronze: TableReader, end: LogEnd, partitions: Collection[int]) -
     return segments, sum(row["present"] for row in rows)
 
 
-def _largest_times(bronze: TableReader, segments: Collection[tuple[int, int]]) -> dict[tuple[int, int], int]:
+def _read_largest_timestamps(bronze: TableReader, segments: Collection[tuple[int, int]]) -> dict[tuple[int, int], int]:
     """Read the largest record time of segments whose batch rows, written by an older release, do not contain it."""
     if not segments:
         return {}
     rows = bronze.select(f"""
         SELECT `partition`, segment,
                max(coalesce(nullif(unix_millis(`timestamp`), -1), unix_millis(appended_at))) AS ms
-        FROM t WHERE control IS NULL AND `partition` IN ({listed({partition for partition, _ in segments})})
-          AND segment IN ({listed({base for _, base in segments})})
+        FROM t WHERE control IS NULL AND `partition` IN ({format_sql_list({partition for partition, _ in segments})})
+          AND segment IN ({format_sql_list({base for _, base in segments})})
         GROUP BY `partition`, segment
     """)
     return {key: row["ms"] for row in rows if (key := (row["partition"], row["segment"])) in segments}
 
 
-def cleaning_status(layout: Segments, config: TopicConfig, *, due: int, now: int) -> CleaningStatus:
+def build_cleaning_status(layout: SegmentLayout, config: TopicConfig, *, due: int, now: int) -> CleaningStatus:
     """Summarize the cleaner's pending work. ``due`` is the number of expired tombstones in silver."""
     # Without the policy ``compact`` nothing is ever dirty.
     decisions = [decide(log, config, now=now) for log in layout.logs.values()] if config.policy("compact") else []
@@ -146,7 +150,7 @@ def cleaning_status(layout: Segments, config: TopicConfig, *, due: int, now: int
     with_sizes = [
         checkpoint for checkpoint in written if checkpoint.before is not None and checkpoint.after is not None
     ]
-    retained = {index: retained_from(log, config, now=now) for index, log in layout.logs.items()}
+    retained = {index: compute_retention_start(log, config, now=now) for index, log in layout.logs.items()}
     return CleaningStatus(
         sum(segment.octets for log in layout.logs.values() for segment in log.segments if segment.end > log.start),
         round(max((decision.dirty_ratio for decision in decisions), default=0.0), 6),

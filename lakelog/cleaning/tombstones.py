@@ -7,21 +7,21 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from lakelog.delta import frames, tables
-from lakelog.delta.errors import raised
+from lakelog.delta.errors import has_error_marker
 from lakelog.errors import Conflict
 from lakelog.latest.control_rows import CONTROL_BUCKET
-from lakelog.latest.progress import Progress, digest_sql
+from lakelog.latest.progress import Progress, build_row_digest_sql
 from lakelog.latest.silver import REMEMBERED
 from lakelog.latest.upsert import PROGRESS_MOVED
-from lakelog.model.names import listed, literal
+from lakelog.model.names import format_sql_list, quote_literal
 from lakelog.model.topic_log import TopicLog
 
 # The latest allowed horizon: the end of the year 9999, which every client can represent.
-LAST_MS = 253_402_300_799_999
+MAX_HORIZON_MS = 253_402_300_799_999
 
 
 @dataclass(frozen=True)
-class Tombstones:
+class TombstoneUpdate:
     """The changes that a clean makes to silver's tombstones.
 
     Attributes:
@@ -75,12 +75,16 @@ class Tombstones:
         forget, moved = self._build_drop_conditions()
         delete_now = "FALSE" if log.rule.versioned else "TRUE"
         if moved is not None and self.version_retention_ms == 0 and self.late is not None:
-            delete_now = " AND ".join(["TRUE", *(f"NOT ({condition})" for condition in _places(self.late))])
+            delete_now = " AND ".join(
+                ["TRUE", *(f"NOT ({condition})" for condition in _build_offset_conditions(self.late))]
+            )
         keep_version = (
-            f"UPDATE SET value = NULL, headers = NULL, control = {literal(REMEMBERED)},"
+            f"UPDATE SET value = NULL, headers = NULL, control = {quote_literal(REMEMBERED)},"
             f" delete_horizon = timestamp_millis({self.now})"
         )
-        stamped = f"UPDATE SET delete_horizon = timestamp_millis({min(self.now + self.delete_retention_ms, LAST_MS)})"
+        stamped = (
+            f"UPDATE SET delete_horizon = timestamp_millis({min(self.now + self.delete_retention_ms, MAX_HORIZON_MS)})"
+        )
         rows = f"t.bucket >= 0 AND (({expire}) OR ({stamp}) OR ({forget}))"
         rows = rows if moved is None else f"(({rows}) OR ({moved}))"
         marks = {} if self.known is None else self.known.marks
@@ -88,7 +92,7 @@ class Tombstones:
         abort = f"UPDATE SET bucket = CAST(raise_error('{PROGRESS_MOVED}') AS INT)"
         try:
             return tables.merge(
-                frames.small_frame(
+                frames.create_local_frame(
                     log.spark, "partition INT, stamp_below BIGINT, expire_below BIGINT, known STRING", source_rows
                 ),
                 log.silver,
@@ -104,7 +108,7 @@ class Tombstones:
                 user_metadata=json.dumps({"lakelog": "clean"}),
             )
         except Exception as error:
-            if not raised(error, PROGRESS_MOVED):
+            if not has_error_marker(error, PROGRESS_MOVED):
                 raise
             raise Conflict(
                 f"{log.silver}: a concurrent merge prevented the clean from expiring tombstones. The table was not"
@@ -118,13 +122,16 @@ class Tombstones:
         """
         if self.version_retention_ms < 0 or self.withheld is None or self.known is None:
             return "FALSE", None
-        exclusions = _places(self.withheld)
-        exclusions += [f"t.partition IN ({listed(self.failed)})"] * bool(self.failed)
+        exclusions = _build_offset_conditions(self.withheld)
+        exclusions += [f"t.partition IN ({format_sql_list(self.failed)})"] * bool(self.failed)
         due = f"t.control IS NOT NULL AND unix_millis(t.delete_horizon) <= {self.now - self.version_retention_ms}"
-        moved = f"t.bucket = {CONTROL_BUCKET} AND NOT s.known <=> {digest_sql('t')}"
+        moved = f"t.bucket = {CONTROL_BUCKET} AND NOT s.known <=> {build_row_digest_sql('t')}"
         return due + "".join(f" AND NOT ({condition})" for condition in exclusions), moved
 
 
-def _places(offsets: Mapping[int, Sequence[int]]) -> list[str]:
+def _build_offset_conditions(offsets: Mapping[int, Sequence[int]]) -> list[str]:
     """Return one SQL condition per partition that matches the given offsets."""
-    return [f"t.partition = {index} AND t.offset IN ({listed(values)})" for index, values in sorted(offsets.items())]
+    return [
+        f"t.partition = {index} AND t.offset IN ({format_sql_list(values)})"
+        for index, values in sorted(offsets.items())
+    ]

@@ -7,10 +7,10 @@ from dataclasses import replace
 from lakelog.cleaning import segments
 from lakelog.delta.reader import TableReader, open_table
 from lakelog.latest.control_rows import CONTROL_BUCKET
-from lakelog.latest.progress import open_silver, progress
+from lakelog.latest.progress import open_silver, read_progress
 from lakelog.log.extent import count_in_ranges
 from lakelog.log.rows import open_log
-from lakelog.log.tail import LogEnd, log_end
+from lakelog.log.tail import LogEnd, read_log_end
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import verdicts
 from lakelog.reader_results import Lag
@@ -25,9 +25,9 @@ def read_status(log: TopicLog, *, known: LogEnd | None = None, now: int) -> tupl
     """
     # Read the latest table first. Otherwise a concurrent merge could put its progress past the log end.
     silver = open_silver(log)
-    merged = progress(log, silver=silver)
+    merged = read_progress(log, silver=silver)
     bronze = open_log(log)
-    end = log_end(log, known=known, pin=True, bronze=bronze)
+    end = read_log_end(log, known=known, pin=True, bronze=bronze)
     bronze = bronze.at_version(end.version)
 
     unmerged = [("", index, merged.next[index], stop) for index, stop in end.ends().items()]
@@ -63,18 +63,20 @@ def read_status(log: TopicLog, *, known: LogEnd | None = None, now: int) -> tupl
         intent=end.intent.operation if end.intent else None,
         last_verdict=last_verdict,
         good_version=good_version,
-        cleaning=segments.cleaning_status(log_segments, log.config, due=rows["due"], now=now),
+        cleaning=segments.build_cleaning_status(log_segments, log.config, due=rows["due"], now=now),
     )
     return status, end
 
 
 def read_lag(log: TopicLog, end: LogEnd, *, cleaning: bool, now: int) -> Lag:
     """Return each consumer group's lag behind a pinned log end, and with ``cleaning`` the cleaner's backlog."""
-    result = lag.lag(log, end, positions.registered(log), now=now)
+    result = lag.compute_lag(log, end, positions.read_groups(log), now=now)
     if not cleaning:
         return result
     due = _count_rows(open_table(log.spark, log.silver), now)["due"]
-    return replace(result, cleaning=segments.cleaning_status(segments.read(log, end), log.config, due=due, now=now))
+    return replace(
+        result, cleaning=segments.build_cleaning_status(segments.read(log, end), log.config, due=due, now=now)
+    )
 
 
 def _count_rows(silver: TableReader, now: int) -> dict[str, int]:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from lakelog.cleaning.forgetting import is_due
+from lakelog.cleaning.forgetting import is_version_expired
 from lakelog.delta import frames, past
 from lakelog.latest.compare import compare
 from lakelog.latest.control_rows import CONTROL_BUCKET
-from lakelog.latest.fold import fold
+from lakelog.latest.fold import rank_range
 from lakelog.latest.progress import Progress
-from lakelog.model.records import looked_up
+from lakelog.model.records import build_lookup
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
@@ -20,22 +20,22 @@ if TYPE_CHECKING:
 COLUMNS = ("partition", "offset", "tombstone", "delete_horizon", "remembered")
 
 
-def winners(log: TopicLog, state: Progress) -> DataFrame:
+def read_winners(log: TopicLog, state: Progress) -> DataFrame:
     """Read `COLUMNS` of silver at a version, including the versions of deleted keys but not the control rows."""
-    rows = past.pinned(log.spark, log.silver, state.version).filter(f"bucket > {CONTROL_BUCKET}")
-    return rows.withColumn("remembered", _remembered()).select(*COLUMNS)
+    rows = past.read_pinned(log.spark, log.silver, state.version).filter(f"bucket > {CONTROL_BUCKET}")
+    return rows.withColumn("remembered", _is_retained_version()).select(*COLUMNS)
 
 
-def winners_ahead(log: TopicLog, state: Progress, ends: Mapping[int, int], at: int) -> DataFrame:
-    """Return `winners` as of a simulated merge up to ``ends``. Reads as much as that merge, but writes nothing."""
+def simulate_winners(log: TopicLog, state: Progress, ends: Mapping[int, int], at: int) -> DataFrame:
+    """Return `read_winners` as of a simulated merge up to ``ends``. Reads as much as that merge, but writes nothing."""
     from pyspark.sql import functions as F
 
     if dict(ends) == state.next:
-        return winners(log, state)
-    unmerged = fold(log, state.next, ends, at)
+        return read_winners(log, state)
+    unmerged = rank_range(log, state.next, ends, at)
     changes = compare(log, unmerged, None if state.empty else state.version).changes
     replaced = changes.filter("old_offset IS NOT NULL").select("partition", F.col("old_offset").alias("offset"))
-    unchanged = winners(log, state).join(replaced, ["partition", "offset"], "left_anti")
+    unchanged = read_winners(log, state).join(replaced, ["partition", "offset"], "left_anti")
     new = changes.select(
         "partition",
         "offset",
@@ -43,16 +43,16 @@ def winners_ahead(log: TopicLog, state: Progress, ends: Mapping[int, int], at: i
         F.lit(None).cast("timestamp").alias("delete_horizon"),
         F.lit(False).alias("remembered"),
     )
-    return frames.kept(unchanged.unionAll(new))
+    return frames.checkpoint_lazily(unchanged.unionAll(new))
 
 
-def _remembered() -> Column:
+def _is_retained_version() -> Column:
     from pyspark.sql import functions as F
 
     return F.col("control").isNotNull()
 
 
-def due(now: int) -> Column:
+def is_expired_tombstone(now: int) -> Column:
     """Return a condition that is true for tombstones that have reached their delete horizon."""
     from pyspark.sql import functions as F
 
@@ -60,13 +60,13 @@ def due(now: int) -> Column:
     return F.col("tombstone") & ~F.col("remembered") & horizon
 
 
-def figures(
+def count_tombstone_changes(
     rows: DataFrame, to: Mapping[int, int], partitions: int, *, now: int, forget_ms: int
 ) -> dict[int, dict[str, int]]:
     """Count the changes that a clean will make to silver's tombstones.
 
     Args:
-        rows: the result of `winners`.
+        rows: the result of `read_winners`.
         to: the end of the cleanable range of each selected partition.
         partitions: the number of partitions.
         now: the time in milliseconds.
@@ -80,10 +80,10 @@ def figures(
     """
     from pyspark.sql import functions as F
 
-    below = looked_up([to.get(index, -1) for index in range(partitions)], F.col("partition"))
-    expires = due(now)
+    below = build_lookup([to.get(index, -1) for index in range(partitions)], F.col("partition"))
+    expires = is_expired_tombstone(now)
     stamp = F.col("tombstone") & ~F.col("remembered") & F.col("delete_horizon").isNull() & (F.col("offset") < below)
-    forget = F.col("remembered") & is_due(now, forget_ms)
+    forget = F.col("remembered") & is_version_expired(now, forget_ms)
     counts = (
         rows.filter("tombstone")
         .groupBy("partition")

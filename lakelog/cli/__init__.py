@@ -23,6 +23,6 @@ def command() -> int:
         from lakelog.terminal import output
 
         stopped = Interrupted(signal.SIGINT)
-        output.failed(stopped, as_json="--json" in sys.argv)
+        output.print_failure(stopped, as_json="--json" in sys.argv)
         return stopped.exit_code
     return main()

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.terminal import output
-from lakelog.terminal.settings import FILE
+from lakelog.terminal.settings import CONFIG_FILE
 
 # Record 979 changes requests/sessions.py. It was authored two days before record 964, which changes the same file.
 LATE = 979
@@ -28,11 +28,13 @@ PARTS = {"2011.ndjson": slice(0, LATE), "late.ndjson": slice(LATE, LATE + 1), "2
 VALUE = "commit STRING, blob STRING, mode STRING"
 ONE_FILE = "SELECT key, left(commit, 8) AS commit, _timestamp, _offset FROM files WHERE key = 'requests/sessions.py'"
 FOLDERS = "SELECT split(key, '/')[0] AS name, count(*) AS files FROM files GROUP BY 1 ORDER BY files DESC, name LIMIT 5"
-GONE = "SELECT key, left(commit, 8) AS deleted_by, _timestamp FROM files_deleted ORDER BY _timestamp DESC LIMIT 3"
-HOW_MANY = "SELECT count(*) AS files FROM files"
+DELETED_FILES = (
+    "SELECT key, left(commit, 8) AS deleted_by, _timestamp FROM files_deleted ORDER BY _timestamp DESC LIMIT 3"
+)
+FILE_COUNT = "SELECT count(*) AS files FROM files"
 
 # A JVM that runs for a minute spends most of it on JIT compilation. Use only the fast compiler.
-SHORT_LIVED = "-XX:TieredStopAtLevel=1"
+FAST_JIT_OPTION = "-XX:TieredStopAtLevel=1"
 
 STEPS: Sequence[tuple[str, Sequence[Sequence[str]]]] = (
     (
@@ -65,13 +67,13 @@ STEPS: Sequence[tuple[str, Sequence[Sequence[str]]]] = (
     ("Load the remaining fourteen years.", [["append", "files", "2012-2026.ndjson"], ["merge", "files"]]),
     (
         "Tombstones: a deleted file disappears from `files`. `files_deleted` shows it with the tombstone's value.",
-        [["sql", HOW_MANY], ["sql", GONE]],
+        [["sql", FILE_COUNT], ["sql", DELETED_FILES]],
     ),
-    ("Time travel: every merge creates a version that you can query.", [["sql", HOW_MANY, "--at", "1"]]),
+    ("Time travel: every merge creates a version that you can query.", [["sql", FILE_COUNT, "--at", "1"]]),
     ("Check the topic's status.", [["status", "files"]]),
 )
 # Suggested next commands. None of them starts Spark.
-NEXT: Sequence[Sequence[str]] = (
+NEXT_COMMANDS: Sequence[Sequence[str]] = (
     [
         "sql",
         "--engine",
@@ -100,29 +102,30 @@ def run(main: Callable[[Sequence[str]], int], *, folder: Path | None = None) -> 
     if any(directory.iterdir()):
         raise InvalidRequest(f"{directory} is not empty. Pass a new or empty directory to --into.")
     total = unpack(directory)
-    tell(
+    print_paragraph(
         f"Wrote {total:,} changes to the files of a public git repository (requests, 2011 to 2026) as NDJSON records in"
-        f" {directory}. The {FILE} next to them sets the lake root. Starting Spark…"
+        f" {directory}. The {CONFIG_FILE} next to them sets the lake root. Starting Spark…"
     )
-    output.line(f"\n$ cd {shlex.quote(str(directory))}")
-    with inside(directory):
+    output.print_line(f"\n$ cd {shlex.quote(str(directory))}")
+    with enter_directory(directory):
         for number, (explanation, commands) in enumerate(STEPS, start=1):
-            output.line("")
-            tell(f"{number}. {explanation}")
+            output.print_line("")
+            print_paragraph(f"{number}. {explanation}")
             for command in commands:
-                output.line(f"\n$ {typed('lakelog', command)}")
+                output.print_line(f"\n$ {format_command('lakelog', command)}")
                 if code := main(command):
                     raise LakelogError(
-                        f"The demo stopped: `{typed('lakelog', command)}` ended with exit code {code}.", name="DEMO"
+                        f"The demo stopped: `{format_command('lakelog', command)}` ended with exit code {code}.",
+                        name="DEMO",
                     )
-    output.line("")
-    tell(
+    output.print_line("")
+    print_paragraph(
         f"The lake is stored as plain Delta tables in {directory / 'lake'}."
         f" Remove {directory} when you are done. Try next:"
     )
-    output.line(f"\n  cd {shlex.quote(str(directory))}")
-    for command in NEXT:
-        output.line("  " + typed(program(), command))
+    output.print_line(f"\n  cd {shlex.quote(str(directory))}")
+    for command in NEXT_COMMANDS:
+        output.print_line("  " + format_command(find_program(), command))
 
 
 def unpack(folder: Path) -> int:
@@ -131,30 +134,30 @@ def unpack(folder: Path) -> int:
     lines = gzip.decompress(packed).decode("utf-8").splitlines(keepends=True)
     for name, part in PARTS.items():
         (folder / name).write_text("".join(lines[part]), encoding="utf-8")
-    (folder / FILE).write_text('root = "./lake"\n', encoding="utf-8")
+    (folder / CONFIG_FILE).write_text('root = "./lake"\n', encoding="utf-8")
     return len(lines)
 
 
-def tell(text: str) -> None:
+def print_paragraph(text: str) -> None:
     """Print a paragraph wrapped to 100 columns."""
-    output.line(textwrap.fill(text, 100))
+    output.print_line(textwrap.fill(text, 100))
 
 
-def typed(name: str, command: Sequence[str]) -> str:
+def format_command(name: str, command: Sequence[str]) -> str:
     """Format a command for a POSIX shell, preferring double quotes for arguments that contain single quotes."""
     return " ".join(
         f'"{word}"' if "'" in word and not set(word) & set('"$`\\!') else shlex.quote(word) for word in [name, *command]
     )
 
 
-def program() -> str:
+def find_program() -> str:
     """Return the path of the running CLI, so that suggested commands work from any directory."""
     called = Path(sys.argv[0])
     return str(called.absolute()) if called.name == "lakelog" and called.exists() else "lakelog"
 
 
 @contextlib.contextmanager
-def inside(folder: Path) -> Iterator[None]:
+def enter_directory(folder: Path) -> Iterator[None]:
     """Run the block in a directory, using only its lakelog.toml, with JVM options for short runs."""
     previous_directory = Path.cwd()
     saved = {
@@ -162,7 +165,7 @@ def inside(folder: Path) -> Iterator[None]:
         for name in ("LAKELOG_ROOT", "LAKELOG_CONFIG", "JDK_JAVA_OPTIONS")
         if name in os.environ
     }
-    os.environ["JDK_JAVA_OPTIONS"] = f"{saved.get('JDK_JAVA_OPTIONS', '')} {SHORT_LIVED}".strip()
+    os.environ["JDK_JAVA_OPTIONS"] = f"{saved.get('JDK_JAVA_OPTIONS', '')} {FAST_JIT_OPTION}".strip()
     os.chdir(folder)
     try:
         yield

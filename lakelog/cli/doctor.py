@@ -14,16 +14,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import class_archive, prerequisites
-from lakelog.delta.object_store import S3_SCHEMES, log_store, unarbitrated
-from lakelog.delta.session import archives_classes, is_running
-from lakelog.delta.stopping import end
+from lakelog.delta.object_store import S3_SCHEMES, describe_concurrency_risk, get_log_store
+from lakelog.delta.session import can_archive_classes, is_running
+from lakelog.delta.stopping import stop_session
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, NotFound, NotReady
-from lakelog.model.names import scheme_of
+from lakelog.model.names import get_scheme
 from lakelog.results import Result
 from lakelog.terminal import output
 from lakelog.terminal import root as place
 from lakelog.terminal.settings import Settings
-from lakelog.terminal.words import in_cli
+from lakelog.terminal.words import fill_topic_in_error
 from lakelog.text import format_count, format_size
 
 if TYPE_CHECKING:
@@ -31,11 +31,11 @@ if TYPE_CHECKING:
 
 # The packages of the `local` extra, with the version prefixes that lakelog is tested with.
 PACKAGES: Mapping[str, str] = {"pyspark": "4.1.3", "delta-spark": "4.4.0", "pandas": "2.", "pyarrow": ""}
-FREE_BYTES_LEAST = 1 << 30
+MIN_FREE_BYTES = 1 << 30
 INSTALL_LOCAL = "Run `pip install '.[local]'` in a lakelog checkout."
 # Seconds to wait for the JVM to exit and write its class archive.
-PATIENCE = 300.0
-MARKS = {"ok": "ok  ", "warn": "warn", "fail": "FAIL"}
+SHUTDOWN_TIMEOUT_SECONDS = 300.0
+STATE_LABELS = {"ok": "ok  ", "warn": "warn", "fail": "FAIL"}
 
 
 @dataclass(frozen=True)
@@ -48,68 +48,76 @@ class Check(Result):
     todo: str = ""
 
 
-def examine(settings: Callable[[], Settings], *, spark: bool = False) -> list[Check]:
+def run_checks(settings: Callable[[], Settings], *, spark: bool = False) -> list[Check]:
     """Run all checks, prerequisites first.
 
     Args:
         settings: Loads the settings. An error in lakelog.toml is reported as a failed check.
         spark: Also start Spark, and write and read a small Delta table.
     """
-    checks = [python(), java(), *packages(), native(), jars(), *kafka(), classes()]
+    checks = [
+        check_python(),
+        check_java(),
+        *check_packages(),
+        check_native(),
+        check_jars(),
+        *check_kafka(),
+        check_class_archive(),
+    ]
     try:
         loaded = settings()
     except LakelogError as error:
         return [*checks, Check("settings", "fail", str(error), "Correct the file.")]
     checks.append(Check("settings", "ok", str(loaded.file) if loaded.file else "no lakelog.toml here or above"))
     try:
-        checks += lake(loaded)
+        checks += check_lake(loaded)
     except LakelogError as error:
-        checks.append(_failed("root", error))
+        checks.append(_to_failed_check("root", error))
     if spark:
         broken = [check.name for check in checks if check.state == "fail"]
         checks.append(
             Check("spark", "fail", f"not tried: fix {', '.join(broken)} first", "See above.")
             if broken
-            else try_spark(loaded)
+            else check_spark(loaded)
         )
     return checks
 
 
-def _failed(name: str, error: LakelogError, topic: str | None = None) -> Check:
+def _to_failed_check(name: str, error: LakelogError, topic: str | None = None) -> Check:
     """Convert an error to a failed check. Its first sentence is the finding and the rest is the fix."""
-    finding, _, fix = str(in_cli(error, topic)).partition(". ")
+    finding, _, fix = str(fill_topic_in_error(error, topic)).partition(". ")
     return Check(name, "fail", finding, fix)
 
 
-def report(checks: Sequence[Check], *, as_json: bool) -> None:
+def print_checks(checks: Sequence[Check], *, as_json: bool) -> None:
     """Print the findings, as text or as one JSON object."""
     if as_json:
-        return output.document(
+        return output.print_json(
             {"ok": all(check.state != "fail" for check in checks), "checks": [check.to_dict() for check in checks]}
         )
     for check in checks:
-        output.line(f"{MARKS[check.state]}  {check.name:<12} {check.found}")
+        output.print_line(f"{STATE_LABELS[check.state]}  {check.name:<12} {check.found}")
         if check.todo:
-            output.line(f"      {'':<12} -> {check.todo}")
+            output.print_line(f"      {'':<12} -> {check.todo}")
     return None
 
 
-def python() -> Check:
+def check_python() -> Check:
     """Report the Python version."""
     version = ".".join(map(str, sys.version_info[:3]))
     return Check("python", "ok", f"{version} ({sys.executable})")
 
 
-def java() -> Check:
+def check_java() -> Check:
     """Check the Java runtime that Spark would start."""
     try:
         major = prerequisites.check_java()
     except NotReady as error:
-        return _failed("java", error)
-    return Check("java", "ok", f"{major} ({prerequisites.java_command()})")
+        return _to_failed_check("java", error)
+    return Check("java", "ok", f"{major} ({prerequisites.find_java()})")
 
 
-def packages() -> Iterator[Check]:
+def check_packages() -> Iterator[Check]:
     """Check the packages of the ``local`` extra."""
     for name, tested in PACKAGES.items():
         try:
@@ -122,7 +130,7 @@ def packages() -> Iterator[Check]:
         yield Check(name, "ok" if matches else "warn", version, fix)
 
 
-def native() -> Check:
+def check_native() -> Check:
     """Check the packages of the ``native`` extra, which let read-only commands run without Java."""
     versions = {}
     for name in ("deltalake", "duckdb", "pyarrow"):
@@ -139,13 +147,13 @@ def native() -> Check:
     return Check("native reads", "ok", ", ".join(f"{name} {version}" for name, version in versions.items()))
 
 
-def jars() -> Check:
+def check_jars() -> Check:
     """Check for the Delta jars in the cache."""
     try:
-        folder = prerequisites.jar_folder()
+        folder = prerequisites.get_delta_jar_dir()
     except NotReady as error:
         return Check("delta jars", "fail", "unknown until pyspark and delta-spark are installed", str(error))
-    cached = prerequisites.cached_jars(folder)
+    cached = prerequisites.list_cached_jars(folder)
     if cached:
         return Check("delta jars", "ok", f"{len(cached)} in {folder}")
     return Check(
@@ -156,10 +164,10 @@ def jars() -> Check:
     )
 
 
-def kafka() -> Iterator[Check]:
+def check_kafka() -> Iterator[Check]:
     """Report the Kafka connector jars and the Avro library, which only Kafka sources need."""
     with contextlib.suppress(NotReady):
-        cached = prerequisites.cached_jars(prerequisites.kafka_folder())
+        cached = prerequisites.list_cached_jars(prerequisites.get_kafka_jar_dir())
         missing = "no fastavro (run `pip install '.[kafka]'` in a lakelog checkout)"
         avro = "fastavro" if importlib.util.find_spec("fastavro") else missing
         yield Check(
@@ -171,7 +179,7 @@ def kafka() -> Iterator[Check]:
         )
 
 
-def lake(settings: Settings) -> Iterator[Check]:
+def check_lake(settings: Settings) -> Iterator[Check]:
     """Check the root, its topics, and whether concurrent writers are safe there."""
     if not settings.root:
         yield Check(
@@ -182,42 +190,42 @@ def lake(settings: Settings) -> Iterator[Check]:
         )
         return
     root = settings.root
-    if scheme_of(root) in S3_SCHEMES:
-        warning, _, fix = unarbitrated(root, settings.spark.get).partition(". ")
-        store = f"{scheme_of(root)}:// with {log_store(root, settings.spark.get)}"
+    if get_scheme(root) in S3_SCHEMES:
+        warning, _, fix = describe_concurrency_risk(root, settings.spark.get).partition(". ")
+        store = f"{get_scheme(root)}:// with {get_log_store(root, settings.spark.get)}"
         yield Check("two writers", "warn", warning, fix) if warning else Check("two writers", "ok", store)
-    error = place.problem(settings)
+    error = place.find_root_error(settings)
     if error is not None:
-        yield _failed("root", error)
+        yield _to_failed_check("root", error)
         return
-    folder = place.local(settings)
+    folder = place.get_local_directory(settings)
     if folder is None:
         yield Check("root", "ok", f"{root} (not opened; check it with `lakelog topic list`)")
         return
     if place.is_lake(folder):
         yield Check("root", "ok", f"{root} is a lake")
-        yield from topics(settings)
+        yield from check_topics(settings)
     elif not folder.exists():
         yield Check("root", "ok", f"{root} does not exist yet; `lakelog topic create` makes it a lake")
     elif not any(folder.iterdir()):
         yield Check("root", "ok", f"{root} is empty; `lakelog topic create` makes it a lake")
     else:
-        yield _failed("root", NotFound(f"{root} {place.no_lake(folder)}"))
-    reason = place.read_only(folder)
+        yield _to_failed_check("root", NotFound(f"{root} {place.explain_not_a_lake(folder)}"))
+    reason = place.explain_not_writable(folder)
     if reason:
         yield Check("writable", "fail", reason.removesuffix(f". {place.NOT_WRITABLE}"), place.NOT_WRITABLE)
-    yield disk(folder)
+    yield check_disk(folder)
 
 
-def topics(settings: Settings) -> Iterator[Check]:
+def check_topics(settings: Settings) -> Iterator[Check]:
     """Check that each topic's tables open and have all their files. Skipped if they cannot be read without Spark."""
-    if place.why_not_here(settings):
+    if place.explain_spark_required(settings):
         return
     try:
         opened = settings.open_native()
         names = opened.topics()
     except LakelogError as error:
-        yield _failed("topics", error)
+        yield _to_failed_check("topics", error)
         return
     failures = []
     for name in names:
@@ -226,31 +234,31 @@ def topics(settings: Settings) -> Iterator[Check]:
             topic.require_whole()
         except LakelogError as error:
             if error.name != UNSUPPORTED_FEATURE:
-                failures.append(_failed(f"topic {name}", error, name))
+                failures.append(_to_failed_check(f"topic {name}", error, name))
     yield from failures or [Check("topics", "ok", format_count(len(names), "topic"))]
 
 
-def disk(root: Path) -> Check:
+def check_disk(root: Path) -> Check:
     """Check the free disk space under the root."""
     existing = next(folder for folder in (root, *root.absolute().parents) if folder.exists())
     free = shutil.disk_usage(existing).free
-    if free < FREE_BYTES_LEAST:
+    if free < MIN_FREE_BYTES:
         return Check(
             "disk", "warn", f"{format_size(free)} free at {existing}", "Free up space for merges and time travel."
         )
     return Check("disk", "ok", f"{format_size(free)} free at {existing}")
 
 
-def classes() -> Check:
+def check_class_archive() -> Check:
     """Report the JVM class archive, which speeds up Spark's start."""
     try:
-        archive = class_archive.class_archive(
-            class_archive.beside_spark(prerequisites.cached_jars(prerequisites.jar_folder()))
+        archive = class_archive.locate_archive(
+            class_archive.exclude_bundled_jars(prerequisites.list_cached_jars(prerequisites.get_delta_jar_dir()))
         )
     except NotReady:
         return Check("class archive", "ok", "unknown until pyspark and delta-spark are installed")
     if archive is None:
-        return Check("class archive", "ok", f"disabled ({class_archive.SWITCH}), or Java is not installed")
+        return Check("class archive", "ok", f"disabled ({class_archive.ENABLE_VARIABLE}), or Java is not installed")
     if archive.exists:
         return Check("class archive", "ok", f"{format_size(archive.file.stat().st_size)}, {archive.file}")
     return Check(
@@ -260,44 +268,44 @@ def classes() -> Check:
     )
 
 
-def try_spark(settings: Settings) -> Check:
+def check_spark(settings: Settings) -> Check:
     """Start Spark, and write and read a small Delta table. Build the class archive if it is missing."""
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="lakelog-doctor-"))
         try:
-            recording = stack.enter_context(_recording(settings))
+            recording = stack.enter_context(_record_class_archive(settings))
             session = settings.open_session()
             session.range(3).write.format("delta").save(f"{folder}/table")
             rows = session.read.format("delta").load(f"{folder}/table").count()
             version = session.version
             if recording:
-                walk(session, f"{folder}/lake")
-                end(session, patience=PATIENCE)
+                exercise_lake(session, f"{folder}/lake")
+                stop_session(session, patience=SHUTDOWN_TIMEOUT_SECONDS)
         except LakelogError as error:
             return Check("spark", "fail", str(error), "See above.")
         except Exception as error:
             first_line = next(iter(str(error).splitlines()), type(error).__name__)
             return Check(
-                "spark", "fail", first_line, f"See the JVM's output in {prerequisites.cache_folder() / 'spark.log'}."
+                "spark", "fail", first_line, f"See the JVM's output in {prerequisites.get_cache_dir() / 'spark.log'}."
             )
         return Check("spark", "ok" if rows == 3 else "fail", f"Spark {version} wrote and read a Delta table")
 
 
 @contextlib.contextmanager
-def _recording(settings: Settings) -> Iterator[bool]:
+def _record_class_archive(settings: Settings) -> Iterator[bool]:
     """Make a JVM started in the block write the class archive. Yield False if it exists or cannot be built here."""
-    jars = prerequisites.delta_jars(output.say)
-    archive = class_archive.class_archive(class_archive.beside_spark(jars))
-    if archive is None or archive.exists or is_running() or not archives_classes(settings.master, settings.spark):
+    jars = prerequisites.fetch_delta_jars(output.print_message)
+    archive = class_archive.locate_archive(class_archive.exclude_bundled_jars(jars))
+    if archive is None or archive.exists or is_running() or not can_archive_classes(settings.master, settings.spark):
         yield False
         return
     with archive.recording() as recording:
         if recording:
-            output.say("lakelog: building the Spark class archive (once, about a minute)")
+            output.print_message("lakelog: building the Spark class archive (once, about a minute)")
         yield recording
 
 
-def walk(spark: SparkSession, root: str) -> None:
+def exercise_lake(spark: SparkSession, root: str) -> None:
     """Run the main operations on a small lake, so that the classes they load end up in the archive."""
     from lakelog.lake.lake import Lake
 

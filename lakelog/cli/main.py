@@ -22,8 +22,8 @@ from lakelog.cli.topics import lakes, topics
 from lakelog.errors import InvalidRequest
 from lakelog.running.interrupt import Signals
 from lakelog.terminal import output
-from lakelog.terminal.context import Call, Config, Debug, Json, Root, Yes, verb
-from lakelog.terminal.failure import failure
+from lakelog.terminal.context import CommandContext, Config, Debug, Json, Root, Yes, register_command
+from lakelog.terminal.failure import convert_failure
 from lakelog.terminal.help import CommandGroup
 from lakelog.text import command_line_hints
 
@@ -39,11 +39,11 @@ app.add_typer(topics, name="topic", cls=CommandGroup)
 app.add_typer(lakes, name="lake", cls=CommandGroup)
 
 
-def _version(requested: bool) -> None:
+def _print_version(requested: bool) -> None:
     if requested:
         from lakelog import __version__
 
-        output.line(f"lakelog {__version__}")
+        output.print_line(f"lakelog {__version__}")
         raise typer.Exit
 
 
@@ -56,11 +56,11 @@ def lakelog(
     yes: Yes = False,
     debug: Debug = False,
     version: Annotated[
-        bool, typer.Option("--version", callback=_version, is_eager=True, help="Show the version.")
+        bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Show the version.")
     ] = False,
 ) -> None:
     """Kafka-style compacted topics on Delta Lake."""
-    context.obj = Call(root, config, json, yes, debug, context.obj or Signals())
+    context.obj = CommandContext(root, config, json, yes, debug, context.obj or Signals())
 
 
 # ---- commands ----
@@ -73,9 +73,9 @@ running.register(app)
 app.add_typer(readers)
 
 
-@verb(app, example="lakelog doctor")
+@register_command(app, example="lakelog doctor")
 def doctor(
-    call: Call,
+    call: CommandContext,
     spark: Annotated[
         bool, typer.Option("--spark", help="Also start Spark, and write and read a small Delta table.")
     ] = False,
@@ -83,15 +83,15 @@ def doctor(
     """Check the installation and the lake, and suggest fixes."""
     from lakelog.cli import doctor as checks
 
-    results = checks.examine(call.settings, spark=spark)
-    checks.report(results, as_json=call.json)
+    results = checks.run_checks(call.settings, spark=spark)
+    checks.print_checks(results, as_json=call.json)
     if any(check.state == "fail" for check in results):
         raise typer.Exit(2)
 
 
-@verb(app, example="lakelog shell")
+@register_command(app, example="lakelog shell")
 def shell(
-    call: Call,
+    call: CommandContext,
     engine: Annotated[
         str | None,
         typer.Option(metavar="duckdb|spark", help="SQL engine. Default: DuckDB if the lake can be read without Java."),
@@ -103,12 +103,12 @@ def shell(
     """
     from lakelog.cli import shell as shells
     from lakelog.terminal import root as lake_root
-    from lakelog.terminal.input import standard_input
+    from lakelog.terminal.input import open_stdin
 
     if engine not in (None, *shells.ENGINES):
         raise InvalidRequest(f"--engine {engine}: must be one of {', '.join(shells.ENGINES)}.")
     settings = call.settings()
-    native = not lake_root.why_not_here(settings)
+    native = not lake_root.explain_spark_required(settings)
     options = ["--root", settings.lake_root(), *(["--config", call.config] if call.config else [])]
     options += [f"--{flag}" for flag in ("json", "yes", "debug") if getattr(call, flag)]
     commands = {
@@ -117,14 +117,14 @@ def shell(
     session = shells.Shell(
         main, options, commands, settings.open_native if native else None, engine or ("duckdb" if native else "spark")
     )
-    code = shells.converse(session) if shells.is_terminal() else session.run_script(standard_input())
+    code = shells.run_interactive(session) if shells.is_terminal() else session.run_script(open_stdin())
     if code:
         raise typer.Exit(code)
 
 
-@verb(app, example="lakelog demo --into ./demo")
+@register_command(app, example="lakelog demo --into ./demo")
 def demo(
-    call: Call,
+    call: CommandContext,
     into: Annotated[
         Path | None, typer.Option(help="A new or empty directory. Default: a temporary one, kept afterwards.")
     ] = None,
@@ -153,7 +153,7 @@ def main(argv: Sequence[str] | None = None, signals: Signals | None = None) -> i
     caught: BaseException | None = None
     code = 0
     try:
-        with _while_read(), warnings.catch_warnings(), signals.handle_signals():
+        with _ignore_broken_pipe(), warnings.catch_warnings(), signals.handle_signals():
             warnings.simplefilter("ignore")
             code = int(
                 typer.main.get_command(app).main(
@@ -167,13 +167,13 @@ def main(argv: Sequence[str] | None = None, signals: Signals | None = None) -> i
     if caught is None and (code or signals.received is None):
         return code
     if type(caught).__name__ == "NoArgsIsHelpError":
-        output.say(str(caught))
+        output.print_message(str(caught))
         return 2
-    failed = failure(caught, signals.received)
+    failed = convert_failure(caught, signals.received)
     if "--debug" in flags and caught is not None:
         traceback.print_exception(caught)
-    with _while_read():
-        output.failed(failed, as_json="--json" in flags)
+    with _ignore_broken_pipe():
+        output.print_failure(failed, as_json="--json" in flags)
     return failed.exit_code
 
 
@@ -185,7 +185,7 @@ def _open_streams() -> None:
 
 
 @contextlib.contextmanager
-def _while_read() -> Iterator[None]:
+def _ignore_broken_pipe() -> Iterator[None]:
     """End the block quietly on a closed pipe (``lakelog read orders | head -1``) and discard later output.
 
     Raises:

@@ -7,11 +7,11 @@ from typing import Annotated, Any
 import typer
 
 from lakelog.errors import GateFailed, InvalidRequest
-from lakelog.model.point_in_time import time_of
+from lakelog.model.point_in_time import parse_timestamp
 from lakelog.terminal import output, told
-from lakelog.terminal.context import Call, Form, Limit, Name, verb
+from lakelog.terminal.context import CommandContext, FormatOption, Limit, TopicArgument, register_command
 from lakelog.terminal.help import CommandGroup
-from lakelog.terminal.input import key_of
+from lakelog.terminal.input import parse_key
 from lakelog.text import format_count
 
 quarantine = typer.Typer(help="List, requeue or drop quarantined records.", no_args_is_help=True, rich_markup_mode=None)
@@ -23,8 +23,8 @@ First = Annotated[int | None, typer.Option("--from", min=0, help="Lowest origina
 End = Annotated[int | None, typer.Option("--to", min=0, help="End of the original offsets (exclusive).")]
 Source = Annotated[str | None, typer.Option(help="Only records from this source, as shown by quarantine list.")]
 Token = Annotated[str | None, typer.Option(help="Only records from the append with this token.")]
-Dry = Annotated[bool, typer.Option("--dry-run", help="Count the matching records without changing anything.")]
-SHOWN = (
+DryRun = Annotated[bool, typer.Option("--dry-run", help="Count the matching records without changing anything.")]
+LIST_COLUMNS = (
     "reason",
     "rules",
     "partition",
@@ -43,8 +43,8 @@ SHOWN = (
 
 
 def check(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     init: Annotated[
         bool, typer.Option("--init", help="Generate starter suites from the topic's schema and data.")
     ] = False,
@@ -63,21 +63,21 @@ def check(
         raise InvalidRequest("--folder requires --init. An audit reads the directory set in quality.suites.")
     target = call.lake([topic], writing=not init).topic(topic)
     if init:
-        with output.working(f"{topic}: profiling the table"):
+        with output.show_spinner(f"{topic}: profiling the table"):
             result = target.init_suites(folder)
-        return call.print_result(result, told.initialized)
-    with output.working(f"{topic}: auditing"):
+        return call.print_result(result, told.print_initialized)
+    with output.show_spinner(f"{topic}: auditing"):
         verdict = target.check(page=page)
-    call.print_result(verdict, told.verdict)
+    call.print_result(verdict, told.print_verdict)
     if not verdict.ok:
         raise typer.Exit(GateFailed.exit_code)
     return None
 
 
-@verb(quarantine, "list", example="lakelog quarantine list orders")
+@register_command(quarantine, "list", example="lakelog quarantine list orders")
 def list_quarantine(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     rule: Rule = None,
     key: Key = None,
     source: Source = None,
@@ -91,32 +91,34 @@ def list_quarantine(
     closed: Annotated[
         bool, typer.Option("--closed", help="List requeued and dropped records instead, without their values.")
     ] = False,
-    format: Form = "table",
+    format: FormatOption = "table",
     limit: Limit = None,
 ) -> None:
     """List quarantined records with their reason and source."""
-    from lakelog.delta.tables import door
-    from lakelog.quality.selection import order
+    from lakelog.delta.tables import translate_errors
+    from lakelog.quality.selection import build_sort_order
     from lakelog.terminal import rows
 
-    output.check_form(format)
+    output.validate_format(format)
     target = call.lake([topic]).topic(topic)
     times = {
-        name: None if text is None else time_of(text, what=f"--{name}")
+        name: None if text is None else parse_timestamp(text, what=f"--{name}")
         for name, text in (("since", since), ("until", until))
     }
-    columns = [*SHOWN[:6], *SHOWN[10:13], "outcome", "closed_at", "note"] if closed else list(SHOWN)
-    with door(topic):
+    columns = (
+        [*LIST_COLUMNS[:6], *LIST_COLUMNS[10:13], "outcome", "closed_at", "note"] if closed else list(LIST_COLUMNS)
+    )
+    with translate_errors(topic):
         records: Any = target.quarantined(
-            rule=rule, key=key_of(key, target), source=source, token=token, closed=closed, **times
+            rule=rule, key=parse_key(key, target), source=source, token=token, closed=closed, **times
         )
-        rows.frame(records.orderBy(*order()).select(*columns), format, limit=limit, whole=call.json)
+        rows.print_frame(records.orderBy(*build_sort_order()).select(*columns), format, limit=limit, whole=call.json)
 
 
-@verb(quarantine, example="lakelog quarantine requeue orders")
+@register_command(quarantine, example="lakelog quarantine requeue orders")
 def requeue(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     rule: Rule = None,
     key: Key = None,
     partition: Partition = None,
@@ -133,15 +135,15 @@ def requeue(
     overwrite: Annotated[
         bool, typer.Option("--overwrite", help="Allow overwriting newer records of the same keys (offset ordering).")
     ] = False,
-    dry_run: Dry = False,
+    dry_run: DryRun = False,
 ) -> None:
     """Move quarantined records back into the log."""
-    fixes = _fixes(fix or [])
+    fixes = _parse_fixes(fix or [])
     target = call.lake([topic], writing=not dry_run).topic(topic)
-    with output.working(f"{topic}: requeueing"):
+    with output.show_spinner(f"{topic}: requeueing"):
         result = target.requeue(
             rule=rule,
-            key=key_of(key, target),
+            key=parse_key(key, target),
             partition=partition,
             first=first,
             end=end,
@@ -152,13 +154,13 @@ def requeue(
             overwrite=overwrite,
             dry_run=dry_run,
         )
-    call.print_result(result, told.requeued)
+    call.print_result(result, told.print_requeued)
 
 
-@verb(quarantine, example="lakelog quarantine drop orders --reason 'test orders' --yes")
+@register_command(quarantine, example="lakelog quarantine drop orders --reason 'test orders' --yes")
 def drop(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     reason: Annotated[str, typer.Option(help="The reason to record for the drop.")],
     rule: Rule = None,
     key: Key = None,
@@ -167,13 +169,13 @@ def drop(
     end: End = None,
     source: Source = None,
     token: Token = None,
-    dry_run: Dry = False,
+    dry_run: DryRun = False,
 ) -> None:
     """Permanently drop quarantined records, after confirmation."""
     target = call.lake([topic], writing=not dry_run).topic(topic)
     filters: dict[str, Any] = {
         "rule": rule,
-        "key": key_of(key, target),
+        "key": parse_key(key, target),
         "partition": partition,
         "first": first,
         "end": end,
@@ -183,10 +185,10 @@ def drop(
     if not dry_run:
         call.confirm(f"Drop {format_count(result.records, 'quarantined record')} from {topic}")
         result = target.drop(reason, **filters)
-    call.print_result(result, told.dropped)
+    call.print_result(result, told.print_dropped)
 
 
-def _fixes(values: list[str]) -> dict[str, str]:
+def _parse_fixes(values: list[str]) -> dict[str, str]:
     """Parse ``--fix`` values such as ``status=lower(status)`` into expressions by column."""
     fixes = {}
     for text in values:
@@ -199,5 +201,5 @@ def _fixes(values: list[str]) -> dict[str, str]:
 
 def register(app: typer.Typer) -> None:
     """Add this module's commands to the CLI."""
-    verb(app, example="lakelog check orders")(check)
+    register_command(app, example="lakelog check orders")(check)
     app.add_typer(quarantine, name="quarantine", cls=CommandGroup)

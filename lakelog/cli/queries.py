@@ -12,8 +12,16 @@ import typer
 from lakelog.errors import Damaged, InvalidRequest
 from lakelog.model.config import did_you_mean
 from lakelog.terminal import output
-from lakelog.terminal.context import Call, Engine, Form, Limit, Name, OfText, verb
-from lakelog.terminal.words import spoken
+from lakelog.terminal.context import (
+    CommandContext,
+    Engine,
+    FormatOption,
+    Limit,
+    SqlCommand,
+    TopicArgument,
+    register_command,
+)
+from lakelog.terminal.words import fill_topic
 
 At = Annotated[
     str | None,
@@ -24,7 +32,7 @@ At = Annotated[
 
 
 def sql(
-    call: Call,
+    call: CommandContext,
     query: Annotated[
         str,
         typer.Argument(
@@ -32,7 +40,7 @@ def sql(
         ),
     ],
     at: At = None,
-    format: Form = "table",
+    format: FormatOption = "table",
     limit: Limit = None,
     engine: Annotated[
         str,
@@ -46,16 +54,16 @@ def sql(
     A topic named orders has the views orders (live rows), orders_deleted (tombstones) and orders_log (log records).
     --at does not apply to orders_log.
     """
-    from lakelog.model.queries import begun
+    from lakelog.model.queries import classify_statement
     from lakelog.terminal import rows
-    from lakelog.terminal.input import standard_input
+    from lakelog.terminal.input import open_stdin
 
-    output.check_form(format)
+    output.validate_format(format)
     _check_at(at)
     if query == "-":
         call.require_stdin_available([query])
-        query = standard_input().read().removeprefix("\ufeff")
-    _, keyword = begun(query)
+        query = open_stdin().read().removeprefix("\ufeff")
+    _, keyword = classify_statement(query)
     if engine not in ("spark", "duckdb"):
         raise InvalidRequest(
             f"--engine {engine}: must be one of spark, duckdb.{did_you_mean(engine, ('spark', 'duckdb'))}"
@@ -66,39 +74,43 @@ def sql(
             f"--at {at}: each topic has its own version numbers. Pass a time, or read one topic with"
             f" `lakelog latest TOPIC --at {at}`."
         )
-    with output.working("querying"), _query(engine), lake.reading(at):
+    with output.show_spinner("querying"), _translate_query_errors(engine), lake.reading(at):
         result = lake.sql(query, at=at, engine=engine)
         if keyword == "EXPLAIN" and format == "table" and not call.json:
-            return rows.plan(result)
-        rows.frame(
-            result, format, limit=limit, whole=call.json, more="" if call.signals.ends_session else rows.IN_QUERY
+            return rows.print_plan(result)
+        rows.print_frame(
+            result,
+            format,
+            limit=limit,
+            whole=call.json,
+            more="" if call.signals.ends_session else rows.QUERY_LIMIT_HINT,
         )
     return None
 
 
 def latest(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     at: At = None,
     deleted: Annotated[bool, typer.Option(help="Show tombstones instead of live rows.")] = False,
-    format: Form = "table",
+    format: FormatOption = "table",
     limit: Limit = None,
     engine: Engine = "auto",
 ) -> None:
     """Show the latest row for each key, in offset order."""
     from lakelog.terminal import rows
 
-    output.check_form(format)
+    output.validate_format(format)
     _check_at(at)
     source = call.open_for_reading([topic], engine).topic(topic)
     with source.reading(at):
         result = (source.deleted(at) if deleted else source.latest(at)).orderBy("_partition", "_offset")
-        rows.frame(result, format, limit=limit, whole=call.json)
+        rows.print_frame(result, format, limit=limit, whole=call.json)
 
 
 def verify(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     repair: Annotated[
         bool, typer.Option("--repair", help="Fix problems: start a new log epoch and rebuild the latest table.")
     ] = False,
@@ -111,21 +123,21 @@ def verify(
     Detects commits made outside lakelog, invalid offsets and incorrect rows in the latest table.
     """
     if repair:
-        with output.working(f"{topic}: verifying and repairing"):
+        with output.show_spinner(f"{topic}: verifying and repairing"):
             repaired = call.lake([topic]).topic(topic).repair()
-        problems = [spoken(problem, topic) for problem in repaired.problems]
-        return call.print_result(replace(repaired, problems=problems), output.repaired)
-    with output.working(f"{topic}: verifying"):
+        problems = [fill_topic(problem, topic) for problem in repaired.problems]
+        return call.print_result(replace(repaired, problems=problems), output.print_repaired)
+    with output.show_spinner(f"{topic}: verifying"):
         report = call.lake([topic]).topic(topic).verify(sample=sample)
-    problems = [spoken(problem, topic) for problem in report.problems]
-    call.print_result(replace(report, problems=problems), output.verified)
+    problems = [fill_topic(problem, topic) for problem in report.problems]
+    call.print_result(replace(report, problems=problems), output.print_verified)
     if not report.ok:
         raise typer.Exit(Damaged.exit_code)
     return None
 
 
 @contextmanager
-def _query(engine: str) -> Iterator[None]:
+def _translate_query_errors(engine: str) -> Iterator[None]:
     """Report errors in the user's SQL as INVALID_QUERY instead of as unexpected errors."""
     if engine == "duckdb":
         yield
@@ -149,14 +161,14 @@ def _query(engine: str) -> Iterator[None]:
 
 def _check_at(at: str | None) -> None:
     from lakelog.lake.lake import system_clock
-    from lakelog.model.point_in_time import is_name, moment
+    from lakelog.model.point_in_time import is_snapshot_reference, parse_version_or_time
 
-    if not is_name(at):
-        moment(at, now=system_clock())
+    if not is_snapshot_reference(at):
+        parse_version_or_time(at, now=system_clock())
 
 
 def register(app: typer.Typer) -> None:
     """Add this module's commands to the CLI."""
-    verb(app, example='lakelog sql "SELECT * FROM orders"', kind=OfText)(sql)
-    verb(app, example="lakelog latest orders --at 1")(latest)
-    verb(app, example="lakelog verify orders")(verify)
+    register_command(app, example='lakelog sql "SELECT * FROM orders"', kind=SqlCommand)(sql)
+    register_command(app, example="lakelog latest orders --at 1")(latest)
+    register_command(app, example="lakelog verify orders")(verify)

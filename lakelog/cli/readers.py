@@ -9,7 +9,7 @@ import typer
 
 from lakelog.errors import InvalidRequest
 from lakelog.terminal import output, standing, told
-from lakelog.terminal.context import Call, Engine, Form, Limit, Name, verb
+from lakelog.terminal.context import CommandContext, Engine, FormatOption, Limit, TopicArgument, register_command
 
 if TYPE_CHECKING:
     from lakelog.reader_results import Committed, Lag, Position
@@ -17,13 +17,13 @@ if TYPE_CHECKING:
 
 readers = typer.Typer()
 # For --follow: the records per batch, and the polling interval in seconds when the log is idle.
-BATCH, WAIT = 10_000, 1.0
+FOLLOW_BATCH_SIZE, POLL_SECONDS = 10_000, 1.0
 
 
-@verb(readers, example="lakelog read orders --offset 0 --limit 10")
+@register_command(readers, example="lakelog read orders --offset 0 --limit 10")
 def read(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     partition: Annotated[int | None, typer.Option(min=0, help="Only this partition.")] = None,
     offset: Annotated[
         int | None, typer.Option(min=0, help="Start at the first record at or above this offset.")
@@ -36,16 +36,16 @@ def read(
         bool, typer.Option("--follow", "-f", help="Keep printing new records until interrupted or --limit is reached.")
     ] = False,
     limit: Limit = None,
-    format: Form = "table",
+    format: FormatOption = "table",
     engine: Engine = "auto",
 ) -> None:
     """Show the log's records by partition and offset.
 
     --format json prints records that append can read back. --json also includes their offset and epoch.
     """
-    from lakelog.delta.tables import door
+    from lakelog.delta.tables import translate_errors
 
-    output.check_form(format)
+    output.validate_format(format)
     if (follow or since is not None) and (partition is not None or offset is not None):
         raise InvalidRequest("--since and --follow read all partitions. Remove --partition and --offset.")
     if (follow or since is not None) and limit == 0:
@@ -56,27 +56,29 @@ def read(
         _check_position(since, "--since")
     if follow or since is not None:
         # Positions are validated by Spark.
-        from lakelog.terminal.root import no_native
+        from lakelog.terminal.root import require_spark_engine
 
-        engine = no_native(engine, "--since and --follow")
+        engine = require_spark_engine(engine, "--since and --follow")
     source = call.open_for_reading([topic], engine).topic(topic)
-    with door(topic):
+    with translate_errors(topic):
         if follow:
-            return _follow(source, position_of(source, since or "end"), format, limit)
+            return _follow(source, resolve_position(source, since or "end"), format, limit)
         if since is not None:
-            return _since(source, position_of(source, since), format, limit, whole=call.json)
-        return _shown(source.read(partition=partition, offset=offset, limit=limit), format, limit, whole=call.json)
+            return _print_since(source, resolve_position(source, since), format, limit, whole=call.json)
+        return _print_records(
+            source.read(partition=partition, offset=offset, limit=limit), format, limit, whole=call.json
+        )
 
 
 def _check_position(text: str, option: str) -> None:
     """Reject an invalid position before Spark starts. ``option`` names the argument in the error."""
-    from lakelog.model.point_in_time import time_of
+    from lakelog.model.point_in_time import parse_timestamp
 
     if text not in ("start", "end") and not text.lstrip().startswith("{"):
-        time_of(text, what=option, also=", a position, start or end")
+        parse_timestamp(text, what=option, also=", a position, start or end")
 
 
-def position_of(topic: Topic, text: str) -> Position:
+def resolve_position(topic: Topic, text: str) -> Position:
     """Resolve a position given as JSON, a time, ``start`` or ``end``."""
     from lakelog.reader_results import Position
 
@@ -85,51 +87,53 @@ def position_of(topic: Topic, text: str) -> Position:
     return Position.from_json(text) if text.lstrip().startswith("{") else topic.offset_for(text)
 
 
-def _since(topic: Topic, position: Position, format: str, limit: int | None, *, whole: bool) -> None:
+def _print_since(topic: Topic, position: Position, format: str, limit: int | None, *, whole: bool) -> None:
     from lakelog.terminal import rows
 
     if limit is None and format == "table" and not whole:
         limit = rows.TABLE_ROWS
     batch = topic.read(since=position, max_records=limit)
     if whole:
-        return output.document(
-            {"records": list(rows.records(batch.records, placed=True)), "next": batch.next.to_dict()}
+        return output.print_json(
+            {"records": list(rows.iter_records(batch.records, placed=True)), "next": batch.next.to_dict()}
         )
-    _shown(batch.records, format, limit, whole=False)
-    return output.say(f"next: {batch.next.to_json()}")
+    _print_records(batch.records, format, limit, whole=False)
+    return output.print_message(f"next: {batch.next.to_json()}")
 
 
 def _follow(topic: Topic, position: Position, format: str, limit: int | None) -> None:
     remaining = limit
     while remaining is None or remaining > 0:
         for batch in topic.follow(
-            position, max_records=BATCH if remaining is None else min(BATCH, remaining), wait=WAIT
+            position,
+            max_records=FOLLOW_BATCH_SIZE if remaining is None else min(FOLLOW_BATCH_SIZE, remaining),
+            wait=POLL_SECONDS,
         ):
-            _shown(batch.records, format, BATCH, whole=False)
+            _print_records(batch.records, format, FOLLOW_BATCH_SIZE, whole=False)
             position = batch.next
             if remaining is not None:
                 # The limit counts offsets, so a cleaned log yields fewer records.
                 remaining -= sum(position.offsets.values()) - sum(batch.position.offsets.values())
                 break
-    output.say(f"next: {position.to_json()}")
+    output.print_message(f"next: {position.to_json()}")
 
 
-def _shown(records: Any, format: str, limit: int | None, *, whole: bool) -> None:
+def _print_records(records: Any, format: str, limit: int | None, *, whole: bool) -> None:
     from lakelog.terminal import rows
 
     if whole:
-        output.document({"records": list(rows.records(records, placed=True))})
+        output.print_json({"records": list(rows.iter_records(records, placed=True))})
     elif format == "json":
-        for record in rows.records(records):
-            output.document(record)
+        for record in rows.iter_records(records):
+            output.print_json(record)
     else:
-        rows.frame(records, format, limit=limit)
+        rows.print_frame(records, format, limit=limit)
 
 
-@verb(readers, example="lakelog commit orders billing")
+@register_command(readers, example="lakelog commit orders billing")
 def commit(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     group: Annotated[str, typer.Argument(metavar="GROUP", help="Consumer group name.")],
     position: Annotated[
         str, typer.Argument(metavar="POSITION|TIME|start|end", help="The position, as printed by read --since.")
@@ -146,25 +150,25 @@ def commit(
     if forget:
         was_registered = source.forget(group)
         if call.json:
-            return output.document({"topic": topic, "group": group, "forgotten": was_registered})
-        return output.line(
+            return output.print_json({"topic": topic, "group": group, "forgotten": was_registered})
+        return output.print_line(
             f"{topic}: the group {group} {'is no longer registered' if was_registered else 'was not registered'}"
         )
-    return call.print_result(source.commit(group, position_of(source, position)), _committed)
+    return call.print_result(source.commit(group, resolve_position(source, position)), _print_committed)
 
 
-def _committed(result: Committed) -> None:
+def _print_committed(result: Committed) -> None:
     offsets = ", ".join(f"{index}: {offset}" for index, offset in result.position.offsets.items())
-    retention = output.age(result.expires_ms - result.committed_ms)
-    output.line(
+    retention = output.format_duration(result.expires_ms - result.committed_ms)
+    output.print_line(
         f"{result.topic}: the group {result.group} is at {offsets} of epoch {result.position.epoch};"
         f" its unread records are retained for {retention}"
     )
 
 
-@verb(readers, example="lakelog lag orders")
+@register_command(readers, example="lakelog lag orders")
 def lag(
-    call: Call,
+    call: CommandContext,
     topic: Annotated[
         list[str] | None, typer.Argument(metavar="TOPIC", help="Topic names. Default: all topics.")
     ] = None,
@@ -175,28 +179,28 @@ def lag(
 ) -> None:
     """Show how far each consumer group is behind the log end."""
     lake = call.open_for_reading(topic or (), engine)
-    results = standing.of_each(lake, topic or (), lambda item: item.lag(cleaning=cleaning), engine)
-    lags = [item for item in results if not isinstance(item, standing.Unknown)]
-    failures = [item for item in results if isinstance(item, standing.Unknown)]
+    results = standing.read_each_topic(lake, topic or (), lambda item: item.lag(cleaning=cleaning), engine)
+    lags = [item for item in results if not isinstance(item, standing.TopicFailure)]
+    failures = [item for item in results if isinstance(item, standing.TopicFailure)]
     if topic and failures:
         raise failures[0].error
     if call.json:
-        output.document(
+        output.print_json(
             {"root": lake.root, "topics": [*(item.to_dict() for item in lags), *(item.to_dict() for item in failures)]}
         )
     else:
         columns = ["topic", "group", "position", "behind", "records", "waiting", "state", "expires in"]
-        output.table(columns, [row for item in lags for row in _lag_rows(item, lake.clock())])
+        output.print_table(columns, [row for item in lags for row in _build_lag_rows(item, lake.clock())])
         for item in lags:
             if item.cleaning is not None:
-                output.line(f"{item.topic}: {standing.cleaning(item.cleaning)}.")
+                output.print_line(f"{item.topic}: {standing.describe_cleaning(item.cleaning)}.")
         for failure in failures:
-            output.say_error(failure.error.name, failure.error)
+            output.print_error(failure.error.name, failure.error)
     if failures:
         raise typer.Exit(failures[0].error.exit_code)
 
 
-def _lag_rows(lag: Lag, now: int) -> list[list[Any]]:
+def _build_lag_rows(lag: Lag, now: int) -> list[list[Any]]:
     return [
         [
             lag.topic,
@@ -204,18 +208,18 @@ def _lag_rows(lag: Lag, now: int) -> list[list[Any]]:
             ", ".join(f"{index}: {offset}" for index, offset in group.position.offsets.items()),
             sum(group.offsets.values()),
             group.records,
-            output.age(group.age_ms),
+            output.format_duration(group.age_ms),
             group.answer,
-            "-" if group.expired else output.age(group.expires_ms - now),
+            "-" if group.expired else output.format_duration(group.expires_ms - now),
         ]
         for group in lag.groups
     ]
 
 
-@verb(readers, example="lakelog truncate orders --to-snapshot latest --dry-run")
+@register_command(readers, example="lakelog truncate orders --to-snapshot latest --dry-run")
 def truncate(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     to_snapshot: Annotated[
         str | None, typer.Option("--to-snapshot", metavar="NAME", help="Truncate up to this snapshot (name or id).")
     ] = None,
@@ -240,22 +244,24 @@ def truncate(
     if before is not None:
         partition, offset = map(int, before.split(":"))
         if call.will_prompt and not dry_run:
-            told.records_deleted(source.delete_records(partition, offset, dry_run=True), line=output.say)
+            told.print_records_deleted(
+                source.delete_records(partition, offset, dry_run=True), line=output.print_message
+            )
         if not dry_run:
             call.confirm(f"Remove the records of partition {partition} of {topic} below offset {offset} from its log")
-        with output.working(f"{topic}: truncating"):
+        with output.show_spinner(f"{topic}: truncating"):
             deleted = source.delete_records(partition, offset, dry_run=dry_run)
-        return call.print_result(deleted, told.records_deleted)
+        return call.print_result(deleted, told.print_records_deleted)
     if call.will_prompt and not dry_run:
         planned = source.truncate(str(to_snapshot), dry_run=True)
-        told.truncated(planned, line=output.say)
+        told.print_truncated(planned, line=output.print_message)
         # Pin the previewed snapshot: "latest" may change while the user decides.
         to_snapshot = planned.snapshot
     if not dry_run:
         call.confirm(f"Remove the records of {topic} below the snapshot {to_snapshot} from its log")
-    with output.working(f"{topic}: truncating"):
+    with output.show_spinner(f"{topic}: truncating"):
         result = source.truncate(str(to_snapshot), dry_run=dry_run)
-    return call.print_result(result, told.truncated)
+    return call.print_result(result, told.print_truncated)
 
 
 Rule = Annotated[
@@ -264,10 +270,12 @@ Rule = Annotated[
 ]
 
 
-@verb(readers, example="lakelog explain orders 1017\n  lakelog explain orders 1017 --if compaction.strategy=timestamp")
+@register_command(
+    readers, example="lakelog explain orders 1017\n  lakelog explain orders 1017 --if compaction.strategy=timestamp"
+)
 def explain(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     key: Annotated[str, typer.Argument(metavar="KEY", help="The key. Use JSON for keys that are not strings.")],
     rule: Rule = None,
 ) -> None:
@@ -275,22 +283,22 @@ def explain(
 
     Lists every record of the key in the log, why it was superseded, and what the cleaner will do with it.
     """
-    from lakelog.terminal.input import key_of, settings_of
+    from lakelog.terminal.input import parse_key, parse_settings
 
     source = call.lake([topic]).topic(topic)
-    call.print_result(source.explain(key_of(key, source), config=settings_of(rule, "--if")), told.explained)
+    call.print_result(source.explain(parse_key(key, source), config=parse_settings(rule, "--if")), told.print_explained)
 
 
-@verb(readers, example="lakelog what-if orders --if compaction.strategy=timestamp")
-def what_if(call: Call, topic: Name, rule: Rule = None) -> None:
+@register_command(readers, example="lakelog what-if orders --if compaction.strategy=timestamp")
+def what_if(call: CommandContext, topic: TopicArgument, rule: Rule = None) -> None:
     """Preview which keys another ordering rule would change."""
-    from lakelog.terminal.input import settings_of
+    from lakelog.terminal.input import parse_settings
 
-    settings = settings_of(rule, "--if")
+    settings = parse_settings(rule, "--if")
     if not settings:
         raise InvalidRequest(
             "No rule to compare. Pass --if NAME=VALUE, for example --if compaction.strategy=timestamp."
         )
-    with output.working(f"{topic}: comparing the rules"):
+    with output.show_spinner(f"{topic}: comparing the rules"):
         result = call.lake([topic]).topic(topic).what_if(settings)
-    call.print_result(result, told.what_if)
+    call.print_result(result, told.print_what_if)

@@ -13,15 +13,22 @@ from lakelog.cli import running
 from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.model.mapping import RowMapping
 from lakelog.terminal import output
-from lakelog.terminal.context import Call, Delimiter, Encoding, Name, said, verb
-from lakelog.terminal.named import messages_of
-from lakelog.terminal.words import in_cli
+from lakelog.terminal.context import (
+    CommandContext,
+    Delimiter,
+    Encoding,
+    TopicArgument,
+    filter_specified,
+    register_command,
+)
+from lakelog.terminal.named import parse_message_options
+from lakelog.terminal.words import fill_topic_in_error
 from lakelog.text import format_count
 
 
 def append(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     files: Annotated[
         list[str] | None,
         typer.Argument(metavar="FILE", help="NDJSON, CSV or Parquet files, optionally .gz; - is standard input."),
@@ -74,11 +81,11 @@ def append(
     Files are written as one batch, or in chunks with --bulk. Without FILE, append what is new in the --from sources
     or in the topic's sources in lakelog.toml.
     """
-    from lakelog.terminal.input import as_files, problems_to, require_files
-    from lakelog.terminal.progress import watching
+    from lakelog.terminal.input import require_files, resolve_files, write_problems
+    from lakelog.terminal.progress import show_progress
 
-    expected = _offsets(expected_offset or [])
-    csv_options = said(delimiter=delimiter, encoding=encoding, null=null)
+    expected = _parse_offsets(expected_offset or [])
+    csv_options = filter_specified(delimiter=delimiter, encoding=encoding, null=null)
     mapping = RowMapping.of(select or None, where, delete_when, preset)
     if source or not files or mirror:
         if files or bulk or expected or token or epoch is not None or problems:
@@ -87,7 +94,13 @@ def append(
                 " --token, --expected-offset, --epoch or --problems."
             )
         return running.append_from(
-            call, topic, source or [], said(format=format) | csv_options, mirror=mirror, decode=decode, mapping=mapping
+            call,
+            topic,
+            source or [],
+            filter_specified(format=format) | csv_options,
+            mirror=mirror,
+            decode=decode,
+            mapping=mapping,
         )
     if bulk and (expected or token or epoch is not None or decode or preset or "-" in files):
         raise InvalidRequest(
@@ -95,28 +108,34 @@ def append(
         )
     call.require_stdin_available(files)
     require_files(files, format, messages=bool(decode))
-    options = csv_options | mapping.arguments() | messages_of(False, decode)
-    with problems_to(problems, topic) as listed:
+    options = csv_options | mapping.arguments() | parse_message_options(False, decode)
+    with write_problems(problems, topic) as listed:
         lake = call.lake([topic], writing=True)
         target = lake.topic(topic)
         activity = f"{topic}: appending {format_count(len(files), 'file')}"
-        with as_files(files, format) as paths, watching(activity, lake.spark) as tell:
+        with resolve_files(files, format) as paths, show_progress(activity, lake.spark) as tell:
             form = "ndjson" if files == ["-"] and not format else format
             if bulk:
-                from lakelog.inputs.identity import of_files
+                from lakelog.inputs.identity import identify_files
 
                 loaded = target.load(
-                    paths, format=form, **options, identity=of_files(paths), chunk=chunk, tell=tell, problems=listed
+                    paths,
+                    format=form,
+                    **options,
+                    identity=identify_files(paths),
+                    chunk=chunk,
+                    tell=tell,
+                    problems=listed,
                 )
-                return call.print_result(loaded, output.loaded)
+                return call.print_result(loaded, output.print_loaded)
             result = target.append(
                 paths, format=form, **options, expected_offset=expected, token=token, epoch=epoch, problems=listed
             )
-    return call.print_result(result, output.appended)
+    return call.print_result(result, output.print_appended)
 
 
 def merge(
-    call: Call,
+    call: CommandContext,
     topic: Annotated[list[str], typer.Argument(metavar="TOPIC", help="The topics, merged one after the other.")],
     max_records: Annotated[int | None, typer.Option(min=1, help="Record limit, rounded up to whole batches.")] = None,
     rebuild: Annotated[
@@ -131,7 +150,7 @@ def merge(
     reason: Annotated[str | None, typer.Option(help="The reason to record for --accept.")] = None,
 ) -> None:
     """Merge new log records into the latest table."""
-    from lakelog.terminal.progress import watching
+    from lakelog.terminal.progress import show_progress
 
     if accept is not None and (len(topic) > 1 or not (reason or "").strip()):
         raise InvalidRequest("--accept requires exactly one topic and a --reason.")
@@ -139,7 +158,7 @@ def merge(
     results: list[Mapping[str, Any]] = []
     for number, name in enumerate(topic, start=1):
         try:
-            with watching(
+            with show_progress(
                 f"{name}: merging" + (f", {number} of {len(topic)} topics" if len(topic) > 1 else ""), lake.spark
             ):
                 result = lake.topic(name).merge(
@@ -152,15 +171,15 @@ def merge(
         except LakelogError as error:
             if len(topic) > 1:
                 error.details = {**error.details, "merged": results}
-            raise in_cli(error, name) from error.__cause__
+            raise fill_topic_in_error(error, name) from error.__cause__
         results.append(result.to_dict())
         if not call.json:
-            output.merged(result)
+            output.print_merged(result)
     if call.json:
-        output.document(results[0] if len(topic) == 1 else {"merged": results})
+        output.print_json(results[0] if len(topic) == 1 else {"merged": results})
 
 
-def _offsets(arguments: Sequence[str]) -> dict[int, int]:
+def _parse_offsets(arguments: Sequence[str]) -> dict[int, int]:
     """Parse PARTITION:OFFSET arguments."""
     offsets: dict[int, int] = {}
     for text in arguments:
@@ -178,5 +197,5 @@ def _offsets(arguments: Sequence[str]) -> dict[int, int]:
 
 def register(app: typer.Typer) -> None:
     """Register this module's commands."""
-    verb(app, example="lakelog append orders orders.ndjson")(append)
-    verb(app, example="lakelog merge orders")(merge)
+    register_command(app, example="lakelog append orders orders.ndjson")(append)
+    register_command(app, example="lakelog merge orders")(merge)

@@ -15,16 +15,16 @@ import typer
 from lakelog.errors import LakelogError
 from lakelog.model.mapping import RowMapping
 from lakelog.terminal import output, standing, told
-from lakelog.terminal.context import Call, Engine, Name, verb
-from lakelog.terminal.failure import failure
-from lakelog.terminal.named import messages_of, sources_of
-from lakelog.terminal.words import in_cli
+from lakelog.terminal.context import CommandContext, Engine, TopicArgument, register_command
+from lakelog.terminal.failure import convert_failure
+from lakelog.terminal.named import parse_message_options, select_sources
+from lakelog.terminal.words import fill_topic_in_error
 from lakelog.text import format_count
 
 if TYPE_CHECKING:
     from lakelog.lake.lake import Lake
     from lakelog.running.run import Watcher
-    from lakelog.running.steps import Tell
+    from lakelog.running.steps import ProgressCallback
     from lakelog.running_results import Run, Step
     from lakelog.sources.configured import Lookup, Source
 
@@ -42,11 +42,17 @@ Decode = Annotated[
         " Add decoder options as ,NAME=VALUE.",
     ),
 ]
-DOING = {"append": "appending", "merge": "merging", "snapshot": "snapshot", "clean": "cleaning", "check": "checking"}
+STEP_LABELS = {
+    "append": "appending",
+    "merge": "merging",
+    "snapshot": "snapshot",
+    "clean": "cleaning",
+    "check": "checking",
+}
 
 
 def append_from(
-    call: Call,
+    call: CommandContext,
     topic: str,
     directories: Sequence[str],
     written: Mapping[str, str],
@@ -57,16 +63,20 @@ def append_from(
 ) -> None:
     """Append new data from a topic's sources."""
     from lakelog.sources.append import append_from as taken_from
-    from lakelog.terminal.progress import watching
+    from lakelog.terminal.progress import show_progress
 
-    sources = sources_of(call.settings(), topic, directories, written, messages_of(mirror, decode), mapping=mapping)
+    sources = select_sources(
+        call.settings(), topic, directories, written, parse_message_options(mirror, decode), mapping=mapping
+    )
     lake = call.lake([topic], writing=True, sources=sources)
-    with watching(f"{topic}: appending from {format_count(len(sources), 'source')}", lake.spark, of="files") as tell:
+    with show_progress(
+        f"{topic}: appending from {format_count(len(sources), 'source')}", lake.spark, of="files"
+    ) as tell:
         done = taken_from(lake.topic(topic), sources, tell=tell)
     if call.json:
-        return output.document({"topic": topic, "sources": [one.to_dict() for one in done]})
+        return output.print_json({"topic": topic, "sources": [one.to_dict() for one in done]})
     for one in done:
-        told.taken(one)
+        told.print_source_result(one)
     return None
 
 
@@ -79,8 +89,8 @@ Wait = Annotated[
 
 
 def run(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     source: From = None,
     report: Annotated[Path | None, typer.Option(metavar="FILE", help="Write the run report to this JSON file.")] = None,
     metrics_file: Annotated[
@@ -96,27 +106,28 @@ def run(
     A topic has one run at a time: a second run exits with code 75, or waits if --wait is given.
     """
     from lakelog.lake.lake import system_clock
-    from lakelog.running.run import not_begun
+    from lakelog.running.run import report_failed_start
     from lakelog.running.run import run as run_topic
 
     def as_error(error: BaseException) -> LakelogError:
         if call.debug:
             traceback.print_exception(error)
-        return in_cli(failure(error, call.signals.received), topic)
+        return fill_topic_in_error(convert_failure(error, call.signals.received), topic)
 
     try:
-        sources, lake, wait_ms, lookup = _begun(call, topic, source or [], report, metrics_file, wait)
+        sources, lake, wait_ms, lookup = _prepare_run(call, topic, source or [], report, metrics_file, wait)
     except BaseException as error:
         call.signals.defer()
-        root = _root(call)
-        return _told(
-            call, not_begun(root, topic, as_error(error), clock=system_clock, report=report, metrics=metrics_file)
+        root = _find_root(call)
+        return _report_run(
+            call,
+            report_failed_start(root, topic, as_error(error), clock=system_clock, report=report, metrics=metrics_file),
         )
     result = run_topic(
         lake,
         topic,
         sources,
-        watcher=_watcher(call, lake, topic, quiet),
+        watcher=_create_watcher(call, lake, topic, quiet),
         signals=call.signals,
         as_error=as_error,
         report=report,
@@ -124,78 +135,83 @@ def run(
         wait_ms=wait_ms,
         lookup=lookup,
     )
-    return _told(call, result)
+    return _report_run(call, result)
 
 
-def _begun(
-    call: Call, topic: str, directories: Sequence[str], report: Path | None, metrics: Path | None, wait: str | None
+def _prepare_run(
+    call: CommandContext,
+    topic: str,
+    directories: Sequence[str],
+    report: Path | None,
+    metrics: Path | None,
+    wait: str | None,
 ) -> tuple[list[Source], Lake, int, Lookup]:
     """Validate the options and return the sources, the lake, the wait time and where the sources were looked up."""
-    from lakelog.model.snapshot_id import keep_ms
+    from lakelog.model.snapshot_id import parse_duration_ms
     from lakelog.running import report_files
 
     report_files.require_writable("--report", report)
     report_files.require_writable("--metrics-file", metrics)
-    wait_ms = keep_ms(wait, what="--wait") or 0
+    wait_ms = parse_duration_ms(wait, what="--wait") or 0
     settings = call.settings()
-    sources = sources_of(settings, topic, directories, {}, needed=False)
+    sources = select_sources(settings, topic, directories, {}, needed=False)
     lake = call.lake([topic], writing=True, sources=sources)
     for warning in settings.check_configured_topics(lake):
-        output.say(f"Warning: {warning}")
+        output.print_message(f"Warning: {warning}")
     return sources, lake, wait_ms, settings.lookup(topic)
 
 
-def _root(call: Call) -> str:
+def _find_root(call: CommandContext) -> str:
     """Return the lake root if it can be determined, even when the settings are invalid."""
-    from lakelog.terminal.settings import stated_root
+    from lakelog.terminal.settings import get_root_override
 
     try:
         return call.settings().lake_root()
     except LakelogError:
-        return stated_root(call.root)
+        return get_root_override(call.root)
 
 
-def _told(call: Call, result: Run) -> None:
+def _report_run(call: CommandContext, result: Run) -> None:
     """Print a run's report and warnings, and exit with its code if it failed."""
     if call.json:
-        output.line(result.to_json())
+        output.print_line(result.to_json())
     told.print_run_warnings(result)
     if isinstance(result.recorded, str) and result.steps:
-        output.say(f"Warning: the run was not recorded in {result.root}: {result.recorded}")
+        output.print_message(f"Warning: the run was not recorded in {result.root}: {result.recorded}")
     if result.error is not None:
-        output.say_error(result.error["error"], result.error["message"])
+        output.print_error(result.error["error"], result.error["message"])
         raise typer.Exit(result.exit_code)
 
 
-def _watcher(call: Call, lake: Lake, topic: str, quiet: bool) -> Watcher:
+def _create_watcher(call: CommandContext, lake: Lake, topic: str, quiet: bool) -> Watcher:
     """Create a watcher that shows a progress bar and prints a line per step (to stderr with ``--json``)."""
     from lakelog.running.run import QUIET, Watcher
-    from lakelog.terminal.progress import watching
+    from lakelog.terminal.progress import show_progress
 
     if quiet:
         return QUIET
-    print_step: Callable[[str], None] = output.say if call.json else output.line
+    print_step: Callable[[str], None] = output.print_message if call.json else output.print_line
 
     @contextlib.contextmanager
-    def during(step: str) -> Iterator[Tell]:
-        with watching(
-            f"{topic}: {DOING[step]}", lake.spark, of="files" if step == "append" else "records"
+    def during(step: str) -> Iterator[ProgressCallback]:
+        with show_progress(
+            f"{topic}: {STEP_LABELS[step]}", lake.spark, of="files" if step == "append" else "records"
         ) as report_progress:
             yield report_progress
 
     def after(step: Step) -> None:
         try:
-            print_step(told.step(topic, step))
+            print_step(told.format_step(topic, step))
             sys.stdout.flush()
         except BrokenPipeError:
             # A closed pipe (`lakelog run orders | head -1`) must not stop the run.
             sys.stdout = open(os.devnull, "w")
 
-    return Watcher(during, after, output.say)
+    return Watcher(during, after, output.print_message)
 
 
 def status(
-    call: Call,
+    call: CommandContext,
     topic: Annotated[
         list[str] | None, typer.Argument(metavar="TOPIC", help="Topic names. Default: all topics.")
     ] = None,
@@ -211,13 +227,13 @@ def status(
         from lakelog.running import report_files
 
         report_files.require_writable("--html", html)
-        charts.require()
+        charts.require_matplotlib()
     lake = call.open_for_reading(topic or (), engine)
-    statuses = standing.of_each(lake, topic or (), lambda item: item.status(), engine)
+    statuses = standing.read_each_topic(lake, topic or (), lambda item: item.status(), engine)
     if html is not None:
-        _page(lake, statuses, html)
+        _write_page(lake, statuses, html)
     if call.json:
-        output.document(
+        output.print_json(
             {
                 "root": lake.root,
                 "topics": [item.to_dict() for item in statuses],
@@ -225,23 +241,23 @@ def status(
             }
         )
     elif html is not None:
-        output.line(f"{html}: {format_count(len(statuses), 'topic')} of {lake.root}")
+        output.print_line(f"{html}: {format_count(len(statuses), 'topic')} of {lake.root}")
     else:
-        standing.status(statuses)
-    errors = [item.error for item in statuses if isinstance(item, standing.Unknown)]
+        standing.print_status(statuses)
+    errors = [item.error for item in statuses if isinstance(item, standing.TopicFailure)]
     if errors:
         raise typer.Exit(errors[0].exit_code)
 
 
-def _page(lake: Lake, statuses: Sequence[Any], file: Path) -> None:
+def _write_page(lake: Lake, statuses: Sequence[Any], file: Path) -> None:
     """Write the status page, using the engine that the lake was opened with."""
     from lakelog.page import page
-    from lakelog.page.overview import overview
+    from lakelog.page.overview import read_overview
 
-    page.write(str(file), overview(lake, {item.topic: getattr(item, "error", item) for item in statuses}))
+    page.write(str(file), read_overview(lake, {item.topic: getattr(item, "error", item) for item in statuses}))
 
 
 def register(app: typer.Typer) -> None:
     """Add this module's commands to the CLI."""
-    verb(app, example="lakelog status")(status)
-    verb(app, example="lakelog run orders")(run)
+    register_command(app, example="lakelog status")(status)
+    register_command(app, example="lakelog run orders")(run)

@@ -18,11 +18,19 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from lakelog.cli.statements import COMMANDS, LEAVING, first_statement, is_verb, options_first, statements, unknown_word
-from lakelog.delta.prerequisites import cache_folder
+from lakelog.cli.statements import (
+    EXIT_COMMANDS,
+    SHELL_COMMANDS,
+    find_unknown_word,
+    is_command,
+    match_leading_options,
+    split_first_statement,
+    split_statements,
+)
+from lakelog.delta.prerequisites import get_cache_dir
 from lakelog.errors import InvalidRequest, LakelogError, NotReady
 from lakelog.model.config import did_you_mean
-from lakelog.model.queries import BEGINNINGS, KINDS, without_comments_before
+from lakelog.model.queries import ALLOWED_KEYWORDS, ALLOWED_STATEMENTS, strip_leading_comments
 from lakelog.running.interrupt import Signals
 from lakelog.terminal import output
 
@@ -30,9 +38,9 @@ if TYPE_CHECKING:
     from lakelog.lake.lake import Lake
 
 Main = Callable[[Sequence[str], Signals], int]
-PROMPT, MORE = "lakelog> ", "      -> "
+PROMPT, CONTINUATION_PROMPT = "lakelog> ", "      -> "
 ENGINES = ("duckdb", "spark")
-SQL_WORDS = (
+SQL_KEYWORDS = (
     "SELECT",
     "FROM",
     "WHERE",
@@ -90,28 +98,28 @@ class Shell:
         try:
             return self._run(statement)
         except InvalidRequest as error:
-            output.failed(error, as_json="--json" in [*self.options, *statement.split()])
+            output.print_failure(error, as_json="--json" in [*self.options, *statement.split()])
             return error.exit_code
 
     def _run(self, statement: str) -> int | None:
         """Dispatch a statement. Raises `InvalidRequest` if it is neither a command nor a query."""
         if statement.strip().rstrip("; ") in ("--help", "-h"):
             statement = "help"
-        misplaced = options_first(statement, self.verbs)
+        misplaced = match_leading_options(statement, self.verbs)
         if misplaced is not None:
             raise InvalidRequest(
                 f"A line that starts with {misplaced['option']} is an SQL comment. Start the line with"
                 f" {misplaced['verb'].lower()} and put the options after it. Nothing was run."
             )
-        text = without_comments_before(statement).strip().rstrip(";").strip()
+        text = strip_leading_comments(statement).strip().rstrip(";").strip()
         if not text:
             return 0
         words = text.split()
         first = words[0].lower()
-        if first in LEAVING and len(words) == 1:
+        if first in EXIT_COMMANDS and len(words) == 1:
             return None
         if first in ("help", "?") and len(words) == 1:
-            output.line(
+            output.print_line(
                 HELP.format(engine=self.engine, verbs=textwrap.fill("Commands: " + " ".join(sorted(self.verbs)), 100))
             )
             return 0
@@ -121,16 +129,16 @@ class Shell:
             )
         if first == "engine":
             return self._set_engine(words[1:])
-        unknown = unknown_word(text, self.verbs)
+        unknown = find_unknown_word(text, self.verbs)
         if unknown is not None:
-            known = [*self.verbs, *COMMANDS, *(word.lower() for word in BEGINNINGS)]
+            known = [*self.verbs, *SHELL_COMMANDS, *(word.lower() for word in ALLOWED_KEYWORDS)]
             raise InvalidRequest(
                 f"{unknown} is not a command or the start of a query.{did_you_mean(unknown.lower(), known)}"
-                f" A query starts with {KINDS}. Type help to list the commands. Nothing was run.",
+                f" A query starts with {ALLOWED_STATEMENTS}. Type help to list the commands. Nothing was run.",
                 name="NOT_A_QUERY",
             )
         try:
-            command = [first, *shlex.split(text)[1:]] if is_verb(text, self.verbs) else ["sql", "--", text]
+            command = [first, *shlex.split(text)[1:]] if is_command(text, self.verbs) else ["sql", "--", text]
         except ValueError as error:
             raise InvalidRequest(f"{error}. Check the command for an unmatched quotation mark.") from error
         if first == "shell":
@@ -148,12 +156,14 @@ class Shell:
 
     def run_script(self, lines: Iterable[str]) -> int:
         """Run a script. Stop at the first failing statement, print its line number and return its exit code."""
-        for number, statement in statements(lines, self.verbs, lambda: self.engine):
+        for number, statement in split_statements(lines, self.verbs, lambda: self.engine):
             code = self.run(statement)
             if code is None:
                 break
             if code:
-                output.say(f"The script stopped at line {number}: {textwrap.shorten(statement, 80, placeholder=' …')}")
+                output.print_message(
+                    f"The script stopped at line {number}: {textwrap.shorten(statement, 80, placeholder=' …')}"
+                )
                 return code
         return 0
 
@@ -180,7 +190,7 @@ class Shell:
             views = [name for topic in topics for name in (topic, f"{topic}_deleted", f"{topic}_log")]
             mentioned = [topic for topic in topics if re.search(rf"(?<!\w){topic}(_deleted)?(?!\w)", before)]
             columns = [name for topic in mentioned or topics[:20] for name in self._list_columns(topic)]
-            choices = [*views, *columns, *SQL_WORDS]
+            choices = [*views, *columns, *SQL_KEYWORDS]
         return sorted(
             {choice for choice in choices if choice.lower().startswith(typed.lower())},
             key=lambda choice: (choices.index(choice), choice),
@@ -202,7 +212,7 @@ class Shell:
         return self._columns.get(topic, [])
 
 
-def converse(shell: Shell) -> int:
+def run_interactive(shell: Shell) -> int:
     """Read and run statements from the terminal until Ctrl-D or ``exit``.
 
     Raises:
@@ -225,7 +235,7 @@ def converse(shell: Shell) -> int:
             for candidate in shell.list_completions(before):
                 yield Completion(candidate, start_position=-len(typed))
 
-    file = history_file()
+    file = get_history_file()
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
         file.touch()
@@ -234,18 +244,20 @@ def converse(shell: Shell) -> int:
         # The cache directory is not writable.
         history = InMemoryHistory()
     session: Any = PromptSession(history=history, completer=ShellCompleter(), complete_while_typing=False)
-    output.say(f"Enter a command, or SQL ending with ; (engine: {shell.engine}). Type help for more. Tab completes.")
+    output.print_message(
+        f"Enter a command, or SQL ending with ; (engine: {shell.engine}). Type help for more. Tab completes."
+    )
     text = ""
     # Handle a Ctrl-C that arrives just after a statement ends.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     while True:
         try:
             try:
-                text += session.prompt(MORE if text else PROMPT) + "\n"
+                text += session.prompt(CONTINUATION_PROMPT if text else PROMPT) + "\n"
             except EOFError:
                 return 0
             # Pasted text may contain several lines and statements.
-            while text and (parts := first_statement(text, shell.verbs, shell.engine)) is not None:
+            while text and (parts := split_first_statement(text, shell.verbs, shell.engine)) is not None:
                 _, statement, text = parts
                 if statement and shell.run(statement) is None:
                     return 0
@@ -253,9 +265,9 @@ def converse(shell: Shell) -> int:
             text = ""
 
 
-def history_file() -> Path:
+def get_history_file() -> Path:
     """Return the path of the shell history file."""
-    return cache_folder() / "shell_history"
+    return get_cache_dir() / "shell_history"
 
 
 def is_terminal() -> bool:

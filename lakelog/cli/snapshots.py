@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from lakelog.errors import InvalidRequest
-from lakelog.model.snapshot_id import check_name, keep_ms
+from lakelog.model.snapshot_id import check_name, parse_duration_ms
 from lakelog.terminal import output, told
-from lakelog.terminal.context import Call, Engine, Form, Limit, Name, verb
+from lakelog.terminal.context import CommandContext, Engine, FormatOption, Limit, TopicArgument, register_command
 from lakelog.terminal.help import CommandGroup
 from lakelog.text import format_count, format_size
 
@@ -20,15 +20,17 @@ snapshots = typer.Typer(
     help="Create, inspect, export, import and delete snapshots.", no_args_is_help=True, rich_markup_mode=None
 )
 
-Topics = Annotated[str | None, typer.Argument(metavar="[TOPIC]", help="Topic name.")]
-Which = Annotated[str, typer.Argument(metavar="NAME", help="The snapshot's name or id, or latest or earliest.")]
-POINT = "A snapshot's name or id, a silver version, a time, or now."
+OptionalTopic = Annotated[str | None, typer.Argument(metavar="[TOPIC]", help="Topic name.")]
+SnapshotArgument = Annotated[
+    str, typer.Argument(metavar="NAME", help="The snapshot's name or id, or latest or earliest.")
+]
+POINT_HELP = "A snapshot's name or id, a silver version, a time, or now."
 
 
-@verb(snapshots, example='lakelog snapshot create orders --name before-migration --keep "90 days"')
+@register_command(snapshots, example='lakelog snapshot create orders --name before-migration --keep "90 days"')
 def create(
-    call: Call,
-    topic: Topics = None,
+    call: CommandContext,
+    topic: OptionalTopic = None,
     name: Annotated[str | None, typer.Option(help="Snapshot name. Retention may remove unnamed snapshots.")] = None,
     keep: Annotated[
         str | None,
@@ -45,61 +47,65 @@ def create(
         raise InvalidRequest("Specify either one topic or --all.")
     if all and (name is None or at is not None):
         raise InvalidRequest("--all requires --name and cannot be combined with --at: each topic has its own versions.")
-    keep_ms(keep)
+    parse_duration_ms(keep)
     if name is not None:
         check_name(name)
     lake = call.lake([topic] if topic else (), writing=True)
-    with output.working("taking a snapshot"):
+    with output.show_spinner("taking a snapshot"):
         if topic is None:
             results = lake.snapshot(str(name), keep=keep, note=note)
         else:
             results = [lake.topic(topic).snapshot(name, keep=keep, note=note, at=at)]
     if call.json:
-        return output.document({"snapshots": [result.to_dict() for result in results]} if all else results[0].to_dict())
+        return output.print_json(
+            {"snapshots": [result.to_dict() for result in results]} if all else results[0].to_dict()
+        )
     for result in results:
-        told.snapshot_taken(result)
+        told.print_snapshot_created(result)
     return None
 
 
-@verb(snapshots, "list", example="lakelog snapshot list orders")
-def list_snapshots(call: Call, topic: Topics = None, engine: Engine = "auto") -> None:
+@register_command(snapshots, "list", example="lakelog snapshot list orders")
+def list_snapshots(call: CommandContext, topic: OptionalTopic = None, engine: Engine = "auto") -> None:
     """List the snapshots of one topic or of all topics."""
     lake = call.open_for_reading([topic] if topic else (), engine)
     results = lake.topic(topic).snapshots() if topic else lake.snapshots()
     if call.json:
-        return output.document({"snapshots": [result.to_dict() for result in results]})
-    return told.snapshots(results)
+        return output.print_json({"snapshots": [result.to_dict() for result in results]})
+    return told.print_snapshots(results)
 
 
-@verb(snapshots, example="lakelog snapshot describe orders before-migration")
-def describe(call: Call, topic: Name, name: Which, engine: Engine = "auto") -> None:
+@register_command(snapshots, example="lakelog snapshot describe orders before-migration")
+def describe(call: CommandContext, topic: TopicArgument, name: SnapshotArgument, engine: Engine = "auto") -> None:
     """Show a snapshot's offsets, storage and expiry."""
-    call.print_result(call.open_for_reading([topic], engine).topic(topic).describe_snapshot(name), told.snapshot)
+    call.print_result(call.open_for_reading([topic], engine).topic(topic).describe_snapshot(name), told.print_snapshot)
 
 
-@verb(snapshots, example="lakelog snapshot diff orders before-migration now")
+@register_command(snapshots, example="lakelog snapshot diff orders before-migration now")
 def diff(
-    call: Call,
-    topic: Name,
-    before: Annotated[str, typer.Argument(metavar="BEFORE", help=POINT)],
-    after: Annotated[str, typer.Argument(metavar="AFTER", help=POINT)] = "now",
-    format: Form = "table",
+    call: CommandContext,
+    topic: TopicArgument,
+    before: Annotated[str, typer.Argument(metavar="BEFORE", help=POINT_HELP)],
+    after: Annotated[str, typer.Argument(metavar="AFTER", help=POINT_HELP)] = "now",
+    format: FormatOption = "table",
     limit: Limit = None,
 ) -> None:
     """Show the keys added, changed or removed between two points."""
     from lakelog.terminal import rows
 
-    output.check_form(format)
+    output.validate_format(format)
     source = call.lake([topic]).topic(topic)
     with source.reading(before, after):
-        rows.frame(source.diff(before, after).orderBy("partition", "change"), format, limit=limit, whole=call.json)
+        rows.print_frame(
+            source.diff(before, after).orderBy("partition", "change"), format, limit=limit, whole=call.json
+        )
 
 
-@verb(snapshots, example="lakelog snapshot delete orders before-migration --yes")
+@register_command(snapshots, example="lakelog snapshot delete orders before-migration --yes")
 def delete(
-    call: Call,
-    topic: Name,
-    name: Which,
+    call: CommandContext,
+    topic: TopicArgument,
+    name: SnapshotArgument,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be deleted.")] = False,
 ) -> None:
     """Delete a snapshot, after confirmation.
@@ -112,16 +118,16 @@ def delete(
     result = target.delete_snapshot(snapshot, dry_run=True)
     if not dry_run:
         if result.warning is not None and not call.yes:
-            output.say(f"{topic}: {result.warning}.")
+            output.print_message(f"{topic}: {result.warning}.")
         call.confirm(f"Delete the snapshot {result.name or result.id} of {topic}")
         result = target.delete_snapshot(snapshot)
-    call.print_result(result, told.snapshot_deleted)
+    call.print_result(result, told.print_snapshot_deleted)
 
 
-@verb(snapshots, example="lakelog snapshot export orders ./orders-export")
+@register_command(snapshots, example="lakelog snapshot export orders ./orders-export")
 def export(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     directory: Annotated[str, typer.Argument(metavar="DIRECTORY", help="A new or empty directory.")],
     snapshot: Annotated[
         str | None, typer.Option("--snapshot", metavar="NAME", help="Snapshot to export. Default: the current state.")
@@ -129,22 +135,22 @@ def export(
 ) -> None:
     """Export a snapshot and the log after it to checksummed Parquet."""
     source = call.lake([topic]).topic(topic)
-    with output.working(f"{topic}: exporting"):
+    with output.show_spinner(f"{topic}: exporting"):
         result = source.export(directory, snapshot)
-    call.print_result(result, _exported)
+    call.print_result(result, _print_exported)
 
 
-def _exported(result: Exported) -> None:
-    output.line(
+def _print_exported(result: Exported) -> None:
+    output.print_line(
         f"{result.topic}: exported {format_count(result.rows, 'row')} of the latest table at {result.snapshot} and"
         f" {format_count(result.records, 'later record')} to {result.directory}"
         f" ({format_count(result.files, 'file')}, {format_size(result.octets)})"
     )
 
 
-@verb(snapshots, "import", example="lakelog snapshot import ./orders-export --name orders_again")
+@register_command(snapshots, "import", example="lakelog snapshot import ./orders-export --name orders_again")
 def import_topic(
-    call: Call,
+    call: CommandContext,
     directory: Annotated[str, typer.Argument(metavar="DIRECTORY", help="A directory written by snapshot export.")],
     name: Annotated[
         str | None, typer.Option("--name", metavar="TOPIC", help="Name of the new topic. Default: the original name.")
@@ -156,15 +162,15 @@ def import_topic(
     """
     from lakelog.reader_results import Imported
 
-    with output.working("importing"):
+    with output.show_spinner("importing"):
         topic = call.lake(creating=True).import_topic(directory, name=name)
         result = Imported.of(topic.describe(), topic.status())
-    call.print_result(result, told.imported)
+    call.print_result(result, told.print_imported)
 
 
 def restore(
-    call: Call,
-    topic: Topics = None,
+    call: CommandContext,
+    topic: OptionalTopic = None,
     to: Annotated[
         str, typer.Option("--to", metavar="POINT", help="A snapshot's name or id, a silver version, or a time.")
     ] = "",
@@ -188,7 +194,7 @@ def restore(
     lake = call.lake([topic] if topic else (), writing=not dry_run)
 
     def run(point: str, *, dry: bool) -> list[Any]:
-        with output.working("comparing" if dry else "restoring"):
+        with output.show_spinner("comparing" if dry else "restoring"):
             return (
                 lake.restore(point, log=log, dry_run=dry)
                 if topic is None
@@ -198,11 +204,11 @@ def restore(
     if dry_run or not call.yes:
         planned = run(to, dry=True)
         if dry_run and call.json:
-            return output.document(
+            return output.print_json(
                 {"restored": [result.to_dict() for result in planned]} if all else planned[0].to_dict()
             )
         for result in planned:
-            told.restored(result, line=output.line if dry_run else output.say)
+            told.print_restored(result, line=output.print_line if dry_run else output.print_message)
         if dry_run:
             return None
         if topic is not None and to.lower() in ("latest", "earliest"):
@@ -211,14 +217,17 @@ def restore(
         call.confirm(f"Restore {topic or f'every topic of {lake.root}'} to {to}")
     results = run(to, dry=False)
     if call.json:
-        return output.document({"restored": [result.to_dict() for result in results]} if all else results[0].to_dict())
+        return output.print_json(
+            {"restored": [result.to_dict() for result in results]} if all else results[0].to_dict()
+        )
     for result in results:
-        told.restored(result)
+        told.print_restored(result)
     return None
 
 
 def maintain(
-    call: Call, topic: Annotated[list[str], typer.Argument(metavar="TOPIC", help="Topic names, processed in order.")]
+    call: CommandContext,
+    topic: Annotated[list[str], typer.Argument(metavar="TOPIC", help="Topic names, processed in order.")],
 ) -> None:
     """Compact small files, expire snapshots and vacuum tables.
 
@@ -227,18 +236,18 @@ def maintain(
     lake = call.lake(topic[:1], writing=True)
     results = []
     for item in topic:
-        with output.working(f"{item}: maintaining"):
+        with output.show_spinner(f"{item}: maintaining"):
             results.append(lake.topic(item).maintain())
         if not call.json:
-            told.maintained(results[-1])
+            told.print_maintained(results[-1])
     if call.json:
-        output.document(
+        output.print_json(
             results[0].to_dict() if len(results) == 1 else {"maintained": [item.to_dict() for item in results]}
         )
 
 
 def clean(
-    call: Call,
+    call: CommandContext,
     topic: Annotated[list[str], typer.Argument(metavar="TOPIC", help="Topic names, processed in order.")],
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be removed from each segment.")] = False,
     force: Annotated[
@@ -266,15 +275,15 @@ def clean(
     lake = call.lake(topic[:1], writing=not dry_run)
     results: list[Any] = []
     for item in topic:
-        with output.working(f"{item}: {'planning' if dry_run else 'cleaning'}"):
+        with output.show_spinner(f"{item}: {'planning' if dry_run else 'cleaning'}"):
             opened = lake.topic(item)
             if roll:
                 opened.roll()
             results.append(opened.clean(dry_run=dry_run, force=force, max_bytes=max_bytes, roll_idle=True))
         if not call.json:
-            told.cleaned(results[-1])
+            told.print_cleaned(results[-1])
     if call.json:
-        output.document(
+        output.print_json(
             results[0].to_dict() if len(results) == 1 else {"cleaned": [item.to_dict() for item in results]}
         )
     failure = next((item.failure for item in results if item.failure is not None), None)
@@ -283,8 +292,8 @@ def clean(
 
 
 def erase(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     key: Annotated[str, typer.Argument(metavar="KEY", help="The key. Use JSON for keys that are not strings.")],
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Show where the key is stored, without erasing it.")
@@ -295,27 +304,27 @@ def erase(
     Asks for confirmation, then removes the key from the log, the latest table, quarantine, snapshots and exports.
     Run it again to see where copies of the key remain.
     """
-    from lakelog.terminal.input import key_of
+    from lakelog.terminal.input import parse_key
 
     target = call.lake([topic], writing=not dry_run).topic(topic)
-    parsed_key = key_of(key, target)
+    parsed_key = parse_key(key, target)
     if dry_run or not call.yes:
-        with output.working(f"{topic}: looking for the key"):
+        with output.show_spinner(f"{topic}: looking for the key"):
             planned = target.erase(parsed_key, dry_run=True)
         if dry_run:
-            return call.print_result(planned, told.erased)
+            return call.print_result(planned, told.print_erased)
         if any(planned.removed.values()) or planned.snapshots:
-            told.erased(planned, line=output.say)
+            told.print_erased(planned, line=output.print_message)
             call.confirm(f"Permanently erase this key from {topic}")
-    with output.working(f"{topic}: erasing"):
+    with output.show_spinner(f"{topic}: erasing"):
         result = target.erase(parsed_key)
-    return call.print_result(result, told.erased)
+    return call.print_result(result, told.print_erased)
 
 
 def register(app: typer.Typer) -> None:
     """Add this module's commands to the CLI."""
-    verb(app, example="lakelog restore orders --to before-migration --yes")(restore)
-    verb(app, example="lakelog maintain orders")(maintain)
-    verb(app, example="lakelog clean orders --dry-run\n  lakelog clean orders --roll")(clean)
-    verb(app, example="lakelog erase orders 1017 --dry-run\n  lakelog erase orders 1017 --yes")(erase)
+    register_command(app, example="lakelog restore orders --to before-migration --yes")(restore)
+    register_command(app, example="lakelog maintain orders")(maintain)
+    register_command(app, example="lakelog clean orders --dry-run\n  lakelog clean orders --roll")(clean)
+    register_command(app, example="lakelog erase orders 1017 --dry-run\n  lakelog erase orders 1017 --yes")(erase)
     app.add_typer(snapshots, name="snapshot", cls=CommandGroup)

@@ -5,20 +5,20 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from lakelog.model.queries import BEGINNINGS, QUERIES, first_word, without_comments_before
+from lakelog.model.queries import ALLOWED_KEYWORDS, QUERY_KEYWORDS, get_first_keyword, strip_leading_comments
 
-LEAVING = ("exit", "quit", r"\q")
-COMMANDS = (*LEAVING, "help", "?", "engine")
+EXIT_COMMANDS = ("exit", "quit", r"\q")
+SHELL_COMMANDS = (*EXIT_COMMANDS, "help", "?", "engine")
 # The EXPLAIN modes of Spark and DuckDB.
-HOW = ("EXTENDED", "FORMATTED", "CODEGEN", "COST", "ANALYZE")
+EXPLAIN_MODES = ("EXTENDED", "FORMATTED", "CODEGEN", "COST", "ANALYZE")
 # A line that starts with common CLI options, followed by a word.
-OPTIONS = re.compile(
+LEADING_OPTIONS = re.compile(
     r"\s*(?=(?P<option>--\w+))(?:(?:--(?:json|yes|debug)|--(?:root|config)(?:=|[ \t]+)\S+)[ \t]+)+"
     r"(?P<verb>[\w-]+)(?![\w-])[^\n]*(?:\n|\Z)"
 )
 COMMENT = r"--[^\n]*|/\*.*?\*/"
 # String literals, quoted identifiers and comments, by dialect. A semicolon inside them does not end a statement.
-WHOLE = {
+QUOTED_OR_COMMENT = {
     "duckdb": re.compile(
         rf"(?<!\w)[eE]'(?:[^'\\]|\\.|'')*'|'(?:[^']|'')*'|\"(?:[^\"]|\"\")*\"|`[^`]*`|(?<!\w)\$(?P<tag>[A-Za-z_]*)\$.*?\$(?P=tag)\$|{COMMENT}",
         re.DOTALL,
@@ -29,47 +29,51 @@ WHOLE = {
     ),
 }
 # Their opening delimiters. An unmatched one means that the statement continues on the next line.
-OPEN = {"duckdb": re.compile(r"['\"`]|/\*|(?<!\w)\$[A-Za-z_]*\$"), "spark": re.compile(r"['\"`]|/\*")}
+OPENING_DELIMITER = {"duckdb": re.compile(r"['\"`]|/\*|(?<!\w)\$[A-Za-z_]*\$"), "spark": re.compile(r"['\"`]|/\*")}
 
-Verbs = Mapping[str, Sequence[str]]
+Commands = Mapping[str, Sequence[str]]
 
 
-def unknown_word(text: str, verbs: Verbs) -> str | None:
+def find_unknown_word(text: str, verbs: Commands) -> str | None:
     """Return the first word unless it starts a command or a query. Return None if there are only comments so far."""
-    rest = without_comments_before(text).lstrip("; \t\n")
+    rest = strip_leading_comments(text).lstrip("; \t\n")
     if not rest or rest.startswith("/*"):
         return None
     word = rest.split()[0].rstrip(";")
-    return None if word.lower() in (*verbs, *COMMANDS) or first_word(rest) in BEGINNINGS else word
+    return None if word.lower() in (*verbs, *SHELL_COMMANDS) or get_first_keyword(rest) in ALLOWED_KEYWORDS else word
 
 
-def is_verb(text: str, verbs: Verbs) -> bool:
+def is_command(text: str, verbs: Commands) -> bool:
     """Return whether a line is a CLI command. EXPLAIN followed by a query is SQL."""
     words = text.split()
     if words[0].lower() != "explain":
         return words[0].lower() in verbs
-    return words[0] != "EXPLAIN" and first_word(" ".join(words[1:])) not in (*QUERIES, *HOW) and "explain" in verbs
+    return (
+        words[0] != "EXPLAIN"
+        and get_first_keyword(" ".join(words[1:])) not in (*QUERY_KEYWORDS, *EXPLAIN_MODES)
+        and "explain" in verbs
+    )
 
 
-def options_first(text: str, verbs: Verbs) -> re.Match[str] | None:
+def match_leading_options(text: str, verbs: Commands) -> re.Match[str] | None:
     """Match a first line that has CLI options before a command, which SQL would silently treat as a comment.
 
     The match has the groups ``option`` (the first option) and ``verb`` (the command).
     """
-    match = OPTIONS.match(text)
+    match = LEADING_OPTIONS.match(text)
     return match if match is not None and match["verb"].lower() in verbs else None
 
 
-def first_statement(text: str, verbs: Verbs, engine: str) -> tuple[str, str, str] | None:
+def split_first_statement(text: str, verbs: Commands, engine: str) -> tuple[str, str, str] | None:
     """Split text into leading whitespace and comments, the first statement, and the rest.
 
     Return None if the statement is incomplete. Text without a statement is returned entirely in the first part.
     """
-    option_line = re.match(r"\s*(--help|-h)[ \t;]*\n", text) or options_first(text, verbs)
+    option_line = re.match(r"\s*(--help|-h)[ \t;]*\n", text) or match_leading_options(text, verbs)
     if option_line:
         return "", option_line[0], text[option_line.end() :]
     body = text
-    while (shorter := without_comments_before(body).lstrip("; \t\r\n")) != body:
+    while (shorter := strip_leading_comments(body).lstrip("; \t\r\n")) != body:
         body = shorter
     before = text[: len(text) - len(body)]
     if not body:
@@ -78,16 +82,18 @@ def first_statement(text: str, verbs: Verbs, engine: str) -> tuple[str, str, str
         return None
     line = body.split("\n", 1)[0]
     words = line.rstrip(";").split()
-    if words[0].lower() in COMMANDS or is_verb(line, verbs) or unknown_word(body, verbs) is not None:
+    if words[0].lower() in SHELL_COMMANDS or is_command(line, verbs) or find_unknown_word(body, verbs) is not None:
         return before, line, body[len(line) :]
-    masked = WHOLE[engine].sub(lambda match: (" " if match[0].startswith(("--", "/*")) else "x") * len(match[0]), body)
+    masked = QUOTED_OR_COMMENT[engine].sub(
+        lambda match: (" " if match[0].startswith(("--", "/*")) else "x") * len(match[0]), body
+    )
     end = masked.find(";")
-    if end < 0 or OPEN[engine].search(masked, 0, end):
+    if end < 0 or OPENING_DELIMITER[engine].search(masked, 0, end):
         return None
     return before, body[: end + 1], body[end + 1 :]
 
 
-def statements(lines: Iterable[str], verbs: Verbs, engine: Callable[[], str]) -> Iterator[tuple[int, str]]:
+def split_statements(lines: Iterable[str], verbs: Commands, engine: Callable[[], str]) -> Iterator[tuple[int, str]]:
     """Yield each statement of a script with the number of its first line. The last one needs no semicolon.
 
     Args:
@@ -100,12 +106,12 @@ def statements(lines: Iterable[str], verbs: Verbs, engine: Callable[[], str]) ->
         # Windows editors write a byte order mark.
         line = line.removeprefix("\ufeff") if index == 0 else line
         text += line if line.endswith("\n") else f"{line}\n"
-        while text and (parts := first_statement(text, verbs, engine())) is not None:
+        while text and (parts := split_first_statement(text, verbs, engine())) is not None:
             before, statement, text = parts
             number += before.count("\n")
             if statement:
                 yield number, statement
             number += statement.count("\n")
-    rest = without_comments_before(text)
+    rest = strip_leading_comments(text)
     if rest:
         yield number + text[: len(text) - len(rest)].count("\n"), rest

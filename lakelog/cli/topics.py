@@ -14,10 +14,18 @@ from lakelog.errors import InvalidRequest
 from lakelog.model.config import parse
 from lakelog.model.names import check_topic_name
 from lakelog.terminal import output
-from lakelog.terminal.context import Call, Delimiter, Encoding, Engine, Name, said, verb
-from lakelog.terminal.input import settings_of
-from lakelog.terminal.named import messages_of
-from lakelog.terminal.words import spoken
+from lakelog.terminal.context import (
+    CommandContext,
+    Delimiter,
+    Encoding,
+    Engine,
+    TopicArgument,
+    filter_specified,
+    register_command,
+)
+from lakelog.terminal.input import parse_settings
+from lakelog.terminal.named import parse_message_options
+from lakelog.terminal.words import fill_topic
 
 topics = typer.Typer(
     help="Create, list, describe, configure and delete topics.", no_args_is_help=True, rich_markup_mode=None
@@ -32,12 +40,12 @@ Unset = Annotated[
 ]
 
 
-@verb(
+@register_command(
     topics, example='lakelog topic create orders --key "order_id BIGINT" --value "status STRING, updated_at TIMESTAMP"'
 )
 def create(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     key: Annotated[
         str | None,
         typer.Option(
@@ -65,10 +73,10 @@ def create(
 ) -> None:
     """Create a topic, and the lake if it does not exist."""
     from lakelog.inputs.inference import combine_settings, infer_topic
-    from lakelog.terminal.input import as_files, require_files
+    from lakelog.terminal.input import require_files, resolve_files
 
     check_topic_name(topic)
-    settings = parse(settings_of(setting))
+    settings = parse(parse_settings(setting))
     if like is None:
         if decode or key_columns or dry_run:
             raise InvalidRequest("--decode, --key-columns and --dry-run require --like FILE.")
@@ -76,11 +84,11 @@ def create(
     else:
         call.require_stdin_available([like])
         require_files([like], format, messages=bool(decode))
-        decoding = messages_of(False, decode).get("decode")
+        decoding = parse_message_options(False, decode).get("decode")
         lake = call.lake(creating=True)
         names = [name.strip() for name in (key_columns or "").split(",") if name.strip()]
-        with as_files([like], format) as paths:
-            csv_options = said(delimiter=delimiter, encoding=encoding)
+        with resolve_files([like], format) as paths:
+            csv_options = filter_specified(delimiter=delimiter, encoding=encoding)
             inferred = infer_topic(lake.spark, paths, names, decoding, format=format, **csv_options)
         key, value = key or inferred.key, value or inferred.value
         settings = combine_settings(inferred, settings)
@@ -88,55 +96,55 @@ def create(
         arguments = [f"--key {_quote(key)} --value {_quote(value)}"]
         arguments += [f"--config {shlex.quote(f'{name}={text}')}" for name, text in derived.items()]
         for warning in inferred.warnings:
-            output.say(f"Warning: {warning}")
+            output.print_message(f"Warning: {warning}")
         if dry_run:
             document = {"key": inferred.key, "value": inferred.value, **({"config": derived} if decode else {})}
-            return output.document(document) if call.json else output.line(" ".join(arguments))
-        output.say(" ".join(arguments))
+            return output.print_json(document) if call.json else output.print_line(" ".join(arguments))
+        output.print_message(" ".join(arguments))
         call.confirm(f"Create the topic {topic} in {lake.root} with these types")
     description = lake.create_topic(topic, key=key, value=value, partitions=partitions, config=settings).describe()
-    return call.print_result(description, output.created)
+    return call.print_result(description, output.print_topic_created)
 
 
-@verb(topics, "list", example="lakelog topic list")
-def list_topics(call: Call, engine: Engine = "auto") -> None:
+@register_command(topics, "list", example="lakelog topic list")
+def list_topics(call: CommandContext, engine: Engine = "auto") -> None:
     """List the topics of the lake."""
     names = call.open_for_reading(engine=engine).topics()
     if call.json:
-        return output.document({"topics": names})
+        return output.print_json({"topics": names})
     for name in names:
-        output.line(name)
+        output.print_line(name)
     return None
 
 
-@verb(topics, example="lakelog topic describe orders")
-def describe(call: Call, topic: Name, engine: Engine = "auto") -> None:
+@register_command(topics, example="lakelog topic describe orders")
+def describe(call: CommandContext, topic: TopicArgument, engine: Engine = "auto") -> None:
     """Show a topic's types, tables and effective settings."""
-    call.print_result(call.open_for_reading([topic], engine).topic(topic).describe(), output.described)
+    call.print_result(call.open_for_reading([topic], engine).topic(topic).describe(), output.print_topic_description)
 
 
-@verb(topics, example="lakelog topic configure orders --config segment.ms=86400000")
+@register_command(topics, example="lakelog topic configure orders --config segment.ms=86400000")
 def configure(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     setting: Settings = None,
     unset: Unset = None,
     value: Annotated[str | None, typer.Option(help="The value's new type: fields added, or types widened.")] = None,
 ) -> None:
     """Change settings of a topic, or widen its value type."""
-    changes = _changes(setting, unset)
+    changes = _parse_changes(setting, unset)
     if not changes and value is None:
         raise InvalidRequest("Nothing to configure: give --config NAME=VALUE, --unset NAME or --value TYPE.")
     parse({name: text for name, text in changes.items() if text is not None})
     changed = call.lake([topic], writing=True).topic(topic).configure(changes, value=value)
-    warnings = {name: spoken(sentence, topic) for name, sentence in changed.warnings.items()}
-    call.print_result(replace(changed, warnings=warnings), output.described)
+    warnings = {name: fill_topic(sentence, topic) for name, sentence in changed.warnings.items()}
+    call.print_result(replace(changed, warnings=warnings), output.print_topic_description)
 
 
-@verb(topics, example="lakelog topic delete orders --yes")
+@register_command(topics, example="lakelog topic delete orders --yes")
 def delete(
-    call: Call,
-    topic: Name,
+    call: CommandContext,
+    topic: TopicArgument,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be deleted, and delete nothing.")] = False,
 ) -> None:
     """Delete a topic and all its records, after confirmation."""
@@ -144,23 +152,23 @@ def delete(
     planned = lake.delete_topic(topic, dry_run=True)
     if not dry_run:
         call.confirm(f"Delete the topic {topic} of {lake.root} with all its records")
-    call.print_result(planned if dry_run else lake.delete_topic(topic), output.deleted)
+    call.print_result(planned if dry_run else lake.delete_topic(topic), output.print_topic_deleted)
 
 
-@verb(lakes, "describe", example="lakelog lake describe")
-def describe_lake(call: Call, engine: Engine = "auto") -> None:
+@register_command(lakes, "describe", example="lakelog lake describe")
+def describe_lake(call: CommandContext, engine: Engine = "auto") -> None:
     """Show the lake-wide defaults."""
     lake = call.open_for_reading(engine=engine)
     entries = lake.describe()
     if call.json:
-        return output.document({"root": lake.root, "config": entries})
-    return output.settings(entries)
+        return output.print_json({"root": lake.root, "config": entries})
+    return output.print_settings(entries)
 
 
-@verb(lakes, "configure", example="lakelog lake configure --config log.roll.ms=86400000")
-def configure_lake(call: Call, setting: Settings = None, unset: Unset = None) -> None:
+@register_command(lakes, "configure", example="lakelog lake configure --config log.roll.ms=86400000")
+def configure_lake(call: CommandContext, setting: Settings = None, unset: Unset = None) -> None:
     """Change lake-wide defaults. A topic's own settings take precedence."""
-    changes = _changes(setting, unset)
+    changes = _parse_changes(setting, unset)
     if not changes:
         raise InvalidRequest("Nothing to configure: give --config NAME=VALUE or --unset NAME.")
     parse({name: text for name, text in changes.items() if text is not None}, lake=True)
@@ -168,14 +176,14 @@ def configure_lake(call: Call, setting: Settings = None, unset: Unset = None) ->
     lake.configure(changes)
     entries = [entry for entry in lake.describe() if entry["name"] in changes]
     if call.json:
-        return output.document({"root": lake.root, "config": entries})
-    return output.settings(entries)
+        return output.print_json({"root": lake.root, "config": entries})
+    return output.print_settings(entries)
 
 
-@verb(lakes, "upgrade", example="lakelog lake upgrade")
-def upgrade_lake(call: Call) -> None:
+@register_command(lakes, "upgrade", example="lakelog lake upgrade")
+def upgrade_lake(call: CommandContext) -> None:
     """Upgrade the lake's tables to the current format. Stop all older lakelog writers first."""
-    call.print_result(call.lake().upgrade(), output.upgraded)
+    call.print_result(call.lake().upgrade(), output.print_upgraded)
 
 
 def _quote(declaration: str) -> str:
@@ -183,5 +191,5 @@ def _quote(declaration: str) -> str:
     return shlex.quote(declaration) if set(declaration) & set('`$"\\!') else f'"{declaration}"'
 
 
-def _changes(settings: Sequence[str] | None, unset: Sequence[str] | None) -> dict[str, str | None]:
-    return {**settings_of(settings), **dict.fromkeys(unset or [])}
+def _parse_changes(settings: Sequence[str] | None, unset: Sequence[str] | None) -> dict[str, str | None]:
+    return {**parse_settings(settings), **dict.fromkeys(unset or [])}

@@ -48,8 +48,8 @@ def read_changes(spark: SparkSession, table: TableRef, version: int) -> Changes 
 
 @contextlib.contextmanager
 def translate_missing_files(table: TableRef) -> Iterator[None]:
-    """Translate errors as `tables.door` does, but report a missing file as `NotFound`: VACUUM is not damage."""
-    with tables.door(table):
+    """Translate errors as `tables.translate_errors` does, but report a missing file as `NotFound`: VACUUM is not damage."""
+    with tables.translate_errors(table):
         try:
             yield
         except Exception as error:

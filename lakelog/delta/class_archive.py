@@ -22,23 +22,23 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from lakelog.delta.prerequisites import cache_folder, java_command
+from lakelog.delta.prerequisites import find_java, get_cache_dir
 
-SWITCH = "LAKELOG_CLASS_ARCHIVE"
+ENABLE_VARIABLE = "LAKELOG_CLASS_ARCHIVE"
 # Number of archives to keep, across Java versions and sets of jars.
-KEPT = 3
-QUIET = "-Xlog:cds=off -Xlog:cds+dynamic=off -Xlog:class+path=off"
+MAX_ARCHIVES = 3
+QUIET_OPTIONS = "-Xlog:cds=off -Xlog:cds+dynamic=off -Xlog:class+path=off"
 # Maximum number of attempts to create an archive in the background.
 ATTEMPTS = 3
-LOWEST = ("nice", "-n", "19") if shutil.which("nice") else ()
+LOW_PRIORITY_PREFIX = ("nice", "-n", "19") if shutil.which("nice") else ()
 # The background process runs the doctor's smoke test, which exercises every operation.
-MAKER = (
+RECORDING_SCRIPT = (
     "from lakelog.cli import doctor; from lakelog.terminal import settings;"
     " doctor.try_spark(settings.Settings(master='local[2]', memory='1g'))"
 )
 # Archives that this process is recording (mapped to their temporary files), and those scheduled for exit.
 _pending: dict[Path, Path] = {}
-_later: set[Path] = set()
+_scheduled: set[Path] = set()
 
 
 @dataclass(frozen=True)
@@ -59,8 +59,8 @@ class ClassArchive:
         """Return the JVM options that use the archive, or write it during `recording`. Empty if there is none."""
         pending = _pending.get(self.file)
         if pending is not None:
-            return f'"-XX:ArchiveClassesAtExit={pending}" -XX:TieredStopAtLevel=1 {QUIET}'
-        return f'-Xshare:auto "-XX:SharedArchiveFile={self.file}" {QUIET}' if self.exists else ""
+            return f'"-XX:ArchiveClassesAtExit={pending}" -XX:TieredStopAtLevel=1 {QUIET_OPTIONS}'
+        return f'-Xshare:auto "-XX:SharedArchiveFile={self.file}" {QUIET_OPTIONS}' if self.exists else ""
 
     @contextlib.contextmanager
     def recording(self) -> Iterator[bool]:
@@ -71,7 +71,7 @@ class ClassArchive:
         Yields:
             False if the archive exists, another process is recording it, or the cache directory is not writable.
         """
-        with _alone(self._lock) as acquired:
+        with _try_lock(self._lock) as acquired:
             if not acquired or self.exists:
                 yield False
                 return
@@ -97,8 +97,8 @@ class ClassArchive:
 
         Gives up after `ATTEMPTS` failures, because containers and services kill leftover processes.
         """
-        if self.file not in _later and not self._is_out_of_attempts():
-            _later.add(self.file)
+        if self.file not in _scheduled and not self._is_out_of_attempts():
+            _scheduled.add(self.file)
             atexit.register(self._begin)
 
     def _is_out_of_attempts(self) -> bool:
@@ -113,11 +113,11 @@ class ClassArchive:
         environment = {name: value for name, value in os.environ.items() if name != "JDK_JAVA_OPTIONS"}
         with contextlib.suppress(OSError):
             self.file.parent.mkdir(parents=True, exist_ok=True)
-            with _alone(self._lock) as acquired:
+            with _try_lock(self._lock) as acquired:
                 if not acquired:
                     return
             subprocess.Popen(
-                [*LOWEST, sys.executable, "-c", MAKER],
+                [*LOW_PRIORITY_PREFIX, sys.executable, "-c", RECORDING_SCRIPT],
                 cwd=self.file.parent,
                 env=environment,
                 start_new_session=True,
@@ -134,20 +134,20 @@ class ClassArchive:
     def _remove_old_archives(self) -> None:
         """Delete all but the newest archives."""
         archives = sorted(self.file.parent.glob("*.jsa"), key=lambda archive: archive.stat().st_mtime, reverse=True)
-        for old in archives[KEPT:]:
+        for old in archives[MAX_ARCHIVES:]:
             old.unlink(missing_ok=True)
             old.with_suffix(".lock").unlink(missing_ok=True)
 
 
-def class_archive(class_path: Sequence[Path], environment: Mapping[str, str] = os.environ) -> ClassArchive | None:
+def locate_archive(class_path: Sequence[Path], environment: Mapping[str, str] = os.environ) -> ClassArchive | None:
     """Locate the archive for Spark's JVM. Return None if archiving is disabled or Java is missing.
 
     Args:
         class_path: The jars that precede Spark's own on the class path.
         environment: Supplies JAVA_HOME, the cache directory and LAKELOG_CLASS_ARCHIVE.
     """
-    java = java_command(environment)
-    if environment.get(SWITCH, "").lower() in ("off", "0", "false", "no") or java is None:
+    java = find_java(environment)
+    if environment.get(ENABLE_VARIABLE, "").lower() in ("off", "0", "false", "no") or java is None:
         return None
     import pyspark
 
@@ -160,10 +160,10 @@ def class_archive(class_path: Sequence[Path], environment: Mapping[str, str] = o
             # Use whole seconds, as Java does. Container images drop the fraction.
             parts.append(f"{file.name} {stat.st_size} {int(stat.st_mtime)}")
     key = hashlib.sha256("\n".join(parts).encode()).hexdigest()[:16]
-    return ClassArchive(cache_folder(environment) / "classes" / f"spark-{pyspark.__version__}-{key}.jsa")
+    return ClassArchive(get_cache_dir(environment) / "classes" / f"spark-{pyspark.__version__}-{key}.jsa")
 
 
-def beside_spark(jars: Sequence[Path]) -> list[Path]:
+def exclude_bundled_jars(jars: Sequence[Path]) -> list[Path]:
     """Drop the jars that Spark already bundles in any version, so that Spark's copies take precedence."""
     import pyspark
 
@@ -175,7 +175,7 @@ def beside_spark(jars: Sequence[Path]) -> list[Path]:
 
 
 @contextlib.contextmanager
-def _alone(file: Path) -> Iterator[bool]:
+def _try_lock(file: Path) -> Iterator[bool]:
     """Try to lock a file and yield whether that succeeded. The OS releases the lock if the process dies."""
     try:
         import fcntl

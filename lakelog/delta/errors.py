@@ -7,12 +7,12 @@ import re
 from collections.abc import Iterator
 from urllib.parse import unquote
 
-from lakelog.delta.prerequisites import missing_connector
+from lakelog.delta.prerequisites import describe_missing_connector
 from lakelog.errors import Conflict, Damaged, InvalidRequest, LakelogError, NotFound, NotReady, Refused
 from lakelog.model.hints import rebuild_hint
-from lakelog.model.names import TableRef, scheme_of, shown
+from lakelog.model.names import TableRef, get_scheme, strip_file_scheme
 
-NOT_THERE = (
+NOT_FOUND_CONDITIONS = (
     "DELTA_TABLE_NOT_FOUND",
     "DELTA_MISSING_DELTA_TABLE",
     "DELTA_TABLE_ONLY_OPERATION",
@@ -22,7 +22,7 @@ NOT_THERE = (
     "SCHEMA_NOT_FOUND",
     "DELTA_NOT_A_DELTA_TABLE",
 )
-GONE = (
+VERSION_UNAVAILABLE_CONDITIONS = (
     "DELTA_UNSUPPORTED_TIME_TRAVEL",
     "DELTA_VERSIONS_NOT_CONTIGUOUS",
     "DELTA_CANNOT_RECREATE",
@@ -35,25 +35,25 @@ GONE = (
 
 # Errors without a condition name: RESTORE's for vacuumed files, and Java's for a deleted table directory. Spark Connect
 # puts the exception class in parentheses.
-FILES_GONE = re.compile(r"Not all files from version \d+ are available in file system")
-FOLDER_GONE = re.compile(r"FileNotFoundException[:)] [^\n]*_delta_log")
+VERSION_FILES_MISSING = re.compile(r"Not all files from version \d+ are available in file system")
+DELTA_LOG_MISSING = re.compile(r"FileNotFoundException[:)] [^\n]*_delta_log")
 # Corrupt-file errors that have no condition name or are wrapped in another condition.
-BROKEN = re.compile(r"\[FAILED_READ_FILE|ChecksumException|JsonParseException|is not a Parquet file")
-BROKEN_WITHIN = ("STAGE_MATERIALIZATION_MULTIPLE_FAILURES", "FAILED_READ_FILE")
-LOST = re.compile(r"Encountered error while reading file (\S+?)\. File does not exist")
+CORRUPT_FILE = re.compile(r"\[FAILED_READ_FILE|ChecksumException|JsonParseException|is not a Parquet file")
+WRAPPER_CONDITIONS = ("STAGE_MATERIALIZATION_MULTIPLE_FAILURES", "FAILED_READ_FILE")
+MISSING_FILE = re.compile(r"Encountered error while reading file (\S+?)\. File does not exist")
 # Python's errors for out-of-range dates and timestamps.
-NO_YEAR = re.compile(r"(date|timestamp|year -?\d*) ?(value |is )?out of range|must have magnitude")
-NO_VERSION = re.compile(r"time travel Delta table to version (\d+)\. Available versions: \[(\d+), (\d+)\]")
+DATE_OUT_OF_RANGE = re.compile(r"(date|timestamp|year -?\d*) ?(value |is )?out of range|must have magnitude")
+UNKNOWN_VERSION = re.compile(r"time travel Delta table to version (\d+)\. Available versions: \[(\d+), (\d+)\]")
 
 # Error marker raised from SQL when a source returns different records than it did during staging.
 SOURCE_CHANGED = "LAKELOG_SOURCE_CHANGED"
 # The DataFrame was analyzed before the table's schema changed.
-WIDENED = "DELTA_SCHEMA_CHANGE_SINCE_ANALYSIS"
+SCHEMA_CHANGED = "DELTA_SCHEMA_CHANGE_SINCE_ANALYSIS"
 # Error marker raised from SQL when an append's log table no longer exists.
 LOG_GONE = "LAKELOG_LOG_GONE"
 
 
-def condition_of(error: BaseException) -> str:
+def get_condition(error: BaseException) -> str:
     """Return the error's Spark condition name, or an empty string."""
     condition = getattr(error, "getCondition", lambda: None)() or ""
     if not condition:
@@ -62,17 +62,17 @@ def condition_of(error: BaseException) -> str:
     return condition
 
 
-def raised(error: BaseException, marker: str) -> bool:
+def has_error_marker(error: BaseException, marker: str) -> bool:
     """Return whether a query raised this marker, as opposed to merely showing it in a printed plan."""
     return f"[USER_RAISED_EXCEPTION] {marker}" in str(error)
 
 
-def is_out_of_date(error: BaseException) -> bool:
+def is_schema_changed(error: BaseException) -> bool:
     """Return whether the error means that a table's schema changed after a DataFrame was analyzed."""
-    return condition_of(error).startswith(WIDENED)
+    return get_condition(error).startswith(SCHEMA_CHANGED)
 
 
-def _is_contention(error: BaseException) -> bool:
+def _is_commit_conflict(error: BaseException) -> bool:
     """Detect a commit conflict by exception class (classic), SQLSTATE (Spark Connect) or condition name."""
     try:
         import delta.exceptions as exceptions
@@ -88,11 +88,11 @@ def _is_contention(error: BaseException) -> bool:
         return True
     state = getattr(error, "getSqlState", lambda: None)() or ""
     return state == "2D521" or bool(
-        re.search(r"DELTA_(CONCURRENT_|METADATA_CHANGED|PROTOCOL_CHANGED|MAX_COMMIT_RETRIES)", condition_of(error))
+        re.search(r"DELTA_(CONCURRENT_|METADATA_CHANGED|PROTOCOL_CHANGED|MAX_COMMIT_RETRIES)", get_condition(error))
     )
 
 
-def no_version(table: object, version: int, known: tuple[int, int] | None = None) -> NotFound:
+def build_unknown_version_error(table: object, version: int, known: tuple[int, int] | None = None) -> NotFound:
     """Build the error for a nonexistent version. ``known`` holds the first and last available versions."""
     listed = "" if known is None else f" Its versions are {known[0]} to {known[1]}."
     # A number this large is probably a Unix timestamp.
@@ -100,7 +100,7 @@ def no_version(table: object, version: int, known: tuple[int, int] | None = None
     return NotFound(f"{table}: there is no version {version}.{listed}{hint}", name="SNAPSHOT_NOT_FOUND")
 
 
-def files_removed(table: object, version: int) -> NotFound:
+def build_vacuumed_version_error(table: object, version: int) -> NotFound:
     """Build the error for a version whose files were deleted, for example by VACUUM."""
     return NotFound(
         f"{table}: that version cannot be read any more or does not exist: files of version {version} were removed.",
@@ -108,13 +108,13 @@ def files_removed(table: object, version: int) -> NotFound:
     )
 
 
-def lost_file(error: BaseException | None) -> str | None:
+def find_missing_file(error: BaseException | None) -> str | None:
     """Return the decoded path of the missing data file that the error reports, or None."""
-    match = LOST.search(str(error))
-    return unquote(shown(match[1])) if match else None
+    match = MISSING_FILE.search(str(error))
+    return unquote(strip_file_scheme(match[1])) if match else None
 
 
-def damaged(table: object, problem: str) -> Damaged:
+def build_damaged_file_error(table: object, problem: str) -> Damaged:
     """Build the error for a table with a missing or corrupt file."""
     # If `table` is only a topic name, infer the table from the file path.
     table_names = (
@@ -134,42 +134,42 @@ def damaged(table: object, problem: str) -> Damaged:
     )
 
 
-def first_line(error: BaseException) -> str:
+def summarize_error(error: BaseException) -> str:
     """Return the most informative line of an error, skipping Py4J's wrapper and the stack trace."""
     lines = str(error).strip().splitlines() or [type(error).__name__]
     if lines[0].startswith("An error occurred while calling"):
         java_lines = [line for line in lines[1:] if not line.startswith(("\tat ", "\t..."))] or lines
-        lines = [line for line in java_lines if BROKEN.search(line)] or java_lines
+        lines = [line for line in java_lines if CORRUPT_FILE.search(line)] or java_lines
     return lines[0].removeprefix(": ").strip()[:300]
 
 
-def translated(error: BaseException, table: object) -> LakelogError | None:
+def translate_error(error: BaseException, table: object) -> LakelogError | None:
     """Return the lakelog error for a Spark or Delta exception on ``table``, or None if it is not recognized."""
-    condition, summary = condition_of(error), first_line(error)
-    if isinstance(error, (OverflowError, ValueError)) and NO_YEAR.search(str(error)):
+    condition, summary = get_condition(error), summarize_error(error)
+    if isinstance(error, (OverflowError, ValueError)) and DATE_OUT_OF_RANGE.search(str(error)):
         return InvalidRequest(
             f"{table}: a date or timestamp is outside the years 1 to 9999 that Python supports. Select it with CAST(…"
             " AS STRING) in SQL."
         )
-    if _is_contention(error):
+    if _is_commit_conflict(error):
         return Conflict(
             f"{table}: another writer committed first ({condition.split('.')[0] or type(error).__name__}). Nothing was"
             " written. Try again."
         )
-    if raised(error, SOURCE_CHANGED):
+    if has_error_marker(error, SOURCE_CHANGED):
         return Refused(
             f"{table}: the source changed during the append and returned different records when read again. Nothing"
             " was written. Try again once the input has stopped changing.",
             name="SOURCE_CHANGED",
         )
-    if condition.startswith(NOT_THERE) or FOLDER_GONE.search(str(error)):
+    if condition.startswith(NOT_FOUND_CONDITIONS) or DELTA_LOG_MISSING.search(str(error)):
         return NotFound(f"{table}: there is no Delta table or file of that name.")
-    if is_out_of_date(error):
+    if is_schema_changed(error):
         return Conflict(f"{table}: the schema changed during the operation. Nothing was written. Try again.")
-    unknown = NO_VERSION.search(str(error))
+    unknown = UNKNOWN_VERSION.search(str(error))
     if unknown:
-        return no_version(table, int(unknown[1]), (int(unknown[2]), int(unknown[3])))
-    if condition.startswith(GONE) or FILES_GONE.search(str(error)):
+        return build_unknown_version_error(table, int(unknown[1]), (int(unknown[2]), int(unknown[3])))
+    if condition.startswith(VERSION_UNAVAILABLE_CONDITIONS) or VERSION_FILES_MISSING.search(str(error)):
         return NotFound(
             f"{table}: that version cannot be read any more or does not exist: {summary}", name="SNAPSHOT_NOT_FOUND"
         )
@@ -183,12 +183,14 @@ def translated(error: BaseException, table: object) -> LakelogError | None:
                 "DELTA_CHECKPOINT",
             )
         )
-        or (not condition or condition.startswith(BROKEN_WITHIN))
-        and BROKEN.search(str(error))
+        or (not condition or condition.startswith(WRAPPER_CONDITIONS))
+        and CORRUPT_FILE.search(str(error))
     ):
-        missing_path = lost_file(error)
-        return damaged(table, f"{missing_path.removeprefix(f'{table}/')} is missing" if missing_path else summary)
-    return _unreachable(error, table)
+        missing_path = find_missing_file(error)
+        return build_damaged_file_error(
+            table, f"{missing_path.removeprefix(f'{table}/')} is missing" if missing_path else summary
+        )
+    return _translate_storage_error(error, table)
 
 
 # Java errors for a location that is not writable or has no file system connector.
@@ -196,18 +198,18 @@ UNWRITABLE = re.compile(
     r"DELTA_CANNOT_CREATE_LOG_PATH|Permission denied|AccessDenied|AccessControlException|Read-only file system|Mkdirs"
     r" failed"
 )
-UNCONNECTED = re.compile(
+MISSING_CONNECTOR = re.compile(
     r"No FileSystem for scheme \W?(\w+)|Class (org\.apache\.hadoop\.fs\.\S+|com\.google\.\S+) not found"
 )
 
 
-def _unreachable(error: BaseException, table: object) -> LakelogError | None:
+def _translate_storage_error(error: BaseException, table: object) -> LakelogError | None:
     """Return the error for a location that Spark cannot open or write, or None for any other failure."""
     message = "\n".join(line for line in str(error).splitlines() if not line.startswith(("\tat ", "\t...")))
-    location, scheme = str(table), scheme_of(str(table))
-    if UNCONNECTED.search(message):
+    location, scheme = str(table), get_scheme(str(table))
+    if MISSING_CONNECTOR.search(message):
         remedy = "Add its connector to Spark's class path (spark.jars.packages), or use a different root."
-        advice = missing_connector(scheme, {}) or f"Spark cannot open {scheme}://. {remedy}"
+        advice = describe_missing_connector(scheme, {}) or f"Spark cannot open {scheme}://. {remedy}"
         return NotReady(f"{location}: {advice}")
     host = re.search(r"UnknownHostException(?::|\)) ([^\s:]+)", message)
     if host:
@@ -223,7 +225,7 @@ def _unreachable(error: BaseException, table: object) -> LakelogError | None:
 
 
 @contextlib.contextmanager
-def source_door() -> Iterator[None]:
+def translate_input_errors() -> Iterator[None]:
     """Translate errors raised while reading an append's input, attributing them to the input and not the topic."""
     try:
         yield
@@ -234,21 +236,25 @@ def source_door() -> Iterator[None]:
         # Spark Connect does not resolve a path until it is read.
         missing_path = (
             re.search(r"Path does not exist: (\S+?)\.?(?:\s|$)", str(error))
-            if condition_of(error).startswith("PATH_NOT_FOUND")
+            if get_condition(error).startswith("PATH_NOT_FOUND")
             else None
         )
         if missing_path:
-            raise NotFound(f"{shown(missing_path[1])}: there is no Delta table or file of that name.") from error
-        if condition_of(error).startswith((*NOT_THERE, *GONE)) or FOLDER_GONE.search(str(error)):
             raise NotFound(
-                f"The input cannot be read: {first_line(error).rstrip('.')}. Nothing was written."
+                f"{strip_file_scheme(missing_path[1])}: there is no Delta table or file of that name."
             ) from error
-        if is_out_of_date(error):
+        if get_condition(error).startswith(
+            (*NOT_FOUND_CONDITIONS, *VERSION_UNAVAILABLE_CONDITIONS)
+        ) or DELTA_LOG_MISSING.search(str(error)):
+            raise NotFound(
+                f"The input cannot be read: {summarize_error(error).rstrip('.')}. Nothing was written."
+            ) from error
+        if is_schema_changed(error):
             raise InvalidRequest(
                 "The input DataFrame reads a table that was dropped or whose schema has changed. Nothing was written."
                 " Create the DataFrame again."
             ) from error
-        if not condition_of(error).startswith("FAILED_READ_FILE"):
+        if not get_condition(error).startswith("FAILED_READ_FILE"):
             raise
         match = re.search(r"\[FAILED_READ_FILE\S*\] ([^\n]{1,300})", str(error))
         cause = match[1] if match else "A file could not be read."
@@ -258,14 +264,14 @@ def source_door() -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def door(table: object) -> Iterator[None]:
+def translate_errors(table: object) -> Iterator[None]:
     """Translate recognized Spark and Delta exceptions into lakelog errors. Others propagate unchanged."""
     try:
         yield
     except LakelogError:
         raise
     except Exception as error:
-        lakelog_error = translated(error, table)
+        lakelog_error = translate_error(error, table)
         if lakelog_error is None:
             raise
         raise lakelog_error from error

@@ -11,33 +11,33 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
-from lakelog.delta.errors import condition_of
-from lakelog.delta.location import address, on_this_disk
-from lakelog.delta.session import setting
+from lakelog.delta.errors import get_condition
+from lakelog.delta.location import qualify_location, resolve_local_path
+from lakelog.delta.session import get_conf
 from lakelog.errors import InvalidRequest
-from lakelog.model.names import literal, local_path, quoted
+from lakelog.model.names import quote_identifier, quote_literal, to_local_path
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 # What a table directory contains before its first commit or after an interrupted deletion.
-REMAINS = re.compile(r"_delta_log|(partition|bucket)=-?\d+")
+LEFTOVER_ENTRY = re.compile(r"_delta_log|(partition|bucket)=-?\d+")
 
 
-def filesystem(location: str) -> tuple[Any, str]:
+def open_filesystem(location: str) -> tuple[Any, str]:
     """Resolve a path or URI to a pyarrow file system and path, using credentials from the environment."""
     from pyarrow import fs
 
     try:
-        path = local_path(location)
+        path = to_local_path(location)
         if path is not None:
             return fs.LocalFileSystem(), path
-        return fs.FileSystem.from_uri(_as_uri(location))  # type: ignore[no-any-return]
+        return fs.FileSystem.from_uri(_to_uri(location))  # type: ignore[no-any-return]
     except Exception as error:
         raise InvalidRequest(f"{location}: pyarrow cannot open this file system: {error}") from error
 
 
-def _as_uri(location: str) -> str:
+def _to_uri(location: str) -> str:
     """Convert an unescaped Hadoop location to a URI, keeping pyarrow options such as ``?region=…``."""
     base, separator, options = location.partition("?")
     if separator and not re.match(r"[a-z_]+=", options):
@@ -51,18 +51,18 @@ def is_file(location: str) -> bool:
     from pyarrow import fs
 
     try:
-        system, path = filesystem(location)
+        system, path = open_filesystem(location)
         return bool(system.get_file_info(path).type == fs.FileType.File)
     except (InvalidRequest, OSError):
         return False
 
 
-def names_in(spark: SparkSession, folder: str) -> list[str]:
+def list_directory(spark: SparkSession, folder: str) -> list[str]:
     """List a directory's entries, sorted. Return an empty list if the directory does not exist.
 
     On remote storage, only entries that contain data files are listed, and one Spark job lists all files.
     """
-    path = on_this_disk(spark, folder)
+    path = resolve_local_path(spark, folder)
     if path is not None:
         try:
             return sorted(os.listdir(path))
@@ -74,37 +74,37 @@ def names_in(spark: SparkSession, folder: str) -> list[str]:
             ) from error
     from pyspark.sql import functions as F
 
-    uri = address(spark, folder).rstrip("/")
+    uri = qualify_location(spark, folder).rstrip("/")
     store = r"^[^:/]+:(//[^/]*)?"
     name = F.regexp_extract("path", rf"{store}{re.escape(re.sub(store, '', uri))}/([^/]+)", 2)
     files = spark.read.format("binaryFile").option("recursiveFileLookup", "true")
     try:
         return sorted(row[0] for row in files.load(uri).select(name).distinct().collect())
     except Exception as error:
-        if condition_of(error).startswith("PATH_NOT_FOUND"):
+        if get_condition(error).startswith("PATH_NOT_FOUND"):
             return []
         raise
 
 
-def is_cut_off(spark: SparkSession, folder: str) -> bool:
+def is_leftover_directory(spark: SparkSession, folder: str) -> bool:
     """Return whether a local directory without a table is left over from an interrupted create or delete."""
-    path = on_this_disk(spark, folder)
-    entries = names_in(spark, folder) if path is not None else []
-    return bool(entries) and all(REMAINS.fullmatch(name) for name in entries)
+    path = resolve_local_path(spark, folder)
+    entries = list_directory(spark, folder) if path is not None else []
+    return bool(entries) and all(LEFTOVER_ENTRY.fullmatch(name) for name in entries)
 
 
-def holds_files(spark: SparkSession, folder: str) -> bool:
+def contains_files(spark: SparkSession, folder: str) -> bool:
     """Return whether a directory tree contains any file. Cost: on remote storage, one Spark job to list it."""
-    path = on_this_disk(spark, folder)
-    return bool(names_in(spark, folder)) if path is None else any(files for _, _, files in os.walk(path))
+    path = resolve_local_path(spark, folder)
+    return bool(list_directory(spark, folder)) if path is None else any(files for _, _, files in os.walk(path))
 
 
-def has_own_catalog(spark: SparkSession) -> bool:
+def has_in_memory_catalog(spark: SparkSession) -> bool:
     """Return whether the session uses an in-memory catalog, which other processes cannot see."""
-    return setting(spark, "spark.sql.catalogImplementation") == "in-memory"
+    return get_conf(spark, "spark.sql.catalogImplementation") == "in-memory"
 
 
-def _by_pyarrow(uri: str) -> tuple[Any, str]:
+def _resolve_with_pyarrow(uri: str) -> tuple[Any, str]:
     """Resolve a directory to a pyarrow file system and path, in order to delete it.
 
     Raises:
@@ -113,7 +113,7 @@ def _by_pyarrow(uri: str) -> tuple[Any, str]:
     from pyarrow import fs
 
     try:
-        files, path = filesystem(uri)
+        files, path = open_filesystem(uri)
         if files.get_file_info(path).type == fs.FileType.Directory:
             return files, path
         reason = "pyarrow cannot find it"
@@ -132,8 +132,8 @@ def require_removable(spark: SparkSession, folder: str) -> None:
     Raises:
         InvalidRequest: The directory cannot be removed from this process.
     """
-    if on_this_disk(spark, folder) is None and not has_own_catalog(spark):
-        _by_pyarrow(address(spark, folder))
+    if resolve_local_path(spark, folder) is None and not has_in_memory_catalog(spark):
+        _resolve_with_pyarrow(qualify_location(spark, folder))
 
 
 def remove(spark: SparkSession, folder: str) -> None:
@@ -145,22 +145,22 @@ def remove(spark: SparkSession, folder: str) -> None:
     Raises:
         InvalidRequest: The directory cannot be removed from this process. It is unchanged.
     """
-    path = on_this_disk(spark, folder)
+    path = resolve_local_path(spark, folder)
     if path is not None:
         with contextlib.suppress(FileNotFoundError):
             shutil.rmtree(path) if os.path.isdir(path) and not os.path.islink(path) else os.remove(path)
         return
-    uri = address(spark, folder)
-    if has_own_catalog(spark):
-        schema = quoted(f"lakelog_{uuid.uuid4().hex}")
-        spark.sql(f"CREATE SCHEMA {schema} LOCATION {literal(uri)}")
+    uri = qualify_location(spark, folder)
+    if has_in_memory_catalog(spark):
+        schema = quote_identifier(f"lakelog_{uuid.uuid4().hex}")
+        spark.sql(f"CREATE SCHEMA {schema} LOCATION {quote_literal(uri)}")
         spark.sql(f"DROP SCHEMA {schema} CASCADE")
         return
-    files, remote_path = _by_pyarrow(uri)
+    files, remote_path = _resolve_with_pyarrow(uri)
     files.delete_dir(remote_path)
 
 
-def file_texts(folder: str, names: Sequence[str]) -> dict[str, str] | None:
+def read_text_files(folder: str, names: Sequence[str]) -> dict[str, str] | None:
     """Read those of the named text files that exist in a directory. Return None if the directory is missing.
 
     Raises:
@@ -168,7 +168,7 @@ def file_texts(folder: str, names: Sequence[str]) -> dict[str, str] | None:
     """
     from pyarrow import fs
 
-    system, path = filesystem(folder)
+    system, path = open_filesystem(folder)
     if system.get_file_info(path).type != fs.FileType.Directory:
         return None
     texts = {}

@@ -7,8 +7,8 @@ from collections import deque
 from collections.abc import Iterator, Sequence, Set
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta.location import over_connect
-from lakelog.model.records import declared_type, kinds_within
+from lakelog.delta.location import is_connect_session
+from lakelog.model.records import list_nested_types, parse_declared_type
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession, WindowSpec
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 # Over Spark Connect, garbage-collecting a checkpointed plan sends a blocking release request to the server. If the
 # cycle collector does that while gRPC holds its lock to start a thread, it deadlocks (seen with pyspark 4.1.3). Keeping
 # the most recent plans here means that they are freed on eviction instead, after their cycles are gone.
-_remembered: deque[object] = deque(maxlen=32)
+_recent_plans: deque[object] = deque(maxlen=32)
 # The largest LIMIT that Spark accepts.
-MOST = 2**31 - 1
+MAX_LIMIT = 2**31 - 1
 
 
-def small_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, ...]]) -> DataFrame:
+def create_local_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, ...]]) -> DataFrame:
     """Build a local relation from a few rows. Unlike a list of tuples, it needs no Spark job or Python worker.
 
     Args:
@@ -50,12 +50,12 @@ def small_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, ...]]) 
     )
 
 
-def at_most(rows: DataFrame, number: int) -> DataFrame:
+def limit_rows(rows: DataFrame, number: int) -> DataFrame:
     """Limit the number of rows, capping the limit at the largest that Spark accepts."""
-    return rows.limit(min(number, MOST))
+    return rows.limit(min(number, MAX_LIMIT))
 
 
-def whole(*order: Column | str) -> WindowSpec:
+def build_global_window(*order: Column | str) -> WindowSpec:
     """Build an ordered window over all rows, which runs in one task.
 
     The constant partition key avoids Spark Connect's warning about unpartitioned windows.
@@ -66,8 +66,8 @@ def whole(*order: Column | str) -> WindowSpec:
     return Window.partitionBy(F.lit(0)).orderBy(*order)
 
 
-def in_python(rows: DataFrame) -> DataFrame:
-    """Convert columns so that they can be collected for `json_values.plain`. Non-Spark rows are unchanged.
+def prepare_for_collect(rows: DataFrame) -> DataFrame:
+    """Convert columns so that they can be collected for `json_values.to_json_value`. Non-Spark rows are unchanged.
 
     - A TIMESTAMP becomes microseconds since 1970, because conversion to local time can overflow years 1 to 9999.
     - Over Spark Connect, which cannot return invalid UTF-8, invalid bytes become U+FFFD, much as in classic PySpark.
@@ -76,8 +76,8 @@ def in_python(rows: DataFrame) -> DataFrame:
     fields = rows.schema.fields
     if not hasattr(rows, "sparkSession"):
         return rows
-    type_names = {"timestamp", "string"} if over_connect(rows.sparkSession) else {"timestamp"}
-    if not any(_is_changed(field.dataType, type_names) for field in fields):
+    type_names = {"timestamp", "string"} if is_connect_session(rows.sparkSession) else {"timestamp"}
+    if not any(_needs_conversion(field.dataType, type_names) for field in fields):
         return rows
     from pyspark.sql import functions as F
 
@@ -85,26 +85,26 @@ def in_python(rows: DataFrame) -> DataFrame:
     numbered = rows.toDF(*[f"_{position}" for position in range(len(fields))])
     return numbered.select(
         *[
-            _changed(F.col(f"_{position}"), field.dataType, type_names).alias(field.name)
+            _convert_column(F.col(f"_{position}"), field.dataType, type_names).alias(field.name)
             for position, field in enumerate(fields)
         ]
     )
 
 
-def _is_changed(data_type: Any, type_names: Set[str]) -> bool:
-    nested_types: list[Any] = kinds_within(data_type)
+def _needs_conversion(data_type: Any, type_names: Set[str]) -> bool:
+    nested_types: list[Any] = list_nested_types(data_type)
     maps = [nested for nested in nested_types if nested.typeName() == "map"]
-    arrays = (nested.typeName() == "array" for map_type in maps for nested in kinds_within(map_type.keyType))
+    arrays = (nested.typeName() == "array" for map_type in maps for nested in list_nested_types(map_type.keyType))
     return any(nested.typeName() in type_names for nested in nested_types) or any(arrays)
 
 
-def _changed(column: Column, data_type: Any, type_names: Set[str]) -> Column:
+def _convert_column(column: Column, data_type: Any, type_names: Set[str]) -> Column:
     from pyspark.sql import functions as F
 
     name = data_type.typeName()
     # Fields with duplicate names cannot be addressed, so leave such a struct unchanged.
     if (
-        not _is_changed(data_type, type_names)
+        not _needs_conversion(data_type, type_names)
         or name == "struct"
         and len({item.lower() for item in data_type.names}) < len(data_type.names)
     ):
@@ -114,20 +114,22 @@ def _changed(column: Column, data_type: Any, type_names: Set[str]) -> Column:
     if name == "string":
         return F.make_valid_utf8(column)
     if name == "array":
-        return F.transform(column, lambda item: _changed(item, data_type.elementType, type_names))
+        return F.transform(column, lambda item: _convert_column(item, data_type.elementType, type_names))
     if name == "map":
         return F.transform(
             F.map_entries(column),
             lambda item: F.struct(
-                _changed(item["key"], data_type.keyType, type_names),
-                _changed(item["value"], data_type.valueType, type_names),
+                _convert_column(item["key"], data_type.keyType, type_names),
+                _convert_column(item["value"], data_type.valueType, type_names),
             ),
         )
-    fields = [_changed(column[field.name], field.dataType, type_names).alias(field.name) for field in data_type.fields]
+    fields = [
+        _convert_column(column[field.name], field.dataType, type_names).alias(field.name) for field in data_type.fields
+    ]
     return F.when(column.isNotNull(), F.struct(*fields))
 
 
-def sums(rows: DataFrame, **columns: Column) -> dict[str, int]:
+def sum_columns(rows: DataFrame, **columns: Column) -> dict[str, int]:
     """Sum each column over all rows, returning 0 if there are none. Cost: one Spark job."""
     from pyspark.sql import functions as F
 
@@ -137,14 +139,14 @@ def sums(rows: DataFrame, **columns: Column) -> dict[str, int]:
 
 
 @contextlib.contextmanager
-def as_active(spark: SparkSession) -> Iterator[None]:
+def activate_session(spark: SparkSession) -> Iterator[None]:
     """Temporarily make a Spark Connect session this thread's active session. Does nothing for classic sessions.
 
     pyspark 4.1.3 binds checkpointed DataFrames to the active session, whose server may not know them, and also uses
     that session to parse type strings.
     """
     session: Any = spark
-    if not over_connect(session):
+    if not is_connect_session(session):
         yield
         return
     active = type(session)._active_session
@@ -156,13 +158,13 @@ def as_active(spark: SparkSession) -> Iterator[None]:
         active.session = before
 
 
-def declared(spark: SparkSession, text: str, *, what: str) -> DataType:
-    """Parse a type with `declared_type` in this session. Runs no Spark job."""
-    with as_active(spark):
-        return declared_type(text, what=what)
+def parse_type(spark: SparkSession, text: str, *, what: str) -> DataType:
+    """Parse a type with `parse_declared_type` in this session. Runs no Spark job."""
+    with activate_session(spark):
+        return parse_declared_type(text, what=what)
 
 
-def kept(frame: DataFrame) -> DataFrame:
+def checkpoint_lazily(frame: DataFrame) -> DataFrame:
     """Checkpoint a DataFrame lazily to memory or local disk, so that it is evaluated only once.
 
     This ensures that the rows counted are the rows written. The first job that reads the entire DataFrame materializes
@@ -174,9 +176,9 @@ def kept(frame: DataFrame) -> DataFrame:
         return frame.localCheckpoint(eager=False, storageLevel=StorageLevel.MEMORY_AND_DISK)
 
     session: Any = frame.sparkSession
-    if not over_connect(session):
+    if not is_connect_session(session):
         return run_checkpoint()
-    with as_active(session):
+    with activate_session(session):
         rows: Any = run_checkpoint()
-    _remembered.append(rows._plan)
+    _recent_plans.append(rows._plan)
     return rows  # type: ignore[no-any-return]

@@ -23,19 +23,19 @@ if TYPE_CHECKING:
 EARLIEST = -2
 ISOLATION = "kafka.isolation.level"
 # Errors about messages that the broker has deleted.
-LOST = re.compile(
+DATA_LOSS = re.compile(
     r"KAFKA_DATA_LOSS|data may have been lost|OffsetOutOfRangeException|is greater than the end offset"
     r"|don't match what are assigned",
     re.IGNORECASE,
 )
-MISSING = re.compile(
+MISSING_CONNECTOR = re.compile(
     r"Failed to find (the )?data source:? [`\"']?kafka|DATA_SOURCE_NOT_FOUND|find .*kafka.* data source", re.IGNORECASE
 )
-UNKNOWN = re.compile(
+UNKNOWN_TOPIC = re.compile(
     r"UnknownTopicOrPartition|does not host this topic-partition|topic[^\n]{0,80} (does not|doesn't) exist",
     re.IGNORECASE,
 )
-DENIED = re.compile(
+ACCESS_DENIED = re.compile(
     r"((?:Sasl|Ssl)AuthenticationException|IllegalSaslStateException|UnsupportedSaslMechanismException"
     r"|(?:Topic|Group|Cluster)AuthorizationException)[: ]*([^\n]{0,200})"
 )
@@ -44,8 +44,10 @@ UNREACHABLE = re.compile(
     r"|BrokerNotAvailable|NotLeaderOrFollower|LeaderNotAvailable)"
 )
 # The client gives no reason. The usual ones are an unknown host and conflicting options.
-REFUSED = re.compile(r"Failed to (create new KafkaAdminClient|construct kafka (consumer|admin client))", re.IGNORECASE)
-UNSOUND = re.compile(
+CLIENT_FAILED = re.compile(
+    r"Failed to (create new KafkaAdminClient|construct kafka (consumer|admin client))", re.IGNORECASE
+)
+INVALID_OPTION = re.compile(
     r"(ConfigException|No resolvable bootstrap urls|IllegalArgumentException|KafkaException)[: ]*([^\n]{0,200})"
 )
 
@@ -74,11 +76,11 @@ class Connection:
         return text
 
 
-class Lost(Conflict):
+class DataLoss(Conflict):
     """The broker has deleted offsets that were to be read. The caller finds out which, or retries."""
 
 
-def ends(spark: SparkSession, connection: Connection) -> dict[int, int]:
+def fetch_end_offsets(spark: SparkSession, connection: Connection) -> dict[int, int]:
     """Fetch each partition's end offset, including transaction markers. Under ``read_committed``, the stable offset.
 
     Raises:
@@ -89,7 +91,7 @@ def ends(spark: SparkSession, connection: Connection) -> dict[int, int]:
 
     Cost: One streaming query that starts at the end and reads nothing.
     """
-    with door(connection):
+    with translate_errors(connection):
         stream = (
             spark.readStream.format("kafka")
             .options(**connection.settings(), subscribe=connection.topic, startingOffsets="latest")
@@ -109,9 +111,9 @@ def ends(spark: SparkSession, connection: Connection) -> dict[int, int]:
     return {int(index): int(end) for index, end in sorted(offsets.items(), key=lambda item: int(item[0]))}
 
 
-def records(spark: SparkSession, connection: Connection, spans: Mapping[int, tuple[int, int]]) -> DataFrame:
+def read_messages(spark: SparkSession, connection: Connection, spans: Mapping[int, tuple[int, int]]) -> DataFrame:
     """Return a lazy frame of the messages in an offset range [start, end) of each given partition."""
-    with door(connection):
+    with translate_errors(connection):
         return _build_reader(spark, connection, spans).load()
 
 
@@ -132,7 +134,7 @@ def fetch_last_messages(
     """Fetch the offset and timestamp (ms) of the last message in each range that still has one. Runs one Spark job."""
     if not spans:
         return {}
-    with door(connection):
+    with translate_errors(connection):
         return collect_last_messages(_build_reader(spark, connection, spans).option("failOnDataLoss", "false").load())
 
 
@@ -144,24 +146,24 @@ def collect_last_messages(messages: DataFrame) -> dict[int, tuple[int, int]]:
     return {partition: (offset, timestamp) for partition, offset, timestamp in rows}
 
 
-def firsts(
+def fetch_first_offsets(
     spark: SparkSession, connection: Connection, partitions: Sequence[int], until: Mapping[int, int]
 ) -> dict[int, int]:
     """Fetch the offset of each partition's first message, or its end offset if it is empty. Runs one Spark job."""
     frames = [
-        records(spark, connection, {index: (EARLIEST, until[index])}).select("partition", "offset").limit(1)
+        read_messages(spark, connection, {index: (EARLIEST, until[index])}).select("partition", "offset").limit(1)
         for index in partitions
         if until[index] > 0
     ]
     offsets: dict[int, int] = {}
     if frames:
-        with door(connection):
+        with translate_errors(connection):
             rows = reduce(lambda left, right: left.unionAll(right), frames).collect()
         offsets = {row["partition"]: int(row["offset"]) for row in rows}
     return {index: offsets.get(index, until[index]) for index in partitions}
 
 
-def require_held(spark: SparkSession, connection: Connection, partition: int, span: tuple[int, int]) -> None:
+def require_retained(spark: SparkSession, connection: Connection, partition: int, span: tuple[int, int]) -> None:
     """Require a partition's log to reach back to the start of a range, whether or not it has messages there.
 
     Raises:
@@ -169,12 +171,12 @@ def require_held(spark: SparkSession, connection: Connection, partition: int, sp
 
     Cost: One small Spark job.
     """
-    with door(connection):
-        records(spark, connection, {partition: span}).select("offset").limit(1).collect()
+    with translate_errors(connection):
+        read_messages(spark, connection, {partition: span}).select("offset").limit(1).collect()
 
 
 @contextlib.contextmanager
-def door(connection: Connection) -> Iterator[None]:
+def translate_errors(connection: Connection) -> Iterator[None]:
     """Translate the errors of Spark's Kafka source, and redact the connection's secrets.
 
     Raises:
@@ -188,7 +190,7 @@ def door(connection: Connection) -> Iterator[None]:
             raise error from None
         raise
     except Exception as error:
-        translation = translated(str(error), connection)
+        translation = translate_message(str(error), connection)
         has_secret = any(secret in text for secret in connection.secrets for text in (str(error), str(error.__cause__)))
         if translation is None and not has_secret:
             raise
@@ -201,24 +203,24 @@ def door(connection: Connection) -> Iterator[None]:
         raise translation from (None if connection.secrets else error)
 
 
-def translated(text: str, connection: Connection) -> LakelogError | None:
+def translate_message(text: str, connection: Connection) -> LakelogError | None:
     """Translate a Spark or Java error message. Return None if it is not about Kafka."""
     text = connection.redact(text)
-    if LOST.search(text):
-        return Lost(f"{connection}: messages were deleted while they were being read. Nothing was written. Retry.")
-    if MISSING.search(text):
+    if DATA_LOSS.search(text):
+        return DataLoss(f"{connection}: messages were deleted while they were being read. Nothing was written. Retry.")
+    if MISSING_CONNECTOR.search(text):
         return NotReady(
             f"{connection}: Spark has no Kafka source. Nothing was written. Add"
             " org.apache.spark:spark-sql-kafka-0-10_2.13 for your Spark version to spark.jars.packages, or use"
             " local_session(kafka=True)."
         )
-    if UNKNOWN.search(text):
+    if UNKNOWN_TOPIC.search(text):
         return NotFound(
             f"{connection}: there is no such topic, or a partition is missing. Nothing was written. Correct the topic"
             " name or bootstrap_servers.",
             name="UNKNOWN_TOPIC_OR_PARTITION",
         )
-    if match := DENIED.search(text):
+    if match := ACCESS_DENIED.search(text):
         return InvalidConfig(
             f"{connection}: the broker denies access: {match[2] or match[1]}. Nothing was written. Correct the"
             " source's options."
@@ -228,12 +230,12 @@ def translated(text: str, connection: Connection) -> LakelogError | None:
             f"{connection}: the broker is unreachable. Nothing was written. Check bootstrap_servers, or retry later.",
             name="NETWORK_EXCEPTION",
         )
-    if REFUSED.search(text):
+    if CLIENT_FAILED.search(text):
         return InvalidConfig(
             f"{connection}: the Kafka client could not start, because the host is unknown or an option is invalid."
             " Nothing was written. Correct bootstrap_servers or the source's options."
         )
-    if match := UNSOUND.search(text):
+    if match := INVALID_OPTION.search(text):
         return InvalidConfig(
             f"{connection}: {match[2] or match[1]}. Nothing was written. Correct bootstrap_servers or the source's"
             " options."

@@ -12,59 +12,59 @@ import uuid
 import weakref
 from typing import TYPE_CHECKING
 
-from lakelog.delta.errors import condition_of
-from lakelog.model.names import local_path
+from lakelog.delta.errors import get_condition
+from lakelog.model.names import to_local_path
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 # Cached URI prefix of each session's default file system.
-_defaults: weakref.WeakKeyDictionary[SparkSession, str] = weakref.WeakKeyDictionary()
+_default_filesystems: weakref.WeakKeyDictionary[SparkSession, str] = weakref.WeakKeyDictionary()
 
 
-def on_this_disk(spark: SparkSession | None, location: str) -> str | None:
+def resolve_local_path(spark: SparkSession | None, location: str) -> str | None:
     """Return the path of a location that is known to be on a local or mounted disk, otherwise None.
 
     Without a session, a path with no scheme is local.
 
     Cost: one request to Spark on the first call per session. Runs no Spark job.
     """
-    path = local_path(location)
+    path = to_local_path(location)
     if spark is None:
         return path
-    if path is None or not _shares_this_disk(spark):
+    if path is None or not _has_local_driver(spark):
         return None
-    return path if path != location or _default(spark).startswith("file:") else None
+    return path if path != location or _get_default_filesystem(spark).startswith("file:") else None
 
 
-def over_connect(spark: SparkSession) -> bool:
+def is_connect_session(spark: SparkSession) -> bool:
     """Return whether this is a Spark Connect session, which may be remote and re-analyzes plans on every action."""
     return type(spark).__module__.startswith("pyspark.sql.connect")
 
 
-def address(spark: SparkSession, location: str) -> str:
+def qualify_location(spark: SparkSession, location: str) -> str:
     """Qualify a location with its scheme, for use by storage tools other than Spark."""
-    if local_path(location) != location:
+    if to_local_path(location) != location:
         return location
-    return f"{_default(spark).rstrip('/')}{location}"
+    return f"{_get_default_filesystem(spark).rstrip('/')}{location}"
 
 
-def _shares_this_disk(spark: SparkSession) -> bool:
+def _has_local_driver(spark: SparkSession) -> bool:
     """Return whether the driver runs on this machine: a classic session, or a Connect server PySpark started."""
-    if not over_connect(spark):
+    if not is_connect_session(spark):
         return True
     host = str(getattr(getattr(spark, "client", None), "host", ""))
     return "SPARK_LOCAL_REMOTE" in os.environ and host in ("localhost", "127.0.0.1", "::1")
 
 
-def _default(spark: SparkSession) -> str:
+def _get_default_filesystem(spark: SparkSession) -> str:
     """Return the default file system's prefix, such as ``file:`` or ``hdfs://host:8020``. Empty if unknown."""
-    if spark not in _defaults:
-        _defaults[spark] = _asked(spark)
-    return _defaults[spark]
+    if spark not in _default_filesystems:
+        _default_filesystems[spark] = _probe_default_filesystem(spark)
+    return _default_filesystems[spark]
 
 
-def _asked(spark: SparkSession) -> str:
+def _probe_default_filesystem(spark: SparkSession) -> str:
     """Extract the default file system from Spark's error for a nonexistent path.
 
     The session configuration is unreliable here, because the setting can come from files or change at run time.
@@ -75,6 +75,6 @@ def _asked(spark: SparkSession) -> str:
         spark.read.text(missing_path).schema  # noqa: B018
     except Exception as error:
         match = re.search(rf"([A-Za-z][A-Za-z0-9+.-]+:[^\s]*?){missing_path}", str(error))
-        if match and condition_of(error).startswith("PATH_NOT_FOUND"):
+        if match and get_condition(error).startswith("PATH_NOT_FOUND"):
             return re.sub(r"^file:/*$", "file:", match[1])
     return ""

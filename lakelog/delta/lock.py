@@ -19,7 +19,7 @@ import warnings
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from lakelog.delta.location import on_this_disk
+from lakelog.delta.location import resolve_local_path
 from lakelog.errors import TABLE_LOCKED, Conflict, InvalidRequest
 from lakelog.model.names import TableRef
 
@@ -27,17 +27,17 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 # Seconds to wait for the lock. A merge or a large append can hold it for minutes.
-PATIENCE = 600.0
+LOCK_TIMEOUT_SECONDS = 600.0
 # Polling interval in seconds.
-PAUSE = 0.02
+POLL_SECONDS = 0.02
 # Error codes from file systems that do not support locks.
-WITHOUT_LOCKS = (errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL)
-_registry = threading.Lock()
+UNSUPPORTED_ERRNOS = (errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL)
+_registry_lock = threading.Lock()
 _locks: dict[str, _TableLock] = {}
 
 
 @contextlib.contextmanager
-def held(spark: SparkSession | None, table: TableRef, *, creating: bool = False) -> Iterator[None]:
+def table_lock(spark: SparkSession | None, table: TableRef, *, creating: bool = False) -> Iterator[None]:
     """Hold a table's reentrant lock, excluding other lakelog processes and threads.
 
     To avoid deadlock, do not wait for a second table's lock. The only allowed nesting is the log first, then the latest
@@ -49,14 +49,14 @@ def held(spark: SparkSession | None, table: TableRef, *, creating: bool = False)
         creating: Create the lake's directory if necessary.
 
     Raises:
-        Conflict: Another writer held the lock for `PATIENCE` seconds. Nothing was written.
+        Conflict: Another writer held the lock for `LOCK_TIMEOUT_SECONDS` seconds. Nothing was written.
         InvalidRequest: The lock file cannot be opened. Nothing was written.
     """
-    file = lock_file(spark, table)
+    file = get_lock_path(spark, table)
     if file is None or not (creating or os.path.isdir(os.path.dirname(os.path.dirname(os.path.dirname(file))))):
         yield
         return
-    with _registry:
+    with _registry_lock:
         lock = _locks.setdefault(file, _TableLock(file))
     lock.acquire()
     try:
@@ -65,9 +65,9 @@ def held(spark: SparkSession | None, table: TableRef, *, creating: bool = False)
         lock.release()
 
 
-def lock_file(spark: SparkSession | None, table: TableRef) -> str | None:
+def get_lock_path(spark: SparkSession | None, table: TableRef) -> str | None:
     """Return the lock file (``root/_lakelog/locks/orders.bronze`` for ``root/orders/bronze``), or None."""
-    path = None if table.path is None else on_this_disk(spark, table.path)
+    path = None if table.path is None else resolve_local_path(spark, table.path)
     if path is None:
         return None
     topic, name = os.path.split(path)
@@ -85,8 +85,8 @@ class _TableLock:
         self.descriptor: int | None = None
 
     def acquire(self) -> None:
-        deadline = time.monotonic() + PATIENCE
-        if not self.turn.acquire(timeout=PATIENCE):
+        deadline = time.monotonic() + LOCK_TIMEOUT_SECONDS
+        if not self.turn.acquire(timeout=LOCK_TIMEOUT_SECONDS):
             raise self._build_timeout_error()
         try:
             if self.depth == 0:
@@ -122,10 +122,10 @@ class _TableLock:
                 if time.monotonic() > deadline:
                     os.close(descriptor)
                     raise self._build_timeout_error() from error
-                time.sleep(PAUSE)
+                time.sleep(POLL_SECONDS)
             except OSError as error:
                 os.close(descriptor)
-                if error.errno not in WITHOUT_LOCKS:
+                if error.errno not in UNSUPPORTED_ERRNOS:
                     raise self._build_access_error(error) from error
                 warnings.warn(
                     f"{self.file}: this file system does not support locks, so concurrent writers can lose commits."
@@ -148,7 +148,7 @@ class _TableLock:
 
     def _build_timeout_error(self) -> Conflict:
         return Conflict(
-            f"Another writer has held {self.file} for {PATIENCE:.0f} seconds. Nothing was written. Try again when it"
+            f"Another writer has held {self.file} for {LOCK_TIMEOUT_SECONDS:.0f} seconds. Nothing was written. Try again when it"
             " has finished; run `fuser` on that file to identify the process.",
             name=TABLE_LOCKED,
         )

@@ -17,15 +17,15 @@ import warnings
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
-from lakelog.delta.session import setting
-from lakelog.model.names import TableRef, scheme_of
+from lakelog.delta.session import get_conf
+from lakelog.model.names import TableRef, get_scheme
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 S3_SCHEMES = ("s3", "s3a", "s3n")
 # Delta's LogStores that rely on check-then-write or rename, neither of which is atomic on S3.
-UNSAFE = re.compile(
+UNSAFE_LOG_STORES = re.compile(
     r"(io\.delta\.storage|org\.apache\.spark\.sql\.delta\.storage)\.(S3SingleDriver|GCS|HDFS|Azure|Local|Cloud)LogStore$"
 )
 REMEDY = (
@@ -33,7 +33,7 @@ REMEDY = (
     " separate jar): spark.delta.logStore.{scheme}.impl=io.delta.storage.S3DynamoDBLogStore."
 )
 # Hadoop S3 settings and their delta-rs equivalents.
-NATIVE = {
+DELTA_RS_OPTIONS = {
     "fs.s3a.endpoint": "aws_endpoint",
     "fs.s3a.endpoint.region": "aws_region",
     "fs.s3a.access.key": "aws_access_key_id",
@@ -43,7 +43,7 @@ NATIVE = {
 _warned: set[str] = set()
 
 
-def unarbitrated(
+def describe_concurrency_risk(
     root: str, get_setting: Callable[[str], str | None], environment: Mapping[str, str] = os.environ
 ) -> str:
     """Describe the risk of lost commits and its fix. Return an empty string if there is no known risk.
@@ -53,11 +53,11 @@ def unarbitrated(
         get_setting: Returns a Spark setting by name, or None if it is not set.
         environment: Used to detect Databricks, which has its own S3 commit service.
     """
-    scheme = scheme_of(root)
+    scheme = get_scheme(root)
     if "/" not in root or scheme not in S3_SCHEMES or environment.get("DATABRICKS_RUNTIME_VERSION"):
         return ""
-    store = log_store(root, get_setting)
-    if _arbitrates(store):
+    store = get_log_store(root, get_setting)
+    if _supports_concurrent_writers(store):
         return ""
     store_name = store.rpartition(".")[2] or "Delta's default LogStore"
     return (
@@ -66,49 +66,53 @@ def unarbitrated(
     )
 
 
-def log_store(root: str, get_setting: Callable[[str], str | None]) -> str:
+def get_log_store(root: str, get_setting: Callable[[str], str | None]) -> str:
     """Return the LogStore class configured for the root's scheme, or an empty string."""
-    return get_setting(f"spark.delta.logStore.{scheme_of(root)}.impl") or ""
+    return get_setting(f"spark.delta.logStore.{get_scheme(root)}.impl") or ""
 
 
-def _arbitrates(store: str) -> bool:
+def _supports_concurrent_writers(store: str) -> bool:
     """Return whether a LogStore class is safe for concurrent writers on S3. The default (empty) is not."""
-    return bool(store) and not UNSAFE.search(store)
+    return bool(store) and not UNSAFE_LOG_STORES.search(store)
 
 
-def only_spark_writes(spark: SparkSession, root: str) -> str:
+def explain_spark_only_writes(spark: SparkSession, root: str) -> str:
     """Explain why delta-rs must not write to this S3 lake alongside Spark, or return an empty string if it may.
 
     Cost: reads one session setting for a lake on S3.
     """
-    if scheme_of(root) not in S3_SCHEMES:
+    if get_scheme(root) not in S3_SCHEMES:
         return ""
     if os.environ.get("DATABRICKS_RUNTIME_VERSION") or ".connect." in type(spark).__module__:
         return "lakelog cannot determine how a remote session commits to S3"
-    store = log_store(root, lambda name: setting(spark, name))
-    return f"{store.rpartition('.')[2]} does not coordinate with delta-rs commits to S3" if _arbitrates(store) else ""
+    store = get_log_store(root, lambda name: get_conf(spark, name))
+    return (
+        f"{store.rpartition('.')[2]} does not coordinate with delta-rs commits to S3"
+        if _supports_concurrent_writers(store)
+        else ""
+    )
 
 
-def warn_of_two_writers(spark: SparkSession, table: TableRef) -> None:
+def warn_if_single_writer(spark: SparkSession, table: TableRef) -> None:
     """Warn once per bucket if concurrent writers could lose commits. Runs no Spark job."""
     path = table.path or ""
     bucket = "/".join(path.split("/")[:3])
-    if scheme_of(path) not in S3_SCHEMES or bucket in _warned:
+    if get_scheme(path) not in S3_SCHEMES or bucket in _warned:
         return
     _warned.add(bucket)
-    risk = unarbitrated(path, lambda name: setting(spark, name))
+    risk = describe_concurrency_risk(path, lambda name: get_conf(spark, name))
     if risk:
         warnings.warn(f"{bucket}: {risk}", stacklevel=2)
 
 
-def native_options(settings: Mapping[str, str]) -> dict[str, str]:
+def build_storage_options(settings: Mapping[str, str]) -> dict[str, str]:
     """Convert Spark's S3 settings to delta-rs storage options. ``AWS_…`` variables supply the rest."""
     hadoop = {
         name.removeprefix("spark.hadoop."): value
         for name, value in settings.items()
         if name.startswith("spark.hadoop.fs.s3a.")
     }
-    options = {NATIVE[name]: value for name, value in hadoop.items() if name in NATIVE and value}
+    options = {DELTA_RS_OPTIONS[name]: value for name, value in hadoop.items() if name in DELTA_RS_OPTIONS and value}
     endpoint = options.get("aws_endpoint", "")
     if endpoint and "://" not in endpoint:
         plain = hadoop.get("fs.s3a.connection.ssl.enabled", "true").lower() == "false"

@@ -4,26 +4,26 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from lakelog.delta.commits import carries, carrying, signed, version_with
+from lakelog.delta.commits import build_tag_conf, create_commit_tag, find_version_by_tag, is_tag_set
 from lakelog.delta.statement import (
-    beyond_retention,
-    committing,
-    during,
-    interpreted,
+    disable_codegen,
+    ignore_retention,
+    ignore_retention_for_analysis,
+    lock_for_commit,
+    override_conf,
     plan_once,
-    planned_beyond_retention,
 )
-from lakelog.delta.tables import as_of, door, overwrite, read
+from lakelog.delta.tables import build_version_query, overwrite, read, translate_errors
 from lakelog.model.names import TableRef
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row, SparkSession
 
 # By default Spark lists directories with thousands of tasks, which takes a minute even for a small table.
-FEW_TASKS = {"spark.sql.sources.parallelPartitionDiscovery.parallelism": "4"}
+LISTING_CONF = {"spark.sql.sources.parallelPartitionDiscovery.parallelism": "4"}
 
 
-def pinned(spark: SparkSession, table: TableRef, version: int | None) -> DataFrame:
+def read_pinned(spark: SparkSession, table: TableRef, version: int | None) -> DataFrame:
     """Read a table version regardless of its age, or the current table if ``version`` is None.
 
     Use this for snapshot versions and for the version an operation is based on. If a table was idle for longer than its
@@ -32,14 +32,14 @@ def pinned(spark: SparkSession, table: TableRef, version: int | None) -> DataFra
     """
     if version is None:
         return read(spark, table)
-    with door(table), planned_beyond_retention(spark):
-        rows = spark.sql(as_of(table, version))
+    with translate_errors(table), ignore_retention_for_analysis(spark):
+        rows = spark.sql(build_version_query(table, version))
         # Force analysis, which is lazy over Spark Connect.
         rows.schema  # noqa: B018
         return rows
 
 
-def commits(spark: SparkSession, table: TableRef) -> list[Row]:
+def read_commits(spark: SparkSession, table: TableRef) -> list[Row]:
     """Read the full history, newest first.
 
     Each row has ``version``, ``age`` (milliseconds), ``operation``, and the ``properties`` and ``version`` entries of
@@ -49,7 +49,7 @@ def commits(spark: SparkSession, table: TableRef) -> list[Row]:
     """
     from pyspark.sql import functions as F
 
-    with door(table), interpreted(spark):
+    with translate_errors(table), disable_codegen(spark):
         age = (F.unix_millis(F.current_timestamp()) - F.unix_millis("timestamp")).alias("age")
         parameters = F.map_filter("operationParameters", lambda name, _: name.isin("properties", "version")).alias(
             "operationParameters"
@@ -72,10 +72,16 @@ def restore(spark: SparkSession, table: TableRef, version: int) -> int | None:
 
     Cost: compares the file lists of two versions and reads the latest commit. No data is read or written.
     """
-    tag = signed(None)
-    with committing(spark, table), door(table), beyond_retention(spark), plan_once(spark), during(spark, carrying(tag)):
+    tag = create_commit_tag(None)
+    with (
+        lock_for_commit(spark, table),
+        translate_errors(table),
+        ignore_retention(spark),
+        plan_once(spark),
+        override_conf(spark, build_tag_conf(tag)),
+    ):
         spark.sql(f"RESTORE TABLE {table.sql()} TO VERSION AS OF {int(version)}").collect()
-        return version_with(spark, table, tag) if carries(spark, tag) else None
+        return find_version_by_tag(spark, table, tag) if is_tag_set(spark, tag) else None
 
 
 def rewrite(spark: SparkSession, table: TableRef, version: int, *, partitioned_by: tuple[str, ...]) -> int:
@@ -87,11 +93,11 @@ def rewrite(spark: SparkSession, table: TableRef, version: int, *, partitioned_b
 
     Cost: reads and writes that version's rows once, in one commit.
     """
-    with beyond_retention(spark):
-        return overwrite(pinned(spark, table, version), table, partitioned_by=partitioned_by)
+    with ignore_retention(spark):
+        return overwrite(read_pinned(spark, table, version), table, partitioned_by=partitioned_by)
 
 
-def files(rows: DataFrame) -> list[str]:
+def list_input_files(rows: DataFrame) -> list[str]:
     """List the URIs of a DataFrame's input files. Reads only the Delta log."""
     return list(rows.inputFiles())
 
@@ -112,7 +118,11 @@ def optimize(
 
     Cost: rewrites the files below Delta's target size. Does not conflict with reads or appends.
     """
-    with committing(spark, table), door(table), during(spark, carrying(signed(user_metadata))):
+    with (
+        lock_for_commit(spark, table),
+        translate_errors(table),
+        override_conf(spark, build_tag_conf(create_commit_tag(user_metadata))),
+    ):
         metrics = spark.sql(f"OPTIMIZE {table.sql()}{f' WHERE {where}' if where else ''}").collect()[0]["metrics"]
     return int(metrics["numFilesRemoved"]), int(metrics["numFilesAdded"])
 
@@ -123,11 +133,19 @@ def purge(spark: SparkSession, table: TableRef) -> None:
     Raises:
         Conflict: Another writer changed the same files. The table is unchanged.
     """
-    with committing(spark, table), door(table), during(spark, carrying(signed(None))):
+    with (
+        lock_for_commit(spark, table),
+        translate_errors(table),
+        override_conf(spark, build_tag_conf(create_commit_tag(None))),
+    ):
         spark.sql(f"REORG TABLE {table.sql()} APPLY (PURGE)").collect()
 
 
 def vacuum(spark: SparkSession, table: TableRef, *, user_metadata: str | None = None) -> None:
     """VACUUM a table, always with its own retention. Cost: lists all of the table's files."""
-    with committing(spark, table), door(table), during(spark, {**FEW_TASKS, **carrying(signed(user_metadata))}):
+    with (
+        lock_for_commit(spark, table),
+        translate_errors(table),
+        override_conf(spark, {**LISTING_CONF, **build_tag_conf(create_commit_tag(user_metadata))}),
+    ):
         spark.sql(f"VACUUM {table.sql()}").collect()

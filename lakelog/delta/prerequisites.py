@@ -33,7 +33,7 @@ IVY_SETTINGS = """<ivysettings>
   </chain></resolvers>
 </ivysettings>
 """
-# Connector artifacts for file systems that Spark does not bundle. `missing_connector` adds the version.
+# Connector artifacts for file systems that Spark does not bundle. `describe_missing_connector` adds the version.
 CONNECTORS = {
     "s3a": "org.apache.hadoop:hadoop-aws",
     "abfs": "org.apache.hadoop:hadoop-azure",
@@ -41,7 +41,7 @@ CONNECTORS = {
     "gs": "com.google.cloud.bigdataoss:gcs-connector",
 }
 # Environment variables through which another Spark installation would affect our JVM.
-LEAKING_VARIABLES = (
+SPARK_ENV_VARIABLES = (
     "PYSPARK_SUBMIT_ARGS",
     "SPARK_HOME",
     "SPARK_CONF_DIR",
@@ -51,10 +51,10 @@ LEAKING_VARIABLES = (
 )
 # These put PySpark in Spark Connect mode. A child process, such as `!lakelog` in a notebook, inherits them but not the
 # session.
-CONNECT_MODE = ("SPARK_CONNECT_MODE_ENABLED", "SPARK_LOCAL_REMOTE")
+CONNECT_MODE_VARIABLES = ("SPARK_CONNECT_MODE_ENABLED", "SPARK_LOCAL_REMOTE")
 
 
-def java_command(environment: Mapping[str, str] = os.environ) -> str | None:
+def find_java(environment: Mapping[str, str] = os.environ) -> str | None:
     """Find the Java that Spark would start, from JAVA_HOME or else the PATH. Return None if there is none."""
     home = environment.get("JAVA_HOME")
     if home:
@@ -63,7 +63,7 @@ def java_command(environment: Mapping[str, str] = os.environ) -> str | None:
     return shutil.which("java", path=environment.get("PATH"))
 
 
-def java_major(command: str) -> int | None:
+def read_java_version(command: str) -> int | None:
     """Return the major version of a Java executable, or None if it does not report one."""
     try:
         result = subprocess.run([command, "-version"], capture_output=True, text=True, timeout=30, check=False)
@@ -82,7 +82,7 @@ def check_java(environment: Mapping[str, str] = os.environ) -> int:
         NotReady: Java is missing, or is not version 17 or 21.
     """
     remedy = "Install a JDK 17 or 21 (Debian: apt-get install openjdk-17-jre-headless) and set JAVA_HOME to it."
-    command = java_command(environment)
+    command = find_java(environment)
     if command is None:
         reason = (
             f"JAVA_HOME={environment['JAVA_HOME']} has no bin/java"
@@ -90,7 +90,7 @@ def check_java(environment: Mapping[str, str] = os.environ) -> int:
             else "no java on the PATH"
         )
         raise NotReady(f"Spark needs Java 17 or 21: {reason}. {remedy}")
-    major = java_major(command)
+    major = read_java_version(command)
     if major not in JAVA_MAJORS:
         raise NotReady(
             f"Spark needs Java 17 or 21, but {command} is {f'version {major}' if major else 'not a working Java'}."
@@ -114,7 +114,7 @@ def check_extras() -> tuple[str, str]:
     return versions
 
 
-def missing_connector(scheme: str, settings: Mapping[str, str]) -> str:
+def describe_missing_connector(scheme: str, settings: Mapping[str, str]) -> str:
     """Explain how to add the connector for a file system. Return an empty string if none is known to be missing.
 
     Args:
@@ -149,24 +149,24 @@ def missing_connector(scheme: str, settings: Mapping[str, str]) -> str:
     )
 
 
-def cache_folder(environment: Mapping[str, str] = os.environ) -> Path:
+def get_cache_dir(environment: Mapping[str, str] = os.environ) -> Path:
     """Return the directory for jars and logs: LAKELOG_CACHE, or ``lakelog`` in the user's cache directory."""
     if environment.get("LAKELOG_CACHE"):
         return Path(environment["LAKELOG_CACHE"])
     return Path(environment.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "lakelog"
 
 
-def jar_folder() -> Path:
+def get_delta_jar_dir() -> Path:
     """Return the cache directory of the Delta jars for the installed pyspark and delta-spark.
 
     Raises:
         NotReady: A required package is missing.
     """
     spark_version, delta_version = check_extras()
-    return cache_folder() / "jars" / f"spark-{spark_version}-delta-{delta_version}"
+    return get_cache_dir() / "jars" / f"spark-{spark_version}-delta-{delta_version}"
 
 
-def cached_jars(folder: Path) -> list[Path]:
+def list_cached_jars(folder: Path) -> list[Path]:
     """List the cached jars, sorted, or nothing if the cache is incomplete. The manifest is written last."""
     manifest = folder / "MANIFEST"
     if not manifest.exists():
@@ -175,17 +175,17 @@ def cached_jars(folder: Path) -> list[Path]:
     return jars if all(jar.exists() for jar in jars) else []
 
 
-def kafka_folder() -> Path:
+def get_kafka_jar_dir() -> Path:
     """Return the cache directory of the Kafka connector jars for the installed pyspark.
 
     Raises:
         NotReady: A required package is missing.
     """
-    return cache_folder() / "jars" / f"spark-{check_extras()[0]}-kafka"
+    return get_cache_dir() / "jars" / f"spark-{check_extras()[0]}-kafka"
 
 
-def kafka_jars(say: Callable[[str], None]) -> list[Path]:
-    """Return the Kafka connector jars for the installed pyspark, downloading them like `delta_jars`.
+def fetch_kafka_jars(say: Callable[[str], None]) -> list[Path]:
+    """Return the Kafka connector jars for the installed pyspark, downloading them like `fetch_delta_jars`.
 
     Falls back to earlier patch releases, because the connector is published after Spark and mirrors can lag.
     """
@@ -193,10 +193,10 @@ def kafka_jars(say: Callable[[str], None]) -> list[Path]:
     minor, _, patch = version.rpartition(".")
     older = [f"{minor}.{number}" for number in range(int(patch) - 1, -1, -1)] if patch.isdigit() else []
     candidates = [KAFKA_JAR.format(version=release) for release in [version, *older]]
-    return _jars(kafka_folder(), candidates, f"the Kafka jars for Spark {version}", "60 MB", say)
+    return _fetch_jars(get_kafka_jar_dir(), candidates, f"the Kafka jars for Spark {version}", "60 MB", say)
 
 
-def delta_jars(say: Callable[[str], None]) -> list[Path]:
+def fetch_delta_jars(say: Callable[[str], None]) -> list[Path]:
     """Return the Delta jars for the installed pyspark and delta-spark, downloading them on first use.
 
     Args:
@@ -206,31 +206,33 @@ def delta_jars(say: Callable[[str], None]) -> list[Path]:
         NotReady: A package is missing, Java is unsupported, or the download failed.
     """
     version = check_extras()[1]
-    return _jars(jar_folder(), [DELTA_JAR.format(version=version)], f"the Delta {version} jars", "90 MB", say)
+    return _fetch_jars(
+        get_delta_jar_dir(), [DELTA_JAR.format(version=version)], f"the Delta {version} jars", "90 MB", say
+    )
 
 
-def _jars(
+def _fetch_jars(
     folder: Path, candidates: Sequence[str], description: str, size: str, report: Callable[[str], None]
 ) -> list[Path]:
     """Return the cached jars, or download the first available candidate package and its dependencies."""
-    jars = cached_jars(folder)
+    jars = list_cached_jars(folder)
     if jars:
         return jars
     check_java()
     report(f"lakelog: fetching {description} from Maven Central into {folder} (once, about {size})")
     folder.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=folder.parent) as work:
-        resolved = _first(candidates, Path(work))
+        resolved = _resolve_first_available(candidates, Path(work))
         folder.mkdir(exist_ok=True)
         for jar in resolved:
             os.replace(jar, folder / jar.name)
         pending = folder / f"MANIFEST.{os.getpid()}"
         pending.write_text("".join(f"{jar.name}\n" for jar in resolved))
         os.replace(pending, folder / "MANIFEST")
-    return cached_jars(folder)
+    return list_cached_jars(folder)
 
 
-def _first(candidates: Sequence[str], work: Path) -> list[Path]:
+def _resolve_first_available(candidates: Sequence[str], work: Path) -> list[Path]:
     """Download the first candidate package that exists in the repository."""
     first_error: NotReady | None = None
     for number, coordinates in enumerate(candidates):
@@ -263,7 +265,7 @@ def _resolve(coordinates: str, work: Path) -> list[Path]:
         f"spark.jars.ivySettings={settings}",
         str(work / "nothing.py"),
     ]
-    environment = {name: value for name, value in os.environ.items() if name not in LEAKING_VARIABLES}
+    environment = {name: value for name, value in os.environ.items() if name not in SPARK_ENV_VARIABLES}
     environment |= {"PYSPARK_PYTHON": sys.executable, "PYSPARK_DRIVER_PYTHON": sys.executable}
     result = subprocess.run(command, capture_output=True, text=True, env=environment, check=False)
     jars = sorted((work / "ivy" / "jars").glob("*.jar"))
@@ -281,7 +283,7 @@ def _resolve(coordinates: str, work: Path) -> list[Path]:
     return jars
 
 
-def raise_only() -> None:
+def disable_query_error_logging() -> None:
     """Stop PySpark from logging query errors to stderr as JSON in addition to raising them."""
     from pyspark.logger import PySparkLogger
 

@@ -18,11 +18,11 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from lakelog.delta import commit_file, past, table_properties, tables
-from lakelog.delta.location import on_this_disk
-from lakelog.delta.statement import interpreted
+from lakelog.delta.location import resolve_local_path
+from lakelog.delta.statement import disable_codegen
 from lakelog.errors import NotFound
-from lakelog.model.names import TableRef, literal
-from lakelog.native.stores import why_not
+from lakelog.model.names import TableRef, quote_literal
+from lakelog.native.stores import explain_unreadable
 from lakelog.native.table import Table
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ class TableReader(Protocol):
 
 @dataclass(frozen=True)
 class SparkReader:
-    """A `TableReader` on Spark. With an ``identity``, the table is read through `tables.analysed`."""
+    """A `TableReader` on Spark. With an ``identity``, the table is read through `tables.read_analyzed`."""
 
     spark: SparkSession
     ref: TableRef
@@ -82,8 +82,8 @@ class SparkReader:
     @cached_property
     def _rows(self) -> DataFrame:
         if self.version is None and self.identity is not None:
-            return tables.analysed(self.spark, self.ref, self.identity)
-        return past.pinned(self.spark, self.ref, self.version)
+            return tables.read_analyzed(self.spark, self.ref, self.identity)
+        return past.read_pinned(self.spark, self.ref, self.version)
 
     @property
     def properties(self) -> dict[str, str]:
@@ -94,7 +94,7 @@ class SparkReader:
 
     @property
     def columns(self) -> list[str]:
-        with tables.door(self.ref):
+        with tables.translate_errors(self.ref):
             return list(self._rows.columns)
 
     def at_version(self, version: int) -> SparkReader:
@@ -102,23 +102,23 @@ class SparkReader:
 
     def select(self, query: str, **strings: str) -> list[dict[str, Any]]:
         # Spark's own parameter markers stay unbound under Delta's SQL parser.
-        bound = re.sub(r":(\w+)", lambda match: literal(strings[match[1]]), query)
+        bound = re.sub(r":(\w+)", lambda match: quote_literal(strings[match[1]]), query)
         statement = "WITH t AS (SELECT * FROM {rows}) " + bound.replace("{", "{{").replace("}", "}}")
-        with tables.door(self.ref), interpreted(self.spark):
+        with tables.translate_errors(self.ref), disable_codegen(self.spark):
             return [row.asDict() for row in self.spark.sql(statement, rows=self._rows).collect()]
 
     def history(self, limit: int) -> list[Any]:
-        return tables.history(self.spark, self.ref, limit)
+        return tables.read_history(self.spark, self.ref, limit)
 
     def aged_history(self) -> list[Any]:
-        return past.commits(self.spark, self.ref)
+        return past.read_commits(self.spark, self.ref)
 
     def size(self) -> int:
-        return tables.size(self.spark, self.ref)
+        return tables.read_size(self.spark, self.ref)
 
     def files(self) -> list[str]:
-        with tables.door(self.ref), interpreted(self.spark):
-            return past.files(self._rows)
+        with tables.translate_errors(self.ref), disable_codegen(self.spark):
+            return past.list_input_files(self._rows)
 
 
 class FallbackReader:
@@ -164,7 +164,7 @@ class FallbackReader:
     def history(self, limit: int) -> list[Any]:
         if limit == 1 and self._native is None:
             # One commit file is cheaper to read than the table is to open.
-            newest = commit_file.told(self._fallback.spark, self.ref)
+            newest = commit_file.read_latest_commit(self._fallback.spark, self.ref)
             if newest is not None:
                 return [newest]
         return self._read(lambda table: table.history(limit))
@@ -188,7 +188,11 @@ def open_table(
     reader = SparkReader(spark, table, identity, version)
     if os.environ.get(READER_VARIABLE) == "spark" or table.path is None:
         return reader
-    return reader if on_this_disk(spark, table.path) is None or why_not(table.path) else FallbackReader(reader)
+    return (
+        reader
+        if resolve_local_path(spark, table.path) is None or explain_unreadable(table.path)
+        else FallbackReader(reader)
+    )
 
 
 def select_if_exists(spark: SparkSession | None, table: TableRef, query: str, **strings: str) -> list[dict[str, Any]]:
@@ -210,7 +214,7 @@ def select_if_exists(spark: SparkSession | None, table: TableRef, query: str, **
 
 def _is_absent(spark: SparkSession | None, table: TableRef) -> bool:
     """Return whether a local table certainly does not exist. An unreadable one is left to the reader to report."""
-    path = None if table.path is None else on_this_disk(spark, table.path)
+    path = None if table.path is None else resolve_local_path(spark, table.path)
     try:
         if path is not None:
             os.stat(path)

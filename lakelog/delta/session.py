@@ -17,14 +17,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import prerequisites
-from lakelog.delta.class_archive import beside_spark, class_archive
+from lakelog.delta.class_archive import exclude_bundled_jars, locate_archive
 from lakelog.delta.prerequisites import (
-    LEAKING_VARIABLES,
-    cache_folder,
+    SPARK_ENV_VARIABLES,
     check_extras,
     check_java,
-    delta_jars,
-    kafka_jars,
+    fetch_delta_jars,
+    fetch_kafka_jars,
+    get_cache_dir,
 )
 from lakelog.errors import NotReady
 
@@ -44,7 +44,7 @@ JAVA_OPTIONS = (
 LAUNCHER_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto"
 # The JVM classes that build columns. PySpark looks up the class (searching all jars) and the member for every column,
 # which accounts for over a third of the Py4J calls in an append.
-ASKED_FOR = ("functions", "org.apache.spark.sql.functions", "PythonUtils", "PythonSQLUtils")
+CACHED_JVM_CLASSES = ("functions", "org.apache.spark.sql.functions", "PythonUtils", "PythonSQLUtils")
 LOG4J = """rootLogger.level = error
 rootLogger.appenderRef.stderr.ref = console
 appender.console.type = Console
@@ -55,13 +55,13 @@ appender.console.layout.pattern = %d{HH:mm:ss} %p %c{1}: %m%n
 """
 LOOPBACK = {"spark.driver.host": "127.0.0.1", "spark.driver.bindAddress": "127.0.0.1"}
 # Set if the launcher has configured Spark: Databricks (including serverless) or spark-submit.
-LAUNCHERS = ("DATABRICKS_RUNTIME_VERSION", "PYSPARK_GATEWAY_PORT")
+LAUNCHER_VARIABLES = ("DATABRICKS_RUNTIME_VERSION", "PYSPARK_GATEWAY_PORT")
 # Rotate spark.log when it exceeds this many bytes.
-LOG_MOST = 16 * 1024 * 1024
+MAX_LOG_BYTES = 16 * 1024 * 1024
 # Prefixes of the lines in which Java reports a startup failure.
-NOT_STARTED = ("Error", "Invalid", "Unrecognized", "Conflicting", "Exception in thread", "Could not")
+STARTUP_ERROR_PREFIXES = ("Error", "Invalid", "Unrecognized", "Conflicting", "Exception in thread", "Could not")
 # Prefixes of the lines that Spark prints on every start.
-CHATTER = (
+STARTUP_NOISE_PREFIXES = (
     "WARNING: Using incubator",
     "Using Spark's default",
     "Setting default log level",
@@ -71,7 +71,7 @@ CHATTER = (
 
 
 @contextlib.contextmanager
-def _output_to(log: Path) -> Iterator[None]:
+def _redirect_output(log: Path) -> Iterator[None]:
     """Redirect stdout and stderr to a file, which a JVM started in this context inherits for its lifetime.
 
     This keeps the JVM from holding the command's output pipe open after the command exits.
@@ -94,11 +94,11 @@ def _output_to(log: Path) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _starting() -> Iterator[None]:
+def _use_launch_environment() -> Iterator[None]:
     """Set up the environment for Spark's launch scripts, hiding the settings of other Spark installations."""
     import pyspark
 
-    saved = {name: os.environ.pop(name, None) for name in (*LEAKING_VARIABLES, "SPARK_LAUNCHER_OPTS")}
+    saved = {name: os.environ.pop(name, None) for name in (*SPARK_ENV_VARIABLES, "SPARK_LAUNCHER_OPTS")}
     # Setting SPARK_HOME saves starting Python to find it. The short-lived launcher JVM needs no optimizing compiler.
     os.environ |= {
         "SPARK_HOME": str(Path(pyspark.__file__).parent),
@@ -113,7 +113,7 @@ def _starting() -> Iterator[None]:
                 os.environ[name] = before
 
 
-def _log_file(folder: Path) -> Path:
+def _rotate_log(folder: Path) -> Path:
     """Return the JVM's log file, rotating it if it is too large.
 
     Running processes keep writing to the rotated file. A failed rotation (the file has vanished, or Windows has it
@@ -121,24 +121,24 @@ def _log_file(folder: Path) -> Path:
     """
     file = folder / "spark.log"
     with contextlib.suppress(OSError):
-        if file.stat().st_size > LOG_MOST:
+        if file.stat().st_size > MAX_LOG_BYTES:
             file.replace(folder / "spark.log.1")
     return file
 
 
-def _reason(error: Exception, log: Path, log_offset: int) -> str:
+def _describe_startup_failure(error: Exception, log: Path, log_offset: int) -> str:
     """Summarize a startup failure from the exception and the JVM's log output after byte ``log_offset``."""
     with log.open("rb") as stream:
         stream.seek(log_offset)
         lines = stream.read().decode(errors="replace").splitlines()
-    messages = [line.strip() for line in lines if line.strip() and not line.startswith(CHATTER)]
+    messages = [line.strip() for line in lines if line.strip() and not line.startswith(STARTUP_NOISE_PREFIXES)]
     # Other processes write to the same file.
-    messages = [line for line in messages if line.startswith(NOT_STARTED)] or messages
+    messages = [line for line in messages if line.startswith(STARTUP_ERROR_PREFIXES)] or messages
     first = (str(error).strip().splitlines() or [type(error).__name__])[0]
     return " ".join(line if line.endswith(".") else f"{line}." for line in [first, *messages[:2]])
 
 
-def _warehouse() -> str:
+def _create_warehouse_dir() -> str:
     """Create a temporary warehouse directory, removed at exit if empty. Spark would use the working directory."""
     folder = os.path.join(tempfile.gettempdir(), f"lakelog-warehouse-{uuid.uuid4().hex}")
 
@@ -151,20 +151,20 @@ def _warehouse() -> str:
     return folder
 
 
-def _tell(line: str) -> None:
+def _print_to_stderr(line: str) -> None:
     sys.stderr.write(line + "\n")
 
 
-def launched_session(environment: Mapping[str, str] = os.environ) -> SparkSession | None:
+def get_launcher_session(environment: Mapping[str, str] = os.environ) -> SparkSession | None:
     """Return the session provided by Databricks or spark-submit, or None if neither launched this process.
 
     The session's configuration is left unchanged. PySpark's logging of query errors is disabled in this process.
     """
-    if not any(environment.get(name) for name in LAUNCHERS):
+    if not any(environment.get(name) for name in LAUNCHER_VARIABLES):
         return None
     from pyspark.sql import SparkSession
 
-    prerequisites.raise_only()
+    prerequisites.disable_query_error_logging()
     return SparkSession.getActiveSession() or SparkSession.builder.getOrCreate()
 
 
@@ -175,7 +175,7 @@ def local_session(
     memory: str = "4g",
     config: Mapping[str, str] | None = None,
     kafka: bool = False,
-    say: Callable[[str], None] = _tell,
+    say: Callable[[str], None] = _print_to_stderr,
 ) -> SparkSession:
     """Start a local Spark session with Delta, in UTC, or return the session that is already running.
 
@@ -203,25 +203,27 @@ def local_session(
     check_extras()
     from pyspark.sql import SparkSession
 
-    prerequisites.raise_only()
-    running = _running()
+    prerequisites.disable_query_error_logging()
+    running = _get_active_session()
     if running is not None:
         return running
     check_java()
-    jars = [*delta_jars(say), *(kafka_jars(say) if kafka else [])]
+    jars = [*fetch_delta_jars(say), *(fetch_kafka_jars(say) if kafka else [])]
 
-    for name in prerequisites.CONNECT_MODE:
+    for name in prerequisites.CONNECT_MODE_VARIABLES:
         os.environ.pop(name, None)
-    folder = cache_folder()
+    folder = get_cache_dir()
     log4j = folder / "log4j2.properties"
     if not log4j.exists() or log4j.read_text() != LOG4J:
         log4j.write_text(LOG4J)
     cores = os.cpu_count() or 2
     settings = {
         **DELTA_CONF,
-        **_classes(jars, master, config or {}, f"-Dlog4j2.configurationFile={log4j.as_uri()} {JAVA_OPTIONS}"),
+        **_build_class_path_conf(
+            jars, master, config or {}, f"-Dlog4j2.configurationFile={log4j.as_uri()} {JAVA_OPTIONS}"
+        ),
         "spark.driver.memory": memory,
-        **(LOOPBACK if _is_alone(master) else {}),
+        **(LOOPBACK if _is_single_jvm(master) else {}),
         "spark.ui.enabled": "false",
         "spark.ui.showConsoleProgress": "false",
         "spark.sql.session.timeZone": "UTC",
@@ -240,25 +242,25 @@ def local_session(
         "spark.api.mode": "classic",  # overrides the environment and installed packages
     }
     if settings["spark.sql.catalogImplementation"] == "in-memory":
-        settings.setdefault("spark.sql.warehouse.dir", _warehouse())
-    if _is_alone(master):
+        settings.setdefault("spark.sql.warehouse.dir", _create_warehouse_dir())
+    if _is_single_jvm(master):
         os.environ.setdefault("SPARK_LOCAL_IP", "127.0.0.1")
     os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
-    log_path = _log_file(folder)
+    log_path = _rotate_log(folder)
     log_offset = log_path.stat().st_size if log_path.exists() else 0
     try:
-        with _output_to(log_path), _starting():
+        with _redirect_output(log_path), _use_launch_environment():
             builder = SparkSession.builder.appName(app).master(master)
             for name, value in settings.items():
                 builder = builder.config(name, value)
-            return _asking_once(builder.getOrCreate())
+            return _cache_jvm_lookups(builder.getOrCreate())
     except Exception as error:
         raise NotReady(
-            f"Spark did not start: {_reason(error, log_path, log_offset)} See {log_path} and `lakelog doctor`."
+            f"Spark did not start: {_describe_startup_failure(error, log_path, log_offset)} See {log_path} and `lakelog doctor`."
         ) from error
 
 
-class _Remembered:
+class _CachedJavaClass:
     """A proxy for a Java class that caches member lookups."""
 
     def __init__(self, java_class: Any) -> None:
@@ -270,30 +272,30 @@ class _Remembered:
         return member
 
 
-def _asking_once(spark: SparkSession) -> SparkSession:
-    """Cache Py4J lookups for the classes in `ASKED_FOR`, and return the session."""
-    for name in ASKED_FOR:
-        setattr(spark._jvm, name, _Remembered(getattr(spark._jvm, name)))
+def _cache_jvm_lookups(spark: SparkSession) -> SparkSession:
+    """Cache Py4J lookups for the classes in `CACHED_JVM_CLASSES`, and return the session."""
+    for name in CACHED_JVM_CLASSES:
+        setattr(spark._jvm, name, _CachedJavaClass(getattr(spark._jvm, name)))
     return spark
 
 
-def _is_alone(master: str) -> bool:
+def _is_single_jvm(master: str) -> bool:
     """Return whether Spark runs in one JVM. Otherwise executors must reach the driver and fetch its jars."""
     return master.startswith("local") and not master.startswith("local-cluster")
 
 
-def archives_classes(master: str, config: Mapping[str, str]) -> bool:
+def can_archive_classes(master: str, config: Mapping[str, str]) -> bool:
     """Return whether these settings allow Delta on the JVM's own class path, which the class archive requires."""
     class_path_settings = ("spark.jars", "spark.driver.extra", "spark.driver.userClassPath")
-    return _is_alone(master) and not any(name.startswith(class_path_settings) for name in config)
+    return _is_single_jvm(master) and not any(name.startswith(class_path_settings) for name in config)
 
 
 def is_running() -> bool:
     """Return whether this process already has a session, or its launcher has configured one."""
-    return any(os.environ.get(name) for name in LAUNCHERS) or _running() is not None
+    return any(os.environ.get(name) for name in LAUNCHER_VARIABLES) or _get_active_session() is not None
 
 
-def _running() -> SparkSession | None:
+def _get_active_session() -> SparkSession | None:
     """Return the active session, or None.
 
     The JVM tracks the active session per Py4J connection. After `cancel` closes that connection, this falls back to the
@@ -308,17 +310,19 @@ def _running() -> SparkSession | None:
         return None
 
 
-def _classes(jars: Sequence[Path], master: str, config: Mapping[str, str], java_options: str) -> dict[str, str]:
+def _build_class_path_conf(
+    jars: Sequence[Path], master: str, config: Mapping[str, str], java_options: str
+) -> dict[str, str]:
     """Build the class path and JVM option settings, using the class archive where possible.
 
     Java archives only classes on its own class path. Separate executors, and user jars that Delta must see, need
     ``spark.jars`` instead.
     """
-    if not archives_classes(master, config):
+    if not can_archive_classes(master, config):
         user_jars = [config["spark.jars"]] if config.get("spark.jars") else []
         return {"spark.jars": ",".join([*map(str, jars), *user_jars]), "spark.driver.extraJavaOptions": java_options}
-    class_path = beside_spark(jars)
-    archive = class_archive(class_path)
+    class_path = exclude_bundled_jars(jars)
+    archive = locate_archive(class_path)
     archive_options = archive.java_options() if archive else ""
     if archive and not archive_options:
         archive.schedule_recording()
@@ -328,7 +332,7 @@ def _classes(jars: Sequence[Path], master: str, config: Mapping[str, str], java_
     }
 
 
-def setting(spark: SparkSession, name: str) -> str | None:
+def get_conf(spark: SparkSession, name: str) -> str | None:
     """Return a session setting, or None if it is unset or hidden. Serverless sessions hide most settings."""
     try:
         return spark.conf.get(name, None)

@@ -44,14 +44,14 @@ class SmallTable:
         """
         if table_properties.read(spark, self.table) is None:
             self._create(spark)
-        source = frames.small_frame(spark, self.columns, rows).coalesce(1)
+        source = frames.create_local_frame(spark, self.columns, rows).coalesce(1)
         version = retry_on_conflict(
             self.table, lambda: tables.merge(source, self.table, on=on, clauses=clauses, scatter=False)
         )
         return version is not None
 
     def _create(self, spark: SparkSession) -> None:
-        empty = frames.small_frame(spark, self.columns, [])
+        empty = frames.create_local_frame(spark, self.columns, [])
         try:
             tables.create(
                 empty, self.table, partitioned_by=self.partitioned_by, properties={FORMAT: str(FORMAT_VERSION)}

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
-def running_tasks(spark: SparkSession) -> tuple[int, int] | None:
+def count_running_tasks(spark: SparkSession) -> tuple[int, int] | None:
     """Count the (completed, total) tasks of the active stages. Return None if idle or over Spark Connect."""
     try:
         tracker = spark.sparkContext.statusTracker()
@@ -25,7 +25,7 @@ def running_tasks(spark: SparkSession) -> tuple[int, int] | None:
     )
 
 
-def end(spark: SparkSession, *, patience: float) -> None:
+def stop_session(spark: SparkSession, *, patience: float) -> None:
     """Stop a session and its JVM. Kill the JVM if it has not exited after ``patience`` seconds."""
     # Py4J logs a connection reset by the exiting JVM to the root logger, even from its finalizer thread. If that logger
     # has no handler, Python adds one that prints to stderr.
@@ -56,7 +56,7 @@ def cancel(spark: SparkSession) -> None:
         with contextlib.suppress(Exception):
             spark.interruptAll()
 
-    # Use a separate thread, as `end` does.
+    # Use a separate thread, as `stop_session` does.
     thread = threading.Thread(target=cancel_jobs, daemon=True)
     thread.start()
     thread.join(5)
@@ -67,7 +67,7 @@ def cancel(spark: SparkSession) -> None:
         connection.close()
 
 
-def give_up_start() -> None:
+def abort_startup() -> None:
     """Kill a JVM whose session is still starting. If the session already exists, only cancel its jobs."""
     context: Any = getattr(sys.modules.get("pyspark"), "SparkContext", None)
     session = getattr(getattr(sys.modules.get("pyspark.sql"), "SparkSession", None), "_instantiatedSession", None)

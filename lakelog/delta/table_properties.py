@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, TypeVar
 
 from lakelog.delta import commit_file
 from lakelog.delta.commit_file import CommitFile
-from lakelog.delta.errors import door
-from lakelog.delta.statement import committing
+from lakelog.delta.errors import translate_errors
+from lakelog.delta.statement import lock_for_commit
 from lakelog.errors import Conflict, Damaged, InvalidConfig, NotFound
 from lakelog.model.config import Setting
-from lakelog.model.names import TableRef, literal
+from lakelog.model.names import TableRef, quote_literal
 from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
@@ -27,9 +27,9 @@ FORMAT_VERSION = 2
 # Spark shows this when a name or value matches its secret pattern, even by accident ("hourly" contains "url").
 REDACTED = "*********(redacted)"
 # Seconds to wait for a concurrent CREATE, which occupies the path a second or two before it commits.
-PATIENCE = 10.0
+CREATE_TIMEOUT_SECONDS = 10.0
 # Cached properties, with the commit at which they were read.
-_known: dict[TableRef, tuple[CommitFile, dict[str, str]]] = {}
+_cache: dict[TableRef, tuple[CommitFile, dict[str, str]]] = {}
 
 
 def read(spark: SparkSession, table: TableRef) -> dict[str, str] | None:
@@ -37,11 +37,11 @@ def read(spark: SparkSession, table: TableRef) -> dict[str, str] | None:
 
     Cost: no Spark job, except at most a small one if Spark redacts a value.
     """
-    if table in _known and commit_file.is_current(spark, table, _known[table][0]):
-        return dict(_known[table][1])
-    newest = commit_file.newest(spark, table)
+    if table in _cache and commit_file.is_current(spark, table, _cache[table][0]):
+        return dict(_cache[table][1])
+    newest = commit_file.find_latest(spark, table)
     try:
-        with door(table):
+        with translate_errors(table):
             properties = {row[0]: row[1] for row in spark.sql(f"SHOW TBLPROPERTIES {table.sql()}").collect()}
             if REDACTED in properties.values():
                 properties = dict(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["properties"])
@@ -49,11 +49,11 @@ def read(spark: SparkSession, table: TableRef) -> dict[str, str] | None:
         return None
     # The properties are at least as recent as the commit that was looked up before them.
     if newest is not None:
-        _known[table] = (newest, properties)
+        _cache[table] = (newest, properties)
     return dict(properties)
 
 
-def parsed(
+def parse_property(
     table: object, stored: Mapping[str, str], name: str, parse: Callable[[str], T], *, optional: bool = False
 ) -> T:
     """Parse a lakelog table property. Set ``optional`` if it has a default, so the error suggests unsetting it.
@@ -76,7 +76,7 @@ def parsed(
         ) from error
 
 
-def settings(table: object, stored: Mapping[str, str], known: Mapping[str, Setting]) -> dict[str, str]:
+def extract_settings(table: object, stored: Mapping[str, str], known: Mapping[str, Setting]) -> dict[str, str]:
     """Extract and validate the ``known`` settings from table properties. The values remain strings.
 
     Raises:
@@ -84,7 +84,7 @@ def settings(table: object, stored: Mapping[str, str], known: Mapping[str, Setti
     """
     values = {name: stored[PREFIX + name] for name in known if PREFIX + name in stored}
     for name in values:
-        parsed(table, stored, PREFIX + name, known[name].parse, optional=True)
+        parse_property(table, stored, PREFIX + name, known[name].parse, optional=True)
     return values
 
 
@@ -96,7 +96,7 @@ def require_readable(subject: str, stored: Mapping[str, str], table: object = No
         Damaged: The format is not a number.
     """
     stored_format = stored.get(FORMAT, "1")
-    if parsed(table or subject, {FORMAT: stored_format}, FORMAT, int) > FORMAT_VERSION:
+    if parse_property(table or subject, {FORMAT: stored_format}, FORMAT, int) > FORMAT_VERSION:
         raise InvalidConfig(
             f"{subject} was written by a newer lakelog (format {stored_format}; this version supports format"
             f" {FORMAT_VERSION}). Upgrade lakelog."
@@ -119,9 +119,9 @@ def require_writable(subject: str, stored: Mapping[str, str]) -> None:
         )
 
 
-def appears(spark: SparkSession, table: TableRef, name: str, value: str | None = None) -> bool:
-    """Wait up to `PATIENCE` seconds for a property (with ``value``, if given). Return whether it appeared."""
-    deadline = time.monotonic() + PATIENCE
+def poll_for_property(spark: SparkSession, table: TableRef, name: str, value: str | None = None) -> bool:
+    """Wait up to `CREATE_TIMEOUT_SECONDS` seconds for a property (with ``value``, if given). Return whether it appeared."""
+    deadline = time.monotonic() + CREATE_TIMEOUT_SECONDS
     while True:
         actual = (read(spark, table) or {}).get(name)
         if actual is not None and value in (None, actual):
@@ -137,7 +137,7 @@ def wait_for(spark: SparkSession, table: TableRef, name: str, value: str | None 
     Raises:
         Conflict: The wait timed out.
     """
-    if not appears(spark, table, name, value):
+    if not poll_for_property(spark, table, name, value):
         raise Conflict(
             f"{table}: another process is creating this table, or was interrupted while creating it. Try again. If the"
             " error persists and no other writer is running, the location has no lakelog table: check its contents,"
@@ -145,19 +145,21 @@ def wait_for(spark: SparkSession, table: TableRef, name: str, value: str | None 
         )
 
 
-def still_hold(table: TableRef, commit: CommitFile | None) -> None:
+def advance_cache(table: TableRef, commit: CommitFile | None) -> None:
     """Keep the cached properties valid after our own data commit, if no other commit came in between."""
-    if commit is not None and table in _known and _known[table][0].version == commit.version - 1:
-        _known[table] = (commit, _known[table][1])
+    if commit is not None and table in _cache and _cache[table][0].version == commit.version - 1:
+        _cache[table] = (commit, _cache[table][1])
 
 
 def change(spark: SparkSession, table: TableRef, changes: Mapping[str, str | None]) -> None:
     """Set properties, unsetting those given as None. Makes up to two commits, which abort concurrent writes."""
     to_set = {name: value for name, value in changes.items() if value is not None}
     to_unset = [name for name, value in changes.items() if value is None]
-    pairs = ", ".join(f"{literal(name)} = {literal(value)}" for name, value in sorted(to_set.items()))
+    pairs = ", ".join(f"{quote_literal(name)} = {quote_literal(value)}" for name, value in sorted(to_set.items()))
     clauses = [f"SET TBLPROPERTIES ({pairs})"] if to_set else []
-    clauses += [f"UNSET TBLPROPERTIES IF EXISTS ({', '.join(map(literal, sorted(to_unset)))})"] if to_unset else []
+    clauses += (
+        [f"UNSET TBLPROPERTIES IF EXISTS ({', '.join(map(quote_literal, sorted(to_unset)))})"] if to_unset else []
+    )
     for clause in clauses:
-        with committing(spark, table), door(table):
+        with lock_for_commit(spark, table), translate_errors(table):
             spark.sql(f"ALTER TABLE {table.sql()} {clause}")

@@ -9,36 +9,42 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from lakelog.delta import commit_file, errors
-from lakelog.delta.commits import carries, carrying, marked, signed, version_before
-from lakelog.delta.commits import forget_version as forget_version
-from lakelog.delta.commits import version_committed as version_committed
-from lakelog.delta.commits import version_with as version_with
+from lakelog.delta.commits import (
+    build_tag_conf,
+    build_tag_predicate,
+    create_commit_tag,
+    is_tag_set,
+    read_version_if_untagged,
+)
+from lakelog.delta.commits import clear_last_version as clear_last_version
+from lakelog.delta.commits import find_version_by_tag as find_version_by_tag
+from lakelog.delta.commits import resolve_commit_version as resolve_commit_version
 from lakelog.delta.errors import SOURCE_CHANGED as SOURCE_CHANGED
-from lakelog.delta.errors import condition_of
-from lakelog.delta.errors import source_door as source_door
-from lakelog.delta.filesystem import is_cut_off, remove
-from lakelog.delta.statement import committing, during, interpreted, plan_once, within_retention
+from lakelog.delta.errors import get_condition
+from lakelog.delta.errors import translate_input_errors as translate_input_errors
+from lakelog.delta.filesystem import is_leftover_directory, remove
+from lakelog.delta.statement import disable_codegen, enforce_retention, lock_for_commit, override_conf, plan_once
 from lakelog.errors import Conflict, NotFound
-from lakelog.model.names import TableRef, literal, quoted, schema_sql
+from lakelog.model.names import TableRef, quote_identifier, quote_literal, quote_schema
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row, SparkSession
 
 # The highest possible table version.
-LONGEST = 2**63 - 1
-# The DataFrames cached by `analysed`, each with the identity of the table it was analyzed for.
-_analysed: dict[TableRef, tuple[object, DataFrame]] = {}
+MAX_VERSION = 2**63 - 1
+# The DataFrames cached by `read_analyzed`, each with the identity of the table it was analyzed for.
+_analyzed_frames: dict[TableRef, tuple[object, DataFrame]] = {}
 
 
 @contextlib.contextmanager
-def door(table: object) -> Iterator[None]:
-    """Translate errors like `errors.door`, and clear the cached DataFrames if a schema has changed."""
+def translate_errors(table: object) -> Iterator[None]:
+    """Translate errors like `errors.translate_errors`, and clear the cached DataFrames if a schema has changed."""
     try:
-        with errors.door(table):
+        with errors.translate_errors(table):
             yield
     except Conflict as error:
-        if error.__cause__ is not None and errors.is_out_of_date(error.__cause__):
-            _analysed.clear()
+        if error.__cause__ is not None and errors.is_schema_changed(error.__cause__):
+            _analyzed_frames.clear()
         raise
 
 
@@ -64,20 +70,28 @@ def create(
         writer = writer.partitionedBy(*[F.col(name) for name in partitioned_by])
     for name, value in properties.items():
         writer = writer.tableProperty(name, value)
-    spark, tag = rows.sparkSession, signed(user_metadata)
-    with committing(spark, table, creating=True), door(table), during(spark, carrying(tag)):
-        forget_version(spark)
-        if table.path is not None and commit_file.newest(spark, table) is None and is_cut_off(spark, table.path):
+    spark, tag = rows.sparkSession, create_commit_tag(user_metadata)
+    with (
+        lock_for_commit(spark, table, creating=True),
+        translate_errors(table),
+        override_conf(spark, build_tag_conf(tag)),
+    ):
+        clear_last_version(spark)
+        if (
+            table.path is not None
+            and commit_file.find_latest(spark, table) is None
+            and is_leftover_directory(spark, table.path)
+        ):
             remove(spark, table.path)
-        before = version_before(spark, table, tag)
+        before = read_version_if_untagged(spark, table, tag)
         try:
             writer.replace() if replace else writer.create()
         except Exception as error:
             # Delta checks separately for an existing table and for files at the path.
-            if any(name in condition_of(error) for name in ("ALREADY_EXISTS", "NON_EMPTY_LOCATION")):
+            if any(name in get_condition(error) for name in ("ALREADY_EXISTS", "NON_EMPTY_LOCATION")):
                 raise Conflict(f"{table} was created by another writer at the same time.") from error
             raise
-        return version_committed(spark, table, tag, before)
+        return resolve_commit_version(spark, table, tag, before)
 
 
 def overwrite(
@@ -100,26 +114,26 @@ def overwrite(
 
     spark = rows.sparkSession
     # Spark Connect re-analyzes the source here, which can fail.
-    with door(table):
+    with translate_errors(table):
         same_schema = dict(rows.dtypes) == dict(read(spark, table).dtypes)
-    if same_schema and partition_columns(spark, table) == partitioned_by:
+    if same_schema and read_partition_columns(spark, table) == partitioned_by:
         return replace(rows, table, F.lit(True), user_metadata=user_metadata)
-    tag = signed(user_metadata)
+    tag = create_commit_tag(user_metadata)
     writer = rows.write.format("delta").mode("overwrite").partitionBy(*partitioned_by)
     writer = writer.options(overwriteSchema="true", partitionOverwriteMode="static", userMetadata=tag)
-    with committing(spark, table), door(table):
-        forget_version(spark)
+    with lock_for_commit(spark, table), translate_errors(table):
+        clear_last_version(spark)
         writer.saveAsTable(table.sql())
-        return version_committed(spark, table, tag)
+        return resolve_commit_version(spark, table, tag)
 
 
 def append(rows: DataFrame, table: TableRef) -> int:
     """Append rows in one unconditional commit and return the version."""
-    spark, tag = rows.sparkSession, signed(None)
-    with committing(spark, table), door(table):
-        forget_version(spark)
+    spark, tag = rows.sparkSession, create_commit_tag(None)
+    with lock_for_commit(spark, table), translate_errors(table):
+        clear_last_version(spark)
         rows.writeTo(table.sql()).option("userMetadata", tag).append()
-        return version_committed(spark, table, tag)
+        return resolve_commit_version(spark, table, tag)
 
 
 def replace(rows: DataFrame, table: TableRef, where: Column, *, user_metadata: str | None) -> int:
@@ -131,53 +145,53 @@ def replace(rows: DataFrame, table: TableRef, where: Column, *, user_metadata: s
     Raises:
         Conflict: A concurrent commit changed those partitions.
     """
-    spark, tag = rows.sparkSession, signed(user_metadata)
-    with committing(spark, table), door(table):
-        forget_version(spark)
+    spark, tag = rows.sparkSession, create_commit_tag(user_metadata)
+    with lock_for_commit(spark, table), translate_errors(table):
+        clear_last_version(spark)
         rows.writeTo(table.sql()).option("userMetadata", tag).overwrite(where)
-        return version_committed(spark, table, tag)
+        return resolve_commit_version(spark, table, tag)
 
 
-def size(spark: SparkSession, table: TableRef) -> int:
+def read_size(spark: SparkSession, table: TableRef) -> int:
     """Return the size of the table's live files in bytes. Cost: at most one small Spark job."""
-    with door(table), interpreted(spark):
+    with translate_errors(table), disable_codegen(spark):
         return int(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["sizeInBytes"])
 
 
-def partition_columns(spark: SparkSession, table: TableRef) -> tuple[str, ...]:
+def read_partition_columns(spark: SparkSession, table: TableRef) -> tuple[str, ...]:
     """Return the table's partition columns. Cost: at most one small Spark job."""
-    with door(table), interpreted(spark):
+    with translate_errors(table), disable_codegen(spark):
         return tuple(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["partitionColumns"])
 
 
-def identity(spark: SparkSession, table: TableRef) -> str:
+def read_table_id(spark: SparkSession, table: TableRef) -> str:
     """Return Delta's table ID, which changes if the table is recreated. Cost: at most one small Spark job."""
-    with door(table), interpreted(spark):
+    with translate_errors(table), disable_codegen(spark):
         return str(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["id"])
 
 
 def read(spark: SparkSession, table: TableRef, at: int | datetime.datetime | None = None) -> DataFrame:
-    """Read the current table, or the table as of a version or time (see `version_at`)."""
+    """Read the current table, or the table as of a version or time (see `find_version_at`)."""
     if isinstance(at, datetime.datetime):
-        at = version_at(spark, table, at)
-    with door(table):
+        at = find_version_at(spark, table, at)
+    with translate_errors(table):
         if at is None:
             return spark.read.table(table.sql())
-        return within_retention(spark.sql(as_of(table, at)))
+        return enforce_retention(spark.sql(build_version_query(table, at)))
 
 
-def as_of(table: TableRef, version: int) -> str:
+def build_version_query(table: TableRef, version: int) -> str:
     """Build the SELECT statement for a table version.
 
     Raises:
         NotFound: The version exceeds the 64-bit range.
     """
-    if int(version) > LONGEST:
-        raise errors.no_version(table, version)
+    if int(version) > MAX_VERSION:
+        raise errors.build_unknown_version_error(table, version)
     return f"SELECT * FROM {table.sql()} VERSION AS OF {int(version)}"  # noqa: S608
 
 
-def analysed(spark: SparkSession, table: TableRef, identity: object) -> DataFrame:
+def read_analyzed(spark: SparkSession, table: TableRef, identity: object) -> DataFrame:
     """Return a DataFrame that reads the current table on every action. Path tables are analyzed only once.
 
     Reusing the analysis saves one Delta log refresh per table reference. Inside a transaction, the DataFrame reads that
@@ -187,20 +201,20 @@ def analysed(spark: SparkSession, table: TableRef, identity: object) -> DataFram
     Args:
         spark: The session.
         table: The table.
-        identity: A cache key that changes when the table or its schema does. `door` clears entries that turn out to be
+        identity: A cache key that changes when the table or its schema does. `translate_errors` clears entries that turn out to be
             stale anyway.
     """
-    cached = _analysed.get(table)
+    cached = _analyzed_frames.get(table)
     if cached is None or cached[0] != identity or cached[1].sparkSession is not spark:
         cached = (identity, read(spark, table))
         # Do not cache catalog tables, because catalogs issue short-lived credentials.
         if table.path is not None:
-            _analysed[table] = cached
+            _analyzed_frames[table] = cached
     level = cached[1].storageLevel
     return cached[1].unpersist() if level.useMemory or level.useDisk else cached[1]
 
 
-def version_at(spark: SparkSession, table: TableRef, at: datetime.datetime) -> int:
+def find_version_at(spark: SparkSession, table: TableRef, at: datetime.datetime) -> int:
     """Find the version that was current at a given time. A time after the last commit gives the latest version.
 
     This reads the history because ``TIMESTAMP AS OF`` is silently off by hours when the session and JVM time zones
@@ -214,7 +228,7 @@ def version_at(spark: SparkSession, table: TableRef, at: datetime.datetime) -> i
     from pyspark.sql import functions as F
 
     ms = (at - datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)) // datetime.timedelta(milliseconds=1)
-    with door(table), interpreted(spark):
+    with translate_errors(table), disable_codegen(spark):
         commits = spark.sql(f"DESCRIBE HISTORY {table.sql()}").select("version", F.unix_millis("timestamp").alias("ms"))
         version, oldest_ms = commits.agg(F.max(F.when(F.col("ms") <= ms, F.col("version"))), F.min("ms")).collect()[0]
     if version is None:
@@ -226,17 +240,17 @@ def version_at(spark: SparkSession, table: TableRef, at: datetime.datetime) -> i
     return int(version)
 
 
-def history(spark: SparkSession, table: TableRef, limit: int) -> list[Row]:
+def read_history(spark: SparkSession, table: TableRef, limit: int) -> list[Row]:
     """Read the latest commits, newest first. Cost: one small Spark job, or none for one commit on local disk."""
-    if limit == 1 and (latest := commit_file.told(spark, table)) is not None:
+    if limit == 1 and (latest := commit_file.read_latest_commit(spark, table)) is not None:
         return [latest]
-    with door(table), interpreted(spark):
+    with translate_errors(table), disable_codegen(spark):
         return list(spark.sql(f"DESCRIBE HISTORY {table.sql()} LIMIT {int(limit)}").collect())
 
 
-def newest_version(spark: SparkSession, table: TableRef) -> int:
+def read_latest_version(spark: SparkSession, table: TableRef) -> int:
     """Return the latest version. Cost: one small Spark job, or none on local disk."""
-    return int(history(spark, table, 1)[0]["version"])
+    return int(read_history(spark, table, 1)[0]["version"])
 
 
 def merge(
@@ -268,7 +282,7 @@ def merge(
     Raises:
         Conflict: A concurrent commit changed data that the MERGE read.
     """
-    spark, tag = source.sparkSession, signed(user_metadata)
+    spark, tag = source.sparkSession, create_commit_tag(user_metadata)
     settings = {
         "spark.databricks.delta.merge.materializeSource": "none",
         # The source has helper columns that must not be added to the target.
@@ -276,33 +290,37 @@ def merge(
         "spark.databricks.delta.merge.repartitionBeforeWrite.enabled": str(scatter).lower(),
         # A full outer join cannot broadcast. Hashing a small source avoids sorting the target.
         "spark.sql.adaptive.maxShuffledHashJoinLocalMapThreshold": "64MB",
-        **carrying(tag),
+        **build_tag_conf(tag),
     }
     view = f"lakelog_{uuid.uuid4().hex}"
     source.createOrReplaceTempView(view)
     try:
-        with committing(spark, table), door(table):
-            forget_version(spark)
-            with during(spark, settings), plan_once(spark, not adaptive):
-                condition = on if carries(spark, tag) else f"{on} AND {marked(f's.{quoted(source.columns[0])}', tag)}"
+        with lock_for_commit(spark, table), translate_errors(table):
+            clear_last_version(spark)
+            with override_conf(spark, settings), plan_once(spark, not adaptive):
+                condition = (
+                    on
+                    if is_tag_set(spark, tag)
+                    else f"{on} AND {build_tag_predicate(f's.{quote_identifier(source.columns[0])}', tag)}"
+                )
                 metrics = spark.sql(
-                    f"MERGE INTO {table.sql()} t USING {quoted(view)} s ON {condition} {clauses}"
+                    f"MERGE INTO {table.sql()} t USING {quote_identifier(view)} s ON {condition} {clauses}"
                 ).collect()
             if not metrics or not metrics[0][0]:
                 return None
-            return version_committed(spark, table, tag)
+            return resolve_commit_version(spark, table, tag)
     finally:
         spark.catalog.dropTempView(view)
 
 
-def names(spark: SparkSession, schema: str, prefix: str) -> list[str]:
+def list_tables(spark: SparkSession, schema: str, prefix: str) -> list[str]:
     """List a schema's permanent tables and views with a prefix (letters, digits and _), sorted. No Spark job."""
-    with door(schema):
-        rows = spark.sql(f"SHOW TABLES IN {schema_sql(schema)} LIKE {literal(f'{prefix}*')}").collect()
+    with translate_errors(schema):
+        rows = spark.sql(f"SHOW TABLES IN {quote_schema(schema)} LIKE {quote_literal(f'{prefix}*')}").collect()
     return sorted(row["tableName"] for row in rows if not row["isTemporary"])
 
 
 def drop(spark: SparkSession, table: TableRef) -> None:
     """Drop a catalog table and its files, if it exists."""
-    with door(table):
+    with translate_errors(table):
         spark.sql(f"DROP TABLE IF EXISTS {table.sql()}")

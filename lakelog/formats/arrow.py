@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest
-from lakelog.formats.files import read_by
-from lakelog.formats.parquet import different
+from lakelog.formats.files import map_files
+from lakelog.formats.parquet import build_type_conflict_error
 
 if TYPE_CHECKING:
     import pyarrow
@@ -29,7 +29,7 @@ def _is_lazy(source: Any) -> bool:
     return type(source).__module__.startswith("polars") and type(source).__name__ == "LazyFrame"
 
 
-def frame(spark: SparkSession, source: Any) -> DataFrame:
+def to_spark_frame(spark: SparkSession, source: Any) -> DataFrame:
     """Convert an in-memory table to a Spark DataFrame, adding the `PROBLEM` column.
 
     Raises:
@@ -37,18 +37,18 @@ def frame(spark: SparkSession, source: Any) -> DataFrame:
     """
     import pyarrow
 
-    table, problems = _table(source)
-    schema = readable(table.schema)
-    parts = [normalized(batch, schema) for batch in table.to_batches()]
+    table, problems = _to_arrow_table(source)
+    schema = convert_schema(table.schema)
+    parts = [cast_batch(batch, schema) for batch in table.to_batches()]
     combined = pyarrow.Table.from_batches(parts, pyarrow.schema([*schema, pyarrow.field(PROBLEM, pyarrow.string())]))
     if any(problems):
         cast_problems = combined.column(PROBLEM).to_pylist()
         merged = [problem or other for problem, other in zip(cast_problems, problems, strict=True)]
         combined = combined.set_column(len(schema), PROBLEM, pyarrow.array(merged, pyarrow.string()))
-    return spark.createDataFrame(combined, schema=ddl(combined.schema))
+    return spark.createDataFrame(combined, schema=to_ddl(combined.schema))
 
 
-def _table(source: Any) -> tuple[pyarrow.Table, Sequence[str | None]]:
+def _to_arrow_table(source: Any) -> tuple[pyarrow.Table, Sequence[str | None]]:
     """Convert a source to an Arrow table. Also return each row's problem, or an empty sequence if there are none."""
     import pyarrow
 
@@ -79,11 +79,11 @@ def _from_pandas(source: Any) -> tuple[pyarrow.Table, Sequence[str | None]]:
             pyarrow.array(column.to_numpy(), from_pandas=False) if is_float else pyarrow.Array.from_pandas(column)
         )
         if source.columns[index] == "value" and not is_float:
-            problems = _guessed_deletes(source, column)
+            problems = _find_ambiguous_deletes(source, column)
     return pyarrow.Table.from_arrays(arrays, [str(name) for name in source.columns]), problems
 
 
-def _guessed_deletes(source: Any, column: Any) -> list[str | None]:
+def _find_ambiguous_deletes(source: Any, column: Any) -> list[str | None]:
     """Return a problem for each row whose ``value`` is NaN, NA or NaT and that is not flagged as a tombstone."""
     import pandas
 
@@ -102,7 +102,7 @@ def _guessed_deletes(source: Any, column: Any) -> list[str | None]:
     return problems
 
 
-def readable(schema: pyarrow.Schema) -> pyarrow.Schema:
+def convert_schema(schema: pyarrow.Schema) -> pyarrow.Schema:
     """Convert a schema to types that Spark supports.
 
     Raises:
@@ -110,11 +110,11 @@ def readable(schema: pyarrow.Schema) -> pyarrow.Schema:
     """
     import pyarrow
 
-    require_once(schema.names)
-    return pyarrow.schema([pyarrow.field(field.name, _readable(field.type, field.name)) for field in schema])
+    require_unique_names(schema.names)
+    return pyarrow.schema([pyarrow.field(field.name, _convert_type(field.type, field.name)) for field in schema])
 
 
-def require_once(names: Sequence[str]) -> None:
+def require_unique_names(names: Sequence[str]) -> None:
     """Raise `InvalidRequest` if two columns have the same name, ignoring case."""
     seen: dict[str, str] = {}
     for name in names:
@@ -127,7 +127,7 @@ def require_once(names: Sequence[str]) -> None:
         seen[name.lower()] = name
 
 
-def _readable(data_type: Any, path: str) -> Any:
+def _convert_type(data_type: Any, path: str) -> Any:
     import pyarrow
     from pyarrow import types
 
@@ -137,7 +137,7 @@ def _readable(data_type: Any, path: str) -> Any:
     if types.is_uint64(data_type):
         return pyarrow.decimal128(20, 0)
     if types.is_dictionary(data_type):
-        return _readable(data_type.value_type, path)
+        return _convert_type(data_type.value_type, path)
     if types.is_string(data_type) or types.is_large_string(data_type) or str(data_type) == "string_view":
         return pyarrow.string()
     if (
@@ -153,17 +153,17 @@ def _readable(data_type: Any, path: str) -> Any:
         return pyarrow.timestamp("us", "UTC" if data_type.tz else None)
     if types.is_struct(data_type):
         return pyarrow.struct(
-            [pyarrow.field(field.name, _readable(field.type, f"{path}.{field.name}")) for field in data_type]
+            [pyarrow.field(field.name, _convert_type(field.type, f"{path}.{field.name}")) for field in data_type]
         )
     if types.is_map(data_type):
-        return pyarrow.map_(_readable(data_type.key_type, path), _readable(data_type.item_type, path))
+        return pyarrow.map_(_convert_type(data_type.key_type, path), _convert_type(data_type.item_type, path))
     if (
         types.is_list(data_type)
         or types.is_large_list(data_type)
         or types.is_fixed_size_list(data_type)
         or "list_view" in str(data_type)
     ):
-        return pyarrow.list_(_readable(data_type.value_type, f"{path}[]"))
+        return pyarrow.list_(_convert_type(data_type.value_type, f"{path}[]"))
     if (
         types.is_boolean(data_type)
         or types.is_integer(data_type)
@@ -175,16 +175,16 @@ def _readable(data_type: Any, path: str) -> Any:
     raise InvalidRequest(f"Column {path} has the unsupported type {data_type}. Cast it before the append.", column=path)
 
 
-def ddl(schema: pyarrow.Schema) -> str:
-    """Format a schema from `readable` as Spark DDL."""
-    return ", ".join(f"{_quoted(field.name)} {_sql(field.type)}" for field in schema)
+def to_ddl(schema: pyarrow.Schema) -> str:
+    """Format a schema from `convert_schema` as Spark DDL."""
+    return ", ".join(f"{_quote_name(field.name)} {_to_sql_type(field.type)}" for field in schema)
 
 
-def _quoted(name: str) -> str:
+def _quote_name(name: str) -> str:
     return "`" + name.replace("`", "``") + "`"
 
 
-def _sql(data_type: Any) -> str:
+def _to_sql_type(data_type: Any) -> str:
     from pyarrow import types
 
     names = {
@@ -205,17 +205,17 @@ def _sql(data_type: Any) -> str:
     if types.is_timestamp(data_type):
         return "TIMESTAMP_LTZ" if data_type.tz else "TIMESTAMP_NTZ"
     if types.is_struct(data_type):
-        return f"STRUCT<{', '.join(f'{_quoted(field.name)}: {_sql(field.type)}' for field in data_type)}>"
+        return f"STRUCT<{', '.join(f'{_quote_name(field.name)}: {_to_sql_type(field.type)}' for field in data_type)}>"
     if types.is_map(data_type):
-        return f"MAP<{_sql(data_type.key_type)}, {_sql(data_type.item_type)}>"
-    return f"ARRAY<{_sql(data_type.value_type)}>" if types.is_list(data_type) else names[str(data_type)]
+        return f"MAP<{_to_sql_type(data_type.key_type)}, {_to_sql_type(data_type.item_type)}>"
+    return f"ARRAY<{_to_sql_type(data_type.value_type)}>" if types.is_list(data_type) else names[str(data_type)]
 
 
 # ---- runs on the driver and on executors ----
 
 
-def normalized(batch: pyarrow.RecordBatch, schema: pyarrow.Schema) -> pyarrow.RecordBatch:
-    """Cast a batch to a schema from `readable`. Lossy casts are reported in `PROBLEM`; missing columns are NULL."""
+def cast_batch(batch: pyarrow.RecordBatch, schema: pyarrow.Schema) -> pyarrow.RecordBatch:
+    """Cast a batch to a schema from `convert_schema`. Lossy casts are reported in `PROBLEM`; missing columns are NULL."""
     import pyarrow
     from pyarrow import compute
 
@@ -247,7 +247,7 @@ def normalized(batch: pyarrow.RecordBatch, schema: pyarrow.Schema) -> pyarrow.Re
 # ---- Parquet ----
 
 
-def parquet(spark: SparkSession, paths: Sequence[str]) -> DataFrame:
+def read_parquet(spark: SparkSession, paths: Sequence[str]) -> DataFrame:
     """Read Parquet files with pyarrow, adding `SRC` and `PROBLEM`. A column missing from a file is NULL there.
 
     Raises:
@@ -258,16 +258,16 @@ def parquet(spark: SparkSession, paths: Sequence[str]) -> DataFrame:
     """
     import pyarrow
 
-    serialized = [bytes(row["schema"]) for row in read_by(spark, paths, schema_of, "schema BINARY").collect()]
-    schema = united([pyarrow.ipc.read_schema(pyarrow.py_buffer(data)) for data in serialized])
-    read = functools.partial(parquet_batches, schema=schema, src=SRC)
+    serialized = [bytes(row["schema"]) for row in map_files(spark, paths, read_file_schema, "schema BINARY").collect()]
+    schema = merge_schemas([pyarrow.ipc.read_schema(pyarrow.py_buffer(data)) for data in serialized])
+    read = functools.partial(read_parquet_batches, schema=schema, src=SRC)
     output_schema = pyarrow.schema(
         [pyarrow.field(SRC, pyarrow.string()), *schema, pyarrow.field(PROBLEM, pyarrow.string())]
     )
-    return read_by(spark, paths, read, ddl(output_schema))
+    return map_files(spark, paths, read, to_ddl(output_schema))
 
 
-def united(schemas: Sequence[pyarrow.Schema]) -> pyarrow.Schema:
+def merge_schemas(schemas: Sequence[pyarrow.Schema]) -> pyarrow.Schema:
     """Merge file schemas into one that Spark supports. A null-typed column takes its type from the other files.
 
     Raises:
@@ -276,16 +276,18 @@ def united(schemas: Sequence[pyarrow.Schema]) -> pyarrow.Schema:
     import pyarrow
 
     types: dict[str, Any] = {}
-    for field in (field for schema in schemas for field in readable(schema)):
+    for field in (field for schema in schemas for field in convert_schema(schema)):
         known = types.setdefault(field.name, field.type)
         if pyarrow.types.is_null(known):
             types[field.name] = field.type
         elif known != field.type and not pyarrow.types.is_null(field.type):
-            raise different(f"column {field.name}: {_sql(known)} and {_sql(field.type)}")
-    return readable(pyarrow.schema(types.items()))
+            raise build_type_conflict_error(
+                f"column {field.name}: {_to_sql_type(known)} and {_to_sql_type(field.type)}"
+            )
+    return convert_schema(pyarrow.schema(types.items()))
 
 
-def schema_of(_: str, data: Any) -> Iterator[pyarrow.RecordBatch]:
+def read_file_schema(_: str, data: Any) -> Iterator[pyarrow.RecordBatch]:
     """Yield a Parquet file's serialized Arrow schema."""
     import pyarrow
     from pyarrow import parquet as files
@@ -295,13 +297,13 @@ def schema_of(_: str, data: Any) -> Iterator[pyarrow.RecordBatch]:
     )
 
 
-def parquet_batches(uri: str, data: Any, *, schema: pyarrow.Schema, src: str) -> Iterator[pyarrow.RecordBatch]:
-    """Yield the rows of a Parquet file, cast to the schema from `united`."""
+def read_parquet_batches(uri: str, data: Any, *, schema: pyarrow.Schema, src: str) -> Iterator[pyarrow.RecordBatch]:
+    """Yield the rows of a Parquet file, cast to the schema from `merge_schemas`."""
     import pyarrow
     from pyarrow import parquet as files
 
     for batch in files.ParquetFile(data).iter_batches(batch_size=20_000):
-        converted = normalized(batch, schema)
+        converted = cast_batch(batch, schema)
         yield pyarrow.RecordBatch.from_arrays(
             [pyarrow.array([uri] * batch.num_rows), *converted.columns], [src, *converted.schema.names]
         )

@@ -18,8 +18,8 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest
-from lakelog.formats.files import read_by
-from lakelog.model.names import shown
+from lakelog.formats.files import map_files
+from lakelog.model.names import strip_file_scheme
 from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ DELIMITERS = (",", ";", "\t", "|")
 SAMPLE = 'key,"value"\n'
 QUOTED = re.compile('"(?:[^"]|"")*"')
 # The maximum characters and records in one Arrow batch.
-CHARACTERS, RECORDS = 1 << 22, 20_000
+MAX_BATCH_CHARACTERS, MAX_BATCH_RECORDS = 1 << 22, 20_000
 
 
 @dataclass(frozen=True)
@@ -92,7 +92,7 @@ def _format_option(name: str, value: object) -> str:
     return choose_hint(f"{name}={value!r}", f"--{name} {value!r}")
 
 
-def frame(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tuple[DataFrame, list[str]]:
+def read_csv(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tuple[DataFrame, list[str]]:
     """Read CSV files as strings. Return the DataFrame and the header's column names, which all files must share.
 
     The columns are ``src``, ``line`` (where the record starts), ``problem`` (why it is unreadable), ``rest`` (whether
@@ -104,20 +104,20 @@ def frame(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tup
     Cost: two small Spark jobs. The rows are read lazily, with one task per file.
     """
     options.check()
-    names, header_file = header(spark, paths, options)
+    names, header_file = read_header(spark, paths, options)
     columns = ", ".join(f"c{index} STRING" for index in range(len(names)))
     # Send plain values, because executors may not have lakelog installed.
     attributes = ("delimiter", "encoding", "encoding_hint", "codec", "octets", "errors")
     values = {name: getattr(options, name) for name in attributes}
     read = functools.partial(
-        batches, names=names, of=header_file, options=SimpleNamespace(**values, null=options.null or "")
+        read_batches, names=names, of=header_file, options=SimpleNamespace(**values, null=options.null or "")
     )
-    return read_by(
+    return map_files(
         spark, paths, read, f"src STRING, line BIGINT, problem STRING, rest BOOLEAN, raw STRING, {columns}"
     ), names
 
 
-def header(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tuple[list[str], str]:
+def read_header(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tuple[list[str], str]:
     """Return the column names in the header of one of the files, and that file's path.
 
     Raises:
@@ -135,7 +135,7 @@ def header(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tu
     first = lines.filter(F.length("t") > 0).select("line", "src").limit(1).collect()
     if not first:
         raise InvalidRequest(f"{paths[0]}: a CSV file must start with a line of column names.")
-    src = shown(str(first[0]["src"]))
+    src = strip_file_scheme(str(first[0]["src"]))
     try:
         text = codecs.getincrementaldecoder(options.codec)().decode(bytes(first[0]["line"])).rstrip("\r\n")
         names = next(csv.reader([text], delimiter=options.delimiter, strict=True))
@@ -145,9 +145,9 @@ def header(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tu
         ) from error
     except csv.Error as error:
         raise InvalidRequest(
-            f"{src}, line 1: the column names cannot be read: {error}.{_other_delimiter(text, options)}"
+            f"{src}, line 1: the column names cannot be read: {error}.{_suggest_delimiter(text, options)}"
         ) from error
-    hint = _other_delimiter(text, options)
+    hint = _suggest_delimiter(text, options)
     if len(names) == 1 and hint:
         raise InvalidRequest(f"{src}: its first line has no {options.delimiter!r}.{hint}")
     repeated = sorted({name for name in names if names.count(name) > 1})
@@ -162,7 +162,7 @@ def header(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> tu
     return names, src
 
 
-def _other_delimiter(text: str, options: CsvOptions) -> str:
+def _suggest_delimiter(text: str, options: CsvOptions) -> str:
     """Return a hint if the header appears to use another delimiter, otherwise an empty string."""
     candidates: list[tuple[int, str]] = []
     for other in DELIMITERS:
@@ -177,7 +177,7 @@ def _other_delimiter(text: str, options: CsvOptions) -> str:
 # ---- runs on executors ----
 
 
-def batches(
+def read_batches(
     src: str, data: Any, *, names: list[str], of: str, options: SimpleNamespace
 ) -> Iterator[pyarrow.RecordBatch]:
     """Yield a file's records as Arrow batches. An unreadable record has a problem instead of fields.
@@ -187,7 +187,7 @@ def batches(
     rows: list[tuple[Any, ...]] = []
     size, first = 0, True
     nulls = [None] * len(names)
-    for line, fields, raw, problem in records(data, options):
+    for line, fields, raw, problem in parse_records(data, options):
         rest = problem is not None
         if first and not rest:
             first = False
@@ -201,18 +201,18 @@ def batches(
         elif problem is None and len(fields) != len(names):
             problem = f"does not have as many fields as the header: {len(fields)} instead of {len(names)}"
         lines = "" if rest else "".join(raw)
-        rows.append((src, line, problem, rest, lines, *(nulls if problem else with_nulls(fields, raw, options))))
+        rows.append((src, line, problem, rest, lines, *(nulls if problem else replace_nulls(fields, raw, options))))
         if rest:
             break
         size += len(lines)
-        if size >= CHARACTERS or len(rows) >= RECORDS:
-            yield batch(rows, options)
+        if size >= MAX_BATCH_CHARACTERS or len(rows) >= MAX_BATCH_RECORDS:
+            yield build_batch(rows, options)
             rows, size = [], 0
     if rows:
-        yield batch(rows, options)
+        yield build_batch(rows, options)
 
 
-def records(data: Any, options: SimpleNamespace) -> Iterator[tuple[int, list[str], list[str], str | None]]:
+def parse_records(data: Any, options: SimpleNamespace) -> Iterator[tuple[int, list[str], list[str], str | None]]:
     """Yield (first line number, fields, raw lines, problem) for each record, stopping after the first problem."""
     csv.field_size_limit(2**31 - 1)
     lines = io.TextIOWrapper(data, encoding=options.codec, errors=options.errors, newline="\n")
@@ -258,7 +258,7 @@ def records(data: Any, options: SimpleNamespace) -> Iterator[tuple[int, list[str
         raw.clear()
 
 
-def with_nulls(fields: list[str], raw: list[str], options: SimpleNamespace) -> Sequence[str | None]:
+def replace_nulls(fields: list[str], raw: list[str], options: SimpleNamespace) -> Sequence[str | None]:
     """Replace unquoted fields that equal the NULL marker with None."""
     if options.null not in fields:
         return fields
@@ -273,7 +273,7 @@ def with_nulls(fields: list[str], raw: list[str], options: SimpleNamespace) -> S
     return values
 
 
-def batch(rows: list[tuple[Any, ...]], options: SimpleNamespace) -> pyarrow.RecordBatch:
+def build_batch(rows: list[tuple[Any, ...]], options: SimpleNamespace) -> pyarrow.RecordBatch:
     """Convert rows to an Arrow batch. A row with undecodable bytes gets an encoding problem instead of its fields."""
     import pyarrow
 
@@ -283,7 +283,7 @@ def batch(rows: list[tuple[Any, ...]], options: SimpleNamespace) -> pyarrow.Reco
         columns = list(zip(*rows))  # noqa: B905
         # Keep the raw text only for unreadable records.
         columns[4] = tuple(
-            None if problem is None else as_read(raw, options)
+            None if problem is None else format_raw(raw, options)
             for problem, raw in zip(columns[2], columns[4])  # noqa: B905
         )
         arrays = [pyarrow.array(column, types.get(index, pyarrow.string())) for index, column in enumerate(columns)]
@@ -295,19 +295,19 @@ def batch(rows: list[tuple[Any, ...]], options: SimpleNamespace) -> pyarrow.Reco
     except UnicodeEncodeError:
         encoding_problem = f"is not {options.encoding} text: specify the encoding, for example {options.encoding_hint}"
         for index, (src, line, problem, rest, raw, *fields) in enumerate(rows):
-            if any(holds_octets(text) for text in (problem, *fields) if text):
+            if any(has_undecodable_bytes(text) for text in (problem, *fields) if text):
                 rows[index] = (src, line, encoding_problem, rest, raw, *[None] * len(fields))
         return build()
 
 
-def as_read(raw: str, options: SimpleNamespace) -> str | None:
+def format_raw(raw: str, options: SimpleNamespace) -> str | None:
     """Return a record's raw text without its final line break, or ``{"hex": "…"}`` if it has undecodable bytes."""
     lines = raw.removesuffix("\n").removesuffix("\r")
-    if not holds_octets(lines):
+    if not has_undecodable_bytes(lines):
         return lines or None
     return f'{{"hex": "{lines.encode(options.octets, "surrogateescape").hex()}"}}'
 
 
-def holds_octets(text: str) -> bool:
+def has_undecodable_bytes(text: str) -> bool:
     """Return whether a string contains undecodable bytes, which were read as lone surrogates."""
     return not text.isascii() and any("\udc80" <= char <= "\udcff" for char in text)

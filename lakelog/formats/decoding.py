@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest
 from lakelog.formats import debezium_options, wire
-from lakelog.formats.fitting import fitted
-from lakelog.formats.ndjson import END, is_whole, lone_surrogate
-from lakelog.formats.texts import reads_in_utc
-from lakelog.formats.variant import from_variant
+from lakelog.formats.fitting import convert_column
+from lakelog.formats.ndjson import END_MARKER, has_lone_surrogate, is_single_value
+from lakelog.formats.texts import is_session_utc
+from lakelog.formats.variant import convert_variant
 from lakelog.model.config import did_you_mean
 from lakelog.text import choose_hint
 
@@ -93,14 +93,14 @@ class Decoding:
         if side not in self.forms:
             return rows, _keep_raw(side, data_type)
         rows = self.read_text(rows, side)
-        framed = F.try_parse_json(F.concat(F.lit('{"":'), f"{side}_text", F.lit(f',"{END}":0}}')))
+        framed = F.try_parse_json(F.concat(F.lit('{"":'), f"{side}_text", F.lit(f',"{END_MARKER}":0}}')))
         rows = rows.withColumn(f"{side}_halves", F.try_variant_get(framed, "$", "map<string,variant>"))
-        document = F.when(is_whole(F.col(f"{side}_halves")), F.try_element_at(f"{side}_halves", F.lit("")))
+        document = F.when(is_single_value(F.col(f"{side}_halves")), F.try_element_at(f"{side}_halves", F.lit("")))
         rows = rows.withColumn(f"{side}_json", document)
         if self.forms[side] == "debezium":
             rows = rows.withColumn(f"{side}_json", _strip_schema(F.col(f"{side}_json")))
-        zoned = not reads_in_utc(rows.sparkSession)
-        value, mismatch = from_variant(
+        zoned = not is_session_utc(rows.sparkSession)
+        value, mismatch = convert_variant(
             F.col(f"{side}_json"), data_type, side, zoned=zoned, ignore_unknown=ignore_unknown
         )
         return rows, Decoded(value, F.coalesce(F.col(f"{side}_problem"), _find_syntax_problem(side), mismatch))
@@ -178,7 +178,7 @@ def _keep_raw(side: str, data_type: DataType) -> Decoded:
             f"The topic's {side} is {data_type.simpleString()}, but messages contain bytes. Specify their format, for"
             f' example {example} (lakelog.toml: decode = {{{side} = "json"}}). Formats: json, debezium, avro:FILE.'
         )
-    value, problem = fitted(F.col(side), BinaryType(), data_type, side, text=False)
+    value, problem = convert_column(F.col(side), BinaryType(), data_type, side, text=False)
     return Decoded(value, F.lit(None).cast("string") if problem is None else problem)
 
 
@@ -193,9 +193,11 @@ def _find_syntax_problem(side: str) -> Column:
     problem = F.when(text.startswith("\0") & (F.octet_length(text) > 5), framed)
     problem = problem.when(~F.is_valid_utf8(text), f"{side} is not UTF-8 text")
     problem = problem.when(text.isNotNull() & F.col(f"{side}_halves").isNull(), f"{side} is not JSON")
-    problem = problem.when(text.isNotNull() & ~is_whole(F.col(f"{side}_halves")), f"{side} is not one JSON value")
+    problem = problem.when(
+        text.isNotNull() & ~is_single_value(F.col(f"{side}_halves")), f"{side} is not one JSON value"
+    )
     return problem.when(
-        lone_surrogate(text), f"{side} has half of a surrogate pair (\\ud800 to \\udfff), which is not valid text"
+        has_lone_surrogate(text), f"{side} has half of a surrogate pair (\\ud800 to \\udfff), which is not valid text"
     )
 
 

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 CODECS = {"gz": "gzip", "bz2": "bz2", "zst": "zstd", "lz4": "lz4"}
 
 
-def read_by(
+def map_files(
     spark: SparkSession, paths: Sequence[str], read: Callable[[str, Any], Iterator[pyarrow.RecordBatch]], schema: str
 ) -> DataFrame:
     """Build a DataFrame by applying a function to each file.
@@ -34,25 +34,25 @@ def read_by(
     for module in (sys.modules[__name__], sys.modules[getattr(read, "func", read).__module__]):
         cloudpickle.register_pickle_by_value(module)  # type: ignore[no-untyped-call]
     files = spark.read.format("binaryFile").load(list(paths))
-    remote = any(not path.startswith("file:") for path in _some(files))
+    remote = any(not path.startswith("file:") for path in _peek_paths(files))
     content = F.col("content") if remote else F.lit(None).cast("binary").alias("content")
     frame = files.select("path", F.col("_metadata.file_path").alias("uri"), content)
 
     def read_files(batches: Iterable[pyarrow.RecordBatch]) -> Iterator[pyarrow.RecordBatch]:
         for batch in batches:
             for row in batch.to_pylist():
-                with stream(row["path"], row["content"]) as data:
+                with open_stream(row["path"], row["content"]) as data:
                     yield from read(row["uri"], data)
 
     return frame.mapInArrow(read_files, schema)
 
 
-def _some(files: DataFrame) -> list[str]:
+def _peek_paths(files: DataFrame) -> list[str]:
     """Return the first file's path, if any. All files of a call are on the same file system."""
     return [row["path"] for row in files.select("path").limit(1).collect()]
 
 
-def stream(path: str, content: bytes | None) -> Any:
+def open_stream(path: str, content: bytes | None) -> Any:
     """Open a file as a byte stream, decompressing it according to its extension."""
     import pyarrow
 

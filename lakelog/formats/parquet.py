@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
 
-def frame(spark: SparkSession, paths: Sequence[str]) -> DataFrame | None:
+def read_parquet(spark: SparkSession, paths: Sequence[str]) -> DataFrame | None:
     """Read Parquet files. Return None if Spark does not support a column type (nanosecond timestamps).
 
     A column missing from a file is NULL there, as it would be if the file were appended alone.
@@ -31,17 +31,19 @@ def frame(spark: SparkSession, paths: Sequence[str]) -> DataFrame | None:
     except Exception as error:
         if "PARQUET_TYPE_ILLEGAL" in str(error):
             return None
-        translated = refusal(error, paths)
+        translated = translate_schema_error(error, paths)
         if translated is None:
             raise
         raise translated from error
 
 
-def refusal(error: Exception, paths: Sequence[str]) -> InvalidRequest | None:
+def translate_schema_error(error: Exception, paths: Sequence[str]) -> InvalidRequest | None:
     """Translate a Spark schema error to `InvalidRequest`. Return None for other errors."""
     if "CANNOT_MERGE" in str(error):
         match = re.search(r'data types "([^"]*)" and "([^"]*)"', str(error))
-        return different(f"{match.group(1)} and {match.group(2)}" if match else "the schemas cannot be merged")
+        return build_type_conflict_error(
+            f"{match.group(1)} and {match.group(2)}" if match else "the schemas cannot be merged"
+        )
     if "UNABLE_TO_INFER_SCHEMA" in str(error):
         return InvalidRequest(f"{', '.join(paths[:3])}: there is no Parquet file. Nothing was written.")
     if "COLUMN_ALREADY_EXISTS" in str(error):
@@ -54,7 +56,7 @@ def refusal(error: Exception, paths: Sequence[str]) -> InvalidRequest | None:
     return None
 
 
-def different(details: str) -> InvalidRequest:
+def build_type_conflict_error(details: str) -> InvalidRequest:
     """Build the error for files whose column types conflict."""
     return InvalidRequest(
         f"The Parquet files have conflicting column types: {details}. Append them one by one, or cast the columns."

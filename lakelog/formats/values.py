@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
 
-def require_names_of_text(data_type: DataType, path: str) -> None:
+def require_string_map_keys(data_type: DataType, path: str) -> None:
     """Raise `InvalidRequest` if a type contains a map with non-string keys, which JSON cannot represent."""
     from pyspark.sql.types import ArrayType, MapType, StructType
 
@@ -27,15 +27,15 @@ def require_names_of_text(data_type: DataType, path: str) -> None:
                 f"{path} is a {data_type.simpleString()}, but JSON and dict records support only string map keys."
                 " Nothing was written. Append Parquet, or a Spark, pandas, polars or Arrow DataFrame."
             )
-        require_names_of_text(data_type.valueType, f"{path}[]")
+        require_string_map_keys(data_type.valueType, f"{path}[]")
     elif isinstance(data_type, ArrayType):
-        require_names_of_text(data_type.elementType, f"{path}[]")
+        require_string_map_keys(data_type.elementType, f"{path}[]")
     elif isinstance(data_type, StructType):
         for field in data_type.fields:
-            require_names_of_text(field.dataType, f"{path}.{field.name}")
+            require_string_map_keys(field.dataType, f"{path}.{field.name}")
 
 
-def lines(records: Iterable[Any], types: Mapping[str, DataType]) -> Iterator[str]:
+def serialize_records(records: Iterable[Any], types: Mapping[str, DataType]) -> Iterator[str]:
     """Yield each record as an NDJSON line.
 
     Args:
@@ -50,7 +50,7 @@ def lines(records: Iterable[Any], types: Mapping[str, DataType]) -> Iterator[str
         if not isinstance(record, Mapping):
             raise InvalidRequest(f"Record {number} is a {type(record).__name__}: append takes records as dicts.")
         try:
-            yield line(record, types)
+            yield serialize_record(record, types)
         except (TypeError, ValueError, RecursionError) as error:
             reason = (
                 str(error)
@@ -63,15 +63,16 @@ def lines(records: Iterable[Any], types: Mapping[str, DataType]) -> Iterator[str
             ) from error
 
 
-def line(record: Mapping[str, Any], types: Mapping[str, DataType]) -> str:
+def serialize_record(record: Mapping[str, Any], types: Mapping[str, DataType]) -> str:
     """Serialize one record."""
     try:
         text = json.dumps(record, ensure_ascii=False, allow_nan=False)
         # json.dumps silently converts non-string keys to strings.
-        _require_names(record, "the record")
+        _require_string_keys(record, "the record")
     except (TypeError, ValueError):
         members = [
-            f"{json.dumps(_name(name, 'the record'))}: {_member(name, value, types)}" for name, value in record.items()
+            f"{json.dumps(_validate_name(name, 'the record'))}: {_serialize_field(name, value, types)}"
+            for name, value in record.items()
         ]
         text = "{" + ", ".join(members) + "}"
     if not text.isascii():
@@ -79,59 +80,61 @@ def line(record: Mapping[str, Any], types: Mapping[str, DataType]) -> str:
     return text
 
 
-def _require_names(value: Any, path: str) -> None:
+def _require_string_keys(value: Any, path: str) -> None:
     if isinstance(value, dict):
         for name, item in value.items():
-            _name(name, path)
+            _validate_name(name, path)
             if isinstance(item, (dict, list, tuple)):
-                _require_names(item, f"{path}.{name}")
+                _require_string_keys(item, f"{path}.{name}")
     else:
         for item in value:
             if isinstance(item, (dict, list, tuple)):
-                _require_names(item, f"{path}[]")
+                _require_string_keys(item, f"{path}[]")
 
 
-def _name(name: Any, path: str) -> str:
+def _validate_name(name: Any, path: str) -> str:
     if not isinstance(name, str):
         raise TypeError(f"{path} has a field name that is not a string: {name!r}")
     return name
 
 
-def _member(name: str, value: Any, types: Mapping[str, DataType]) -> str:
-    value = _plain(value, name)
+def _serialize_field(name: str, value: Any, types: Mapping[str, DataType]) -> str:
+    value = _convert_numpy(value, name)
     if name == "timestamp" and isinstance(value, datetime.datetime):
-        return str((_in_utc(value) - EPOCH) // datetime.timedelta(milliseconds=1))
-    return spelled(value, types.get(name), name)
+        return str((_assume_utc(value) - EPOCH) // datetime.timedelta(milliseconds=1))
+    return serialize_value(value, types.get(name), name)
 
 
-def _in_utc(value: datetime.datetime) -> datetime.datetime:
+def _assume_utc(value: datetime.datetime) -> datetime.datetime:
     return value if value.tzinfo else value.replace(tzinfo=datetime.timezone.utc)
 
 
-def spelled(value: Any, data_type: DataType | None, path: str) -> str:
+def serialize_value(value: Any, data_type: DataType | None, path: str) -> str:
     """Serialize a Python value to JSON for a field of the given type."""
     from pyspark.sql.types import ArrayType, MapType, StructType
 
-    value = _plain(value, path)
+    value = _convert_numpy(value, path)
     if isinstance(value, Mapping):
         members = []
         for name, item in value.items():
-            _name(name, path)
+            _validate_name(name, path)
             item_type = (
                 data_type[name].dataType if isinstance(data_type, StructType) and name in data_type.names else None
             )
             item_type = data_type.valueType if isinstance(data_type, MapType) else item_type
-            members.append(f"{json.dumps(name, ensure_ascii=False)}: {spelled(item, item_type, f'{path}.{name}')}")
+            members.append(
+                f"{json.dumps(name, ensure_ascii=False)}: {serialize_value(item, item_type, f'{path}.{name}')}"
+            )
         return "{" + ", ".join(members) + "}"
     if isinstance(value, (list, tuple)):
         item_type = data_type.elementType if isinstance(data_type, ArrayType) else None
-        return "[" + ", ".join(spelled(item, item_type, f"{path}[]") for item in value) + "]"
+        return "[" + ", ".join(serialize_value(item, item_type, f"{path}[]") for item in value) + "]"
     if isinstance(value, (float, Decimal)):
-        return _number(value, data_type, path)
+        return _serialize_number(value, data_type, path)
     if isinstance(value, (bytes, bytearray, memoryview)):
         return json.dumps({"hex": bytes(value).hex()})
     if isinstance(value, datetime.date):
-        return json.dumps(_time(value, data_type, path))
+        return json.dumps(_format_time(value, data_type, path))
     if isinstance(value, uuid.UUID):
         return json.dumps(str(value))
     if value is None or isinstance(value, (bool, int, str)):
@@ -139,7 +142,7 @@ def spelled(value: Any, data_type: DataType | None, path: str) -> str:
     raise TypeError(f"{path} is a {type(value).__name__}, which is not a supported type")
 
 
-def _plain(value: Any, path: str) -> Any:
+def _convert_numpy(value: Any, path: str) -> Any:
     """Convert a NumPy value to Python.
 
     Reject masked values, and those that NumPy would turn into an integer or None: NaT, timedeltas, and times finer
@@ -169,7 +172,7 @@ def _plain(value: Any, path: str) -> Any:
     return converted
 
 
-def _number(value: float | Decimal, data_type: DataType | None, path: str) -> str:
+def _serialize_number(value: float | Decimal, data_type: DataType | None, path: str) -> str:
     if math.isfinite(value):
         return format(value, "f") if isinstance(value, Decimal) else repr(float(value))
     if data_type is None or data_type.simpleString() not in ("float", "double"):
@@ -177,7 +180,7 @@ def _number(value: float | Decimal, data_type: DataType | None, path: str) -> st
     return '"NaN"' if math.isnan(value) else '"Infinity"' if value > 0 else '"-Infinity"'
 
 
-def _time(value: datetime.date, data_type: DataType | None, path: str) -> str:
+def _format_time(value: datetime.date, data_type: DataType | None, path: str) -> str:
     if value != value or getattr(value, "nanosecond", False):
         raise ValueError(f"{path} is {value}: expected a valid timestamp with at most microsecond precision")
     if not isinstance(value, datetime.datetime):
@@ -188,4 +191,4 @@ def _time(value: datetime.date, data_type: DataType | None, path: str) -> str:
         if value.tzinfo:
             raise ValueError(f"{path} has a time zone, but its type in the topic is TIMESTAMP_NTZ")
         return value.isoformat()
-    return _in_utc(value).isoformat()
+    return _assume_utc(value).isoformat()

@@ -5,8 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from lakelog.formats.texts import NO_ZONE, TIMES, abbreviates_zone, has_more_places, instant_of, is_finite, spells
-from lakelog.model.records import MANY, ddl
+from lakelog.formats.texts import (
+    AMBIGUOUS_ZONE_HINT,
+    DATETIME_PATTERNS,
+    exceeds_scale,
+    has_ambiguous_zone,
+    is_finite,
+    matches_type,
+    parse_timestamp,
+)
+from lakelog.model.records import MAX_INLINE_FIELDS, format_ddl
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
@@ -16,7 +24,7 @@ if TYPE_CHECKING:
 HEX = r"\A([0-9A-Fa-f]{2})*\z"
 
 
-def from_variant(
+def convert_variant(
     json: Column, data_type: DataType, where: str, *, zoned: bool, ignore_unknown: bool = False
 ) -> tuple[Column, Column]:
     """Convert a VARIANT column to a declared type.
@@ -34,7 +42,7 @@ def from_variant(
     from pyspark.sql import functions as F
 
     remedy = None if ignore_unknown else "" if where == "key" else describe_unknown_field_remedy()
-    return _value(json, data_type, zoned), _problem(json, data_type, F.lit(where), remedy)
+    return _convert_value(json, data_type, zoned), _find_problem(json, data_type, F.lit(where), remedy)
 
 
 def describe_unknown_field_remedy() -> str:
@@ -42,13 +50,13 @@ def describe_unknown_field_remedy() -> str:
     return "; set the topic's unknown.columns=add to add it, or unknown.columns=ignore to drop it"
 
 
-def _absent(json: Column) -> Column:
+def _is_null(json: Column) -> Column:
     from pyspark.sql import functions as F
 
     return json.isNull() | (F.schema_of_variant(json) == "VOID")
 
 
-def _value(json: Column, data_type: DataType, zoned: bool) -> Column:
+def _convert_value(json: Column, data_type: DataType, zoned: bool) -> Column:
     """Convert a valid JSON value.
 
     Spark's own conversion is used, with three exceptions: hexadecimal bytes, timestamps in a session that is not in
@@ -59,14 +67,14 @@ def _value(json: Column, data_type: DataType, zoned: bool) -> Column:
 
     if data_type.simpleString() == "variant":
         return F.when(~F.is_variant_null(json), json)
-    converted = F.try_variant_get(json, "$", ddl(data_type))
-    if not _holds_own(data_type, zoned):
+    converted = F.try_variant_get(json, "$", format_ddl(data_type))
+    if not _needs_custom_conversion(data_type, zoned):
         return converted
     if isinstance(data_type, StructType):
         fields = F.try_variant_get(json, "$", "map<string,variant>")
         values = [
-            _value(F.try_element_at(fields, F.lit(field.name)), field.dataType, zoned)
-            if _holds_own(field.dataType, zoned)
+            _convert_value(F.try_element_at(fields, F.lit(field.name)), field.dataType, zoned)
+            if _needs_custom_conversion(field.dataType, zoned)
             else converted.getField(field.name)
             for field in data_type.fields
         ]
@@ -77,34 +85,34 @@ def _value(json: Column, data_type: DataType, zoned: bool) -> Column:
     if isinstance(data_type, ArrayType):
         return F.transform(
             F.try_variant_get(json, "$", "array<variant>"),
-            lambda element: _value(element, data_type.elementType, zoned),
+            lambda element: _convert_value(element, data_type.elementType, zoned),
         )
     if isinstance(data_type, MapType):
         return F.transform_values(
             F.try_variant_get(json, "$", "map<string,variant>"),
-            lambda _, element: _value(element, data_type.valueType, zoned),
+            lambda _, element: _convert_value(element, data_type.valueType, zoned),
         )
     if data_type.simpleString() == "timestamp":
-        return instant_of(F.try_variant_get(json, "$", "string"))
+        return parse_timestamp(F.try_variant_get(json, "$", "string"))
     return F.when(F.schema_of_variant(json) == "STRING", converted).otherwise(
         F.unhex(F.try_variant_get(json, "$.hex", "string"))
     )
 
 
-def _holds_own(data_type: DataType, zoned: bool) -> bool:
-    """Check whether a type contains one of the exceptions of `_value`, ignoring maps with non-string keys."""
+def _needs_custom_conversion(data_type: DataType, zoned: bool) -> bool:
+    """Check whether a type contains one of the exceptions of `_convert_value`, ignoring maps with non-string keys."""
     from pyspark.sql.types import ArrayType, BinaryType, MapType, StructType, TimestampType, VariantType
 
     if isinstance(data_type, StructType):
-        return any(_holds_own(field.dataType, zoned) for field in data_type.fields)
+        return any(_needs_custom_conversion(field.dataType, zoned) for field in data_type.fields)
     if isinstance(data_type, ArrayType):
-        return _holds_own(data_type.elementType, zoned)
+        return _needs_custom_conversion(data_type.elementType, zoned)
     if isinstance(data_type, MapType):
-        return data_type.keyType.simpleString() == "string" and _holds_own(data_type.valueType, zoned)
+        return data_type.keyType.simpleString() == "string" and _needs_custom_conversion(data_type.valueType, zoned)
     return isinstance(data_type, (BinaryType, VariantType)) or (zoned and isinstance(data_type, TimestampType))
 
 
-def _problem(json: Column, data_type: DataType, where: Column, remedy: str | None) -> Column:
+def _find_problem(json: Column, data_type: DataType, where: Column, remedy: str | None) -> Column:
     """Build the error message for a value that does not match its type, or NULL if it matches.
 
     ``remedy`` ends the message for an unknown field. If it is None, unknown fields are allowed.
@@ -121,12 +129,12 @@ def _problem(json: Column, data_type: DataType, where: Column, remedy: str | Non
             F.lower(F.substring(tag, 1, 60)),
             F.lit("") if hint is None else hint,
         )
-        return F.when(~_absent(json) & ~F.coalesce(fits, F.lit(False)), message)
+        return F.when(~_is_null(json) & ~F.coalesce(fits, F.lit(False)), message)
 
     if name == "variant":
         return F.lit(None).cast("string")
     if isinstance(data_type, StructType):
-        return F.coalesce(report_unless(tag.startswith("OBJECT")), _fields_problem(json, data_type, where, remedy))
+        return F.coalesce(report_unless(tag.startswith("OBJECT")), _find_field_problem(json, data_type, where, remedy))
     if isinstance(data_type, ArrayType):
         elements, element_type = F.try_variant_get(json, "$", "array<variant>"), data_type.elementType
     elif isinstance(data_type, MapType) and data_type.keyType.simpleString() == "string":
@@ -136,38 +144,39 @@ def _problem(json: Column, data_type: DataType, where: Column, remedy: str | Non
         text = F.try_variant_get(json, "$", "string")
         rounded = (
             (tag.startswith("DECIMAL") | (tag == "STRING"))
-            & spells(text, name)
-            & has_more_places(text, data_type.scale)
+            & matches_type(text, name)
+            & exceeds_scale(text, data_type.scale)
         )
         return report_unless(
-            _fits(json, tag, data_type), F.when(rounded, ": it has more decimal places than that").otherwise("")
+            _is_convertible(json, tag, data_type),
+            F.when(rounded, ": it has more decimal places than that").otherwise(""),
         )
     elif name == "timestamp":
-        guessed = abbreviates_zone(F.try_variant_get(json, "$", "string"))
-        return report_unless(_fits(json, tag, data_type), F.when(guessed, NO_ZONE).otherwise(""))
+        guessed = has_ambiguous_zone(F.try_variant_get(json, "$", "string"))
+        return report_unless(_is_convertible(json, tag, data_type), F.when(guessed, AMBIGUOUS_ZONE_HINT).otherwise(""))
     else:
-        return report_unless(_fits(json, tag, data_type))
+        return report_unless(_is_convertible(json, tag, data_type))
     problems = F.transform(
-        elements, lambda element: _problem(element, element_type, F.concat(where, F.lit("[]")), remedy)
+        elements, lambda element: _find_problem(element, element_type, F.concat(where, F.lit("[]")), remedy)
     )
-    return F.coalesce(report_unless(elements.isNotNull()), _first_of(problems))
+    return F.coalesce(report_unless(elements.isNotNull()), _pick_first(problems))
 
 
-def _first_of(problems: Column) -> Column:
+def _pick_first(problems: Column) -> Column:
     """Return the first non-NULL element of an array."""
     from pyspark.sql import functions as F
 
     return F.try_element_at(F.array_compact(problems), F.lit(1))
 
 
-def _fields_problem(json: Column, data_type: StructType, where: Column, remedy: str | None) -> Column:
+def _find_field_problem(json: Column, data_type: StructType, where: Column, remedy: str | None) -> Column:
     """Validate an object's fields, with one expression per field, or one per type that many fields share."""
     from pyspark.sql import functions as F
 
     fields = F.try_variant_get(json, "$", "map<string,variant>")
     problems = []
     if remedy is not None:
-        unknown = F.array_except(F.map_keys(fields), _texts(data_type.names))
+        unknown = F.array_except(F.map_keys(fields), _build_string_array(data_type.names))
         message = F.concat(where, F.lit(" has an unknown field "), F.element_at(unknown, 1), F.lit(remedy))
         problems.append(F.when(F.size(unknown) > 0, message))
     by_type: dict[str, list[str]] = {}
@@ -175,24 +184,24 @@ def _fields_problem(json: Column, data_type: StructType, where: Column, remedy: 
         by_type.setdefault(field.dataType.simpleString(), []).append(field.name)
     for names in by_type.values():
         field_type = data_type[names[0]].dataType
-        if len(names) > MANY:
+        if len(names) > MAX_INLINE_FIELDS:
             covers_all = len(by_type) == 1 and remedy is not None
-            problems.append(_problem_of_many(fields, None if covers_all else names, field_type, where, remedy))
+            problems.append(_find_problem_among(fields, None if covers_all else names, field_type, where, remedy))
             continue
         for name in names:
             path = F.concat(where, F.lit(f".{name}"))
-            problems.append(_problem(F.try_element_at(fields, F.lit(name)), field_type, path, remedy))
+            problems.append(_find_problem(F.try_element_at(fields, F.lit(name)), field_type, path, remedy))
     return F.coalesce(*problems, F.lit(None).cast("string"))
 
 
-def _texts(texts: Sequence[str]) -> Column:
+def _build_string_array(texts: Sequence[str]) -> Column:
     """Build a string array from a single literal, to avoid one JVM call per element."""
     from pyspark.sql import functions as F
 
     return F.split(F.lit("\n".join(texts)), "\n")
 
 
-def _problem_of_many(
+def _find_problem_among(
     fields: Column, names: list[str] | None, data_type: DataType, where: Column, remedy: str | None
 ) -> Column:
     """Return the first error among the named fields (all fields if None), which share one type."""
@@ -200,16 +209,16 @@ def _problem_of_many(
 
     entries = F.map_entries(fields)
     if names is not None:
-        entries = F.filter(entries, lambda entry: F.array_contains(_texts(names), entry["key"]))
-    return _first_of(
+        entries = F.filter(entries, lambda entry: F.array_contains(_build_string_array(names), entry["key"]))
+    return _pick_first(
         F.transform(
             entries,
-            lambda entry: _problem(entry["value"], data_type, F.concat(where, F.lit("."), entry["key"]), remedy),
+            lambda entry: _find_problem(entry["value"], data_type, F.concat(where, F.lit("."), entry["key"]), remedy),
         )
     )
 
 
-def _fits(json: Column, tag: Column, data_type: DataType) -> Column:
+def _is_convertible(json: Column, tag: Column, data_type: DataType) -> Column:
     """Check whether a non-null JSON scalar converts to a type without loss."""
     from pyspark.sql import functions as F
     from pyspark.sql.types import DecimalType
@@ -218,13 +227,13 @@ def _fits(json: Column, tag: Column, data_type: DataType) -> Column:
     if name == "binary":
         hexed = F.try_variant_get(json, "$.hex", "string")
         return (tag == "STRING") | ((tag == "OBJECT<hex: STRING>") & hexed.rlike(HEX))
-    value = F.try_variant_get(json, "$", ddl(data_type))
+    value = F.try_variant_get(json, "$", format_ddl(data_type))
     fits = value.isNotNull()
     if name in ("tinyint", "smallint", "int", "bigint"):
         return fits & (tag == "BIGINT")
     if isinstance(data_type, DecimalType):
         text = F.try_variant_get(json, "$", "string")
-        exact = spells(text, name) & ~has_more_places(text, data_type.scale)
+        exact = matches_type(text, name) & ~exceeds_scale(text, data_type.scale)
         return fits & ((tag == "BIGINT") | ((tag.startswith("DECIMAL") | (tag == "STRING")) & exact))
     if name in ("double", "float"):
         number = (tag.startswith("DECIMAL") | tag.isin("BIGINT", "DOUBLE")) & is_finite(value)
@@ -233,12 +242,12 @@ def _fits(json: Column, tag: Column, data_type: DataType) -> Column:
         )
     if name == "boolean":
         return fits & (tag == "BOOLEAN")
-    if name in TIMES:
-        return fits & (tag == "STRING") & spells(F.try_variant_get(json, "$", "string"), name)
+    if name in DATETIME_PATTERNS:
+        return fits & (tag == "STRING") & matches_type(F.try_variant_get(json, "$", "string"), name)
     return fits & ((tag == "STRING") | F.lit(name.startswith("map")))
 
 
-def headers_from_variant(json: Column) -> tuple[Column, Column]:
+def convert_headers(json: Column) -> tuple[Column, Column]:
     """Convert ``[[name, value], …]`` to record headers, and return them with an error column.
 
     Integers become 8 big-endian bytes, strings UTF-8, and ``{"hex": …}`` the given bytes. Null stays null.

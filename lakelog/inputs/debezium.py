@@ -16,8 +16,8 @@ from lakelog.formats.debezium_types import Shape, TypeCollector, collect_batches
 from lakelog.inputs.request import Request
 from lakelog.model import changes
 from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, TOMBSTONE, TRUNCATE, build_header_sql
-from lakelog.model.mirroring import Mirrored
-from lakelog.model.records import HEADERS, Types, columns, from_ms, timestamp_problem
+from lakelog.model.mirroring import MirroredRanges
+from lakelog.model.records import HEADERS, Types, build_schema, find_timestamp_problem, from_ms
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -31,7 +31,7 @@ def decode_messages(
     lines: bool,
     raw: bool,
     partitioned: bool,
-    mirrored: Mirrored | None,
+    mirrored: MirroredRanges | None,
 ) -> Request:
     """Decode messages that have the columns `debezium.PASSED_COLUMNS`, ``key``, ``value`` and ``problem``.
 
@@ -50,7 +50,7 @@ def decode_messages(
             " were written. Use skip, or load the source into a topic that is not a mirror.",
             setting="truncate.handling.mode",
         )
-    schema = columns(
+    schema = build_schema(
         **dict(zip(debezium.PASSED_COLUMNS, ("string", "long", "long", "integer", HEADERS, "long"), strict=True)),
         event="string",
         key=types.key,
@@ -70,7 +70,9 @@ def decode_messages(
         schema,
     )
     ms = F.col("kafka_ms") if mirrored is not None else F.coalesce("ms", "kafka_ms")
-    problem = F.coalesce(F.concat(F.lit("INVALID_RECORD\t"), "problem"), timestamp_problem(F.expr("string(NULL)"), ms))
+    problem = F.coalesce(
+        F.concat(F.lit("INVALID_RECORD\t"), "problem"), find_timestamp_problem(F.expr("string(NULL)"), ms)
+    )
     rows = decoded.withColumns({"timestamp": from_ms(ms), "problem": problem}).selectExpr(
         *("src", "block", "line", "key", "value", "timestamp", "problem", "raw", "event", "notices"),
         "monotonically_increasing_id() AS row_order",
@@ -80,8 +82,8 @@ def decode_messages(
         "bigint(NULL) AS expected_offset",
         f"problem IS NULL AND (position IS NULL OR event = '{SNAPSHOT}') AS unranked",
     )
-    with tables.door("the messages"), tables.source_door():
-        rows = frames.kept(rows)
+    with tables.translate_errors("the messages"), tables.translate_input_errors():
+        rows = frames.checkpoint_lazily(rows)
         groups = rows.filter("problem IS NULL").groupBy("event", "unranked", "notices").count().collect()
     warnings: Counter[str] = Counter()
     events = set()
@@ -123,7 +125,7 @@ def collect_shapes(
         lambda batches: collect_batches(batches, TypeCollector(options, declared, lines=lines)),
         "types STRING",
     )
-    with tables.door("the messages"), tables.source_door():
+    with tables.translate_errors("the messages"), tables.translate_input_errors():
         types = [StructType.fromJson(json.loads(row["types"])) for row in per_task.collect()]
     empty = dict.fromkeys(("key", "value"), debezium_types.VOID)
     return functools.reduce(debezium_types.merge_shapes, map(debezium_types.convert_to_shape, types), empty)

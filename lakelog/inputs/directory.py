@@ -11,21 +11,21 @@ import stat
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from lakelog.delta.filesystem import filesystem
+from lakelog.delta.filesystem import open_filesystem
 from lakelog.delta.object_store import S3_SCHEMES
 from lakelog.errors import InvalidRequest, NotFound, NotReady
-from lakelog.inputs.identity import BLOCK
-from lakelog.model.names import local_path, scheme_of
+from lakelog.inputs.identity import BLOCK_BYTES
+from lakelog.model.names import get_scheme, to_local_path
 
 if TYPE_CHECKING:
     from pyarrow import fs
 
 # The longest first line that is kept, in bytes.
-HEAD_MOST = 1 << 16
+MAX_HEADER_BYTES = 1 << 16
 # Object stores where a directory exists only while it contains files.
-FLAT = (*S3_SCHEMES, "gs")
+FLAT_SCHEMES = (*S3_SCHEMES, "gs")
 # The subdirectory that identifies a Delta table.
-LOG = "_delta_log"
+DELTA_LOG = "_delta_log"
 
 
 @dataclass(frozen=True)
@@ -39,14 +39,14 @@ class File:
 
 
 @dataclass(frozen=True)
-class Content:
+class Fingerprint:
     """A file's SHA-256 digest, and its first line if that is complete within the size limit."""
 
     digest: str
     head: bytes | None
 
 
-def listed(directory: str, *, recursive: bool) -> list[File]:
+def list_files(directory: str, *, recursive: bool) -> list[File]:
     """List a directory's files in name order.
 
     Symbolic links to files are included. Links to directories are not followed, so no file is listed twice. On S3
@@ -57,9 +57,11 @@ def listed(directory: str, *, recursive: bool) -> list[File]:
         InvalidRequest: The file system cannot be opened, the directory is a Delta table, or a name is not UTF-8.
         NotReady: A directory or a file's size cannot be read.
     """
-    path = local_path(directory)
+    path = to_local_path(directory)
     try:
-        files = _in_store(directory, recursive) if path is None else _on_this_machine(directory, path, recursive)
+        files = (
+            _list_remote_files(directory, recursive) if path is None else _list_local_files(directory, path, recursive)
+        )
     except OSError as error:
         location = directory if error.filename in (None, path) else os.fsdecode(error.filename)
         printable = location if _is_text(location) else ascii(location)
@@ -67,23 +69,24 @@ def listed(directory: str, *, recursive: bool) -> list[File]:
     return sorted(files, key=lambda file: file.name)
 
 
-def _in_store(directory: str, recursive: bool) -> list[File]:
+def _list_remote_files(directory: str, recursive: bool) -> list[File]:
     """List the files of a directory in an object store."""
     from pyarrow import fs
 
-    system, path = filesystem(directory)
+    system, path = open_filesystem(directory)
     path = path.rstrip("/")
     file_type = system.get_file_info(path or "/").type
-    if file_type == fs.FileType.NotFound and scheme_of(directory) in FLAT and _has_bucket(system, path):
+    if file_type == fs.FileType.NotFound and get_scheme(directory) in FLAT_SCHEMES and _has_bucket(system, path):
         return []
     if file_type != fs.FileType.Directory:
-        raise _missing(directory)
+        raise _build_missing_error(directory)
     entries = system.get_file_info(fs.FileSelector(path or "/", recursive=recursive))
-    if any(entry.base_name == LOG for entry in entries):
-        raise _table(directory)
+    if any(entry.base_name == DELTA_LOG for entry in entries):
+        raise _build_delta_table_error(directory)
     names = {entry.path[len(path) :].lstrip("/"): entry for entry in entries if entry.type == fs.FileType.File}
     return [
-        File(name, _below(directory, name), int(entry.size), int(entry.mtime_ns or 0)) for name, entry in names.items()
+        File(name, _join_path(directory, name), int(entry.size), int(entry.mtime_ns or 0))
+        for name, entry in names.items()
     ]
 
 
@@ -98,7 +101,7 @@ def _has_bucket(system: fs.FileSystem, path: str) -> bool:
         return True
 
 
-def _on_this_machine(directory: str, path: str, recursive: bool) -> list[File]:
+def _list_local_files(directory: str, path: str, recursive: bool) -> list[File]:
     """List the files of a local directory."""
     try:
         is_directory = stat.S_ISDIR(os.stat(path).st_mode)
@@ -109,11 +112,11 @@ def _on_this_machine(directory: str, path: str, recursive: bool) -> list[File]:
             raise
         is_directory = False
     if not is_directory:
-        raise _missing(directory)
+        raise _build_missing_error(directory)
     files = []
     for folder, folders, names in os.walk(path, onerror=_raise, followlinks=False):
-        if LOG in folders:
-            raise _table(directory)
+        if DELTA_LOG in folders:
+            raise _build_delta_table_error(directory)
         linked = [name for name in folders if recursive and os.path.islink(os.path.join(folder, name))]
         if linked:
             logging.getLogger("lakelog").warning(
@@ -130,7 +133,7 @@ def _on_this_machine(directory: str, path: str, recursive: bool) -> list[File]:
             with contextlib.suppress(FileNotFoundError, NotADirectoryError):
                 status = _stat(full_path)
                 if status is not None and stat.S_ISREG(status.st_mode):
-                    files.append(File(name, _below(directory, name), status.st_size, status.st_mtime_ns))
+                    files.append(File(name, _join_path(directory, name), status.st_size, status.st_mtime_ns))
         if not recursive:
             break
     return files
@@ -157,34 +160,34 @@ def _is_text(name: str) -> bool:
     return True
 
 
-def _below(directory: str, name: str) -> str:
+def _join_path(directory: str, name: str) -> str:
     return f"{directory.rstrip('/')}/{name}"
 
 
-def _missing(directory: str) -> NotFound:
+def _build_missing_error(directory: str) -> NotFound:
     return NotFound(f"{directory}: there is no such directory. Nothing was written.")
 
 
-def _table(directory: str) -> InvalidRequest:
+def _build_delta_table_error(directory: str) -> InvalidRequest:
     return InvalidRequest(
         f"{directory} is a Delta table and cannot be read as plain files. Nothing was written."
         " Configure it as a table source."
     )
 
 
-def content_of(file: File) -> Content:
+def fingerprint_file(file: File) -> Fingerprint:
     """Fingerprint a file in one streaming read.
 
     Raises:
         NotFound: The file no longer exists.
         NotReady: The file cannot be read.
     """
-    system, path = filesystem(file.path)
+    system, path = open_filesystem(file.path)
     digest, head = hashlib.sha256(), b""
     try:
         with system.open_input_stream(path, compression=None) as stream:
-            while block := stream.read(BLOCK):
-                head = head or block[:HEAD_MOST]
+            while block := stream.read(BLOCK_BYTES):
+                head = head or block[:MAX_HEADER_BYTES]
                 digest.update(block)
     except FileNotFoundError as error:
         raise NotFound(
@@ -193,13 +196,13 @@ def content_of(file: File) -> Content:
     except OSError as error:
         raise NotReady(f"{file.path} cannot be read: {error}. The file was not appended.") from error
     line, end, _ = head.partition(b"\n")
-    return Content(digest.hexdigest(), line if end else None)
+    return Fingerprint(digest.hexdigest(), line if end else None)
 
 
-def is_still(file: File) -> bool:
+def is_unchanged(file: File) -> bool:
     """Return whether a file's size and modification time are unchanged since it was listed."""
     from pyarrow import fs
 
-    system, path = filesystem(file.path)
+    system, path = open_filesystem(file.path)
     info = system.get_file_info(path)
     return info.type == fs.FileType.File and (int(info.size), int(info.mtime_ns or 0)) == (file.size, file.modified)

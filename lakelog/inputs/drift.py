@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 from lakelog.inputs.inference import infer_text_types
 from lakelog.inputs.json_lines import generalize
-from lakelog.inputs.request import Request, Requesting
+from lakelog.inputs.request import RecordSource, Request
 from lakelog.inputs.tabular import ASSIGNED_COLUMNS, TabularInput, flatten_types
-from lakelog.model.names import quoted
-from lakelog.model.records import FLAT_FIELDS, Types, nullable
-from lakelog.model.widening import add_fields, build_struct, map_leaves, shaped
+from lakelog.model.names import quote_identifier
+from lakelog.model.records import FLAT_FIELDS, Types, make_nullable
+from lakelog.model.widening import add_fields, build_struct, map_leaves, widen_column
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
@@ -21,7 +21,7 @@ UNTYPED = ("void", "struct<>")
 
 
 def parse_with_drift(
-    source: TabularInput | Requesting, types: Types, policy: str, *, raw: bool
+    source: TabularInput | RecordSource, types: Types, policy: str, *, raw: bool
 ) -> tuple[Request, Types]:
     """Parse the input, and return the request with the types that the topic needs for it.
 
@@ -38,7 +38,7 @@ def parse_with_drift(
     # Parse strictly, untyped fields included, so that a field that inference missed is rejected and not lost.
     readable = fill_untyped(complete)
     request = source.request(Types(types.key, readable), raw=raw)
-    rows = request.rows.withColumn("value", shaped(F.col("value"), readable, wider))
+    rows = request.rows.withColumn("value", widen_column(F.col("value"), readable, wider))
     return replace(request, rows=rows), Types(types.key, wider)
 
 
@@ -62,10 +62,10 @@ def _infer_value(table: TabularInput, types: Types) -> DataType:
 
     columns = table.columns
     if not table.flat or not isinstance(types.value, StructType):
-        return nullable(columns.get("value", types.value))
+        return make_nullable(columns.get("value", types.value))
     known = {*flatten_types(types), *FLAT_FIELDS, *ASSIGNED_COLUMNS}
     fields = {name: columns[name] for name in columns if name not in known or name in types.value.names}
-    texts = {name: F.col(quoted(name)) for name in fields if name in table.text and name not in known}
+    texts = {name: F.col(quote_identifier(name)) for name in fields if name in table.text and name not in known}
     if texts:
         fields |= {field.name: generalize(field.dataType) for field in infer_text_types(table.rows, texts)}
-    return nullable(build_struct(fields))
+    return make_nullable(build_struct(fields))

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 from lakelog.formats.fitting import build_unknown_column_error
 from lakelog.inputs.drift import drop_untyped
 from lakelog.inputs.json_lines import JsonLines
-from lakelog.inputs.request import Requesting
+from lakelog.inputs.request import RecordSource
 from lakelog.inputs.tabular import EXTRA, INTERNAL, NO_VALUE, TabularInput, flatten_type, flatten_types, get_column
 from lakelog.model.mapping import RowMapping, find_references
-from lakelog.model.names import quoted
+from lakelog.model.names import quote_identifier
 from lakelog.model.records import FLAT_FIELDS, KAFKA_FIELDS, RECORD_FIELDS, Types
 from lakelog.model.widening import add_fields, build_struct
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def decode_records(
-    source: Requesting, mapping: RowMapping, types: Types, *, raw: bool, ignore_unknown: bool
+    source: RecordSource, mapping: RowMapping, types: Types, *, raw: bool, ignore_unknown: bool
 ) -> TabularInput:
     """Parse JSON or messages with their own fields instead of the topic's. Costs one Spark job for the inference.
 
@@ -101,7 +101,7 @@ def expand_structs(table: TabularInput, sides: tuple[str, ...]) -> TabularInput:
     structs = {side: struct for side in sides if isinstance(struct := table.columns.get(side), StructType)}
     if not structs:
         return table
-    columns = {name: F.col(quoted(name)) for name in table.rows.columns if name not in structs}
+    columns = {name: F.col(quote_identifier(name)) for name in table.rows.columns if name not in structs}
     if "value" in structs:
         columns[NO_VALUE] = F.col("value").isNull() | get_column(table.rows, NO_VALUE, "boolean")
         columns |= {name: F.col("value")[name] for name in structs["value"].names}

@@ -8,23 +8,25 @@ from typing import TYPE_CHECKING
 from lakelog.delta.statement import plan_once
 from lakelog.errors import InvalidRequest
 from lakelog.inputs import screening
-from lakelog.inputs.refusal import file_shown
+from lakelog.inputs.refusal import format_file_path
 from lakelog.inputs.request import REST_OF_FILE, list_warning_columns
 from lakelog.inputs.screening import Group
 from lakelog.model.expectations import UNCONDITIONAL
-from lakelog.model.records import constant
+from lakelog.model.records import build_constant
 from lakelog.model.row_rules import RowRules
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
 
 
-def grouped(rows: DataFrame, now: int, rules: RowRules | None = None) -> list[Row]:
+def collect_groups(rows: DataFrame, now: int, rules: RowRules | None = None) -> list[Row]:
     """Collect the statistics of each group, in input order. ``records`` excludes rows that ``rules`` quarantine."""
     from pyspark.sql import functions as F
 
-    time_ms = F.when(F.unix_millis("timestamp") == -1, constant(now, "row_order")).otherwise(F.unix_millis("timestamp"))
-    accepted = F.lit(True) if rules is None or not rules.quarantine else screening.let_in(rules)
+    time_ms = F.when(F.unix_millis("timestamp") == -1, build_constant(now, "row_order")).otherwise(
+        F.unix_millis("timestamp")
+    )
+    accepted = F.lit(True) if rules is None or not rules.quarantine else screening.is_accepted(rules)
     order = F.when(accepted, F.col("row_order"))
     groups = rows.groupBy("src", "block", F.shiftright("row_order", 33).alias("task"), "partition").agg(
         F.count(order).alias("records"),
@@ -36,11 +38,11 @@ def grouped(rows: DataFrame, now: int, rules: RowRules | None = None) -> list[Ro
         F.min_by(F.unix_millis("timestamp") == -1, order).alias("undated"),
         F.max(F.when(accepted, time_ms)).alias("largest_ms"),
         F.count("problem").alias("problems"),
-        F.count_if(of_file()).alias("of_files"),
+        F.count_if(is_file_problem()).alias("of_files"),
         F.count_if(F.col("expected_offset") > UNCONDITIONAL).alias("conditional"),
         F.count_if(F.col("expected_offset") < UNCONDITIONAL).alias("below"),
         *[F.struct(F.min(name), F.count(name)).alias(name) for name in list_warning_columns(rows)],
-        *([] if rules is None else screening.figures(rules)),
+        *([] if rules is None else screening.build_aggregates(rules)),
     )
     with plan_once(rows.sparkSession):
         return sorted(
@@ -58,7 +60,7 @@ def count_warnings(rows: DataFrame, groups: list[Row]) -> dict[str, int]:
     return warnings
 
 
-def of_file() -> Column:
+def is_file_problem() -> Column:
     """Test whether a record's problem also makes the rest of its file unreadable."""
     from pyspark.sql import functions as F
 
@@ -68,18 +70,18 @@ def of_file() -> Column:
 def require_each_file_once(groups: list[Row], positions: Mapping[Group, tuple[int, int, int]]) -> None:
     """Raise `InvalidRequest` if a task read a file twice with another in between, which makes its row order ambiguous.
 
-    ``groups`` comes from `grouped`, and ``positions`` from `positions_of`.
+    ``groups`` comes from `collect_groups`, and ``positions`` from `compute_positions`.
     """
     for row in groups:
         first, min_order, last = positions[(row["src"], row["block"], row["task"])]
         # A gap in the row numbers means that another file's rows are in between.
         if row["src"] is not None and row["greatest"] - min_order > last - first:
             raise InvalidRequest(
-                f"{file_shown(row['src'])}: the file is named more than once. Name each file once. Nothing was written."
+                f"{format_file_path(row['src'])}: the file is named more than once. Name each file once. Nothing was written."
             )
 
 
-def positions_of(groups: list[Row], count_column: str = "all") -> dict[Group, tuple[int, int, int]]:
+def compute_positions(groups: list[Row], count_column: str = "all") -> dict[Group, tuple[int, int, int]]:
     """Map (src, block, Spark partition) to (first position in the request, lowest ``row_order``, last position)."""
     min_order: dict[Group, int] = {}
     sizes: dict[Group, int] = {}

@@ -10,22 +10,22 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from lakelog.delta.filesystem import filesystem
+from lakelog.delta.filesystem import open_filesystem
 from lakelog.errors import NotFound, Refused
-from lakelog.model.names import local_path
+from lakelog.model.names import to_local_path
 
-BLOCK = 1 << 20
+BLOCK_BYTES = 1 << 20
 # Hadoop glob syntax that Python's glob lacks. Such patterns are left to Spark.
-HADOOPS = re.compile(r"[{}\\]|\[\^")
+HADOOP_GLOB = re.compile(r"[{}\\]|\[\^")
 
 
-def matched(path: str) -> list[str]:
+def expand_glob(path: str) -> list[str]:
     """Expand a local glob pattern to sorted paths, excluding hidden files.
 
     An existing path, a pattern without matches and a remote URI are returned unchanged.
     """
-    local = local_path(path)
-    if local is None or os.path.exists(local) or HADOOPS.search(local):
+    local = to_local_path(path)
+    if local is None or os.path.exists(local) or HADOOP_GLOB.search(local):
         return [path]
     matches = sorted(match for match in glob.glob(local) if not is_hidden(os.path.basename(match)))
     return [f"{path.removesuffix(local)}{match}" for match in matches] or [path]
@@ -63,7 +63,7 @@ class InputIdentity:
         try:
             current = {
                 (file.place, file.size, file.modified)
-                for files in _listed(self.paths)
+                for files in _list_files(self.paths)
                 for file in files
                 if not file.hidden
             }
@@ -94,12 +94,12 @@ class _File:
         """Return the name, size and content digest as one line. Cost: the file is read once."""
         content = hashlib.sha256()
         with self.system.open_input_stream(self.path, compression=None) as stream:
-            while block := stream.read(BLOCK):
+            while block := stream.read(BLOCK_BYTES):
                 content.update(block)
         return f"{self.name}\t{self.size}\t{content.hexdigest()}\n".encode()
 
 
-def of_files(paths: Sequence[str]) -> InputIdentity:
+def identify_files(paths: Sequence[str]) -> InputIdentity:
     """Compute an identity from the names, sizes and SHA-256 digests of files. Directories are expanded.
 
     Raises:
@@ -107,36 +107,37 @@ def of_files(paths: Sequence[str]) -> InputIdentity:
 
     Cost: every file is read once.
     """
-    all_files = [file for files in _listed(paths) for file in files]
+    all_files = [file for files in _list_files(paths) for file in files]
     in_argument_order = [file.line() for file in all_files]
     in_read_order = [
         line for _, line in sorted(zip(all_files, in_argument_order, strict=True), key=lambda pair: pair[0].place)
     ]
     text, earlier = (
-        _text(order, lines) for order, lines in ((sorted(paths, key=_place), in_read_order), (paths, in_argument_order))
+        _format_identity(order, lines)
+        for order, lines in ((sorted(paths, key=_normalize_path), in_read_order), (paths, in_argument_order))
     )
     seen = tuple((file.place, file.size, file.modified) for file in all_files if not file.hidden)
     return InputIdentity(text, tuple(paths), seen, None if earlier == text else earlier)
 
 
-def _text(paths: Sequence[str], lines: Sequence[bytes]) -> str:
+def _format_identity(paths: Sequence[str], lines: Sequence[bytes]) -> str:
     first = paths[0].rstrip("/").rsplit("/", 1)[-1] if paths else ""
     return f"{first[:200]}:{len(paths)}:{hashlib.sha256(b''.join(lines)).hexdigest()}"
 
 
-def _place(location: str) -> str:
+def _normalize_path(location: str) -> str:
     """Normalize a path for sorting."""
-    local = local_path(location)
+    local = to_local_path(location)
     return location.rstrip("/") if local is None else os.path.abspath(local)
 
 
-def _listed(paths: Sequence[str]) -> list[list[_File]]:
+def _list_files(paths: Sequence[str]) -> list[list[_File]]:
     """List the files under each path, sorted. Raises `NotFound` if a path does not exist."""
     from pyarrow import fs
 
     listed = []
     for location in paths:
-        system, path = filesystem(location)
+        system, path = open_filesystem(location)
         info = system.get_file_info(path)
         entries = [info]
         if info.type == fs.FileType.Directory:
@@ -149,7 +150,7 @@ def _listed(paths: Sequence[str]) -> list[list[_File]]:
         files = sorted(
             (entry for entry in entries if entry.type == fs.FileType.File), key=lambda entry: str(entry.path)
         )
-        base, prefix_length = _place(location), len(path.rstrip("/"))
+        base, prefix_length = _normalize_path(location), len(path.rstrip("/"))
         relative_paths = [(entry, str(entry.path)[prefix_length:]) for entry in files]
         listed.append(
             [
@@ -160,7 +161,7 @@ def _listed(paths: Sequence[str]) -> list[list[_File]]:
                     entry.base_name,
                     int(entry.size),
                     int(entry.mtime_ns or 0),
-                    _lies_hidden(relative),
+                    _is_hidden_path(relative),
                 )
                 for entry, relative in relative_paths
             ]
@@ -168,6 +169,6 @@ def _listed(paths: Sequence[str]) -> list[list[_File]]:
     return listed
 
 
-def _lies_hidden(relative: str) -> bool:
+def _is_hidden_path(relative: str) -> bool:
     """Return whether Spark skips a file, given its path relative to the directory being read."""
     return any(is_hidden(name) for name in relative.split("/"))

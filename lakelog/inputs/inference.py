@@ -18,11 +18,11 @@ from lakelog.errors import InvalidRequest
 from lakelog.formats import arrow, csv, parquet
 from lakelog.formats.csv import CsvOptions
 from lakelog.formats.decoding import Decoding
-from lakelog.formats.ndjson import FORM
+from lakelog.formats.ndjson import NESTING_HINT
 from lakelog.inputs.kafka import DerivedTopic, derive_topic
-from lakelog.inputs.sources import FileOptions, file_format, list_paths, readable
+from lakelog.inputs.sources import FileOptions, detect_format, escape_path, list_paths
 from lakelog.model.config import did_you_mean
-from lakelog.model.names import quoted, shown
+from lakelog.model.names import quote_identifier, strip_file_scheme
 from lakelog.model.records import FLAT_FIELDS, KAFKA_FIELDS, LTZ, RECORD_FIELDS
 from lakelog.text import choose_hint
 
@@ -31,10 +31,10 @@ if TYPE_CHECKING:
     from pyspark.sql.types import DataType, StructType
 
 # Patterns of numbers and times. Numbers follow JSON, so text with leading zeros or a plus sign stays a string.
-WHOLE, FRACTION = r"^-?(0|[1-9]\d*)$", r"^-?(0|[1-9]\d*)(\.\d+)?$"
-FLOATING = r"^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$"
-DAY = r"^\d{4}-\d{2}-\d{2}$"
-MOMENT = r"^\d{4}-\d{2}-\d{2}[T ]\d{2}:\d{2}(:\d{2}(\.\d{1,6})?)?(Z|[-+]\d{2}:?\d{2})?$"
+INTEGER_PATTERN, DECIMAL_PATTERN = r"^-?(0|[1-9]\d*)$", r"^-?(0|[1-9]\d*)(\.\d+)?$"
+FLOAT_PATTERN = r"^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$"
+DATE_PATTERN = r"^\d{4}-\d{2}-\d{2}$"
+TIMESTAMP_PATTERN = r"^\d{4}-\d{2}-\d{2}[T ]\d{2}:\d{2}(:\d{2}(\.\d{1,6})?)?(Z|[-+]\d{2}:?\d{2})?$"
 
 
 def types_like(
@@ -65,16 +65,16 @@ def types_like(
         InvalidRequest: The source is unsupported, empty or unreadable, or lacks a key column.
     """
     key_columns = [key_columns] if isinstance(key_columns, str) else list(key_columns)
-    schema = _schema(spark, source, FileOptions(format, CsvOptions(delimiter, encoding)))
-    instant_type = _moment(spark)
+    schema = _infer_schema(spark, source, FileOptions(format, CsvOptions(delimiter, encoding)))
+    instant_type = _get_instant_type(spark)
     if "key" in schema.names:
         if key_columns:
             raise InvalidRequest(
                 f"The source already has a column named key. Leave out {choose_hint('key_columns', '--key-columns')}."
             )
         _require_known(schema.names, (*RECORD_FIELDS, *KAFKA_FIELDS))
-        value = _declared(schema["value"].dataType, instant_type) if "value" in schema.names else "BINARY"
-        return {"key": _declared(schema["key"].dataType, instant_type), "value": value}
+        value = _format_type(schema["value"].dataType, instant_type) if "value" in schema.names else "BINARY"
+        return {"key": _format_type(schema["key"].dataType, instant_type), "value": value}
     if not key_columns:
         raise InvalidRequest(
             f"Name the key columns ({choose_hint('key_columns=[…]', '--key-columns a,b')})."
@@ -90,8 +90,8 @@ def types_like(
     if not fields:
         raise InvalidRequest("All columns are key columns. A topic needs at least one value column.")
     return {
-        "key": _fields([schema[name] for name in key_columns], instant_type),
-        "value": _fields(fields, instant_type),
+        "key": _format_fields([schema[name] for name in key_columns], instant_type),
+        "value": _format_fields(fields, instant_type),
     }
 
 
@@ -104,10 +104,10 @@ def infer_topic(
     paths = list_paths(source)
     if not paths:
         raise InvalidRequest(f"With decode, like must be a file of messages, got {type(source).__name__}.")
-    file_format(paths, options.get("format"), messages=True)
+    detect_format(paths, options.get("format"), messages=True)
     names = [key_columns] if isinstance(key_columns, str) else key_columns
-    with tables.door(", ".join(paths[:3])), tables.source_door():
-        lines = spark.read.text([readable(path) for path in paths]).selectExpr("binary(value)").toLocalIterator()
+    with tables.translate_errors(", ".join(paths[:3])), tables.translate_input_errors():
+        lines = spark.read.text([escape_path(path) for path in paths]).selectExpr("binary(value)").toLocalIterator()
         return derive_topic((bytes(line[0]) for line in lines), Decoding.of(decode, "decode"), names)
 
 
@@ -126,74 +126,78 @@ def _require_known(names: Sequence[str], known: Sequence[str]) -> None:
             )
 
 
-def _moment(spark: SparkSession) -> str:
+def _get_instant_type(spark: SparkSession) -> str:
     """Return the SQL name of an instant in this session; ``spark.sql.timestampType`` can redefine TIMESTAMP."""
-    data_type = frames.declared(spark, "TIMESTAMP", what="value")
+    data_type = frames.parse_type(spark, "TIMESTAMP", what="value")
     return "TIMESTAMP" if data_type.simpleString() == "timestamp" else LTZ.upper()
 
 
-def _fields(fields: Sequence[Any], instant_type: str) -> str:
-    return ", ".join(f"{_name(field.name)} {_declared(field.dataType, instant_type)}" for field in fields)
+def _format_fields(fields: Sequence[Any], instant_type: str) -> str:
+    return ", ".join(f"{_format_name(field.name)} {_format_type(field.dataType, instant_type)}" for field in fields)
 
 
-def _name(name: str) -> str:
-    return name if re.fullmatch(r"[a-z_][a-z0-9_]*", name) else quoted(name)
+def _format_name(name: str) -> str:
+    return name if re.fullmatch(r"[a-z_][a-z0-9_]*", name) else quote_identifier(name)
 
 
-def _declared(data_type: DataType, instant_type: str) -> str:
+def _format_type(data_type: DataType, instant_type: str) -> str:
     """Format a type as a user would declare it. VOID becomes STRING, and all timestamps become instants."""
     from pyspark.sql.types import ArrayType, MapType, NullType, StructType, TimestampNTZType, TimestampType
 
     if isinstance(data_type, StructType):
-        fields = (f"{_name(field.name)}: {_declared(field.dataType, instant_type)}" for field in data_type.fields)
+        fields = (
+            f"{_format_name(field.name)}: {_format_type(field.dataType, instant_type)}" for field in data_type.fields
+        )
         return f"STRUCT<{', '.join(fields)}>"
     if isinstance(data_type, ArrayType):
-        return f"ARRAY<{_declared(data_type.elementType, instant_type)}>"
+        return f"ARRAY<{_format_type(data_type.elementType, instant_type)}>"
     if isinstance(data_type, MapType):
-        return f"MAP<{_declared(data_type.keyType, instant_type)}, {_declared(data_type.valueType, instant_type)}>"
+        return (
+            f"MAP<{_format_type(data_type.keyType, instant_type)}, {_format_type(data_type.valueType, instant_type)}>"
+        )
     if isinstance(data_type, (TimestampType, TimestampNTZType)):
         return instant_type
     return "STRING" if isinstance(data_type, NullType) else data_type.simpleString().upper()
 
 
-def _schema(spark: SparkSession, source: Any, options: FileOptions) -> StructType:
+def _infer_schema(spark: SparkSession, source: Any, options: FileOptions) -> StructType:
     if paths := list_paths(source):
-        return _of_files(spark, paths, options)
+        return _infer_file_schema(spark, paths, options)
     if hasattr(source, "sparkSession"):
-        return _own(source)
+        return _get_input_schema(source)
     if arrow.is_arrow(source):
-        return _own(arrow.frame(spark, source))
+        return _get_input_schema(arrow.to_spark_frame(spark, source))
     raise InvalidRequest(f"like takes a file or a frame (Spark, pandas, polars, Arrow), not {type(source).__name__}.")
 
 
-def _own(frame: DataFrame) -> StructType:
+def _get_input_schema(frame: DataFrame) -> StructType:
     from pyspark.sql.types import StructType
 
     return StructType([field for field in frame.schema.fields if field.name not in (arrow.SRC, arrow.PROBLEM)])
 
 
-def _of_files(spark: SparkSession, paths: Sequence[str], options: FileOptions) -> StructType:
+def _infer_file_schema(spark: SparkSession, paths: Sequence[str], options: FileOptions) -> StructType:
     from pyspark.errors import AnalysisException
 
-    form, exact = file_format(paths, options.form), [readable(path) for path in paths]
-    with tables.door(", ".join(paths[:3])), tables.source_door(), frames.as_active(spark):
+    form, exact = detect_format(paths, options.form), [escape_path(path) for path in paths]
+    with tables.translate_errors(", ".join(paths[:3])), tables.translate_input_errors(), frames.activate_session(spark):
         if form == "parquet":
             try:
                 return spark.read.parquet(*exact).schema
             except AnalysisException as error:
-                translated = parquet.refusal(error, exact)
+                translated = parquet.translate_schema_error(error, exact)
                 if translated is not None:
                     raise translated from error
                 if "PARQUET_TYPE_ILLEGAL" not in str(error):
                     raise
-                return _own(arrow.parquet(spark, exact))
-        return _of_csv(spark, exact, options) if form == "csv" else _of_ndjson(spark, exact)
+                return _get_input_schema(arrow.read_parquet(spark, exact))
+        return _infer_csv_schema(spark, exact, options) if form == "csv" else _infer_ndjson_schema(spark, exact)
 
 
-def _of_csv(spark: SparkSession, paths: Sequence[str], options: FileOptions) -> StructType:
+def _infer_csv_schema(spark: SparkSession, paths: Sequence[str], options: FileOptions) -> StructType:
     from pyspark.sql import functions as F
 
-    frame, names = csv.frame(spark, paths, options.csv)
+    frame, names = csv.read_csv(spark, paths, options.csv)
     texts = {name: F.when(F.col(f"c{index}") != "", F.col(f"c{index}")) for index, name in enumerate(names)}
     problem = F.min(
         F.when(
@@ -201,16 +205,16 @@ def _of_csv(spark: SparkSession, paths: Sequence[str], options: FileOptions) -> 
             F.concat("src", F.lit(", line "), F.col("line").cast("string"), F.lit(": "), "problem"),
         )
     )
-    summary = frame.agg(problem.alias("problem"), *_facts(texts.values())).collect()[0]
+    summary = frame.agg(problem.alias("problem"), *_build_type_counts(texts.values())).collect()[0]
     if summary["problem"] is not None:
-        raise InvalidRequest(f"{shown(summary['problem'])}.")
+        raise InvalidRequest(f"{strip_file_scheme(summary['problem'])}.")
     return _build_text_schema(names, summary)
 
 
 def infer_text_types(rows: DataFrame, texts: Mapping[str, Column]) -> StructType:
     """Infer the types of string columns in one Spark job. A column of only NULLs is VOID."""
-    summary = rows.agg(*_facts(texts.values())).collect()[0]
-    with frames.as_active(rows.sparkSession):
+    summary = rows.agg(*_build_type_counts(texts.values())).collect()[0]
+    with frames.activate_session(rows.sparkSession):
         return _build_text_schema(list(texts), summary)
 
 
@@ -218,13 +222,14 @@ def _build_text_schema(names: Sequence[str], summary: Any) -> StructType:
     from pyspark.sql.types import StructType
 
     fields = [
-        f"{quoted(name)} {_narrowest(summary, index).replace('timestamp', LTZ)}" for index, name in enumerate(names)
+        f"{quote_identifier(name)} {_choose_narrowest_type(summary, index).replace('timestamp', LTZ)}"
+        for index, name in enumerate(names)
     ]
     return cast(StructType, StructType.fromDDL(", ".join(fields)))
 
 
-def _facts(texts: Any) -> Iterator[Column]:
-    """Yield, for each string column, the aggregate counts from which `_narrowest` picks a type."""
+def _build_type_counts(texts: Any) -> Iterator[Column]:
+    """Yield, for each string column, the aggregate counts from which `_choose_narrowest_type` picks a type."""
     from pyspark.sql import functions as F
 
     for index, text in enumerate(texts):
@@ -233,18 +238,18 @@ def _facts(texts: Any) -> Iterator[Column]:
         digits = F.length(F.regexp_replace(F.split_part(text, F.lit("."), F.lit(1)), "-", ""))
         yield F.struct(
             F.count(text).alias("texts"),
-            F.count(F.when(text.rlike(WHOLE), text.try_cast("bigint"))).alias("bigint"),
-            F.count(F.when(text.rlike(FRACTION), 1)).alias("decimal"),
+            F.count(F.when(text.rlike(INTEGER_PATTERN), text.try_cast("bigint"))).alias("bigint"),
+            F.count(F.when(text.rlike(DECIMAL_PATTERN), 1)).alias("decimal"),
             F.max(digits).alias("digits"),
             F.max(fraction).alias("scale"),
-            F.count(F.when(text.rlike(FLOATING), text.try_cast("double"))).alias("double"),
+            F.count(F.when(text.rlike(FLOAT_PATTERN), text.try_cast("double"))).alias("double"),
             F.count(F.when(text.isin("true", "false", "True", "False"), 1)).alias("boolean"),
-            F.count(F.when(text.rlike(DAY), text.try_cast("date"))).alias("date"),
-            F.count(F.when(text.rlike(MOMENT), text.try_cast("timestamp"))).alias("timestamp"),
+            F.count(F.when(text.rlike(DATE_PATTERN), text.try_cast("date"))).alias("date"),
+            F.count(F.when(text.rlike(TIMESTAMP_PATTERN), text.try_cast("timestamp"))).alias("timestamp"),
         ).alias(f"f{index}")
 
 
-def _narrowest(summary: Any, index: int) -> str:
+def _choose_narrowest_type(summary: Any, index: int) -> str:
     """Return the narrowest type that holds every value of a column."""
     counts = summary[f"f{index}"]
     for type_name in ("bigint", "decimal", "double", "boolean", "date", "timestamp"):
@@ -256,7 +261,7 @@ def _narrowest(summary: Any, index: int) -> str:
     return "string" if counts["texts"] else "void"
 
 
-def _of_ndjson(spark: SparkSession, paths: Sequence[str]) -> StructType:
+def _infer_ndjson_schema(spark: SparkSession, paths: Sequence[str]) -> StructType:
     """Infer the schema of NDJSON records, detecting dates and times. Fields are ordered as in the first lines."""
     from pyspark.sql import functions as F
     from pyspark.sql.types import StringType, StructType
@@ -268,46 +273,48 @@ def _of_ndjson(spark: SparkSession, paths: Sequence[str]) -> StructType:
     broken = F.min(F.when(F.col("json").isNull(), F.concat("src", F.lit(": "), F.substring("text", 1, 60))))
     summary = lines.agg(broken.alias("broken"), F.schema_of_variant_agg("json").alias("seen")).collect()[0]
     if summary["broken"] is not None:
-        raise InvalidRequest(f"{shown(summary['broken'])} is not a line of JSON.")
+        raise InvalidRequest(f"{strip_file_scheme(summary['broken'])} is not a line of JSON.")
     if not str(summary["seen"]).startswith("OBJECT<"):
-        raise InvalidRequest(f"{shown(paths[0])}: NDJSON needs one JSON object per line, got {summary['seen']}.")
+        raise InvalidRequest(
+            f"{strip_file_scheme(paths[0])}: NDJSON needs one JSON object per line, got {summary['seen']}."
+        )
     seen = str(summary["seen"]).replace("OBJECT<", "STRUCT<")
     schema = cast(StructType, cast(StructType, StructType.fromDDL(f"x {seen}"))["x"].dataType)
     if "key" not in schema.names:
         raise InvalidRequest(
-            f"{shown(paths[0])}: an NDJSON record needs a field named key. {FORM} Fields: {', '.join(schema.names)}."
+            f"{strip_file_scheme(paths[0])}: an NDJSON record needs a field named key. {NESTING_HINT} Fields: {', '.join(schema.names)}."
         )
     schema = StructType([field for field in schema.fields if field.name in ("key", "value")])
-    schema = _in_order(schema, [json.loads(row["text"]) for row in lines.limit(100).collect()])
-    leaves = [path for path, leaf_type in _leaves(schema, ()) if isinstance(leaf_type, StringType)]
+    schema = _order_fields(schema, [json.loads(row["text"]) for row in lines.limit(100).collect()])
+    leaves = [path for path, leaf_type in _iter_leaves(schema, ()) if isinstance(leaf_type, StringType)]
     typed: dict[tuple[str, ...], Any] = {}
     if leaves:
         texts = [
             F.try_variant_get("json", "$" + "".join(f"[{json.dumps(name)}]" for name in path), "string")
             for path in leaves
         ]
-        facts = lines.agg(*_facts(texts)).collect()[0]
+        facts = lines.agg(*_build_type_counts(texts)).collect()[0]
         typed = {
             path: leaf_type
             for index, path in enumerate(leaves)
-            if (leaf_type := _narrowest(facts, index)) in ("date", "timestamp")
+            if (leaf_type := _choose_narrowest_type(facts, index)) in ("date", "timestamp")
         }
-    return _typed(schema, (), typed)
+    return _refine_types(schema, (), typed)
 
 
-def _leaves(schema: StructType, above: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], DataType]]:
+def _iter_leaves(schema: StructType, above: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], DataType]]:
     """Yield the path and type of each field that is not a struct."""
     from pyspark.sql.types import StructType
 
     for field in schema.fields:
         path = (*above, field.name)
         if isinstance(field.dataType, StructType):
-            yield from _leaves(field.dataType, path)
+            yield from _iter_leaves(field.dataType, path)
         else:
             yield path, field.dataType
 
 
-def _in_order(schema: StructType, examples: Sequence[Any]) -> StructType:
+def _order_fields(schema: StructType, examples: Sequence[Any]) -> StructType:
     """Order a schema's fields by their first appearance in the examples."""
     from pyspark.sql.types import StructField, StructType
 
@@ -319,12 +326,12 @@ def _in_order(schema: StructType, examples: Sequence[Any]) -> StructType:
     ):
         data_type = field.dataType
         if isinstance(data_type, StructType):
-            data_type = _in_order(data_type, [example.get(field.name) for example in objects])
+            data_type = _order_fields(data_type, [example.get(field.name) for example in objects])
         fields.append(StructField(field.name, data_type))
     return StructType(fields)
 
 
-def _typed(schema: StructType, parent: tuple[str, ...], typed: Mapping[tuple[str, ...], str]) -> StructType:
+def _refine_types(schema: StructType, parent: tuple[str, ...], typed: Mapping[tuple[str, ...], str]) -> StructType:
     """Apply the detected date and time types, and turn ``{"hex": …}`` objects into BINARY."""
     from pyspark.sql.types import BinaryType, DateType, StructField, StructType, TimestampType
 
@@ -333,7 +340,9 @@ def _typed(schema: StructType, parent: tuple[str, ...], typed: Mapping[tuple[str
         data_type, path = field.dataType, (*parent, field.name)
         if isinstance(data_type, StructType):
             data_type = (
-                BinaryType() if data_type.simpleString() == "struct<hex:string>" else _typed(data_type, path, typed)
+                BinaryType()
+                if data_type.simpleString() == "struct<hex:string>"
+                else _refine_types(data_type, path, typed)
             )
         elif path in typed:
             data_type = DateType() if typed[path] == "date" else TimestampType()

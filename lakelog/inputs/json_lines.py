@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, cast
 
 from lakelog.delta import frames
 from lakelog.formats import values
-from lakelog.formats.ndjson import from_lines
-from lakelog.inputs.request import Request, Requesting
+from lakelog.formats.ndjson import parse_lines
+from lakelog.inputs.request import RecordSource, Request
 from lakelog.model.records import Types
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True)
-class JsonLines(Requesting):
+class JsonLines(RecordSource):
     """Lines of JSON, one record each.
 
     Attributes:
@@ -33,7 +33,7 @@ class JsonLines(Requesting):
     def request(self, types: Types, *, raw: bool = False, ignore_unknown: bool = False) -> Request:
         """Parse the lines as ``types``. Runs no Spark job."""
         require_string_map_keys(types)
-        rows = from_lines(self.origin.rows, types, raw=raw, ignore_unknown=ignore_unknown, allow_flat=self.allow_flat)
+        rows = parse_lines(self.origin.rows, types, raw=raw, ignore_unknown=ignore_unknown, allow_flat=self.allow_flat)
         return replace(self.origin, rows=rows)
 
     def infer_types(self, declared: Types | None = None) -> Types:
@@ -52,15 +52,15 @@ class JsonLines(Requesting):
             schemas += [F.schema_of_variant_agg(objects), F.schema_of_variant_agg(side)]
         row = lines.agg(*schemas).collect()[0]
         key_ddl, value_ddl = (row[index + (row[index] == "VOID")].replace("OBJECT<", "STRUCT<") for index in (0, 2))
-        with frames.as_active(lines.sparkSession):
+        with frames.activate_session(lines.sparkSession):
             sides = cast(StructType, StructType.fromDDL(f"key {key_ddl}, value {value_ddl}"))
         return Types(*(generalize(side.dataType, self.exact) for side in sides))
 
 
 def require_string_map_keys(types: Types) -> None:
     """Reject types with map keys that JSON cannot express."""
-    values.require_names_of_text(types.key, "key")
-    values.require_names_of_text(types.value, "value")
+    values.require_string_map_keys(types.key, "key")
+    values.require_string_map_keys(types.value, "value")
 
 
 def generalize(inferred: DataType, exact: Collection[str] = ()) -> DataType:

@@ -15,11 +15,11 @@ from lakelog.formats.debezium_values import InvalidMessage
 from lakelog.formats.decoding import SIDES, Decoding
 from lakelog.formats.variant import describe_unknown_field_remedy
 from lakelog.inputs.debezium import collect_shapes, decode_messages
-from lakelog.inputs.request import Request, Requesting
+from lakelog.inputs.request import RecordSource, Request
 from lakelog.model.changes import POSITION_ORDERING
 from lakelog.model.config import did_you_mean
-from lakelog.model.mirroring import Mirrored
-from lakelog.model.records import HEADERS, Types, ddl, first_problem, timestamp_problem
+from lakelog.model.mirroring import MirroredRanges
+from lakelog.model.records import HEADERS, Types, coalesce_problems, find_timestamp_problem, format_ddl
 from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ DEFAULTS = {
 
 
 @dataclass(frozen=True)
-class KafkaRecords(Requesting):
+class KafkaRecords(RecordSource):
     """Messages to append.
 
     Attributes:
@@ -51,7 +51,7 @@ class KafkaRecords(Requesting):
     frame: DataFrame
     decoding: Decoding = Decoding()
     partitioned: bool = False
-    mirrored: Mirrored | None = None
+    mirrored: MirroredRanges | None = None
     files: tuple[str, ...] = ()
 
     @classmethod
@@ -63,7 +63,7 @@ class KafkaRecords(Requesting):
             NotFound: A file does not exist.
         """
         _require_json(decoding)
-        with tables.door(", ".join(paths[:3])), tables.source_door():
+        with tables.translate_errors(", ".join(paths[:3])), tables.translate_input_errors():
             lines = spark.read.text(list(paths)).selectExpr(
                 "_metadata.file_path AS topic",
                 "_metadata.file_block_start AS block",
@@ -121,7 +121,7 @@ class KafkaRecords(Requesting):
 
     def _list_columns(self) -> list[str]:
         # Spark Connect resolves the source when it is first asked about the frame.
-        with tables.source_door():
+        with tables.translate_input_errors():
             return self.frame.columns
 
     def _complete_frame(self) -> DataFrame:
@@ -159,8 +159,8 @@ class KafkaRecords(Requesting):
         rows, key = self.decoding.decode_side(rows, "key", types.key)
         rows, value = self.decoding.decode_side(rows, "value", types.value, ignore_unknown=ignore_unknown)
         problem = F.coalesce(
-            F.concat(F.lit("INVALID_RECORD\t"), first_problem([key.problem, value.problem])),
-            timestamp_problem(F.lit(None).cast("string"), F.unix_millis("timestamp")),
+            F.concat(F.lit("INVALID_RECORD\t"), coalesce_problems([key.problem, value.problem])),
+            find_timestamp_problem(F.lit(None).cast("string"), F.unix_millis("timestamp")),
         )
         partition = F.col("partition") if self.partitioned or self.mirrored is not None else F.lit(None).cast("int")
         return rows.select(
@@ -238,7 +238,7 @@ def derive_topic(lines: Iterable[bytes], decoding: Decoding, key: Sequence[str] 
             "The sample has no log positions, so the topic is ordered by offset. Set the decode option position.field,"
             " or add.fields=op,source.lsn in ExtractNewRecordState."
         )
-    key_ddl, value_ddl = (ddl(convert_to_type(shape, "string")) for shape in (key_shape, value))
+    key_ddl, value_ddl = (format_ddl(convert_to_type(shape, "string")) for shape in (key_shape, value))
     return DerivedTopic(key_ddl, value_ddl, dict(POSITION_ORDERING) if collector.positioned else {}, tuple(warnings))
 
 

@@ -7,11 +7,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta.frames import in_python
-from lakelog.delta.statement import interpreted
+from lakelog.delta.frames import prepare_for_collect
+from lakelog.delta.statement import disable_codegen
 from lakelog.errors import InvalidRequest
-from lakelog.inputs.sources import requested
-from lakelog.model.json_values import plain
+from lakelog.inputs.sources import parse_request
+from lakelog.model.json_values import to_json_value
 from lakelog.model.records import Types
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True)
-class NamedKey:
+class ParsedKey:
     """A key in its stored form, with its type and the hash that determines its default partition."""
 
     value: Any
@@ -30,7 +30,7 @@ class NamedKey:
     @property
     def shown(self) -> Any:
         """The key as a JSON-compatible value."""
-        return plain(self.value, self.kind)
+        return to_json_value(self.value, self.kind)
 
     def test(self, column: str = "key") -> Column:
         """Build the predicate that a column equals this key."""
@@ -38,15 +38,15 @@ class NamedKey:
         from pyspark.sql.types import StructType
 
         if not isinstance(self.kind, StructType):
-            return F.col(column).eqNullSafe(literal(self.value, self.kind))
+            return F.col(column).eqNullSafe(to_literal(self.value, self.kind))
         predicate = F.col(column).isNotNull()
         for index, field in enumerate(self.kind.fields):
-            predicate = predicate & F.col(column)[field.name].eqNullSafe(literal(self.value[index], field.dataType))
+            predicate = predicate & F.col(column)[field.name].eqNullSafe(to_literal(self.value[index], field.dataType))
         return predicate
 
 
-def literal(value: Any, data_type: DataType) -> Column:
-    """Convert a `NamedKey.value` to a literal column."""
+def to_literal(value: Any, data_type: DataType) -> Column:
+    """Convert a `ParsedKey.value` to a literal column."""
     from pyspark.sql import functions as F
     from pyspark.sql.types import StructType, TimestampType
 
@@ -54,7 +54,7 @@ def literal(value: Any, data_type: DataType) -> Column:
         return F.lit(None).cast(data_type)
     if isinstance(data_type, StructType):
         fields = [
-            literal(value[index], field.dataType).alias(field.name) for index, field in enumerate(data_type.fields)
+            to_literal(value[index], field.dataType).alias(field.name) for index, field in enumerate(data_type.fields)
         ]
         return F.struct(*fields).cast(data_type)
     if isinstance(data_type, TimestampType):
@@ -65,14 +65,14 @@ def literal(value: Any, data_type: DataType) -> Column:
     return F.lit(value).cast(data_type)
 
 
-def frame(spark: SparkSession, values: Sequence[Any], data_type: DataType) -> DataFrame:
-    """Build a DataFrame with the single column ``key`` from `NamedKey.value` values, in order."""
+def build_key_frame(spark: SparkSession, values: Sequence[Any], data_type: DataType) -> DataFrame:
+    """Build a DataFrame with the single column ``key`` from `ParsedKey.value` values, in order."""
     from pyspark.sql import functions as F
 
-    return spark.range(1).select(F.explode(F.array(*[literal(value, data_type) for value in values])).alias("key"))
+    return spark.range(1).select(F.explode(F.array(*[to_literal(value, data_type) for value in values])).alias("key"))
 
 
-def named(spark: SparkSession, key: Any, data_type: DataType) -> NamedKey:
+def parse_key(spark: SparkSession, key: Any, data_type: DataType) -> ParsedKey:
     """Parse a key given as a Python or JSON value. A STRUCT key is a dict with all of its fields.
 
     Raises:
@@ -88,9 +88,9 @@ def named(spark: SparkSession, key: Any, data_type: DataType) -> NamedKey:
         raise InvalidRequest(f"key={key!r}: a key of this topic must have exactly these fields: {{{fields}}}.")
     if key is None:
         raise InvalidRequest("key=None: the key must not be null.")
-    rows = requested(spark, [{"key": key}], None, Types(data_type, StringType())).rows
-    with interpreted(spark):
-        row = in_python(rows.select("key", "problem", F.xxhash64("key").alias("hash"))).collect()[0]
+    rows = parse_request(spark, [{"key": key}], None, Types(data_type, StringType())).rows
+    with disable_codegen(spark):
+        row = prepare_for_collect(rows.select("key", "problem", F.xxhash64("key").alias("hash"))).collect()[0]
     if row["problem"] is not None:
         raise InvalidRequest(f"key={key!r}: {row['problem'].partition(chr(9))[2]}")
-    return NamedKey(row["key"], data_type, row["hash"])
+    return ParsedKey(row["key"], data_type, row["hash"])

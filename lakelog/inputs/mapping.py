@@ -9,12 +9,12 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.delta.errors import first_line
+from lakelog.delta.errors import summarize_error
 from lakelog.errors import InvalidRequest, LakelogError
-from lakelog.formats.fitting import fitted
+from lakelog.formats.fitting import convert_column
 from lakelog.inputs.flattening import decode_records, expand_structs, flatten_records
 from lakelog.inputs.json_lines import JsonLines
-from lakelog.inputs.request import Requesting
+from lakelog.inputs.request import RecordSource
 from lakelog.inputs.tabular import (
     CORRUPT,
     INTERNAL,
@@ -28,9 +28,9 @@ from lakelog.inputs.tabular import (
     get_column,
 )
 from lakelog.model.mapping import DMS, RowMapping, find_references, parse_rename, split_conjuncts
-from lakelog.model.names import quoted
+from lakelog.model.names import quote_identifier
 from lakelog.model.records import FLAT_FIELDS, Types
-from lakelog.model.widening import add_fields, build_struct, shaped
+from lakelog.model.widening import add_fields, build_struct, widen_column
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
@@ -40,7 +40,7 @@ DMS_OPERATION = "Op"
 
 
 def apply_mapping(
-    source: TabularInput | Requesting, mapping: RowMapping, types: Types, *, raw: bool, ignore_unknown: bool
+    source: TabularInput | RecordSource, mapping: RowMapping, types: Types, *, raw: bool, ignore_unknown: bool
 ) -> TabularInput:
     """Map the input to flat columns for a topic. Runs one Spark job for JSON and messages, and none otherwise.
 
@@ -99,7 +99,7 @@ def translate_mapping_errors(mapping: RowMapping) -> Iterator[None]:
 
 
 def _summarize(error: Exception) -> str:
-    return first_line(error).partition(" SQLSTATE")[0].rstrip(".") + "."
+    return summarize_error(error).partition(" SQLSTATE")[0].rstrip(".") + "."
 
 
 def _find_columns(table: TabularInput, *expressions: str | None) -> set[str]:
@@ -152,7 +152,7 @@ def _add_absent_fields(
             for field in reversed(path[1:]):
                 nested = build_struct({field: nested})
             if name in columns:
-                column = shaped(F.col(quoted(name)), columns[name], add_fields(columns[name], nested))
+                column = widen_column(F.col(quote_identifier(name)), columns[name], add_fields(columns[name], nested))
             else:
                 column = F.lit(None).cast(declared.get(name, nested))
                 absent.add(name)
@@ -168,10 +168,10 @@ def _find_unresolved(table: TabularInput, expression: str, paths: list[tuple[str
     try:
         table.rows.selectExpr(expression).schema  # noqa: B018
     except AnalysisException as error:
-        message = first_line(error)
+        message = summarize_error(error)
         for path in paths:
-            no_column = f"with name {'.'.join(map(quoted, path))} " in message
-            no_field = any(f"No such struct field {quoted(field)} " in message for field in path[1:])
+            no_column = f"with name {'.'.join(map(quote_identifier, path))} " in message
+            no_field = any(f"No such struct field {quote_identifier(field)} " in message for field in path[1:])
             no_struct = len(path) > 1 and "INVALID_EXTRACT_BASE_FIELD_TYPE" in message and '"VOID"' in message
             if no_column or no_field or no_struct:
                 return path
@@ -184,8 +184,8 @@ def _convert_columns(table: TabularInput, types: Mapping[str, DataType]) -> Tabu
 
     columns, converted, problems = table.columns, {}, [get_column(table.rows, CORRUPT, "string")]
     for name in sorted(types.keys() & columns.keys()):
-        converted[name], problem = fitted(
-            F.col(quoted(name)), columns[name], types[name], name, text=name in table.text
+        converted[name], problem = convert_column(
+            F.col(quote_identifier(name)), columns[name], types[name], name, text=name in table.text
         )
         problems += [] if problem is None else [problem]
     rows = table.rows.withColumns({CORRUPT: F.coalesce(*problems), **converted})
@@ -245,7 +245,7 @@ def _filter_rows(table: TabularInput, where: str, placeholders: Collection[str])
     for term in split_conjuncts(where):
         unknown = F.lit(False)
         for name in sorted(_find_columns(table, term)):
-            unknown |= F.lit(True) if name in placeholders else F.col(quoted(name)).isNull()
+            unknown |= F.lit(True) if name in placeholders else F.col(quote_identifier(name)).isNull()
         matches &= (is_delete & unknown) | _build_condition(table, "where", term)
     # Depending on a nondeterministic column keeps Spark from pushing the filter down and parsing each row twice.
     numbered = table.rows.withColumn(ROW_ORDER, F.monotonically_increasing_id())
@@ -289,6 +289,8 @@ def _select_columns(
     if "_tombstone" in named and "_tombstone" in passed:
         named["_tombstone"] = named["_tombstone"].cast("boolean") | passed["_tombstone"]
         text.discard("_tombstone")
-    rows = table.rows.selectExpr(*map(quoted, carried), *select).toDF(*[f"c{index}" for index in range(count)])
+    rows = table.rows.selectExpr(*map(quote_identifier, carried), *select).toDF(
+        *[f"c{index}" for index in range(count)]
+    )
     rows = rows.select(*[column.alias(name) for name, column in (passed | named).items()])
     return table.with_rows(rows, text=frozenset(text))

@@ -6,19 +6,19 @@ import re
 import uuid
 from typing import TYPE_CHECKING
 
-from lakelog.delta.statement import during
-from lakelog.model.names import quoted
+from lakelog.delta.statement import override_conf
+from lakelog.model.names import quote_identifier
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 # Physical operators that preserve row order, and scans of a fixed file list or of rows embedded in the plan.
-OPERATORS = re.compile(
+REPEATABLE_OPERATORS = re.compile(
     r"(?:Project|Filter|ColumnarToRow|Union|LocalTableScan|FileScan parquet .*Location: InMemoryFileIndex\(.*)"
     r"(?:$|[ \[(])"
 )
 # Functions known to be deterministic. Any other function, including a UDF, is assumed not to be.
-FUNCTIONS = frozenset(
+DETERMINISTIC_FUNCTIONS = frozenset(
     "abs array base64 bround btrim cast ceil char char_length coalesce concat concat_ws contains create_map date_add"
     " date_format date_from_unix_date date_sub day dayofmonth decimal decode element_at encode endswith floor"
     " format_number format_string from_json from_unixtime get get_json_object getbit greatest hash hex hour if ifnull"
@@ -33,7 +33,7 @@ FUNCTIONS = frozenset(
 ALL_FIELDS = {"spark.sql.debug.maxToStringFields": "100000"}
 
 
-def repeats(frame: DataFrame) -> bool:
+def is_repeatable(frame: DataFrame) -> bool:
     """Return whether every evaluation of a DataFrame yields the same rows, order and Spark partitions.
 
     That is true only for deterministic projections and filters over a fixed list of Parquet files or over local rows.
@@ -44,15 +44,15 @@ def repeats(frame: DataFrame) -> bool:
     spark, view = frame.sparkSession, f"lakelog_{uuid.uuid4().hex}"
     frame.createOrReplaceTempView(view)
     try:
-        with during(spark, ALL_FIELDS):
-            text = str(spark.sql(f"EXPLAIN EXTENDED SELECT * FROM {quoted(view)}").collect()[0][0])  # noqa: S608
+        with override_conf(spark, ALL_FIELDS):
+            text = str(spark.sql(f"EXPLAIN EXTENDED SELECT * FROM {quote_identifier(view)}").collect()[0][0])  # noqa: S608
     finally:
         spark.catalog.dropTempView(view)
-    return plan_repeats(text)
+    return is_plan_repeatable(text)
 
 
-def plan_repeats(text: str) -> bool:
-    """Apply the test of `repeats` to the output of ``EXPLAIN EXTENDED``."""
+def is_plan_repeatable(text: str) -> bool:
+    """Apply the test of `is_repeatable` to the output of ``EXPLAIN EXTENDED``."""
     logical, _, physical = text.partition("== Physical Plan ==")
     _, _, analysed = logical.partition("== Analyzed Logical Plan ==")
     # A catalog table lists its files again on every evaluation.
@@ -60,4 +60,8 @@ def plan_repeats(text: str) -> bool:
         return False
     operators = [re.sub(r"^[\s:|+*-]*(?:\(\d+\) ?)?", "", line) for line in physical.splitlines() if line.strip()]
     called = {name.lower() for name in re.findall(r"([A-Za-z_][\w.]*)\(", analysed)}
-    return bool(operators) and all(OPERATORS.match(line) for line in operators) and called <= FUNCTIONS
+    return (
+        bool(operators)
+        and all(REPEATABLE_OPERATORS.match(line) for line in operators)
+        and called <= DETERMINISTIC_FUNCTIONS
+    )

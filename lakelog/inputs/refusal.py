@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
 
-def refused(
+def build_invalid_records_error(
     problems: DataFrame,
     positions: Mapping[tuple[Any, ...], tuple[int, int, int]],
     count: int,
@@ -27,7 +27,7 @@ def refused(
 
     Args:
         problems: The staged rows whose ``problem`` is set.
-        positions: The position range of each group, from `groups.positions_of`.
+        positions: The position range of each group, from `groups.compute_positions`.
         count: The total number of invalid records.
         listed: How many of them to list.
         text_files: All NDJSON files of the request, needed to compute line numbers.
@@ -38,7 +38,9 @@ def refused(
     from pyspark.sql import functions as F
 
     names = [row["name"] for row in problems.select(F.split("problem", "\t")[0].alias("name")).distinct().collect()]
-    entries = listing(problems, positions, listed=listed, text_files=text_files, numbered=numbered, offsets=offsets)
+    entries = list_problems(
+        problems, positions, listed=listed, text_files=text_files, numbered=numbered, offsets=offsets
+    )
     name = next(
         (name for name in ("INVALID_TIMESTAMP", "INVALID_RECORD", "MESSAGE_TOO_LARGE") if name in names),
         "INVALID_RECORD",
@@ -46,14 +48,14 @@ def refused(
     first = entries[0]
     more = f" (and {count - 1} more)" if count > 1 else ""
     return InvalidRecords(
-        f"{place(first)}: {first['reason']}{more}. The batch was not written.{remedy}",
+        f"{format_location(first)}: {first['reason']}{more}. The batch was not written.{remedy}",
         name=name,
         problems=entries,
         count=count,
     )
 
 
-def place(problem: Mapping[str, Any]) -> str:
+def format_location(problem: Mapping[str, Any]) -> str:
     """Format an invalid record's location: file and line, partition and offset, or its index in the request."""
     where = [f"{word} {problem[word]}" for word in ("line", "row", "offset") if word in problem]
     return (
@@ -63,7 +65,7 @@ def place(problem: Mapping[str, Any]) -> str:
     )
 
 
-def listing(
+def list_problems(
     problems: DataFrame,
     positions: Mapping[tuple[Any, ...], tuple[int, int, int]],
     *,
@@ -72,9 +74,9 @@ def listing(
     numbered: bool = False,
     offsets: bool = False,
 ) -> list[dict[str, Any]]:
-    """List the first invalid records with their locations and reasons. See `refused` for the arguments."""
+    """List the first invalid records with their locations and reasons. See `build_invalid_records_error` for the arguments."""
     rows = problems.orderBy(*ORDER).limit(listed).select(*ORDER, "line", "problem").collect()
-    lines = _line_numbers(problems.sparkSession, text_files) if text_files else {}
+    lines = _read_line_numbers(problems.sparkSession, text_files) if text_files else {}
     first_of_file: dict[str, int] = {}
     for (source, _, _), (base, _, _) in positions.items():
         first_of_file[source] = min(base, first_of_file.get(source, base))
@@ -89,7 +91,7 @@ def listing(
         if offsets:
             entry |= {"file": row["src"], "offset": row["line"]}
         elif row["src"]:
-            entry["file"] = file_shown(row["src"])
+            entry["file"] = format_file_path(row["src"])
             before, min_line = lines.get(group, (0, 0))
             if numbered:
                 entry["line"] = row["line"]
@@ -101,7 +103,7 @@ def listing(
     return entries
 
 
-def file_shown(source: str) -> str:
+def format_file_path(source: str) -> str:
     """Convert a ``file:`` URI to a plain path for messages. Return other URIs unchanged."""
     from urllib.parse import unquote, urlparse
 
@@ -109,7 +111,7 @@ def file_shown(source: str) -> str:
     return unquote(parsed.path) if parsed.scheme == "file" else source
 
 
-def _line_numbers(spark: SparkSession, files: Sequence[str]) -> dict[tuple[Any, ...], tuple[int, int]]:
+def _read_line_numbers(spark: SparkSession, files: Sequence[str]) -> dict[tuple[Any, ...], tuple[int, int]]:
     """Map (file, block, Spark partition) to (number of preceding lines, lowest row number), counting blank lines."""
     from pyspark.sql import functions as F
 

@@ -21,7 +21,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from lakelog.model.mirroring import Mirrored
+from lakelog.model.mirroring import MirroredRanges
 from lakelog.model.records import Types
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ class Request:
     text_files: tuple[str, ...] = ()
     numbered: bool = False
     offsets: bool = False
-    mirrored: Mirrored | None = None
+    mirrored: MirroredRanges | None = None
     warnings: Mapping[str, int] = field(default_factory=dict)
     events: frozenset[str] = frozenset()
     is_first: Callable[[str], bool] | None = None
@@ -67,7 +67,7 @@ def list_warning_columns(rows: DataFrame) -> list[str]:
     return [name for name in rows.columns if name.startswith("warning")]
 
 
-class Requesting(ABC):
+class RecordSource(ABC):
     """Input without a Spark schema, such as JSON or Kafka messages, which is parsed for given types."""
 
     @abstractmethod

@@ -11,15 +11,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from lakelog.model.row_rules import RowRules, counted
+from lakelog.model.row_rules import RowRules, parse_violation_counts
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
 
 Group = tuple[Any, ...]
 # The error name of an invalid record. Its message is left out, because it may contain the time of the append.
-PROBLEM = "split(problem, '\\t')[0]"
-ASIDE_COLUMNS = ("partition", "key", "value", "headers", "timestamp", "tombstone", "src", "problem", "raw")
+PROBLEM_NAME = "split(problem, '\\t')[0]"
+QUARANTINE_COLUMNS = ("partition", "key", "value", "headers", "timestamp", "tombstone", "src", "problem", "raw")
 
 
 @dataclass(frozen=True)
@@ -49,21 +49,21 @@ class Screening:
     problems: list[dict[str, Any]] = field(default_factory=list)
 
 
-def let_in(rules: RowRules) -> Column:
+def is_accepted(rules: RowRules) -> Column:
     """Test whether a row is accepted: it is valid and fails no blocking rule."""
     from pyspark.sql import functions as F
 
     return F.col("problem").isNull() & ~rules.is_excluded()
 
 
-def figures(rules: RowRules) -> list[Column]:
+def build_aggregates(rules: RowRules) -> list[Column]:
     """Return the aggregates that row rules add to the group statistics."""
     from pyspark.sql import functions as F
 
-    return [*rules.counts(), F.count_if(~let_in(rules)).alias("aside")]
+    return [*rules.counts(), F.count_if(~is_accepted(rules)).alias("aside")]
 
 
-def digest(results: Screening) -> str:
+def compute_digest(results: Screening) -> str:
     """Hash a request's records and whether each is accepted. Cost: one Spark job that rereads the request."""
     from pyspark.sql import functions as F
 
@@ -77,8 +77,8 @@ def digest(results: Screening) -> str:
             "partition",
             timestamp,
             "raw",
-            F.expr(PROBLEM).alias("problem"),
-            let_in(results.rules).alias("in"),
+            F.expr(PROBLEM_NAME).alias("problem"),
+            is_accepted(results.rules).alias("in"),
         )
     )
     # Summing the hashes counts duplicates. Summing their 32-bit halves separately avoids overflow.
@@ -92,7 +92,7 @@ def digest(results: Screening) -> str:
     return hashlib.sha256(f"{results.records} {results.aside} {total}".encode()).hexdigest()
 
 
-def screening(
+def summarize_rules(
     rules: RowRules, rows: DataFrame, groups: Sequence[Row], positions: Mapping[Group, tuple[int, int, int]]
 ) -> Screening:
     """Combine the rule results of all groups.
@@ -106,7 +106,7 @@ def screening(
     failures: dict[str, int] = {}
     accepted, before = 0, dict[Group, int]()
     for row in groups:
-        for name, count in counted(rules, row.asDict()).items():
+        for name, count in parse_violation_counts(rules, row.asDict()).items():
             failures[name] = failures.get(name, 0) + count
         before.setdefault((row["src"], row["block"], row["task"]), accepted)
         accepted += row["all"] - row["aside"]
@@ -115,8 +115,8 @@ def screening(
     return Screening(rules, records, invalid, failures, rejected, rows, positions, before)
 
 
-def renumbered(groups: Sequence[Row]) -> dict[Group, int]:
-    """Map (src, block, Spark partition) to its lowest ``row_order`` after `good_rows` has renumbered the rows.
+def compute_renumbering(groups: Sequence[Row]) -> dict[Group, int]:
+    """Map (src, block, Spark partition) to its lowest ``row_order`` after `select_accepted` has renumbered the rows.
 
     Renumbering preserves the order within each Spark partition.
     """
@@ -132,15 +132,15 @@ def renumbered(groups: Sequence[Row]) -> dict[Group, int]:
     return starts
 
 
-def good_rows(rows: DataFrame, rules: RowRules) -> DataFrame:
+def select_accepted(rows: DataFrame, rules: RowRules) -> DataFrame:
     """Return the accepted rows, renumbered without gaps."""
     from pyspark.sql import functions as F
 
-    return rows.filter(let_in(rules)).withColumn("row_order", F.monotonically_increasing_id())
+    return rows.filter(is_accepted(rules)).withColumn("row_order", F.monotonically_increasing_id())
 
 
-def aside(results: Screening, *, ordered: bool, partitions: int) -> DataFrame:
-    """Return the records to quarantine, with `ASIDE_COLUMNS` and these columns:
+def select_quarantined(results: Screening, *, ordered: bool, partitions: int) -> DataFrame:
+    """Return the records to quarantine, with `QUARANTINE_COLUMNS` and these columns:
 
     * ``rules``: the names of the rules that the record failed.
     * ``record``: its position in the request.
@@ -156,14 +156,16 @@ def aside(results: Screening, *, ordered: bool, partitions: int) -> DataFrame:
     rules, rows = results.rules, results.rows
     group = F.concat_ws("\t", F.coalesce("src", F.lit("")), "block", F.shiftright("row_order", 33).cast("string"))
     keys = {key: "\t".join([key[0] or "", str(key[1]), str(key[2])]) for key in results.positions}
-    rejected = rows.filter(~let_in(rules)).withColumn("g", group)
-    first = _by_group(
+    rejected = rows.filter(~is_accepted(rules)).withColumn("g", group)
+    first = _look_up_by_group(
         {keys[key]: base - min_order for key, (base, min_order, _) in results.positions.items()}, rejected
     )
     rejected = rejected.withColumn("record", F.col("row_order") + first)
     time = F.when(F.col("problem").isNotNull() & F.col("stamped"), F.unix_micros("timestamp")).alias("time")
     content = F.to_json(
-        F.struct("key", "value", "headers", "tombstone", "partition", "raw", F.expr(PROBLEM).alias("problem"), time)
+        F.struct(
+            "key", "value", "headers", "tombstone", "partition", "raw", F.expr(PROBLEM_NAME).alias("problem"), time
+        )
     )
     duplicates = Window.partitionBy("content").orderBy("record")
     rejected = rejected.withColumn("content", F.sha2(content, 256))
@@ -174,14 +176,16 @@ def aside(results: Screening, *, ordered: bool, partitions: int) -> DataFrame:
     if not ordered:
         positioned = rejected.withColumn("position", no_position)
     elif partitions == 1:
-        before = _by_group({keys[key]: count for key, count in results.good_before.items()}, rejected)
-        min_order = _by_group({keys[key]: min_order for key, (_, min_order, _) in results.positions.items()}, rejected)
+        before = _look_up_by_group({keys[key]: count for key, count in results.good_before.items()}, rejected)
+        min_order = _look_up_by_group(
+            {keys[key]: min_order for key, (_, min_order, _) in results.positions.items()}, rejected
+        )
         rejected_before = F.row_number().over(Window.partitionBy("g").orderBy("row_order")) - 1
         positioned = rejected.withColumn(
             "position", (before + F.col("row_order") - min_order - rejected_before).cast("bigint")
         )
     else:
-        positions = rows.select("src", "block", "row_order", "partition", let_in(rules).alias("good"))
+        positions = rows.select("src", "block", "row_order", "partition", is_accepted(rules).alias("good"))
         running = (
             Window.partitionBy("partition")
             .orderBy("src", "block", "row_order")
@@ -202,11 +206,11 @@ def aside(results: Screening, *, ordered: bool, partitions: int) -> DataFrame:
             & (F.col("block") == F.col("p_block"))
         )
         positioned = rejected.join(positions, same_row, "left")
-    names = F.when(F.col("problem").isNull(), rules.names()).otherwise(F.array(F.expr(PROBLEM)))
-    return positioned.select(*ASIDE_COLUMNS, names.alias("rules"), "record", "identity", "position")
+    names = F.when(F.col("problem").isNull(), rules.names()).otherwise(F.array(F.expr(PROBLEM_NAME)))
+    return positioned.select(*QUARANTINE_COLUMNS, names.alias("rules"), "record", "identity", "position")
 
 
-def _by_group(numbers: Mapping[str, int], rows: DataFrame) -> Column:
+def _look_up_by_group(numbers: Mapping[str, int], rows: DataFrame) -> Column:
     """Look up a number by the group column ``g``. Use a plain literal if all groups have the same number."""
     from pyspark.sql import functions as F
 

@@ -14,15 +14,15 @@ from lakelog.errors import InvalidRequest
 from lakelog.formats import arrow, csv, parquet
 from lakelog.formats.csv import CsvOptions
 from lakelog.formats.decoding import Decoding
-from lakelog.formats.ndjson import from_records
+from lakelog.formats.ndjson import serialize_records
 from lakelog.inputs.identity import is_hidden
 from lakelog.inputs.json_lines import JsonLines, require_string_map_keys
 from lakelog.inputs.kafka import KafkaRecords
-from lakelog.inputs.plans import repeats
-from lakelog.inputs.request import Request, Requesting
+from lakelog.inputs.plans import is_repeatable
+from lakelog.inputs.request import RecordSource, Request
 from lakelog.inputs.tabular import BLOCK, CORRUPT, LINE, RAW, REST, SRC, TabularInput, get_column
 from lakelog.model.config import did_you_mean
-from lakelog.model.names import local_path, quoted
+from lakelog.model.names import quote_identifier, to_local_path
 from lakelog.model.records import Types
 from lakelog.text import choose_hint
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 FORMATS = {"ndjson": "ndjson", "jsonl": "ndjson", "json": "ndjson", "csv": "csv", "parquet": "parquet"}
 ORDER = ("src", "block", "row_order")
 # The special characters of Hadoop's glob patterns.
-PATTERN = re.compile(r"([\[\]{}*?\\])")
+GLOB_CHARACTERS = re.compile(r"([\[\]{}*?\\])")
 
 
 @dataclass(frozen=True)
@@ -44,7 +44,7 @@ class FileOptions:
     decode: str | Mapping[str, Any] | None = None
 
 
-def requested(
+def parse_request(
     spark: SparkSession, source: Any, options: FileOptions | None, types: Types, *, raw: bool = False
 ) -> Request:
     """Parse an input that has to match the topic's types exactly, without mapping or schema drift."""
@@ -57,7 +57,7 @@ def list_paths(source: Any) -> list[str]:
     return [os.fspath(item) for item in items] if all(isinstance(item, (str, os.PathLike)) for item in items) else []
 
 
-def open_input(spark: SparkSession, source: Any, options: FileOptions, types: Types) -> TabularInput | Requesting:
+def open_input(spark: SparkSession, source: Any, options: FileOptions, types: Types) -> TabularInput | RecordSource:
     """Open any source that `Topic.append` accepts. An iterator is consumed; the result can be parsed repeatedly.
 
     Raises:
@@ -65,13 +65,13 @@ def open_input(spark: SparkSession, source: Any, options: FileOptions, types: Ty
         NotFound: A file or table does not exist.
     """
     if paths := list_paths(source):
-        with tables.door(", ".join(paths[:3])), tables.source_door():
+        with tables.translate_errors(", ".join(paths[:3])), tables.translate_input_errors():
             return _open_files(spark, paths, options)
     if options != FileOptions(decode=options.decode):
         raise InvalidRequest("format, delimiter, encoding and null are for files, but the source is not a file.")
     if hasattr(source, "sparkSession"):
         # Spark Connect resolves a DataFrame's sources on first use.
-        with tables.source_door():
+        with tables.translate_input_errors():
             if source.isStreaming:
                 raise InvalidRequest(
                     "append does not accept a streaming DataFrame. Nothing was written. Append in foreachBatch."
@@ -79,30 +79,30 @@ def open_input(spark: SparkSession, source: Any, options: FileOptions, types: Ty
             if options.decode:
                 return KafkaRecords(source, Decoding.of(options.decode, "decode"))
             level = source.storageLevel
-            return _open_frame(source, repeatable=level.useMemory or level.useDisk or repeats(source))
+            return _open_frame(source, repeatable=level.useMemory or level.useDisk or is_repeatable(source))
     if options.decode:
         raise InvalidRequest(f"decode requires files or a Spark DataFrame of messages, got {type(source).__name__}.")
-    if isinstance(source, Requesting):
+    if isinstance(source, RecordSource):
         return source
     if arrow.is_arrow(source):
-        return _open_frame(arrow.frame(spark, source), repeatable=True, held=True)
+        return _open_frame(arrow.to_spark_frame(spark, source), repeatable=True, held=True)
     if isinstance(source, Iterable) and not isinstance(source, (bytes, bytearray)):
         require_string_map_keys(types)
         records = [source] if isinstance(source, Mapping) else source
-        return JsonLines(Request(from_records(spark, records, types), repeatable=True, held=True))
+        return JsonLines(Request(serialize_records(spark, records, types), repeatable=True, held=True))
     raise InvalidRequest(
         f"append does not accept {type(source).__name__}. Pass a DataFrame (Spark, pandas, polars, Arrow), a path,"
         " a list of paths, a dict, or an iterable of dicts."
     )
 
 
-def _open_files(spark: SparkSession, paths: Sequence[str], options: FileOptions) -> TabularInput | Requesting:
+def _open_files(spark: SparkSession, paths: Sequence[str], options: FileOptions) -> TabularInput | RecordSource:
     from pyspark.sql import functions as F
 
-    form = file_format(paths, options.form, messages=bool(options.decode))
+    form = detect_format(paths, options.form, messages=bool(options.decode))
     if form != "csv" and options.csv != CsvOptions():
         raise InvalidRequest(f"delimiter, encoding and null apply only to CSV; these files are {form}.")
-    exact = [readable(path) for path in paths]
+    exact = [escape_path(path) for path in paths]
     if options.decode:
         return KafkaRecords.from_files(spark, exact, Decoding.of(options.decode, "decode"))
     if form == "csv":
@@ -114,7 +114,7 @@ def _open_files(spark: SparkSession, paths: Sequence[str], options: FileOptions)
     return JsonLines(Request(lines, text_files=tuple(exact)))
 
 
-def file_format(paths: Sequence[str], stated: str | None, *, messages: bool = False) -> str:
+def detect_format(paths: Sequence[str], stated: str | None, *, messages: bool = False) -> str:
     """Return ``ndjson``, ``csv`` or ``parquet``: the stated format, or else that of the file extensions.
 
     Files of ``messages`` have one message per line, whatever their extension.
@@ -146,7 +146,7 @@ def file_format(paths: Sequence[str], stated: str | None, *, messages: bool = Fa
     return formats.pop()
 
 
-def readable(path: str) -> str:
+def escape_path(path: str) -> str:
     """Escape glob characters if the path exists literally. Otherwise leave it as a pattern.
 
     Raises:
@@ -157,14 +157,14 @@ def readable(path: str) -> str:
         raise InvalidRequest(
             f"{path}: Spark skips files whose names begin with _ or a dot, or end in ._COPYING_. Rename the file."
         )
-    escaped = PATTERN.sub(r"\\\1", path)
-    return escaped if escaped != path and (os.path.exists(local_path(path) or "") or is_file(path)) else path
+    escaped = GLOB_CHARACTERS.sub(r"\\\1", path)
+    return escaped if escaped != path and (os.path.exists(to_local_path(path) or "") or is_file(path)) else path
 
 
 def _open_csv(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> TabularInput:
     from pyspark.sql import functions as F
 
-    frame, names = csv.frame(spark, paths, options)
+    frame, names = csv.read_csv(spark, paths, options)
     rows = frame.select(
         F.col("src").alias(SRC),
         F.lit(0).cast("bigint").alias(BLOCK),
@@ -186,17 +186,17 @@ def _open_parquet(spark: SparkSession, paths: Sequence[str]) -> TabularInput:
     """Open Parquet files, with pyarrow if they have nanosecond timestamps, which Spark cannot read."""
     from pyspark.sql import functions as F
 
-    frame = parquet.frame(spark, paths)
+    frame = parquet.read_parquet(spark, paths)
     if frame is None:
-        return _open_frame(arrow.parquet(spark, paths), repeatable=False)
+        return _open_frame(arrow.read_parquet(spark, paths), repeatable=False)
     location = [F.col("_metadata.file_path").alias(SRC), F.col("_metadata.file_block_start").alias(BLOCK)]
-    rows = frame.select(*location, *map(quoted, frame.columns))
+    rows = frame.select(*location, *map(quote_identifier, frame.columns))
     return TabularInput(Request(rows, repeatable=True), flat="key" not in frame.columns)
 
 
 def _open_frame(frame: DataFrame, *, repeatable: bool, held: bool = False) -> TabularInput:
     from pyspark.sql import functions as F
 
-    arrow.require_once(frame.columns)
+    arrow.require_unique_names(frame.columns)
     rows = frame.withColumns({SRC: get_column(frame, SRC, "string"), BLOCK: F.lit(0).cast("bigint")})
     return TabularInput(Request(rows, repeatable, held), flat="key" not in frame.columns)

@@ -9,16 +9,22 @@ from typing import TYPE_CHECKING, Any
 from lakelog.delta import frames, tables
 from lakelog.errors import InvalidRequest
 from lakelog.inputs import screening
-from lakelog.inputs.groups import count_warnings, grouped, of_file, positions_of, require_each_file_once
-from lakelog.inputs.refusal import listing, refused
+from lakelog.inputs.groups import (
+    collect_groups,
+    compute_positions,
+    count_warnings,
+    is_file_problem,
+    require_each_file_once,
+)
+from lakelog.inputs.refusal import build_invalid_records_error, list_problems
 from lakelog.inputs.request import Request, list_warning_columns
 from lakelog.inputs.screening import Group, Screening
 from lakelog.inputs.sources import ORDER
 from lakelog.model.config import LONG_MAX, TopicConfig
 from lakelog.model.expectations import UNCONDITIONAL
-from lakelog.model.records import any_set, header_octets, instant, looked_up, octets
-from lakelog.model.row_rules import BROKEN, RowRules, judged
-from lakelog.model.segments import Share
+from lakelog.model.records import build_lookup, build_not_null_sql, build_size_sql, build_timestamp, sum_header_bytes
+from lakelog.model.row_rules import VIOLATIONS, RowRules, evaluate_rules
+from lakelog.model.segments import PartitionBatch
 from lakelog.model.topic_log import TopicLog
 from lakelog.text import format_count
 
@@ -26,14 +32,14 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
 
 
-def partition_of(log: TopicLog, key: Column) -> Column:
+def assign_partition(log: TopicLog, key: Column) -> Column:
     """Compute the default partition of a record from the hash of its key."""
     from pyspark.sql import functions as F
 
     return F.lit(0) if log.partitions == 1 else F.pmod(F.xxhash64(key), F.lit(log.partitions)).cast("int")
 
 
-def validated(log: TopicLog, request: DataFrame, now: int) -> DataFrame:
+def validate_records(log: TopicLog, request: DataFrame, now: int) -> DataFrame:
     """Assign partitions and timestamps, compute sizes, turn null values into tombstones, and validate each record.
 
     ``problem`` holds a record's first problem, in this order: unparsable, timestamp out of range, invalid, too large.
@@ -41,16 +47,16 @@ def validated(log: TopicLog, request: DataFrame, now: int) -> DataFrame:
     from pyspark.sql import functions as F
 
     config = log.config
-    append_time = instant(now, "row_order")
-    size = F.expr(f"{octets('key', log.types.key)} + {octets('value', log.types.value)}") + header_octets(
-        F.col("headers")
-    )
+    append_time = build_timestamp(now, "row_order")
+    size = F.expr(
+        f"{build_size_sql('key', log.types.key)} + {build_size_sql('value', log.types.value)}"
+    ) + sum_header_bytes(F.col("headers"))
     key_required = F.lit(config.policy("compact"))
     problem = F.when(
         key_required & F.col("key").isNull(), "INVALID_RECORD\thas no key, and the log is compacted by key"
     )
     problem = problem.when(
-        F.col("key").isNotNull() & ~F.expr(any_set("key", log.types.key)),
+        F.col("key").isNotNull() & ~F.expr(build_not_null_sql("key", log.types.key)),
         "INVALID_RECORD\thas a key whose fields are all null",
     )
     problem = problem.when(
@@ -72,7 +78,7 @@ def validated(log: TopicLog, request: DataFrame, now: int) -> DataFrame:
             " (compaction.header.invalid=reject)",
         )
     uses_create_time = config.text("message.timestamp.type") == "CreateTime"
-    out_of_range = _window_problem(now, config) if uses_create_time else F.lit(None).cast("string")
+    out_of_range = _check_timestamp_range(now, config) if uses_create_time else F.lit(None).cast("string")
     too_large = F.when(
         size > config.number("max.message.bytes"),
         F.concat(
@@ -84,7 +90,7 @@ def validated(log: TopicLog, request: DataFrame, now: int) -> DataFrame:
     return request.select(
         *ORDER,
         "line",
-        F.coalesce("partition", partition_of(log, F.col("key"))).alias("partition"),
+        F.coalesce("partition", assign_partition(log, F.col("key"))).alias("partition"),
         "key",
         "value",
         "headers",
@@ -99,7 +105,7 @@ def validated(log: TopicLog, request: DataFrame, now: int) -> DataFrame:
     )
 
 
-def _window_problem(now: int, config: TopicConfig) -> Column:
+def _check_timestamp_range(now: int, config: TopicConfig) -> Column:
     from pyspark.sql import functions as F
 
     before, after = config.number("message.timestamp.before.max.ms"), config.number("message.timestamp.after.max.ms")
@@ -138,7 +144,7 @@ class Batch:
     """
 
     rows: DataFrame
-    shares: dict[int, Share]
+    shares: dict[int, PartitionBatch]
     bases: list[tuple[Any, ...]]
     records: int
     conditional: int = 0
@@ -158,7 +164,7 @@ class Batch:
         if len(by_task) == len(self.bases):
             rows = self.rows
             base, last = (
-                looked_up(
+                build_lookup(
                     [by_task.get(number, (0, -1))[index] for number in range(max(by_task, default=0) + 1)],
                     task.cast("int"),
                 )
@@ -166,7 +172,7 @@ class Batch:
             )
         else:
             ddl = "b_src STRING, b_block BIGINT, b_task BIGINT, b_base BIGINT, b_last BIGINT"
-            frame = frames.small_frame(self.rows.sparkSession, ddl, self.bases)
+            frame = frames.create_local_frame(self.rows.sparkSession, ddl, self.bases)
             same_group = (
                 F.col("src").eqNullSafe(F.col("b_src"))
                 & (F.col("block") == F.col("b_block"))
@@ -187,7 +193,7 @@ class Batch:
         )
 
 
-def staged(
+def stage_request(
     log: TopicLog, request: Request, now: int, *, listed: int = 20, rules: RowRules | None = None, assume: bool = False
 ) -> Batch:
     """Validate and summarize a request, ensuring that the rows counted here are the rows written later.
@@ -208,22 +214,22 @@ def staged(
     Cost: one Spark job. Materialized rows are held in memory and spill to local disk.
     """
     checked = log.config.flag("check.expected.offsets")
-    rows = validated(log, request.rows, now)
+    rows = validate_records(log, request.rows, now)
     deferred: RowRules | None = None
     if rules is not None and assume and request.repeatable:
         rules, deferred = rules.split_by_effect()
     if rules is not None:
-        rows = judged(rows, log.types, rules, now, unless="problem")
+        rows = evaluate_rules(rows, log.types, rules, now, unless="problem")
     if not request.repeatable:
-        rows = frames.kept(rows)
-    groups = grouped(rows, now, rules)
+        rows = frames.checkpoint_lazily(rows)
+    groups = collect_groups(rows, now, rules)
     conditional = sum(row["conditional"] for row in groups)
     if request.repeatable and not request.held and conditional and checked:
-        rows = frames.kept(rows)
-        groups = grouped(rows, now, rules)
+        rows = frames.checkpoint_lazily(rows)
+        groups = collect_groups(rows, now, rules)
     if (is_first := request.is_first) is not None:
         groups.sort(key=lambda group: not is_first(group["src"] or ""))
-    positions = positions_of(groups)
+    positions = compute_positions(groups)
     if not request.offsets:
         require_each_file_once(groups, positions)
     invalid_offsets = sum(row["below"] for row in groups)
@@ -233,19 +239,19 @@ def staged(
             " Use 0 or more, or -1 for an unconditional append."
         )
     if rules is None:
-        return _batch(rows, _without_problems(rows, groups, positions, request, listed))
+        return _build_batch(rows, _require_valid(rows, groups, positions, request, listed))
     all_or_nothing = not rules.quarantine or bool(conditional and checked)
-    _without_problems(rows, groups, positions, request, listed, of_files=not all_or_nothing)
-    results = screening.screening(rules, rows, groups, positions)
+    _require_valid(rows, groups, positions, request, listed, of_files=not all_or_nothing)
+    results = screening.summarize_rules(rules, rows, groups, positions)
     if deferred is not None:
-        rows = judged(rows.drop(BROKEN), log.types, deferred, now, unless="problem")
-        batch = replace(_batch(rows.withColumn("problem", _problem(deferred)), groups), assumed=True)
+        rows = evaluate_rules(rows.drop(VIOLATIONS), log.types, deferred, now, unless="problem")
+        batch = replace(_build_batch(rows.withColumn("problem", _build_rule_problem(deferred)), groups), assumed=True)
     elif not results.aside:
-        batch = _batch(rows.withColumn("problem", _problem(rules)), groups)
+        batch = _build_batch(rows.withColumn("problem", _build_rule_problem(rules)), groups)
     elif all_or_nothing:
-        batch = _batch(rows, groups)
-        failing = rows.withColumn("problem", _problem(rules)).filter("problem IS NOT NULL")
-        problems = listing(
+        batch = _build_batch(rows, groups)
+        failing = rows.withColumn("problem", _build_rule_problem(rules)).filter("problem IS NOT NULL")
+        problems = list_problems(
             failing,
             positions,
             listed=listed,
@@ -255,11 +261,11 @@ def staged(
         )
         results = replace(results, problems=problems)
     else:
-        batch = _batch(screening.good_rows(rows, rules), groups, screening.renumbered(groups))
+        batch = _build_batch(screening.select_accepted(rows, rules), groups, screening.compute_renumbering(groups))
     return replace(batch, screening=results)
 
 
-def _problem(rules: RowRules) -> Column:
+def _build_rule_problem(rules: RowRules) -> Column:
     """Return a row's problem, counting a failed blocking rule as one."""
     from pyspark.sql import functions as F
 
@@ -267,7 +273,7 @@ def _problem(rules: RowRules) -> Column:
     return F.coalesce("problem", F.when(rules.is_excluded(), F.concat(F.lit("GATE_FAILED\tbreaks "), names)))
 
 
-def _without_problems(
+def _require_valid(
     rows: DataFrame, groups: list[Row], positions: Any, request: Request, listed: int, *, of_files: bool = False
 ) -> list[Row]:
     """Return the groups, or raise `InvalidRecords` if any record has a problem.
@@ -278,8 +284,8 @@ def _without_problems(
 
     count = sum(row["of_files" if of_files else "problems"] for row in groups)
     if count:
-        problems = rows.filter(of_file() if of_files else F.col("problem").isNotNull())
-        raise refused(
+        problems = rows.filter(is_file_problem() if of_files else F.col("problem").isNotNull())
+        raise build_invalid_records_error(
             problems,
             positions,
             count,
@@ -294,25 +300,25 @@ def _without_problems(
     return groups
 
 
-def summed(rows: DataFrame, now: int) -> Batch:
+def summarize_rows(rows: DataFrame, now: int) -> Batch:
     """Build a batch from a subset of staged rows, with positions starting at 0. Cost: one Spark job."""
-    return _batch(rows, grouped(rows, now))
+    return _build_batch(rows, collect_groups(rows, now))
 
 
-def _batch(rows: DataFrame, groups: list[Row], renumbered: Mapping[Group, int] | None = None) -> Batch:
+def _build_batch(rows: DataFrame, groups: list[Row], renumbered: Mapping[Group, int] | None = None) -> Batch:
     """Build a batch from rows and their groups. Pass ``renumbered`` if ``rows`` has only the accepted records."""
     count_column = "all" if renumbered is None else "records"
     starts = renumbered or {}
     bases = [
         (*group, first - starts.get(group, min_order), last)
-        for group, (first, min_order, last) in positions_of(groups, count_column).items()
+        for group, (first, min_order, last) in compute_positions(groups, count_column).items()
     ]
-    shares: dict[int, Share] = {}
+    shares: dict[int, PartitionBatch] = {}
     for row in groups:
         if not row[count_column]:
             continue
         previous = shares.get(row["partition"])
-        shares[row["partition"]] = Share(
+        shares[row["partition"]] = PartitionBatch(
             row["partition"],
             row[count_column] + (previous.records if previous else 0),
             row["octets"] + (previous.octets if previous else 0),

@@ -6,10 +6,18 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest
-from lakelog.formats.fitting import build_unknown_column_error, fitted, fitted_timestamp
+from lakelog.formats.fitting import build_unknown_column_error, convert_column, convert_timestamp
 from lakelog.inputs.request import REST_OF_FILE, Request
-from lakelog.model.names import quoted
-from lakelog.model.records import FLAT_FIELDS, HEADERS, KAFKA_FIELDS, RECORD_FIELDS, Types, any_set, first_problem
+from lakelog.model.names import quote_identifier
+from lakelog.model.records import (
+    FLAT_FIELDS,
+    HEADERS,
+    KAFKA_FIELDS,
+    RECORD_FIELDS,
+    Types,
+    build_not_null_sql,
+    coalesce_problems,
+)
 from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
@@ -79,8 +87,13 @@ class TabularInput:
         def convert(name: str, target: DataType | str, *, lenient: bool = False) -> Column:
             if name not in columns:
                 return F.lit(None).cast(target)
-            column, problem = fitted(
-                F.col(quoted(name)), columns[name], target, name, text=name in self.text, ignore_unknown=lenient
+            column, problem = convert_column(
+                F.col(quote_identifier(name)),
+                columns[name],
+                target,
+                name,
+                text=name in self.text,
+                ignore_unknown=lenient,
             )
             problems.extend([] if problem is None else [problem])
             return column
@@ -97,7 +110,7 @@ class TabularInput:
         tombstone = F.coalesce(convert(f"{prefix}tombstone", "boolean"), F.lit(False))
         partition, expected = convert(f"{prefix}partition", "int"), convert(f"{prefix}expected_offset", "bigint")
         time_name = f"{prefix}timestamp"
-        timestamp, timestamp_problem = fitted_timestamp(
+        timestamp, timestamp_problem = convert_timestamp(
             F.col(time_name), columns.get(time_name), time_name, text=time_name in self.text
         )
         if not self.null_is_delete and not isinstance(types.value, StructType):
@@ -108,18 +121,20 @@ class TabularInput:
             problems.append(F.when(value.isNull() & ~tombstone, _describe_empty_value()))
         error_name = F.when(get_column(self.rows, REST, "boolean"), f"{REST_OF_FILE}\t").otherwise("INVALID_RECORD\t")
         problem = F.coalesce(
-            get_column(self.rows, PROBLEM, "string"), F.concat(error_name, first_problem(problems)), timestamp_problem
+            get_column(self.rows, PROBLEM, "string"),
+            F.concat(error_name, coalesce_problems(problems)),
+            timestamp_problem,
         )
         original = F.lit(None).cast("string")
         if raw:
-            as_json = F.to_json(F.struct(*[F.col(quoted(name)) for name in columns]))
+            as_json = F.to_json(F.struct(*[F.col(quote_identifier(name)) for name in columns]))
             original = F.when(problem.isNotNull(), F.coalesce(get_column(self.rows, RAW, "string"), as_json))
         has_value = ~F.coalesce(get_column(self.rows, NO_VALUE, "boolean"), F.lit(False))
         if self.flat and isinstance(types.value, StructType):
             # A delete whose value columns are all NULL has no value.
             value_names = set(types.value.names)
             present = StructType([field for field in self.rows.schema if field.name in value_names])
-            has_value &= ~tombstone | F.expr(any_set("", present))
+            has_value &= ~tombstone | F.expr(build_not_null_sql("", present))
         rows = self.rows.withColumn(ROW_ORDER, F.monotonically_increasing_id()).select(
             F.col(SRC).alias("src"),
             F.col(BLOCK).alias("block"),
@@ -136,14 +151,14 @@ class TabularInput:
             original.alias("raw"),
             has_value.alias("has_value"),
             *[
-                F.col(quoted(name)).alias(name.removeprefix(EXTRA))
+                F.col(quote_identifier(name)).alias(name.removeprefix(EXTRA))
                 for name in self.rows.columns
                 if name.startswith(EXTRA)
             ],
         )
         if NO_VALUE in self.rows.columns:
             # These rows were records before the mapping, and a record without a key stays one.
-            rows = rows.withColumn("key", F.when(F.expr(any_set("key", types.key)), F.col("key")))
+            rows = rows.withColumn("key", F.when(F.expr(build_not_null_sql("key", types.key)), F.col("key")))
         if self.flat:
             # The test of row_order keeps Spark from folding the condition away. It would then inline the whole struct
             # at each use of a field, which is quadratic in the number of columns.

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from lakelog.errors import LakelogError
 from lakelog.job.parameters import HelpShown, parse
-from lakelog.job.verbs import Outcome, failed, perform
+from lakelog.job.verbs import Outcome, build_failure, run_command
 from lakelog.running.interrupt import Interrupted, Signals
 from lakelog.text import command_line_hints
 
@@ -28,7 +28,7 @@ def run(verb: str, arguments: Sequence[str] | None = None) -> int:
     """Run a job for a scheduler that reads exit codes (``jobs/*.py``), and print one line of JSON.
 
     Args:
-        verb: The job to run, one of `parameters.VERBS`.
+        verb: The job to run, one of `parameters.COMMANDS`.
         arguments: The job's parameters. Defaults to the process arguments.
 
     Returns:
@@ -36,10 +36,10 @@ def run(verb: str, arguments: Sequence[str] | None = None) -> int:
     """
     command = [verb, *(sys.argv[1:] if arguments is None else arguments)]
     if verb != "run":
-        return _reported(command).exit_code
+        return _run_and_report(command).exit_code
     signals, outcomes = Signals(), list[Outcome]()
     with signals.handle_signals():
-        outcomes.append(_reported(command, signals))
+        outcomes.append(_run_and_report(command, signals))
     if not outcomes:
         # The signal arrived before the run started.
         sys.stdout.write(json.dumps({"error": Interrupted.name}) + "\n")
@@ -59,20 +59,20 @@ def main(arguments: Sequence[str] | None = None) -> None:
         JobFailed: The job failed or was rejected. The message includes the error's name and exit code.
     """
     try:
-        outcome = _reported(sys.argv[1:] if arguments is None else arguments)
+        outcome = _run_and_report(sys.argv[1:] if arguments is None else arguments)
     except Exception as error:
         raise JobFailed("UNEXPECTED", LakelogError.exit_code, f"{type(error).__name__}: {error}") from error
     if outcome.exit_code:
         raise JobFailed(outcome.error, outcome.exit_code, outcome.message)
 
 
-def _reported(arguments: Sequence[str], signals: Signals | None = None) -> Outcome:
+def _run_and_report(arguments: Sequence[str], signals: Signals | None = None) -> Outcome:
     try:
         with command_line_hints():
-            outcome = perform(parse(arguments), signals)
+            outcome = run_command(parse(arguments), signals)
     except HelpShown:
         return Outcome("")
     except LakelogError as error:
-        outcome = failed(error)
+        outcome = build_failure(error)
     sys.stdout.write(outcome.report + "\n")
     return outcome

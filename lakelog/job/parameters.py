@@ -8,7 +8,7 @@ from typing import NoReturn
 
 from lakelog.errors import InvalidRequest
 
-VERBS = ("run", "append", "merge", "snapshot", "restore", "check", "clean", "maintain")
+COMMANDS = ("run", "append", "merge", "snapshot", "restore", "check", "clean", "maintain")
 
 
 class HelpShown(Exception):
@@ -34,10 +34,10 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         InvalidRequest: A command or option is unknown, or a value is missing or invalid.
         HelpShown: ``--help`` was given.
     """
-    return _parser().parse_args(list(arguments))
+    return _build_parser().parse_args(list(arguments))
 
 
-def _parser() -> Parser:
+def _build_parser() -> Parser:
     parser = Parser(
         prog="lakelog-job",
         description="Run one command on one topic and print the result as one line of JSON.",
@@ -49,17 +49,19 @@ def _parser() -> Parser:
         command = verbs.add_parser(name, help=summary, description=summary, allow_abbrev=False)
         command.add_argument("--root", help="the lake (default: LAKELOG_ROOT, then lakelog.toml)")
         command.add_argument("--config", help="path of lakelog.toml (default: the nearest in this or a parent folder)")
-        command.add_argument("--topic", required=True, type=_stated)
+        command.add_argument("--topic", required=True, type=_require_nonempty)
         return command
 
     run = add_command("run", "Run every step that is due: append from sources, merge, snapshot, clean, check.")
-    run.add_argument("--report", type=_stated, help="also write the report to this file")
-    run.add_argument("--metrics-file", type=_stated, help="write metrics for node-exporter to this file")
+    run.add_argument("--report", type=_require_nonempty, help="also write the report to this file")
+    run.add_argument("--metrics-file", type=_require_nonempty, help="write metrics for node-exporter to this file")
     run.add_argument(
-        "--wait", type=_stated, help="how long to wait for another run, such as '10 minutes' (default: exit with 75)"
+        "--wait",
+        type=_require_nonempty,
+        help="how long to wait for another run, such as '10 minutes' (default: exit with 75)",
     )
 
-    _takes_records(add_command("append", "Append new data from sources, or files as one batch. Safe to repeat."))
+    _add_append_options(add_command("append", "Append new data from sources, or files as one batch. Safe to repeat."))
 
     merge = add_command("merge", "Merge new log records into the latest table.")
     merge.add_argument("--max-records", type=int, help="record limit, rounded up to whole batches")
@@ -68,13 +70,13 @@ def _parser() -> Parser:
     )
 
     snapshot = add_command("snapshot", "Merge, and take a snapshot of the latest table.")
-    snapshot.add_argument("--name", type=_stated, help="its name; without one, retention may remove it")
+    snapshot.add_argument("--name", type=_require_nonempty, help="its name; without one, retention may remove it")
     snapshot.add_argument("--keep", help="how long the name is kept: '90 days', '12 hours', forever")
     snapshot.add_argument("--note", help="a description")
 
     restore = add_command("restore", "Restore the topic to a snapshot, without asking for confirmation.")
     restore.add_argument(
-        "--to", required=True, type=_stated, help="a snapshot's name or id, a silver version, or a time"
+        "--to", required=True, type=_require_nonempty, help="a snapshot's name or id, a silver version, or a time"
     )
     restore.add_argument(
         "--log",
@@ -96,19 +98,22 @@ def _parser() -> Parser:
     return parser
 
 
-def _takes_records(append: Parser) -> None:
+def _add_append_options(append: Parser) -> None:
     """Add the input, format and mapping options of ``append``."""
     append.add_argument(
         "--from",
         dest="sources",
         action="append",
-        type=_stated,
+        type=_require_nonempty,
         metavar="SOURCE",
         help="a directory or kafka://HOST:PORT/TOPIC (default: the sources in lakelog.toml)",
     )
     append.add_argument("--mirror", action="store_true", help="keep Kafka's partitions, offsets and timestamps")
     append.add_argument(
-        "--decode", type=_stated, metavar="FORMAT", help="decode messages: debezium, json, or key=FORMAT,value=FORMAT"
+        "--decode",
+        type=_require_nonempty,
+        metavar="FORMAT",
+        help="decode messages: debezium, json, or key=FORMAT,value=FORMAT",
     )
     append.add_argument("--select", action="append", metavar="SQL", help="columns to keep, rename or cast")
     append.add_argument("--where", metavar="SQL", help="append only the rows that match")
@@ -120,11 +125,15 @@ def _takes_records(append: Parser) -> None:
     append.add_argument("--null", help="the unquoted CSV text that means NULL")
     append.add_argument("--token", help="the batch's name (default: derived from file names, sizes and contents)")
     append.add_argument(
-        "files", nargs="*", type=_stated, metavar="FILE", help="files to append as one batch, instead of the sources"
+        "files",
+        nargs="*",
+        type=_require_nonempty,
+        metavar="FILE",
+        help="files to append as one batch, instead of the sources",
     )
 
 
-def _stated(text: str) -> str:
+def _require_nonempty(text: str) -> str:
     """Reject an empty value, which is what a scheduler passes for an unset parameter."""
     if not text.strip():
         raise argparse.ArgumentTypeError("the value is empty")

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.model.mapping import RowMapping
-from lakelog.model.snapshot_id import keep_ms
+from lakelog.model.snapshot_id import parse_duration_ms
 from lakelog.running.interrupt import Signals
-from lakelog.terminal.named import messages_of, sources_of
-from lakelog.terminal.settings import load, stated_root
-from lakelog.terminal.words import in_cli
+from lakelog.terminal.named import parse_message_options, select_sources
+from lakelog.terminal.settings import get_root_override, load
+from lakelog.terminal.words import fill_topic_in_error
 
 if TYPE_CHECKING:
     from lakelog.lake.lake import Lake
@@ -36,7 +36,7 @@ class Outcome:
 
 
 @dataclass(frozen=True)
-class Work:
+class JobContext:
     """A command's arguments (``given``), the lake, and the sources to append from."""
 
     given: Namespace
@@ -49,21 +49,21 @@ class Work:
         return self.lake.topic(self.given.topic)
 
 
-def perform(args: Namespace, signals: Signals | None = None) -> Outcome:
+def run_command(args: Namespace, signals: Signals | None = None) -> Outcome:
     """Open the lake and run the command. A `LakelogError` is returned as an outcome."""
     if args.verb == "run":
         return _run(args, signals or Signals())
     try:
         settings = load(root=args.root, config=args.config)
-        sources = _sources(args, settings) if args.verb == "append" else []
-        return _VERBS[args.verb](Work(args, settings.with_sources(sources).open_lake(), sources))
+        sources = _resolve_sources(args, settings) if args.verb == "append" else []
+        return _COMMANDS[args.verb](JobContext(args, settings.with_sources(sources).open_lake(), sources))
     except LakelogError as error:
-        return failed(error, args.topic)
+        return build_failure(error, args.topic)
 
 
-def failed(error: LakelogError, topic: str | None = None, report: str | None = None) -> Outcome:
+def build_failure(error: LakelogError, topic: str | None = None, report: str | None = None) -> Outcome:
     """Build the outcome of an error. The error itself is the report unless one is given."""
-    error = in_cli(error, topic)
+    error = fill_topic_in_error(error, topic)
     return Outcome(report or json.dumps(error.to_dict(), default=str), error.exit_code, error.name, str(error))
 
 
@@ -71,22 +71,22 @@ def _run(args: Namespace, signals: Signals) -> Outcome:
     """Run every step that is due. A run that cannot start also produces a report."""
     from lakelog.lake.lake import system_clock
     from lakelog.running import report_files
-    from lakelog.running.run import not_begun, run
+    from lakelog.running.run import report_failed_start, run
 
     def as_error(error: BaseException) -> LakelogError:
         # An unexpected exception is a bug, so keep its traceback.
         if isinstance(error, Exception) and not isinstance(error, LakelogError) and signals.received is None:
             traceback.print_exception(error)
-        return in_cli(signals.as_error(error), args.topic)
+        return fill_topic_in_error(signals.as_error(error), args.topic)
 
     files = {"report": args.report, "metrics": args.metrics_file}
-    root = stated_root(args.root)
+    root = get_root_override(args.root)
     try:
         settings = load(root=args.root, config=args.config)
         root = settings.root or root
         report_files.require_writable("--report", args.report)
         report_files.require_writable("--metrics-file", args.metrics_file)
-        wait_ms = keep_ms(args.wait, what="--wait") or 0
+        wait_ms = parse_duration_ms(args.wait, what="--wait") or 0
         sources = settings.sources.get(args.topic, ())
         lake = settings.with_sources(sources).open_lake()
         signals.register_session(lake.spark)
@@ -94,7 +94,7 @@ def _run(args: Namespace, signals: Signals) -> Outcome:
             sys.stderr.write(f"Warning: {sentence}\n")
     except BaseException as error:
         signals.defer()
-        report = not_begun(root, args.topic, as_error(error), clock=system_clock, **files)
+        report = report_failed_start(root, args.topic, as_error(error), clock=system_clock, **files)
     else:
         report = run(
             lake,
@@ -110,7 +110,7 @@ def _run(args: Namespace, signals: Signals) -> Outcome:
     return Outcome(report.to_json(), report.exit_code, str(failure.get("error", "")), str(failure.get("message", "")))
 
 
-def _written(args: Namespace) -> dict[str, Any]:
+def _get_file_options(args: Namespace) -> dict[str, Any]:
     """Return the file options that were given."""
     return {
         name: getattr(args, name)
@@ -123,11 +123,11 @@ def _parse_mapping(args: Namespace) -> RowMapping:
     return RowMapping.of(args.select, args.where, args.delete_when, args.preset)
 
 
-def _sources(args: Namespace, settings: Settings) -> list[Source]:
+def _resolve_sources(args: Namespace, settings: Settings) -> list[Source]:
     """Return the sources to append from, or an empty list if files were given."""
     if args.files and args.sources:
         raise InvalidRequest("--from cannot be combined with FILE. Give one or the other.")
-    messages = messages_of(args.mirror, args.decode)
+    messages = parse_message_options(args.mirror, args.decode)
     mapping = _parse_mapping(args)
     if args.files and args.mirror:
         raise InvalidRequest("--mirror requires a Kafka source and cannot be combined with FILE.")
@@ -137,61 +137,61 @@ def _sources(args: Namespace, settings: Settings) -> list[Source]:
         raise InvalidRequest(
             "--token names a batch of files and requires FILE. Sources are appended exactly once without a token."
         )
-    return sources_of(settings, args.topic, args.sources or (), _written(args), messages, mapping=mapping)
+    return select_sources(settings, args.topic, args.sources or (), _get_file_options(args), messages, mapping=mapping)
 
 
-def _append(work: Work) -> Outcome:
-    from lakelog.inputs.identity import matched, of_files
+def _append(work: JobContext) -> Outcome:
+    from lakelog.inputs.identity import expand_glob, identify_files
     from lakelog.log.ledger import InputToken
     from lakelog.sources.append import append_from
 
     topic, args = work.topic, work.given
     if not args.files:
         return Outcome(json.dumps({"sources": [result.to_dict() for result in append_from(topic, work.sources)]}))
-    files = [path for named in args.files for path in matched(named)]
-    token = args.token or InputToken.of(of_files(files))
-    options = _written(args) | _parse_mapping(args).arguments() | messages_of(False, args.decode)
+    files = [path for named in args.files for path in expand_glob(named)]
+    token = args.token or InputToken.of(identify_files(files))
+    options = _get_file_options(args) | _parse_mapping(args).arguments() | parse_message_options(False, args.decode)
     return Outcome(topic.append(files, **options, token=token).to_json())
 
 
-def _merge(work: Work) -> Outcome:
+def _merge(work: JobContext) -> Outcome:
     topic, args = work.topic, work.given
     return Outcome(topic.merge(max_records=args.max_records, rebuild=args.rebuild).to_json())
 
 
-def _snapshot(work: Work) -> Outcome:
+def _snapshot(work: JobContext) -> Outcome:
     topic, args = work.topic, work.given
     return Outcome(topic.snapshot(args.name, keep=args.keep, note=args.note).to_json())
 
 
-def _restore(work: Work) -> Outcome:
+def _restore(work: JobContext) -> Outcome:
     topic, args = work.topic, work.given
     return Outcome(topic.restore(args.to, log=args.log, dry_run=args.dry_run, unless_there=True).to_json())
 
 
-def _check(work: Work) -> Outcome:
-    from lakelog.quality.judgement import of_audit
+def _check(work: JobContext) -> Outcome:
+    from lakelog.quality.judgement import build_audit_error
 
     topic, args = work.topic, work.given
     verdict = topic.check(page=args.page)
-    error = of_audit(verdict)
-    return Outcome(verdict.to_json()) if error is None else failed(error, args.topic, verdict.to_json())
+    error = build_audit_error(verdict)
+    return Outcome(verdict.to_json()) if error is None else build_failure(error, args.topic, verdict.to_json())
 
 
-def _clean(work: Work) -> Outcome:
+def _clean(work: JobContext) -> Outcome:
     topic, args = work.topic, work.given
     cleaned = topic.clean(dry_run=args.dry_run, force=args.force, max_bytes=args.max_bytes, roll_idle=True)
     # The report names any partition that failed. After a commit conflict, the next run resumes it.
     failure = cleaned.failure
-    return Outcome(cleaned.to_json()) if failure is None else failed(failure, args.topic, cleaned.to_json())
+    return Outcome(cleaned.to_json()) if failure is None else build_failure(failure, args.topic, cleaned.to_json())
 
 
-def _maintain(work: Work) -> Outcome:
+def _maintain(work: JobContext) -> Outcome:
     return Outcome(work.topic.maintain().to_json())
 
 
 # ``run`` is dispatched separately, because it reports its own failure to open the lake.
-_VERBS: dict[str, Callable[[Work], Outcome]] = {
+_COMMANDS: dict[str, Callable[[JobContext], Outcome]] = {
     "append": _append,
     "merge": _merge,
     "snapshot": _snapshot,

@@ -13,11 +13,11 @@ from lakelog.api import lake_settings, lake_snapshots, sql
 from lakelog.api.context import ContextAttribute
 from lakelog.api.lake_context import LakeContext
 from lakelog.errors import InvalidRequest
-from lakelog.model.names import absolute_root, check_root, scheme_of
+from lakelog.model.names import check_root, get_scheme, resolve_root
 from lakelog.model.point_in_time import At
-from lakelog.model.snapshot_id import Keep, check_name, keep_ms
+from lakelog.model.snapshot_id import Keep, check_name, parse_duration_ms
 from lakelog.native.stores import require_native
-from lakelog.results import Restored, Snapshot, TopicDeleted, Upgraded, html_table
+from lakelog.results import Restored, Snapshot, TopicDeleted, Upgraded, render_html_table
 from lakelog.snapshots import point
 from lakelog.snapshots.plan import TRUNCATE
 
@@ -68,7 +68,7 @@ class Lake:
         clock: Callable[[], int] = system_clock,
     ) -> None:
         session, location = (None, spark) if isinstance(spark, (str, os.PathLike)) and root is None else (spark, root)
-        if isinstance(location, os.PathLike) and scheme_of(os.fspath(location).replace(":/", "://", 1)):
+        if isinstance(location, os.PathLike) and get_scheme(os.fspath(location).replace(":/", "://", 1)):
             raise InvalidRequest(
                 f"Invalid root {location}: pathlib collapses the // in a URI. Pass a string such as 's3a://bucket/lake'."
             )
@@ -77,7 +77,7 @@ class Lake:
         if not isinstance(location, str) or isinstance(session, (str, os.PathLike)):
             raise InvalidRequest("Invalid arguments. Use Lake(spark, root), or Lake(root) to read without Spark.")
         check_root(location)
-        location = absolute_root(location).rstrip("/") or "/"
+        location = resolve_root(location).rstrip("/") or "/"
         if session is None:
             require_native(location)
         self._context = LakeContext(session, location, clock)
@@ -90,7 +90,7 @@ class Lake:
         descriptions = [
             topic.describe() for topic in (self._context.open_all(self._context.open_topic) if self.is_lake() else [])
         ]
-        return html_table(
+        return render_html_table(
             columns, [[info.topic, info.key, info.value, str(info.partitions), info.rule] for info in descriptions]
         )
 
@@ -290,7 +290,7 @@ class Lake:
         Args:
             at: The value that was passed to `sql`.
         """
-        with point.reading(partial(sql.find_file_owners, self._context), [at], self.root):
+        with point.translate_read_errors(partial(sql.find_file_owners, self._context), [at], self.root):
             yield
 
     # ---- snapshots ----
@@ -321,7 +321,7 @@ class Lake:
         """
         self._context.require_session("snapshot")
         check_name(name)
-        keep_ms(keep)
+        parse_duration_ms(keep)
         return lake_snapshots.snapshot_lake(self._context, name, keep=keep, note=note)
 
     def snapshots(self) -> list[Snapshot]:

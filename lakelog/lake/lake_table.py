@@ -11,19 +11,21 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lakelog.delta import frames, table_properties, tables
-from lakelog.delta.filesystem import names_in
+from lakelog.delta.filesystem import list_directory
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION, PREFIX
 from lakelog.errors import Conflict, InvalidRequest, NotFound, build_needs_spark_error
 from lakelog.model.config import SETTINGS
-from lakelog.model.names import TableRef, quoted
+from lakelog.model.names import TableRef, quote_identifier
 from lakelog.retry import retry_on_conflict
 from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-LISTED = f"{PREFIX}lake.topic."
-RUNS = "started_at TIMESTAMP, ended_at TIMESTAMP, run_id STRING, verb STRING, topic STRING, error STRING, report STRING"
+TOPIC_PROPERTY_PREFIX = f"{PREFIX}lake.topic."
+RUNS_SCHEMA = (
+    "started_at TIMESTAMP, ended_at TIMESTAMP, run_id STRING, verb STRING, topic STRING, error STRING, report STRING"
+)
 
 
 @dataclass(frozen=True)
@@ -79,7 +81,9 @@ class LakeTable:
         """Return the UUID of each registered topic by name. Raise `NotFound` if the root is not a lake."""
         stored = self.require_lake()
         return {
-            name.removeprefix(LISTED): identity for name, identity in sorted(stored.items()) if name.startswith(LISTED)
+            name.removeprefix(TOPIC_PROPERTY_PREFIX): identity
+            for name, identity in sorted(stored.items())
+            if name.startswith(TOPIC_PROPERTY_PREFIX)
         }
 
     def defaults(self) -> dict[str, str]:
@@ -89,7 +93,7 @@ class LakeTable:
             Damaged: A stored value is invalid.
         """
         settings = {setting.lake_name: setting for setting in SETTINGS.values()}
-        return table_properties.settings(self.table, self._read_properties() or {}, settings)
+        return table_properties.extract_settings(self.table, self._read_properties() or {}, settings)
 
     def set_defaults(self, defaults: Mapping[str, str | None]) -> None:
         """Set defaults and remove those given as None, in at most two commits."""
@@ -97,11 +101,13 @@ class LakeTable:
 
     def register_topic(self, name: str, identity: str | None) -> None:
         """Register a topic, or unregister it if ``identity`` is None. Retries on commit conflicts."""
-        retry_on_conflict(self.root, lambda: table_properties.change(self.spark, self.table, {LISTED + name: identity}))
+        retry_on_conflict(
+            self.root, lambda: table_properties.change(self.spark, self.table, {TOPIC_PROPERTY_PREFIX + name: identity})
+        )
 
     def wait_for_topic(self, name: str, identity: str) -> bool:
         """Wait a few seconds for another process to register a topic, and return whether it did."""
-        return table_properties.appears(self.spark, self.table, LISTED + name, identity)
+        return table_properties.poll_for_property(self.spark, self.table, TOPIC_PROPERTY_PREFIX + name, identity)
 
     def create(self) -> None:
         """Initialize the root as a lake. Safe to call from several processes at once.
@@ -114,9 +120,9 @@ class LakeTable:
         if "/" in self.root:
             self._require_empty_root()
         else:
-            with tables.door(self.root):
+            with tables.translate_errors(self.root):
                 schemas = self.spark.sql(
-                    "SHOW SCHEMAS" + (f" IN {quoted(self.root.split('.')[0])}" if "." in self.root else "")
+                    "SHOW SCHEMAS" + (f" IN {quote_identifier(self.root.split('.')[0])}" if "." in self.root else "")
                 ).collect()
             if self.root.split(".")[-1] not in {row[0] for row in schemas}:
                 raise NotFound(
@@ -124,7 +130,9 @@ class LakeTable:
                 )
         try:
             tables.create(
-                frames.small_frame(self.spark, RUNS, []), self.table, properties={FORMAT: str(FORMAT_VERSION)}
+                frames.create_local_frame(self.spark, RUNS_SCHEMA, []),
+                self.table,
+                properties={FORMAT: str(FORMAT_VERSION)},
             )
         except Conflict:
             table_properties.wait_for(self.spark, self.table, FORMAT)
@@ -132,7 +140,7 @@ class LakeTable:
     def _require_empty_root(self) -> None:
         # An interrupted or running initialization leaves only the _lakelog directory.
         unrelated = [
-            name for name in names_in(self.spark, self.root) if not name.startswith(".") and name != "_lakelog"
+            name for name in list_directory(self.spark, self.root) if not name.startswith(".") and name != "_lakelog"
         ]
         # Check again, because another process may have created the lake in the meantime.
         if unrelated and self.properties() is None:

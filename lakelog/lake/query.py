@@ -10,13 +10,19 @@ import re
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidRequest
-from lakelog.model.queries import BEHIND, TELLING, begun, explained, refusal
+from lakelog.model.queries import (
+    METADATA_KEYWORDS,
+    TRAILING_SEMICOLONS,
+    build_not_a_query_error,
+    classify_statement,
+    split_explain,
+)
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
-def query(spark: SparkSession, text: str) -> str:
+def validate_query(spark: SparkSession, text: str) -> str:
     """Check that ``text`` is a single read-only statement, and return the text to execute.
 
     Raises:
@@ -25,29 +31,29 @@ def query(spark: SparkSession, text: str) -> str:
     Cost: one small query plan and no Spark job.
     """
     # Strip leading comments from the result, so that a statement cannot hide in one that Spark parses differently.
-    text, keyword = begun(text)
-    if keyword in TELLING:
+    text, keyword = classify_statement(text)
+    if keyword in METADATA_KEYWORDS:
         return text
     if keyword == "EXPLAIN":
-        mode, inner = explained(text)
-        return f"EXPLAIN {mode} {query(spark, inner)}"
-    trimmed = BEHIND.sub("", text)
+        mode, inner = split_explain(text)
+        return f"EXPLAIN {mode} {validate_query(spark, inner)}"
+    trimmed = TRAILING_SEMICOLONS.sub("", text)
     for candidate in dict.fromkeys((text, trimmed)):
         if _is_query(spark, candidate):
             return candidate
-    error = _parse_error(spark, f"EXPLAIN {trimmed}")
+    error = _find_syntax_error(spark, f"EXPLAIN {trimmed}")
     if error is None:
-        raise refusal(f"This {keyword} statement is not read-only")
+        raise build_not_a_query_error(f"This {keyword} statement is not read-only")
     if any(_is_query(spark, text[: end.start()]) for end in re.finditer(";", text)):
-        raise refusal("The SQL text contains more than one statement")
+        raise build_not_a_query_error("The SQL text contains more than one statement")
     raise InvalidRequest(f"Invalid query: {error}", name="INVALID_QUERY")
 
 
 def _is_query(spark: SparkSession, text: str) -> bool:
-    return _parse_error(spark, f"EXPLAIN WITH lakelog_query AS ({text}\n) SELECT 1") is None
+    return _find_syntax_error(spark, f"EXPLAIN WITH lakelog_query AS ({text}\n) SELECT 1") is None
 
 
-def _parse_error(spark: SparkSession, statement: str) -> str | None:
+def _find_syntax_error(spark: SparkSession, statement: str) -> str | None:
     """Return the syntax error in an EXPLAIN statement, or None. Omit the position, which is not the user's."""
     from pyspark.errors import ParseException
 

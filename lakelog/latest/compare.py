@@ -6,12 +6,12 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, past, tables
-from lakelog.delta.statement import FEW, plan_once
+from lakelog.delta.statement import INTERPRETED_MAX_ROWS, plan_once
 from lakelog.errors import Damaged
 from lakelog.latest.control_rows import CONTROL_BUCKET
-from lakelog.latest.fold import Fold
+from lakelog.latest.fold import RankedRange
 from lakelog.latest.progress import COUNTS, format_rebuild_advice
-from lakelog.model.json_values import plain
+from lakelog.model.json_values import to_json_value
 from lakelog.model.topic_log import TopicLog
 from lakelog.text import format_count
 
@@ -19,14 +19,14 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
 # For ranges of up to this many records, the offsets of the replaced rows are collected on the driver.
-LISTED = 300_000
+MAX_LISTED_OFFSETS = 300_000
 # Maximum number of late-after-delete records to report as examples.
-NAMED = 20
-FILE = "struct<id:bigint,size:bigint>"
+MAX_EXAMPLES = 20
+FILE_INFO_TYPE = "struct<id:bigint,size:bigint>"
 
 
 @dataclass(frozen=True)
-class Compared:
+class ChangeSet:
     """The changes that a range of the log makes to the latest table.
 
     Attributes:
@@ -49,7 +49,7 @@ class Compared:
     late_after_delete: list[dict[str, Any]] = field(default_factory=list)
 
 
-def compare(log: TopicLog, folded: Fold, at: int | None) -> Compared:
+def compare(log: TopicLog, folded: RankedRange, at: int | None) -> ChangeSet:
     """Compare each ranked record with the stored row for its key.
 
     Args:
@@ -58,27 +58,31 @@ def compare(log: TopicLog, folded: Fold, at: int | None) -> Compared:
         at: The version of the latest table, or None if it is empty or being rebuilt.
 
     Raises:
-        Damaged: The latest table has duplicates of a merged key. Not detected for ranges above `LISTED` records.
+        Damaged: The latest table has duplicates of a merged key. Not detected for ranges above `MAX_LISTED_OFFSETS` records.
 
     Cost: one narrow scan of the affected buckets with a broadcast join, and one small aggregation. Late-after-delete
     records add one small Spark job.
     """
     from pyspark.sql import functions as F
 
-    with tables.door(log.silver), plan_once(log.spark, folded.size <= FEW):
-        rows = frames.kept(_beside(log, folded, at)) if at is not None else alone(folded)
+    with tables.translate_errors(log.silver), plan_once(log.spark, folded.size <= INTERPRETED_MAX_ROWS):
+        rows = (
+            frames.checkpoint_lazily(_join_stored_rows(log, folded, at))
+            if at is not None
+            else add_null_stored_columns(folded)
+        )
         change = folded.is_winner() & (F.col("old_rank").isNull() | (F.col("rank") > F.col("old_rank")))
-        metrics = figures(log, folded, rows, change)
-        require_once(log, metrics)
+        metrics = collect_metrics(log, folded, rows, change)
+        require_unique_keys(log, metrics)
         counts = {row["partition"]: {name: int(row[name] or 0) for name in COUNTS} for row in metrics}
         late = (
-            late_after_delete(log, rows)
+            collect_late_after_delete(log, rows)
             if any(partition_counts["late_after_delete"] for partition_counts in counts.values())
             else []
         )
-    list_offsets = folded.size <= LISTED
+    list_offsets = folded.size <= MAX_LISTED_OFFSETS
     min_offsets = [row["least"] for row in metrics if row["least"] is not None]
-    return Compared(
+    return ChangeSet(
         rows.filter(change),
         counts,
         sorted({bucket for row in metrics for bucket in row["buckets"] or []}),
@@ -89,21 +93,21 @@ def compare(log: TopicLog, folded: Fold, at: int | None) -> Compared:
     )
 
 
-def require_once(log: TopicLog, metrics: list[Any]) -> None:
-    """Check the result of `figures` for duplicate keys, whose rows would all be updated to the new record.
+def require_unique_keys(log: TopicLog, metrics: list[Any]) -> None:
+    """Check the result of `collect_metrics` for duplicate keys, whose rows would all be updated to the new record.
 
     Raises:
         Damaged: The latest table has duplicate keys.
     """
     for row in metrics:
         if row["again"]:
-            raise more_than_once(
+            raise build_duplicate_keys_error(
                 log,
                 f"partition {row['partition']}: {format_count(row['again'], 'extra row')} among the keys being merged",
             )
 
 
-def more_than_once(log: TopicLog, detail: str) -> Damaged:
+def build_duplicate_keys_error(log: TopicLog, detail: str) -> Damaged:
     """Build the error for a latest table with duplicate keys."""
     return Damaged(
         f"{log.name}: the latest table has duplicate keys ({detail}), so another writer changed it. Nothing was"
@@ -111,21 +115,21 @@ def more_than_once(log: TopicLog, detail: str) -> Damaged:
     )
 
 
-def alone(folded: Fold) -> DataFrame:
-    """Add the ``old_*`` columns of `_beside` as NULLs, for an empty latest table."""
+def add_null_stored_columns(folded: RankedRange) -> DataFrame:
+    """Add the ``old_*`` columns of `_join_stored_rows` as NULLs, for an empty latest table."""
     from pyspark.sql import functions as F
 
     nulls = [F.lit(None).cast("bigint").alias("old_offset")]
     nulls += [F.lit(None).cast("boolean").alias(name) for name in ("old_tombstone", "old_remembered")]
     rank = F.when(F.lit(False), F.col("rank")).alias("old_rank")
-    return folded.rows.select("*", *nulls, rank, F.lit(None).cast(FILE).alias("old_file"))
+    return folded.rows.select("*", *nulls, rank, F.lit(None).cast(FILE_INFO_TYPE).alias("old_file"))
 
 
-def _beside(log: TopicLog, folded: Fold, at: int) -> DataFrame:
+def _join_stored_rows(log: TopicLog, folded: RankedRange, at: int) -> DataFrame:
     """Left-join each record with the stored row for its key, adding the ``old_*`` columns."""
     from pyspark.sql import functions as F
 
-    old = past.pinned(log.spark, log.silver, at).filter(F.col("bucket") > CONTROL_BUCKET)
+    old = past.read_pinned(log.spark, log.silver, at).filter(F.col("bucket") > CONTROL_BUCKET)
     winners = folded.rows.filter(folded.is_winner())
     if log.config.number("silver.buckets") > 1:
         buckets = [row["bucket"] for row in winners.select("bucket").distinct().collect()]
@@ -133,7 +137,7 @@ def _beside(log: TopicLog, folded: Fold, at: int) -> DataFrame:
     file_columns = [F.col("_metadata.file_path").alias("file_path"), F.col("_metadata.file_size").alias("file_size")]
     file = F.struct(F.xxhash64("file_path").alias("id"), F.col("file_size").alias("size"))
     if log.config.flag("deletion.vectors"):
-        file_columns, file = [], F.lit(None).cast(FILE)
+        file_columns, file = [], F.lit(None).cast(FILE_INFO_TYPE)
     remembered = F.col("control").isNotNull().alias("remembered")
     old = old.select(
         "partition", "key", "offset", "tombstone", remembered, *["version"] * log.rule.versioned, *file_columns
@@ -158,7 +162,7 @@ def _beside(log: TopicLog, folded: Fold, at: int) -> DataFrame:
     )
 
 
-def figures(log: TopicLog, folded: Fold, rows: DataFrame, change: Column) -> list:  # type: ignore[type-arg]
+def collect_metrics(log: TopicLog, folded: RankedRange, rows: DataFrame, change: Column) -> list:  # type: ignore[type-arg]
     """Collect each partition's counts, changed buckets, replaced rows and duplicates (``again``) in one action."""
     from pyspark.sql import functions as F
 
@@ -166,7 +170,7 @@ def figures(log: TopicLog, folded: Fold, rows: DataFrame, change: Column) -> lis
     late, after_delete, ties, ignored = zero, zero, zero, zero
     keyed = F.col("key").isNotNull()
     if log.rule.versioned:
-        best, lost, no_version, lost_to_deleted = _lost(log)
+        best, lost, no_version, lost_to_deleted = _classify_losers(log)
         tie = keyed & F.col("version").isNotNull() & best.isNotNull() & (best["version"] == F.col("version")) & ~lost
         late, after_delete = (
             F.count_if(lost & ~no_version & ~lost_to_deleted),
@@ -175,7 +179,7 @@ def figures(log: TopicLog, folded: Fold, rows: DataFrame, change: Column) -> lis
         ties, ignored = F.count_if(tie), F.count_if(lost & no_version)
     live, was_live = ~F.col("tombstone"), F.col("old_offset").isNotNull() & ~F.col("old_tombstone")
     totals = [F.count(F.lit(1)).alias("records"), F.count_if(~keyed).alias("unkeyed")]
-    list_offsets, matched = folded.size <= LISTED, folded.is_winner() & F.col("old_offset").isNotNull()
+    list_offsets, matched = folded.size <= MAX_LISTED_OFFSETS, folded.is_winner() & F.col("old_offset").isNotNull()
     replaced = (
         F.collect_list(F.when(change, F.col("old_offset"))) if list_offsets else F.lit(None).cast("array<bigint>")
     )
@@ -201,7 +205,7 @@ def figures(log: TopicLog, folded: Fold, rows: DataFrame, change: Column) -> lis
     return compared.collect()
 
 
-def _lost(log: TopicLog) -> tuple[Column, Column, Column, Column]:
+def _classify_losers(log: TopicLog) -> tuple[Column, Column, Column, Column]:
     """Build the columns that classify a record under a versioned ordering rule.
 
     Returns:
@@ -216,19 +220,21 @@ def _lost(log: TopicLog) -> tuple[Column, Column, Column, Column]:
     return best, lost, no_version, F.coalesce(F.col("old_remembered") & (F.col("old_rank") == best), F.lit(False))
 
 
-def late_after_delete(log: TopicLog, rows: DataFrame) -> list[dict[str, Any]]:
+def collect_late_after_delete(log: TopicLog, rows: DataFrame) -> list[dict[str, Any]]:
     """Collect the first late-after-delete records in log order. Cost: one small Spark job over cached rows."""
     from pyspark.sql import functions as F
 
-    _, lost, no_version, lost_to_deleted = _lost(log)
+    _, lost, no_version, lost_to_deleted = _classify_losers(log)
     late = (
         rows.filter(lost & ~no_version & lost_to_deleted)
         .select("partition", "key", "offset", "old_offset")
         .orderBy("partition", "offset")
     )
-    first = late.limit(NAMED)
+    first = late.limit(MAX_EXAMPLES)
     try:
-        examples = [(row, plain(row["key"], log.types.key)) for row in frames.in_python(first).collect()]
+        examples = [
+            (row, to_json_value(row["key"], log.types.key)) for row in frames.prepare_for_collect(first).collect()
+        ]
     except (OverflowError, ValueError):
         # A key with a date outside Python's range must not fail the merge, so report it as a string.
         examples = [(row, row["key"]) for row in first.withColumn("key", F.col("key").cast("string")).collect()]

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.delta import frames, tables
 from lakelog.delta.reader import select_if_exists
 from lakelog.delta.small_table import SmallTable
-from lakelog.model.names import TableRef, literal, quoted
+from lakelog.model.names import TableRef, quote_identifier, quote_literal
 from lakelog.model.records import as_datetime
 
 if TYPE_CHECKING:
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
 COLUMNS = "uuid STRING, id STRING, digest STRING, epoch INT, ends STRING, erased_at TIMESTAMP"
-MARKS = "e_digest STRING, e_partition INT, e_epoch INT, e_end BIGINT"
+CUTOFF_COLUMNS = "e_digest STRING, e_partition INT, e_epoch INT, e_end BIGINT"
 # to_json options for hashing: full microsecond precision, independent of the session time zone.
-JSON = {
+HASH_JSON_OPTIONS = {
     "timeZone": "UTC",
     "ignoreNullFields": "false",
     "timestampFormat": "yyyy-MM-dd'T'HH:mm:ss.SSSSSSXXX",
@@ -53,19 +53,17 @@ class Erasure:
         return (self.uuid, self.id, self.digest, self.epoch, ends, as_datetime(self.at))
 
 
-def digest_sql(uuid: str, key_type: DataType, key: str = "key") -> str:
+def build_key_digest_sql(uuid: str, key_type: DataType, key: str = "key") -> str:
     """Build the SQL for a key's digest: SHA-256 of the topic ID and the key as JSON.
 
     The result does not depend on session settings. -0.0 is hashed as 0.0, including inside a STRUCT, because the merge
     treats them as the same key.
     """
-    options = ", ".join(literal(text) for pair in JSON.items() for text in pair)
-    return (
-        f"sha2(concat({literal(f'{uuid} ')}, to_json(struct({_one_zero(key, key_type)} AS key), map({options}))), 256)"
-    )
+    options = ", ".join(quote_literal(text) for pair in HASH_JSON_OPTIONS.items() for text in pair)
+    return f"sha2(concat({quote_literal(f'{uuid} ')}, to_json(struct({_normalize_zero_sql(key, key_type)} AS key), map({options}))), 256)"
 
 
-def _one_zero(column: str, data_type: DataType) -> str:
+def _normalize_zero_sql(column: str, data_type: DataType) -> str:
     """Build SQL that replaces -0.0 with 0.0 in a column. Columns without floating-point values are unchanged."""
     from pyspark.sql.types import StructType
 
@@ -74,39 +72,39 @@ def _one_zero(column: str, data_type: DataType) -> str:
         return f"IF({column} = 0, CAST(0 AS {name}), {column})"
     if not isinstance(data_type, StructType):
         return column
-    fields = {field.name: (f"{column}.{quoted(field.name)}", field.dataType) for field in data_type.fields}
-    normalized = {name: _one_zero(*child) for name, child in fields.items()}
+    fields = {field.name: (f"{column}.{quote_identifier(field.name)}", field.dataType) for field in data_type.fields}
+    normalized = {name: _normalize_zero_sql(*child) for name, child in fields.items()}
     if all(normalized[name] == column for name, (column, _) in fields.items()):
         return column
-    packed = ", ".join(f"{literal(name)}, {inner}" for name, inner in normalized.items())
+    packed = ", ".join(f"{quote_literal(name)}, {inner}" for name, inner in normalized.items())
     return f"IF({column} IS NULL, NULL, named_struct({packed}))"
 
 
-def text_digest(uuid: str, text: str) -> str:
+def hash_key_text(uuid: str, text: str) -> str:
     """Hash a key's text form, as it appears in quality verdicts."""
     return hashlib.sha256(f"{uuid} {text}".encode()).hexdigest()
 
 
-def _table(root: str) -> SmallTable:
+def _get_table(root: str) -> SmallTable:
     return SmallTable(TableRef.of(root, "_lakelog", "erased"), COLUMNS)
 
 
 def add(spark: SparkSession, root: str, erasure: Erasure) -> None:
     """Record an erasure unless its ``id`` exists. Cost: one small MERGE, plus creating the table on first use."""
-    _table(root).merge(spark, [erasure.row()], on="t.id = s.id", clauses="WHEN NOT MATCHED THEN INSERT *")
+    _get_table(root).merge(spark, [erasure.row()], on="t.id = s.id", clauses="WHEN NOT MATCHED THEN INSERT *")
 
 
-def entries(spark: SparkSession, root: str, uuid: str) -> list[Erasure]:
+def read_erasures(spark: SparkSession, root: str, uuid: str) -> list[Erasure]:
     """Return the topic's erasures, oldest first."""
     query = "SELECT id, digest, epoch, ends, unix_millis(erased_at) AS ms FROM t WHERE uuid = :uuid ORDER BY ms, id"
     erasures = []
-    for row in select_if_exists(spark, _table(root).table, query, uuid=uuid):
+    for row in select_if_exists(spark, _get_table(root).table, query, uuid=uuid):
         ends = {int(index): end for index, end in json.loads(row["ends"]).items()}
         erasures.append(Erasure(uuid, row["id"], row["digest"], row["epoch"], ends, row["ms"]))
     return erasures
 
 
-def without(rows: DataFrame, uuid: str, erasures: Sequence[Erasure]) -> DataFrame:
+def exclude_erased(rows: DataFrame, uuid: str, erasures: Sequence[Erasure]) -> DataFrame:
     """Filter out erased rows, using their ``key``, ``partition``, ``epoch`` and ``offset``.
 
     Cost: one digest per row, or none if there are no erasures.
@@ -115,14 +113,14 @@ def without(rows: DataFrame, uuid: str, erasures: Sequence[Erasure]) -> DataFram
 
     if not erasures:
         return rows
-    cutoffs = F.broadcast(_marks(rows.sparkSession, erasures))
+    cutoffs = F.broadcast(_build_cutoffs(rows.sparkSession, erasures))
     is_erased = F.expr(
-        f"e_digest = {digest_sql(uuid, rows.schema['key'].dataType)} AND {_below('partition', 'epoch', 'offset')}"
+        f"e_digest = {build_key_digest_sql(uuid, rows.schema['key'].dataType)} AND {_build_before_cutoff_sql('partition', 'epoch', 'offset')}"
     )
     return rows.join(cutoffs, is_erased, "left_anti")
 
 
-def sweep(
+def delete_erased(
     spark: SparkSession, table: TableRef, uuid: str, erasures: Sequence[Erasure], *, user_metadata: str | None = None
 ) -> int | None:
     """Delete erased rows from the latest table or a copy. Return the new version, or None if no row matched.
@@ -136,25 +134,27 @@ def sweep(
         return None
     key_type = tables.read(spark, table).schema["key"].dataType
     return tables.merge(
-        _marks(spark, erasures),
+        _build_cutoffs(spark, erasures),
         table,
-        on=f"t.bucket >= 0 AND s.e_digest = {digest_sql(uuid, key_type, 't.key')}"
-        f" AND {_below('t.partition', 't.epoch', 't.offset')}",
+        on=f"t.bucket >= 0 AND s.e_digest = {build_key_digest_sql(uuid, key_type, 't.key')}"
+        f" AND {_build_before_cutoff_sql('t.partition', 't.epoch', 't.offset')}",
         clauses="WHEN MATCHED THEN DELETE",
         scatter=False,
         user_metadata=user_metadata,
     )
 
 
-def _below(partition: str, epoch: str, offset: str) -> str:
+def _build_before_cutoff_sql(partition: str, epoch: str, offset: str) -> str:
     return f"e_partition = {partition} AND ({epoch} < e_epoch OR ({epoch} = e_epoch AND {offset} < e_end))"
 
 
-def _marks(spark: SparkSession, erasures: Sequence[Erasure]) -> DataFrame:
+def _build_cutoffs(spark: SparkSession, erasures: Sequence[Erasure]) -> DataFrame:
     """Build one row per erased key and partition, holding the position of its latest erasure."""
     cutoffs: dict[tuple[str, int], tuple[int, int]] = {}
     for erasure in erasures:
         for index, end in erasure.ends.items():
             key = (erasure.digest, index)
             cutoffs[key] = max(cutoffs.get(key, (-1, -1)), (erasure.epoch, end))
-    return frames.small_frame(spark, MARKS, [(*key, *end) for key, end in sorted(cutoffs.items())]).coalesce(1)
+    return frames.create_local_frame(
+        spark, CUTOFF_COLUMNS, [(*key, *end) for key, end in sorted(cutoffs.items())]
+    ).coalesce(1)

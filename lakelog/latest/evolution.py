@@ -7,14 +7,14 @@ import re
 from typing import TYPE_CHECKING
 
 from lakelog.delta import past, table_properties, tables
-from lakelog.delta.statement import committing
+from lakelog.delta.statement import lock_for_commit
 from lakelog.errors import Damaged, InvalidConfig
 from lakelog.latest import silver
 from lakelog.model.hints import repair_hint
-from lakelog.model.names import TableRef, quoted
-from lakelog.model.records import ddl
+from lakelog.model.names import TableRef, quote_identifier
+from lakelog.model.records import format_ddl
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import Change, plan
+from lakelog.model.widening import Change, plan_type_changes
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -31,15 +31,15 @@ def apply(spark: SparkSession, table: TableRef, changes: list[Change]) -> None:
     """
     for change in changes:
         try:
-            with committing(spark, table), tables.door(table):
-                if not _has(spark, table, change):
-                    _run(spark, table, change)
+            with lock_for_commit(spark, table), tables.translate_errors(table):
+                if not _is_applied(spark, table, change):
+                    _alter_table(spark, table, change)
         except Exception:
-            if not _has(spark, table, change):
+            if not _is_applied(spark, table, change):
                 raise
 
 
-def _has(spark: SparkSession, table: TableRef, change: Change) -> bool:
+def _is_applied(spark: SparkSession, table: TableRef, change: Change) -> bool:
     from pyspark.sql.types import ArrayType, MapType, StructType
 
     data_type: DataType | None = tables.read(spark, table).schema
@@ -52,11 +52,11 @@ def _has(spark: SparkSession, table: TableRef, change: Change) -> bool:
             data_type = (
                 data_type[name].dataType if isinstance(data_type, StructType) and name in data_type.names else None
             )
-    return data_type is not None and ddl(data_type) == change.kind
+    return data_type is not None and format_ddl(data_type) == change.kind
 
 
-def _run(spark: SparkSession, table: TableRef, change: Change) -> None:
-    column = ".".join(quoted(name) for name in change.path)
+def _alter_table(spark: SparkSession, table: TableRef, change: Change) -> None:
+    column = ".".join(quote_identifier(name) for name in change.path)
     if change.added:
         type_names = re.sub("`[^`]*`", "", change.kind)
         if features := {feature: "supported" for name, feature in TYPE_FEATURES.items() if name in type_names}:
@@ -84,19 +84,19 @@ def reconcile(log: TopicLog, schema: StructType) -> bool:
     changes: list[Change] = []
     for name, data_type in wanted.items():
         with contextlib.suppress(InvalidConfig):
-            changes += plan(schema[name].dataType, data_type, (name,))
+            changes += plan_type_changes(schema[name].dataType, data_type, (name,))
     apply(log.spark, log.silver, changes)
     return bool(changes)
 
 
-def require_own(log: TopicLog, at: int | None = None) -> StructType:
+def validate_schema(log: TopicLog, at: int | None = None) -> StructType:
     """Return the latest table's schema, currently or at a version.
 
     Raises:
         Damaged: Another writer added columns, which a merge cannot fill.
     """
-    schema = past.pinned(log.spark, log.silver, at).schema
-    expected = silver.schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
+    schema = past.read_pinned(log.spark, log.silver, at).schema
+    expected = silver.build_latest_schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
     foreign = [name for name in schema.names if name not in expected]
     if foreign:
         raise Damaged(
@@ -107,7 +107,7 @@ def require_own(log: TopicLog, at: int | None = None) -> StructType:
     return schema
 
 
-def types_json(key: DataType, value: DataType) -> str:
+def serialize_types(key: DataType, value: DataType) -> str:
     """Serialize the declared types for the topic's table property."""
     from pyspark.sql.types import StructField, StructType
 

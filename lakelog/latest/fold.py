@@ -12,23 +12,23 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from lakelog.delta import frames
-from lakelog.delta.statement import FEW, interpreted
+from lakelog.delta.statement import INTERPRETED_MAX_ROWS, disable_codegen
 from lakelog.log import bronze
 from lakelog.log.rows import RECORD_COLUMNS
-from lakelog.model.records import Types, header_octets, octets
+from lakelog.model.records import Types, build_size_sql, sum_header_bytes
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
 # Row and byte limits for broadcasting the winners. Above them, both sides of the join are shuffled.
-BROADCAST, BROADCAST_OCTETS = 1_000_000, 64 << 20
+BROADCAST_MAX_ROWS, BROADCAST_MAX_BYTES = 1_000_000, 64 << 20
 # Ranges of up to this many records are ranked by a single task, without a shuffle.
-SMALL = 100_000
+SINGLE_TASK_MAX_RECORDS = 100_000
 
 
 @dataclass(frozen=True)
-class Fold:
+class RankedRange:
     """A ranked range of the log, ready to be compared with the latest table. Both DataFrames are checkpointed.
 
     Attributes:
@@ -59,7 +59,9 @@ class Fold:
         """
         from pyspark.sql import functions as F
 
-        small = self.size <= BROADCAST and sum(self.octets[side] for side in wide_columns) <= BROADCAST_OCTETS
+        small = (
+            self.size <= BROADCAST_MAX_ROWS and sum(self.octets[side] for side in wide_columns) <= BROADCAST_MAX_BYTES
+        )
         return F.broadcast(frame) if small else frame
 
     @cached_property
@@ -67,13 +69,13 @@ class Fold:
         """The bytes in the winners' keys (``key``) and values and headers (``value``). Cost: one small Spark job."""
         from pyspark.sql import functions as F
 
-        key = F.expr(octets("key", self.types.key))
-        value = F.expr(octets("value", self.types.value)) + header_octets(F.col("headers"))
-        with interpreted(self.rows.sparkSession, self.size <= FEW):
-            return frames.sums(self.rows.filter(self.is_winner()), key=key, value=value)
+        key = F.expr(build_size_sql("key", self.types.key))
+        value = F.expr(build_size_sql("value", self.types.value)) + sum_header_bytes(F.col("headers"))
+        with disable_codegen(self.rows.sparkSession, self.size <= INTERPRETED_MAX_ROWS):
+            return frames.sum_columns(self.rows.filter(self.is_winner()), key=key, value=value)
 
 
-def fold(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> Fold:
+def rank_range(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> RankedRange:
     """Rank the records from ``start`` to ``ends`` (exclusive) at log version ``at``, by (partition, key).
 
     Cost: the range is read once and cached. Up to 100,000 records are sorted in one task. Larger ranges take an
@@ -82,34 +84,34 @@ def fold(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: i
     from pyspark.sql import functions as F
 
     size = sum(end - start[index] for index, end in ends.items())
-    rows = sliced(log, start, ends, at)
-    if size <= SMALL:
-        with interpreted(log.spark, size <= FEW):
-            return Fold(log.types, frames.kept(ranked(log, rows.coalesce(1))), size)
+    rows = read_with_versions(log, start, ends, at)
+    if size <= SINGLE_TASK_MAX_RECORDS:
+        with disable_codegen(log.spark, size <= INTERPRETED_MAX_ROWS):
+            return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, rows.coalesce(1))), size)
     if log.rule.versioned:
-        return Fold(log.types, frames.kept(ranked(log, rows)), size)
-    records = frames.kept(rows)
+        return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, rows)), size)
+    records = frames.checkpoint_lazily(rows)
     last = (
         records.filter("key IS NOT NULL")
         .groupBy("partition", "key")
         .agg(F.max("offset").alias("offset"))
         .select("partition", "offset")
     )
-    last = F.broadcast(last) if size <= BROADCAST else last
+    last = F.broadcast(last) if size <= BROADCAST_MAX_ROWS else last
     winners = records.join(last, ["partition", "offset"], "left_semi")
-    return Fold(
+    return RankedRange(
         log.types,
-        frames.kept(winners.select("*", F.col("offset").alias("rank"), F.col("offset").alias("best"))),
+        frames.checkpoint_lazily(winners.select("*", F.col("offset").alias("rank"), F.col("offset").alias("best"))),
         size,
         records,
     )
 
 
-def sliced(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> DataFrame:
+def read_with_versions(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> DataFrame:
     """Read the records from ``start`` to ``ends`` (exclusive), adding their bucket, version and validity flag."""
     from pyspark.sql import functions as F
 
-    rows = bronze.between(log, start, ends, at)
+    rows = bronze.read_range(log, start, ends, at)
     buckets = log.config.number("silver.buckets")
     bucket = F.lit(0) if buckets == 1 else F.pmod(F.xxhash64("key"), F.lit(buckets))
     invalid = [log.rule.invalid_version().alias("invalid")] * (log.rule.strategy == "header")
@@ -118,7 +120,7 @@ def sliced(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at:
     )
 
 
-def ranked(log: TopicLog, rows: DataFrame) -> DataFrame:
+def add_ranks(log: TopicLog, rows: DataFrame) -> DataFrame:
     """Add each row's ``rank``, its key's ``best`` rank and, for versioned rules, the best rank ``before`` it."""
     from pyspark.sql import Window
     from pyspark.sql import functions as F

@@ -8,18 +8,25 @@ from typing import Any, NamedTuple
 
 from lakelog.errors import Damaged, Refused, VersionMismatch
 from lakelog.latest import evolution, rebuild, upsert
-from lakelog.latest.progress import COUNTS, LogPlace, Progress, format_new_epoch_advice, progress, require_held
+from lakelog.latest.progress import (
+    COUNTS,
+    LogPosition,
+    Progress,
+    format_new_epoch_advice,
+    read_progress,
+    require_within_log,
+)
 from lakelog.log import bronze
-from lakelog.log.state import require_whole, require_writable
-from lakelog.log.tail import LogEnd, log_end
+from lakelog.log.state import require_complete_log, require_writable
+from lakelog.log.tail import LogEnd, read_log_end
 from lakelog.model.hints import rebuild_hint, repair_hint
-from lakelog.model.snapshot_id import common_end
-from lakelog.model.steps import step_ends
+from lakelog.model.snapshot_id import find_common_end
+from lakelog.model.steps import plan_step_ends
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Merged
 
 
-def not_whole(log: TopicLog, state: Progress | None) -> str:
+def format_incomplete_log_advice(log: TopicLog, state: Progress | None) -> str:
     """Build the advice for a rebuild that is impossible because records were removed from the log."""
     if state is None or state.rule == log.rule:
         return (
@@ -32,7 +39,7 @@ def not_whole(log: TopicLog, state: Progress | None) -> str:
 
 
 @dataclass(frozen=True)
-class Span:
+class MergeRange:
     """A merge's offset range, with the epoch and batch ID of the last record in each partition that advances."""
 
     start: Mapping[int, int]
@@ -41,7 +48,7 @@ class Span:
     batches: Mapping[int, str | None] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, start: Mapping[int, int], positions: Mapping[int, LogPlace]) -> Span:
+    def of(cls, start: Mapping[int, int], positions: Mapping[int, LogPosition]) -> MergeRange:
         """Create the range from the ``start`` offsets to the given log positions."""
         moved = {index: position for index, position in sorted(positions.items()) if position.end > start[index]}
         return cls(
@@ -66,7 +73,7 @@ class MergeOptions:
     max_records: int | None = None
     rebuild: bool = False
     expected_version: int | None = None
-    span: Span | None = None
+    span: MergeRange | None = None
 
 
 class StaleMerge(Exception):
@@ -82,7 +89,7 @@ class MergePlan:
     pending: upsert.PendingCommit | None = None
 
     @property
-    def winners(self) -> upsert.Winners | None:
+    def winners(self) -> upsert.PendingChanges | None:
         """The changes for a quality gate to check, if any."""
         return None if self.pending is None else self.pending.winners
 
@@ -109,8 +116,8 @@ def plan_merge(
         Damaged: The latest table is missing, belongs to another log, or has records that the log has lost.
         Conflict: The schema update hit a commit conflict, or a multi-table operation is pending.
     """
-    known_rows = rebuild.found(log) if options.rebuild else None
-    state = _progress(log, options, from_rows)
+    known_rows = rebuild.read_rebuild_baseline(log) if options.rebuild else None
+    state = _read_progress_if_needed(log, options, from_rows)
     if state is not None and options.expected_version is not None and state.version != options.expected_version:
         raise VersionMismatch(
             f"{log.name}: the latest table is at version {state.version}, not the expected version"
@@ -120,27 +127,27 @@ def plan_merge(
         )
     needs_rebuild = state is None or options.rebuild or (state.rule != log.rule and state.empty)
     if needs_rebuild and not options.rebuild:
-        known_rows = rebuild.found(log)
+        known_rows = rebuild.read_rebuild_baseline(log)
     # Read the log end after the progress. Otherwise a concurrent merge could move the progress past it.
-    end = log_end(log, known=known, pin=True)
+    end = read_log_end(log, known=known, pin=True)
     require_writable(log, end)
     if state is None or needs_rebuild:
-        require_whole(log, log.name, end, remedy=not_whole(log, state))
-        _require_span(log, options, Span.of(end.starts(), places(end)))
+        require_complete_log(log, log.name, end, remedy=format_incomplete_log_advice(log, state))
+        _require_span(log, options, MergeRange.of(end.starts(), get_end_positions(end)))
         pending = rebuild.prepare_rebuild(
-            log, end.starts(), places(end), known_rows, bronze_version=end.version, now=now
+            log, end.starts(), get_end_positions(end), known_rows, bronze_version=end.version, now=now
         )
         return MergePlan(end, end.ends(), pending)
     require_rule(log, state)
     require_same_log(log, state, end)
-    require_reached(log, state, end)
-    if evolution.reconcile(log, evolution.require_own(log)):
+    require_no_gap(log, state, end)
+    if evolution.reconcile(log, evolution.validate_schema(log)):
         raise StaleMerge
     if options.span is None:
-        positions = _up_to(log, state, end, options.max_records)
+        positions = _choose_end_positions(log, state, end, options.max_records)
     else:
-        positions = _exactly(log, state, end, options.span.ends)
-        _require_span(log, options, Span.of(state.next, positions))
+        positions = _resolve_positions(log, state, end, options.span.ends)
+        _require_span(log, options, MergeRange.of(state.next, positions))
     ends = {index: position.end for index, position in positions.items()}
     if ends == state.next:
         return MergePlan(end, ends)
@@ -160,10 +167,10 @@ def commit_merge(log: TopicLog, plan: MergePlan) -> Merged:
     version = plan.pending.commit()
     if version is None:
         raise StaleMerge
-    return _merged(log.name, version, plan.pending.step, plan.end.ends())
+    return _build_result(log.name, version, plan.pending.step, plan.end.ends())
 
 
-def _require_span(log: TopicLog, options: MergeOptions, actual: Span) -> None:
+def _require_span(log: TopicLog, options: MergeOptions, actual: MergeRange) -> None:
     """Check that the merge covers exactly the offsets and records in ``options.span``, if that is set."""
     expected = options.span
     if expected is None or expected == actual:
@@ -180,30 +187,32 @@ def _require_span(log: TopicLog, options: MergeOptions, actual: Span) -> None:
     )
 
 
-def _exactly(log: TopicLog, state: Progress, end: LogEnd, ends: Mapping[int, int]) -> dict[int, LogPlace]:
+def _resolve_positions(log: TopicLog, state: Progress, end: LogEnd, ends: Mapping[int, int]) -> dict[int, LogPosition]:
     """Resolve end offsets to log positions. An offset that is not a batch boundary resolves to the log end."""
-    last, start = places(end), state.next
+    last, start = get_end_positions(end), state.next
     inside = {index: stop for index, stop in ends.items() if index in last and start[index] < stop < last[index].end}
     batch_ids = (
-        bronze.batches_at(log, {index: stop - 1 for index, stop in inside.items()}, end.version) if inside else {}
+        bronze.find_batches_ending_at(log, {index: stop - 1 for index, stop in inside.items()}, end.version)
+        if inside
+        else {}
     )
     advanced = {
-        index: LogPlace(stop, end.tails[index].state.epoch_at(stop - 1), batch_ids[index])
+        index: LogPosition(stop, end.tails[index].state.epoch_at(stop - 1), batch_ids[index])
         for index, stop in inside.items()
         if index in batch_ids
     }
     unchanged = {
-        index: LogPlace(stop, end.tails[index].state.epoch_at(stop - 1), state.batches.get(index))
+        index: LogPosition(stop, end.tails[index].state.epoch_at(stop - 1), state.batches.get(index))
         for index, stop in ends.items()
         if index in last and stop == start[index] < last[index].end
     }
     return {**last, **advanced, **unchanged}
 
 
-def _progress(log: TopicLog, options: MergeOptions, from_rows: bool) -> Progress | None:
+def _read_progress_if_needed(log: TopicLog, options: MergeOptions, from_rows: bool) -> Progress | None:
     """Read the merge progress. Return None if it is damaged and an unconditional rebuild was requested."""
     try:
-        return progress(log, from_rows=from_rows)
+        return read_progress(log, from_rows=from_rows)
     except Damaged:
         if options.rebuild and options.expected_version is None:
             return None
@@ -237,8 +246,8 @@ def require_same_log(log: TopicLog, state: Progress, end: LogEnd) -> None:
 
     Cost: one small Spark job if anything was appended since the last merge.
     """
-    require_held(log.name, state, end.ends())
-    for index, mismatch in other_appends(log, state, end).items():
+    require_within_log(log.name, state, end.ends())
+    for index, mismatch in find_mismatched_batches(log, state, end).items():
         raise Damaged(
             f"{log.name}: the latest table has merged partition {index} up to offset {state.next[index]}, ending with"
             f" batch {mismatch.merged}, but the log has {mismatch.held or 'no batch'} there: offsets were reused."
@@ -246,7 +255,7 @@ def require_same_log(log: TopicLog, state: Progress, end: LogEnd) -> None:
             expected=mismatch.merged,
             actual=mismatch.held,
         )
-    for index, diverged_at in parted(state, end).items():
+    for index, diverged_at in find_diverged_partitions(state, end).items():
         raise Damaged(
             f"{log.name}: the latest table has merged partition {index} up to offset {state.next[index]} in epoch"
             f" {state.marks[index].epoch}, but the log diverged at offset {diverged_at} after a restore or repair."
@@ -256,25 +265,25 @@ def require_same_log(log: TopicLog, state: Progress, end: LogEnd) -> None:
         )
 
 
-def parted(state: Progress, end: LogEnd) -> dict[int, int]:
+def find_diverged_partitions(state: Progress, end: LogEnd) -> dict[int, int]:
     """Return the offset where the epochs diverge, for partitions whose log starts at the merged offset."""
     diverged = {}
     for index, mark in sorted(state.marks.items()):
         log_state, stop = end.tails[index].state, state.next[index]
-        shared = common_end(log_state.epochs, mark.epoch, stop)
+        shared = find_common_end(log_state.epochs, mark.epoch, stop)
         if log_state.origin < stop == log_state.start and shared < stop:
             diverged[index] = shared
     return diverged
 
 
-class Appends(NamedTuple):
+class BatchMismatch(NamedTuple):
     """The ID of the last merged batch, and of the batch that ends at the same offset in the log (if any)."""
 
     merged: str
     held: str | None
 
 
-def other_appends(log: TopicLog, state: Progress, end: LogEnd) -> dict[int, Appends]:
+def find_mismatched_batches(log: TopicLog, state: Progress, end: LogEnd) -> dict[int, BatchMismatch]:
     """Find the partitions whose last merged batch differs from the log's. Cost: at most one small Spark job."""
     merged = {
         index: batch for index, batch in state.batches.items() if state.next[index] > end.tails[index].state.start
@@ -282,15 +291,15 @@ def other_appends(log: TopicLog, state: Progress, end: LogEnd) -> dict[int, Appe
     in_log = {index: end.tails[index].batch for index in merged if end.tails[index].end == state.next[index]}
     behind = {index: state.next[index] - 1 for index in merged if index not in in_log}
     if behind:
-        in_log |= bronze.batches_at(log, behind, end.version)
+        in_log |= bronze.find_batches_ending_at(log, behind, end.version)
     return {
-        index: Appends(batch, in_log.get(index))
+        index: BatchMismatch(batch, in_log.get(index))
         for index, batch in sorted(merged.items())
         if in_log.get(index) != batch
     }
 
 
-def require_reached(log: TopicLog, state: Progress, end: LogEnd) -> None:
+def require_no_gap(log: TopicLog, state: Progress, end: LogEnd) -> None:
     """Check that the log has everything after the merged offsets, which a manual rollback may have lowered.
 
     Without this check, a merge would silently skip the removed records.
@@ -315,36 +324,38 @@ def require_reached(log: TopicLog, state: Progress, end: LogEnd) -> None:
             )
 
 
-def places(end: LogEnd) -> dict[int, LogPlace]:
+def get_end_positions(end: LogEnd) -> dict[int, LogPosition]:
     """Convert the log end to a position for each partition."""
     return {
-        index: LogPlace(tail.end, tail.state.epoch_at(tail.end - 1), tail.batch)
+        index: LogPosition(tail.end, tail.state.epoch_at(tail.end - 1), tail.batch)
         for index, tail in sorted(end.tails.items())
     }
 
 
-def _up_to(log: TopicLog, state: Progress, end: LogEnd, max_records: int | None) -> dict[int, LogPlace]:
+def _choose_end_positions(
+    log: TopicLog, state: Progress, end: LogEnd, max_records: int | None
+) -> dict[int, LogPosition]:
     """Choose where the merge stops: at the log end, or on a batch boundary after about ``max_records``."""
     start, all_ends = state.next, end.ends()
-    last = places(end)
+    last = get_end_positions(end)
     if max_records is None or sum(all_ends[index] - start[index] for index in all_ends) <= max_records:
         return last
-    batches = bronze.batch_ends(log, start, end.version)
+    batches = bronze.read_batch_ends(log, start, end.version)
     steps, batch_ids = (
-        step_ends(start, batches, max_records),
+        plan_step_ends(start, batches, max_records),
         {(batch_end.partition, batch_end.end): batch_end.batch for batch_end in batches},
     )
     return {
         index: last[index]
         if step == all_ends[index]
-        else LogPlace(
+        else LogPosition(
             step, end.tails[index].state.epoch_at(step - 1), batch_ids.get((index, step)) or state.batches.get(index)
         )
         for index, step in steps.items()
     }
 
 
-def _merged(name: str, version: int | None, step: upsert.Step, all_ends: Mapping[int, int]) -> Merged:
+def _build_result(name: str, version: int | None, step: upsert.MergeStep, all_ends: Mapping[int, int]) -> Merged:
     remaining = sum(all_ends[index] - end for index, end in step.ends.items())
     counts: dict[str, Any] = {count: step.total(count) for count in COUNTS}
     counts |= {"remaining": remaining, "late_after_delete_examples": step.late_after_delete}

@@ -14,11 +14,11 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta.commits import sign_of
+from lakelog.delta.commits import get_commit_tag
 from lakelog.delta.reader import TableReader, open_table
 from lakelog.errors import Damaged, NotFound
-from lakelog.latest.control_rows import control_rows, control_rows_of, hashed
-from lakelog.log.notes import is_harmless, is_restore
+from lakelog.latest.control_rows import collect_control_rows, hash_rows, read_control_rows
+from lakelog.log.notes import is_restore, preserves_data
 from lakelog.model.hints import repair_hint
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
@@ -41,9 +41,9 @@ COUNTS = (
     "unkeyed",
 )
 # Number of recent commits to search for a manual rollback.
-LOOK_BACK = 50
+ROLLBACK_SEARCH_LIMIT = 50
 # The commit metadata key, and the maximum length in characters. Larger progress is stored only in the control rows.
-NOTE, NOTE_MOST = "lakelog.progress", 32_768
+METADATA_KEY, MAX_METADATA_LENGTH = "lakelog.progress", 32_768
 
 
 def format_new_epoch_advice() -> str:
@@ -57,7 +57,7 @@ def format_rebuild_advice() -> str:
 
 
 @dataclass(frozen=True)
-class LogPlace:
+class LogPosition:
     """A batch boundary in a partition: the next offset, the epoch, and the ID of the batch ending there, if any."""
 
     end: int
@@ -66,7 +66,7 @@ class LogPlace:
 
 
 @dataclass(frozen=True)
-class Mark:
+class PartitionProgress:
     """A partition's control row: the last merged offset, its epoch, and the remaining fields as JSON."""
 
     offset: int
@@ -79,8 +79,8 @@ class Mark:
         return hashlib.sha256(f"{self.offset} {self.epoch} {self.control}".encode()).hexdigest()
 
 
-def digest_sql(row: str = "") -> str:
-    """Build the SQL equivalent of `Mark.digest`. ``row`` is an optional table alias."""
+def build_row_digest_sql(row: str = "") -> str:
+    """Build the SQL equivalent of `PartitionProgress.digest`. ``row`` is an optional table alias."""
     alias = f"{row}." if row else ""
     return f"sha2(concat_ws(' ', {alias}offset, {alias}epoch, {alias}control), 256)"
 
@@ -95,14 +95,14 @@ class Progress:
         by_hand: Whether an external RESTORE or write put the table in this state.
     """
 
-    marks: dict[int, Mark]
+    marks: dict[int, PartitionProgress]
     version: int | None = None
     by_hand: bool = False
 
     @classmethod
     def start(
         cls,
-        ends: Mapping[int, LogPlace],
+        ends: Mapping[int, LogPosition],
         counts: Mapping[int, Mapping[str, int]],
         *,
         rule: OrderingRule,
@@ -117,15 +117,20 @@ class Progress:
             "generation": generation,
             **({"remembers": True} if remembers else {}),
         }
-        return cls({index: _mark(position, common, counts.get(index, {})) for index, position in sorted(ends.items())})
+        return cls(
+            {
+                index: _build_partition_progress(position, common, counts.get(index, {}))
+                for index, position in sorted(ends.items())
+            }
+        )
 
-    def after(self, ends: Mapping[int, LogPlace], counts: Mapping[int, Mapping[str, int]]) -> Progress:
+    def after(self, ends: Mapping[int, LogPosition], counts: Mapping[int, Mapping[str, int]]) -> Progress:
         """Return the progress after merging up to ``ends``. Partitions that do not advance are unchanged."""
         marks = dict(self.marks)
         for index, position in ends.items():
             if position.end > self.next[index]:
                 before, added = self.controls[index]["counts"], counts.get(index, {})
-                marks[index] = _mark(
+                marks[index] = _build_partition_progress(
                     position, self.controls[index], {n: before.get(n, 0) + added.get(n, 0) for n in COUNTS}
                 )
         return Progress(marks)
@@ -133,7 +138,7 @@ class Progress:
     def with_restore_id(self, identity: str) -> Progress:
         """Tag the progress with a restore ID, which fences every merge that read the previous progress."""
         marks = {
-            index: Mark(
+            index: PartitionProgress(
                 mark.offset, mark.epoch, json.dumps({**self.controls[index], "restore": identity}, sort_keys=True)
             )
             for index, mark in self.marks.items()
@@ -202,8 +207,8 @@ class Progress:
 
     @property
     def fingerprint(self) -> str:
-        """A hash of all control rows, equal to the result of `fingerprint_of`."""
-        return hashed((index, mark.offset, mark.epoch, mark.control) for index, mark in self.marks.items())
+        """A hash of all control rows, equal to the result of `select_fingerprint`."""
+        return hash_rows((index, mark.offset, mark.epoch, mark.control) for index, mark in self.marks.items())
 
     def totals(self) -> dict[str, int]:
         """Sum the counts of all partitions since the table was created or rebuilt."""
@@ -214,20 +219,22 @@ class Progress:
         if self.by_hand:
             return None
         text = json.dumps(
-            {NOTE: {str(index): [mark.offset, mark.epoch, mark.control] for index, mark in self.marks.items()}}
+            {METADATA_KEY: {str(index): [mark.offset, mark.epoch, mark.control] for index, mark in self.marks.items()}}
         )
-        return text if len(text) <= NOTE_MOST else None
+        return text if len(text) <= MAX_METADATA_LENGTH else None
 
 
-def _mark(position: LogPlace, common: Mapping[str, Any], counts: Mapping[str, int]) -> Mark:
-    return Mark(
+def _build_partition_progress(
+    position: LogPosition, common: Mapping[str, Any], counts: Mapping[str, int]
+) -> PartitionProgress:
+    return PartitionProgress(
         position.end - 1,
         position.epoch,
         json.dumps({**common, "batch": position.batch, "counts": dict(counts)}, sort_keys=True),
     )
 
 
-def progress(
+def read_progress(
     log: TopicLog, *, from_rows: bool = False, passing_over: Sequence[int] = (), silver: TableReader | None = None
 ) -> Progress:
     """Read the merge progress from silver's newest commit, or from its control rows if that commit is not a merge.
@@ -246,24 +253,24 @@ def progress(
         newest = silver.history(1)[0]
     except NotFound as error:
         raise build_missing_table_error(log.silver) from error
-    recorded, version = noted_progress(newest), int(newest["version"])
+    recorded, version = parse_commit_progress(newest), int(newest["version"])
     if recorded is not None and not from_rows:
-        return own(log, recorded)
-    commits = silver.history(LOOK_BACK) if recorded is None else []
-    state = from_control_rows(log.silver, control_rows_of(silver.at_version(version)), version)
-    by_hand = _brought_back([commit for commit in commits if commit["version"] not in passing_over], state.marks)
-    return own(log, replace(state, by_hand=by_hand))
+        return validate_progress(log, recorded)
+    commits = silver.history(ROLLBACK_SEARCH_LIMIT) if recorded is None else []
+    state = parse_control_rows(log.silver, collect_control_rows(silver.at_version(version)), version)
+    by_hand = _was_rolled_back([commit for commit in commits if commit["version"] not in passing_over], state.marks)
+    return validate_progress(log, replace(state, by_hand=by_hand))
 
 
 def open_silver(log: TopicLog) -> TableReader:
-    """Open the latest table for `progress`. One of the two raises `Damaged` if the table is missing."""
+    """Open the latest table for `read_progress`. One of the two raises `Damaged` if the table is missing."""
     try:
         return open_table(log.spark, log.silver)
     except NotFound as error:
         raise build_missing_table_error(log.silver) from error
 
 
-def own(log: TopicLog, state: Progress) -> Progress:
+def validate_progress(log: TopicLog, state: Progress) -> Progress:
     """Check that the progress belongs to this log and covers all its partitions, and return it.
 
     Raises:
@@ -278,11 +285,11 @@ def own(log: TopicLog, state: Progress) -> Progress:
             actual=state.uuid,
         )
     if sorted(state.marks) != list(range(log.partitions)):
-        raise not_as_left(log.silver)
+        raise build_invalid_progress_error(log.silver)
     return state
 
 
-def _brought_back(rows: Sequence[Row], marks: Mapping[int, Mark]) -> bool:
+def _was_rolled_back(rows: Sequence[Row], marks: Mapping[int, PartitionProgress]) -> bool:
     """Return whether an external writer changed the progress since lakelog last recorded it in a commit.
 
     Any RESTORE counts. Another external data change, such as an overwrite with older rows, counts if ``marks`` differ
@@ -290,42 +297,44 @@ def _brought_back(rows: Sequence[Row], marks: Mapping[int, Mark]) -> bool:
     """
     changed = False
     for row in rows:
-        recorded = noted_progress(row)
+        recorded = parse_commit_progress(row)
         if recorded is not None:
             return changed and recorded.marks != marks
         if is_restore(row):
             return True
-        changed = changed or _is_foreign(row)
+        changed = changed or _is_external_change(row)
     return changed
 
 
-def _is_foreign(row: Row) -> bool:
+def _is_external_change(row: Row) -> bool:
     """Return whether a commit may have changed rows and lacks the tag that lakelog puts on its own commits."""
-    tag = sign_of(row) or ""
-    return row["version"] != 0 and not is_harmless(row) and not ('"commit"' in tag or '"lakelog' in tag)
+    tag = get_commit_tag(row) or ""
+    return row["version"] != 0 and not preserves_data(row) and not ('"commit"' in tag or '"lakelog' in tag)
 
 
-def noted_progress(newest: Row) -> Progress | None:
+def parse_commit_progress(newest: Row) -> Progress | None:
     """Parse the progress from a commit's metadata. Return None if the commit is not a merge."""
     try:
-        encoded = json.loads(sign_of(newest) or "{}").get(NOTE)
+        encoded = json.loads(get_commit_tag(newest) or "{}").get(METADATA_KEY)
     except (ValueError, AttributeError):
         encoded = None
     if encoded and newest["operation"].upper().startswith(("MERGE", "WRITE", "CREATE")):
-        return Progress({int(index): Mark(*mark) for index, mark in encoded.items()}, int(newest["version"]))
+        return Progress(
+            {int(index): PartitionProgress(*mark) for index, mark in encoded.items()}, int(newest["version"])
+        )
     return None
 
 
-def stored(spark: SparkSession, table: TableRef, at: int | None = None) -> Progress:
+def read_stored_progress(spark: SparkSession, table: TableRef, at: int | None = None) -> Progress:
     """Read the progress from the control rows.
 
     Raises:
         Damaged: The control rows are missing, duplicated or invalid.
     """
-    return from_control_rows(table, control_rows(spark, table, at))
+    return parse_control_rows(table, read_control_rows(spark, table, at))
 
 
-def from_control_rows(
+def parse_control_rows(
     table: object, rows: Sequence[Mapping[str, Any]], version: int | None = None, *, remedy: str | None = None
 ) -> Progress:
     """Parse and validate control rows. ``remedy`` replaces the default advice in the error.
@@ -333,13 +342,15 @@ def from_control_rows(
     Raises:
         Damaged: The control rows are missing, duplicated or invalid.
     """
-    state = Progress({row["partition"]: Mark(row["offset"], row["epoch"], row["control"]) for row in rows}, version)
+    state = Progress(
+        {row["partition"]: PartitionProgress(row["offset"], row["epoch"], row["control"]) for row in rows}, version
+    )
     if not rows or len(state.marks) < len(rows) or not state.is_valid:
-        raise not_as_left(table, remedy)
+        raise build_invalid_progress_error(table, remedy)
     return state
 
 
-def not_as_left(table: object, remedy: str | None = None) -> Damaged:
+def build_invalid_progress_error(table: object, remedy: str | None = None) -> Damaged:
     """Build the error for a latest table whose progress cannot be read."""
     advice = remedy or format_rebuild_advice()
     return Damaged(f"{table}: the control rows that track merge progress are missing or invalid. {advice}")
@@ -350,7 +361,7 @@ def build_missing_table_error(table: object) -> Damaged:
     return Damaged(f"{table}: the latest table is missing. {format_rebuild_advice()}")
 
 
-def require_held(topic: str, state: Progress, ends: Mapping[int, int]) -> None:
+def require_within_log(topic: str, state: Progress, ends: Mapping[int, int]) -> None:
     """Check that the merge progress is not ahead of the log.
 
     Raises:

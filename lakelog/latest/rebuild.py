@@ -7,17 +7,23 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import table_properties, tables
-from lakelog.delta.errors import door, raised
-from lakelog.delta.lock import held
+from lakelog.delta.errors import has_error_marker, translate_errors
+from lakelog.delta.lock import table_lock
 from lakelog.delta.table_properties import IDENTITY
 from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, NotFound
 from lakelog.latest import silver
 from lakelog.latest.compare import compare
-from lakelog.latest.control_rows import CONTROL_BUCKET, control_rows, fingerprint, has_control, said
-from lakelog.latest.fill import fill, large
-from lakelog.latest.fold import fold
-from lakelog.latest.progress import LogPlace, Progress
-from lakelog.latest.upsert import PROGRESS_MOVED, PendingCommit, Step, Winners, gated
+from lakelog.latest.control_rows import (
+    CONTROL_BUCKET,
+    compute_fingerprint,
+    has_control_columns,
+    parse_control,
+    read_control_rows,
+)
+from lakelog.latest.fill import compute_initial_changes, is_large_range
+from lakelog.latest.fold import rank_range
+from lakelog.latest.progress import LogPosition, Progress
+from lakelog.latest.upsert import PROGRESS_MOVED, MergeStep, PendingChanges, PendingCommit, guard_control_rows
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.topic_log import TopicLog
 
@@ -26,20 +32,20 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True)
-class Unread:
+class UnreadableControlRows:
     """Indicates that the control rows at ``version`` are unreadable because a file is missing or corrupt."""
 
     version: int
 
 
-def found(log: TopicLog) -> list[dict[str, Any]] | Unread | None:
+def read_rebuild_baseline(log: TopicLog) -> list[dict[str, Any]] | UnreadableControlRows | None:
     """Read the raw control rows that guard a rebuild, or None if the table is missing. Cost: two small jobs."""
     try:
-        version = tables.newest_version(log.spark, log.silver)
+        version = tables.read_latest_version(log.spark, log.silver)
         try:
-            return control_rows(log.spark, log.silver)
+            return read_control_rows(log.spark, log.silver)
         except Damaged:
-            return Unread(version)
+            return UnreadableControlRows(version)
     except NotFound:
         return None
 
@@ -47,13 +53,13 @@ def found(log: TopicLog) -> list[dict[str, Any]] | Unread | None:
 def rebuild(
     log: TopicLog,
     starts: Mapping[int, int],
-    positions: Mapping[int, LogPlace],
-    known: list[dict[str, Any]] | Unread | None,
+    positions: Mapping[int, LogPosition],
+    known: list[dict[str, Any]] | UnreadableControlRows | None,
     *,
     bronze_version: int,
     now: int,
     remember: Mapping[int, int] | None = None,
-) -> tuple[int | None, Step]:
+) -> tuple[int | None, MergeStep]:
     """Replace all rows of the latest table by merging the entire log under the current rule. Resets the counts.
 
     This also works if the table is missing, has missing or duplicate control rows, or belongs to another log (its
@@ -64,7 +70,7 @@ def rebuild(
         log: The topic's log.
         starts: The log start offset of each partition.
         positions: The log end of each partition.
-        known: The result of `found`. Read it before the log end, so that any later merge or restore is detected.
+        known: The result of `read_rebuild_baseline`. Read it before the log end, so that any later merge or restore is detected.
         bronze_version: The version of the log table at that end.
         now: The current time in milliseconds.
         remember: For a cleaned log, the offset in each partition below which tombstones may have been removed. If the
@@ -85,8 +91,8 @@ def rebuild(
 def prepare_rebuild(
     log: TopicLog,
     starts: Mapping[int, int],
-    positions: Mapping[int, LogPlace],
-    known: list[dict[str, Any]] | Unread | None,
+    positions: Mapping[int, LogPosition],
+    known: list[dict[str, Any]] | UnreadableControlRows | None,
     *,
     bronze_version: int,
     now: int,
@@ -98,37 +104,37 @@ def prepare_rebuild(
     counts: dict[int, dict[str, int]] = {}
     data, winners = None, None
     readable = known if isinstance(known, list) else []
-    generation, ours = _generation(log, readable, now)
+    generation, ours = _compute_next_generation(log, readable, now)
     # Versions stored under a different rule are not comparable, and may even have a different type.
-    comparable = log.rule.versioned and known is not None and ours and _same_rule(log, readable)
-    remembered = silver.withheld(log, remember) if comparable and remember is not None else None
+    comparable = log.rule.versioned and known is not None and ours and _has_same_rule(log, readable)
+    remembered = silver.read_cleaned_deletes(log, remember) if comparable and remember is not None else None
     if any(end > start[index] for index, end in ends.items()):
         # Comparing with remembered versions needs every winner's rank, which the fast path does not compute.
-        use_fast_path = remembered is None and large(start, ends)
+        use_fast_path = remembered is None and is_large_range(start, ends)
         compared = (
-            fill(log, start, ends, bronze_version)
+            compute_initial_changes(log, start, ends, bronze_version)
             if use_fast_path
-            else compare(log, fold(log, start, ends, bronze_version), None)
+            else compare(log, rank_range(log, start, ends, bronze_version), None)
         )
         changes = compared.changes
         if remembered is not None:
-            changes, retained = silver.carried(log, remembered, ends, changes)
-        counts, data = compared.counts, silver.stored_rows(log, changes, now)
+            changes, retained = silver.carry_over_deletes(log, remembered, ends, changes)
+        counts, data = compared.counts, silver.to_stored_rows(log, changes, now)
         data = data if remembered is None else data.unionAll(retained)
-        winners = Winners(changes, Step(start, ends, counts), None, positions, anew=True)
+        winners = PendingChanges(changes, MergeStep(start, ends, counts), None, positions, anew=True)
     carried = remembered is not None and data is not None
     after = Progress.start(positions, counts, rule=log.rule, uuid=log.uuid, generation=generation, remembers=carried)
     return PendingCommit(
         winners,
-        Step(start, ends, counts),
-        lambda: _written(log, after, data, known, replace=known is not None, ours=ours, now=now),
+        MergeStep(start, ends, counts),
+        lambda: _commit_table(log, after, data, known, replace=known is not None, ours=ours, now=now),
     )
 
 
 def create(
     log: TopicLog,
-    positions: Mapping[int, LogPlace],
-    known: list[dict[str, Any]] | Unread | None,
+    positions: Mapping[int, LogPosition],
+    known: list[dict[str, Any]] | UnreadableControlRows | None,
     *,
     replace: bool,
     now: int,
@@ -145,14 +151,14 @@ def create(
         Conflict: See `rebuild`.
     """
     after = Progress.start(positions, {}, rule=log.rule, uuid=log.uuid, generation=0)
-    return _written(log, after, None, known, replace=replace, ours=False, now=now) is not None
+    return _commit_table(log, after, None, known, replace=replace, ours=False, now=now) is not None
 
 
-def _written(
+def _commit_table(
     log: TopicLog,
     after: Progress,
     data: DataFrame | None,
-    known: list[dict[str, Any]] | Unread | None,
+    known: list[dict[str, Any]] | UnreadableControlRows | None,
     *,
     replace: bool,
     ours: bool,
@@ -162,17 +168,21 @@ def _written(
 
     With ``replace``, this topic's own table (``ours``) is overwritten, and any other table is replaced.
     """
-    control = silver.control_frame(log, after, now)
-    if isinstance(known, Unread):
-        if not _taken_out(log, known, control):
+    control = silver.build_progress_frame(log, after, now)
+    if isinstance(known, UnreadableControlRows):
+        if not _delete_control_rows(log, known, control):
             return None
         known = []
     if known is not None:
         # Read the control rows inside the replacing transaction, so that concurrent commits conflict.
         current = tables.read(log.spark, log.silver)
         # Spark Connect resolves the table only at this point.
-        with door(log.silver):
-            control = gated(control, current, fingerprint(known)) if has_control(current.columns) else control
+        with translate_errors(log.silver):
+            control = (
+                guard_control_rows(control, current, compute_fingerprint(known))
+                if has_control_columns(current.columns)
+                else control
+            )
     rows = control if data is None else data.unionAll(control)
     try:
         if replace and ours:
@@ -183,7 +193,7 @@ def _written(
             rows,
             log.silver,
             partitioned_by=("bucket",),
-            properties=silver.table_settings(log),
+            properties=silver.build_table_properties(log),
             replace=replace,
             user_metadata=after.to_commit_metadata(),
         )
@@ -194,12 +204,12 @@ def _written(
             # The other writer occupies the path before its table becomes visible.
             table_properties.wait_for(log.spark, log.silver, IDENTITY)
     except Exception as error:
-        if not raised(error, PROGRESS_MOVED):
+        if not has_error_marker(error, PROGRESS_MOVED):
             raise
     return None
 
 
-def _taken_out(log: TopicLog, known: Unread, like: DataFrame) -> bool:
+def _delete_control_rows(log: TopicLog, known: UnreadableControlRows, like: DataFrame) -> bool:
     """Delete unreadable control rows by partition, without opening their files.
 
     Returns False if another writer has committed since ``known``. An interruption leaves the table without readable
@@ -207,8 +217,8 @@ def _taken_out(log: TopicLog, known: Unread, like: DataFrame) -> bool:
     """
     from pyspark.sql import functions as F
 
-    with held(log.spark, log.silver):
-        if tables.newest_version(log.spark, log.silver) != known.version:
+    with table_lock(log.spark, log.silver):
+        if tables.read_latest_version(log.spark, log.silver) != known.version:
             return False
         version = tables.replace(
             like.filter(F.lit(False)), log.silver, F.col("bucket") == CONTROL_BUCKET, user_metadata=None
@@ -216,19 +226,19 @@ def _taken_out(log: TopicLog, known: Unread, like: DataFrame) -> bool:
     return version == known.version + 1
 
 
-def _same_rule(log: TopicLog, known: Sequence[dict[str, Any]]) -> bool:
+def _has_same_rule(log: TopicLog, known: Sequence[dict[str, Any]]) -> bool:
     """Return whether the control rows specify the topic's current ordering rule."""
-    rules = {said(row).get("rule") for row in known}
+    rules = {parse_control(row).get("rule") for row in known}
     return all(rule is not None and OrderingRule.from_json(rule) == log.rule for rule in rules)
 
 
-def _generation(log: TopicLog, known: Sequence[dict[str, Any]], now: int) -> tuple[int, bool]:
+def _compute_next_generation(log: TopicLog, known: Sequence[dict[str, Any]], now: int) -> tuple[int, bool]:
     """Return the rebuilt table's generation, and whether the existing table belongs to this topic.
 
     The generation is the previous one plus 1. If that is unknown, it is the current time in milliseconds, which exceeds
     any earlier count.
     """
-    controls = [said(row) for row in known]
+    controls = [parse_control(row) for row in known]
     properties = table_properties.read(log.spark, log.silver) or {}
     ours = properties.get(IDENTITY) == log.uuid and all(control.get("topic") == log.uuid for control in controls)
     return (max(int(control.get("generation", 0)) for control in controls) + 1 if controls and ours else now), ours

@@ -18,9 +18,9 @@ from lakelog.latest import erased, silver
 from lakelog.latest.progress import Progress
 from lakelog.log import bronze
 from lakelog.log.tail import LogEnd
-from lakelog.model.records import looked_up
+from lakelog.model.records import build_lookup
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import plan, shaped
+from lakelog.model.widening import plan_type_changes, widen_column
 from lakelog.text import format_count
 
 if TYPE_CHECKING:
@@ -28,9 +28,9 @@ if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
 # Maximum number of differences to list. All of them are counted.
-NAMED = 20
+MAX_EXAMPLES = 20
 # Each description follows a count of keys.
-SAYS = {
+DIFFERENCE_DESCRIPTIONS = {
     "twice": "duplicated in the latest table",
     "missing": "missing from the latest table",
     "unknown": "in the latest table but not in the log",
@@ -39,7 +39,7 @@ SAYS = {
     "version": "whose version differs between the latest table and the log",
     "time": "whose timestamp or epoch differs between the latest table and the log",
 }
-PARTS = 1_000_000
+SAMPLE_BUCKETS = 1_000_000
 
 
 @dataclass(frozen=True)
@@ -52,14 +52,16 @@ class Comparison:
 
 
 @dataclass(frozen=True)
-class Base:
+class SnapshotBase:
     """A snapshot's rows, which stand in for the log below ``ends``."""
 
     rows: DataFrame
     ends: Mapping[int, int]
 
 
-def compared(log: TopicLog, merged: Progress, end: LogEnd, base: Base | None = None, share: float = 1.0) -> Comparison:
+def compare_with_log(
+    log: TopicLog, merged: Progress, end: LogEnd, base: SnapshotBase | None = None, share: float = 1.0
+) -> Comparison:
     """Compare the latest table with a recomputation from the merged part of the log.
 
     Args:
@@ -76,8 +78,8 @@ def compared(log: TopicLog, merged: Progress, end: LogEnd, base: Base | None = N
 
     # Versions stored under a different rule are not comparable.
     same_rule = merged.rule == log.rule
-    base = None if base is None else _unexpired(log, merged, end, base)
-    expected = winners(
+    base = None if base is None else _drop_expired_tombstones(log, merged, end, base)
+    expected = compute_winners(
         log,
         merged.next,
         base,
@@ -87,7 +89,7 @@ def compared(log: TopicLog, merged: Progress, end: LogEnd, base: Base | None = N
         at=end.version,
         silver_at=merged.version,
     )
-    actual = _stored(log, merged, expected.schema["version"].dataType if same_rule else None, share)
+    actual = _summarize_stored_keys(log, merged, expected.schema["version"].dataType if same_rule else None, share)
     joined = expected.join(
         actual, (F.col("partition") == F.col("s_partition")) & (F.col("key") == F.col("s_key")), "full"
     )
@@ -101,7 +103,7 @@ def compared(log: TopicLog, merged: Progress, end: LogEnd, base: Base | None = N
         .when(F.xxhash64("version") != F.col("s_version"), "version")
         .when(F.col("time") != F.col("s_time"), "time")
     )
-    classified = frames.kept(
+    classified = frames.checkpoint_lazily(
         joined.select(
             F.coalesce("partition", "s_partition").alias("partition"),
             F.coalesce("key", "s_key").alias("key"),
@@ -110,31 +112,35 @@ def compared(log: TopicLog, merged: Progress, end: LogEnd, base: Base | None = N
             difference.alias("difference"),
         )
     )
-    with tables.door(log.silver):
-        counts = _counts(classified)
-        if (counts["unknown"] or counts["other"]) and _may_be_back(merged, end):
+    with tables.translate_errors(log.silver):
+        counts = _count_differences(classified)
+        if (counts["unknown"] or counts["other"]) and _may_be_rolled_back(merged, end):
             join_keys = ["partition", "key"]
-            classified = classified.join(_replaced_since(log, classified, merged, end), join_keys, "left_anti")
-            counts = _counts(classified)
-        problems = [f"{format_count(counts[name], 'key')} {text}" for name, text in SAYS.items() if counts[name]]
-        examples = _first(classified) if problems else []
-    return Comparison(counts["keys"], problems, [_named(row) for row in examples])
+            classified = classified.join(_find_superseded_keys(log, classified, merged, end), join_keys, "left_anti")
+            counts = _count_differences(classified)
+        problems = [
+            f"{format_count(counts[name], 'key')} {text}"
+            for name, text in DIFFERENCE_DESCRIPTIONS.items()
+            if counts[name]
+        ]
+        examples = _collect_examples(classified) if problems else []
+    return Comparison(counts["keys"], problems, [_format_difference(row) for row in examples])
 
 
-def twice(log: TopicLog, merged: Progress) -> list[str]:
+def check_duplicate_keys(log: TopicLog, merged: Progress) -> list[str]:
     """Check a latest table that cannot be recomputed: its files must be readable and its keys unique.
 
     Cost: one scan and shuffle of the keys.
     """
     from pyspark.sql import functions as F
 
-    rows = silver.with_remembered(log, past.pinned(log.spark, log.silver, merged.version))
-    with tables.door(log.silver):
+    rows = silver.drop_control_rows(log, past.read_pinned(log.spark, log.silver, merged.version))
+    with tables.translate_errors(log.silver):
         count = rows.groupBy("partition", "key").count().agg(F.count_if(F.col("count") > 1)).collect()[0][0]
-    return [f"{format_count(count, 'key')} {SAYS['twice']}"] if count else []
+    return [f"{format_count(count, 'key')} {DIFFERENCE_DESCRIPTIONS['twice']}"] if count else []
 
 
-def _stored(log: TopicLog, merged: Progress, version: DataType | None, share: float) -> DataFrame:
+def _summarize_stored_keys(log: TopicLog, merged: Progress, version: DataType | None, share: float) -> DataFrame:
     """Summarize each stored key: its row count (``copies``) and the fields to compare.
 
     Remembered versions only contribute to the count. ``version`` is the type in which to compare versions, or None to
@@ -142,14 +148,14 @@ def _stored(log: TopicLog, merged: Progress, version: DataType | None, share: fl
     """
     from pyspark.sql import functions as F
 
-    rows = _sampled(silver.with_remembered(log, past.pinned(log.spark, log.silver, merged.version)), share)
+    rows = _sample_keys(silver.drop_control_rows(log, past.read_pinned(log.spark, log.silver, merged.version)), share)
     is_row = F.col("control").isNull()
     parts = {
         "offset": F.col("offset"),
         "tombstone": F.col("tombstone"),
-        "content": _content(),
-        "version": _version(rows, version),
-        "time": _time(),
+        "content": _hash_content(),
+        "version": _hash_version(rows, version),
+        "time": _hash_time(),
     }
     keys = rows.groupBy(F.col("partition").alias("s_partition"), F.col("key").alias("s_key")).agg(
         F.count(F.lit(1)).alias("copies"),
@@ -159,7 +165,7 @@ def _stored(log: TopicLog, merged: Progress, version: DataType | None, share: fl
     return keys.filter("rows > 0 OR copies > 1")
 
 
-def _unexpired(log: TopicLog, merged: Progress, end: LogEnd, base: Base) -> Base:
+def _drop_expired_tombstones(log: TopicLog, merged: Progress, end: LogEnd, base: SnapshotBase) -> SnapshotBase:
     """Drop the snapshot's tombstones that may have expired and are no longer in the latest table.
 
     Only tombstones below ``deletes_from`` or the log start can have expired. The start counts separately because
@@ -173,19 +179,19 @@ def _unexpired(log: TopicLog, merged: Progress, end: LogEnd, base: Base) -> Base
     below = [min(base.ends[index], max(state.deletes_from, state.start)) for index, state in enumerate(states)]
     if not any(below):
         return base
-    old = F.col("tombstone") & (F.col("offset") < looked_up(below, F.col("partition")))
+    old = F.col("tombstone") & (F.col("offset") < build_lookup(below, F.col("partition")))
     position_columns = [F.col("partition").alias("h_partition"), F.col("offset").alias("h_offset")]
-    stored_tombstones = silver.rows(log, merged.version).filter("tombstone").select(*position_columns).distinct()
+    stored_tombstones = silver.read_rows(log, merged.version).filter("tombstone").select(*position_columns).distinct()
     same = (F.col("partition") == F.col("h_partition")) & (F.col("offset") == F.col("h_offset"))
     rows = (
         base.rows.join(stored_tombstones, same, "left")
         .filter(~old | F.col("h_offset").isNotNull())
         .select(*base.rows.columns)
     )
-    return Base(rows, base.ends)
+    return SnapshotBase(rows, base.ends)
 
 
-def _version(rows: DataFrame, target_type: DataType | None) -> Column:
+def _hash_version(rows: DataFrame, target_type: DataType | None) -> Column:
     """Hash the stored version as ``target_type``, because the table may not have been widened yet."""
     from pyspark.sql import functions as F
 
@@ -193,20 +199,20 @@ def _version(rows: DataFrame, target_type: DataType | None) -> Column:
     if target_type is not None:
         # An incompatible type comes from an external writer and cannot be compared.
         with contextlib.suppress(InvalidConfig):
-            plan(stored_type, target_type, ("version",))
-            return F.xxhash64(shaped(F.col("version"), stored_type, target_type))
+            plan_type_changes(stored_type, target_type, ("version",))
+            return F.xxhash64(widen_column(F.col("version"), stored_type, target_type))
     return F.lit(None).cast("bigint")
 
 
-def _counts(classified: DataFrame) -> Row:
+def _count_differences(classified: DataFrame) -> Row:
     """Count the compared keys and each kind of difference."""
     from pyspark.sql import functions as F
 
-    kinds = [F.count_if(F.col("difference") == name).alias(name) for name in SAYS]
+    kinds = [F.count_if(F.col("difference") == name).alias(name) for name in DIFFERENCE_DESCRIPTIONS]
     return classified.agg(F.count(F.lit(1)).alias("keys"), *kinds).collect()[0]
 
 
-def _may_be_back(merged: Progress, end: LogEnd) -> bool:
+def _may_be_rolled_back(merged: Progress, end: LogEnd) -> bool:
     """Return whether the latest table may predate the last cleaning: the log is cleaned and has unmerged records."""
     return any(
         tail.state.cleaned > tail.state.origin and tail.end > merged.next.get(index, 0)
@@ -214,19 +220,19 @@ def _may_be_back(merged: Progress, end: LogEnd) -> bool:
     )
 
 
-def _replaced_since(log: TopicLog, classified: DataFrame, progress: Progress, end: LogEnd) -> DataFrame:
+def _find_superseded_keys(log: TopicLog, classified: DataFrame, progress: Progress, end: LogEnd) -> DataFrame:
     """Find keys whose stored record was cleaned from the log in favor of a record that is now unmerged.
 
     The log can no longer confirm these rows. The next merge replaces them.
     """
     from pyspark.sql import functions as F
 
-    cleaned = looked_up([end.tails[index].state.cleaned for index in range(log.partitions)], F.col("partition"))
-    merged = looked_up([progress.next.get(index, 0) for index in range(log.partitions)], F.col("partition"))
+    cleaned = build_lookup([end.tails[index].state.cleaned for index in range(log.partitions)], F.col("partition"))
+    merged = build_lookup([progress.next.get(index, 0) for index in range(log.partitions)], F.col("partition"))
     suspects = classified.filter(F.col("difference").isin("unknown", "other") & (F.col("found") < cleaned))
     suspects = suspects.select(F.col("partition").alias("d_partition"), F.col("key").alias("d_key"), "found")
     same = (F.col("partition") == F.col("d_partition")) & (F.col("key") == F.col("d_key"))
-    records = bronze.records(log, at=end.version).select("partition", "key", "offset").join(suspects, same)
+    records = bronze.read_records(log, at=end.version).select("partition", "key", "offset").join(suspects, same)
     by_key = records.groupBy("d_partition", "d_key").agg(
         F.max(F.col("offset") >= merged).alias("behind"), F.max(F.col("offset") == F.col("found")).alias("there")
     )
@@ -235,11 +241,11 @@ def _replaced_since(log: TopicLog, classified: DataFrame, progress: Progress, en
     )
 
 
-def _first(classified: DataFrame) -> list[Row]:
+def _collect_examples(classified: DataFrame) -> list[Row]:
     """Collect the first differences in log order."""
     from pyspark.sql import functions as F
 
-    first = classified.filter("difference IS NOT NULL").orderBy("partition", "expected", "found").limit(NAMED)
+    first = classified.filter("difference IS NOT NULL").orderBy("partition", "expected", "found").limit(MAX_EXAMPLES)
     try:
         return list(first.collect())
     except (OverflowError, ValueError):
@@ -247,7 +253,7 @@ def _first(classified: DataFrame) -> list[Row]:
         return list(first.withColumn("key", F.col("key").cast("string")).collect())
 
 
-def _named(row: Row) -> dict[str, Any]:
+def _format_difference(row: Row) -> dict[str, Any]:
     key = row["key"]
     plain_key = key.asDict(recursive=True) if hasattr(key, "asDict") else key
     plain_key = bytes(plain_key) if isinstance(plain_key, bytearray) else plain_key
@@ -262,31 +268,33 @@ def _named(row: Row) -> dict[str, Any]:
     }
 
 
-def _content() -> Column:
+def _hash_content() -> Column:
     from pyspark.sql import functions as F
 
-    return F.xxhash64(F.to_json(F.struct("value", "headers"), erased.JSON))
+    return F.xxhash64(F.to_json(F.struct("value", "headers"), erased.HASH_JSON_OPTIONS))
 
 
-def _time() -> Column:
+def _hash_time() -> Column:
     from pyspark.sql import functions as F
 
     return F.xxhash64("timestamp", "epoch")
 
 
-def _sampled(rows: DataFrame, share: float) -> DataFrame:
+def _sample_keys(rows: DataFrame, share: float) -> DataFrame:
     """Keep a deterministic fraction of the keys."""
     from pyspark.sql import functions as F
 
     return (
-        rows if share >= 1 else rows.filter(F.pmod(F.xxhash64("partition", "key"), F.lit(PARTS)) < round(share * PARTS))
+        rows
+        if share >= 1
+        else rows.filter(F.pmod(F.xxhash64("partition", "key"), F.lit(SAMPLE_BUCKETS)) < round(share * SAMPLE_BUCKETS))
     )
 
 
-def winners(
+def compute_winners(
     log: TopicLog,
     ends: Mapping[int, int],
-    base: Base | None = None,
+    base: SnapshotBase | None = None,
     share: float = 1.0,
     *,
     remembered: bool = True,
@@ -314,7 +322,7 @@ def winners(
     from pyspark.sql import functions as F
 
     starts = dict.fromkeys(ends, 0) if base is None else base.ends
-    limits = frames.small_frame(
+    limits = frames.create_local_frame(
         log.spark,
         "l_partition INT, l_start BIGINT, l_end BIGINT",
         [(i, starts[i], end) for i, end in sorted(ends.items())],
@@ -324,21 +332,25 @@ def winners(
         & (F.col("offset") >= F.col("l_start"))
         & (F.col("offset") < F.col("l_end"))
     )
-    rows = bronze.records(log, at=at).join(F.broadcast(limits), inside, "left_semi").filter(F.col("key").isNotNull())
+    rows = (
+        bronze.read_records(log, at=at).join(F.broadcast(limits), inside, "left_semi").filter(F.col("key").isNotNull())
+    )
     columns = ("partition", "key", "value", "headers", "offset", "tombstone", "version", "timestamp", "epoch")
-    rows = _sampled(rows, share).withColumn("version", log.rule.version()).select(*columns)
+    rows = _sample_keys(rows, share).withColumn("version", log.rule.version()).select(*columns)
     if base is not None:
-        rows = rows.unionAll(_sampled(base.rows, share).select(*columns))
+        rows = rows.unionAll(_sample_keys(base.rows, share).select(*columns))
     # An expired delete appears on neither side of the comparison, but still defeats older records.
     rows = rows.withColumn("remembered", F.lit(False)).withColumn("stamped", F.lit(False))
     if remembered and log.rule.versioned:
         rows = rows.unionAll(
-            _sampled(silver.remembered(log, silver_at), share).select(*columns, F.lit(True), F.lit(False))
+            _sample_keys(silver.read_remembered_versions(log, silver_at), share).select(
+                *columns, F.lit(True), F.lit(False)
+            )
         )
     if remembered and deletes_from is not None and any(deletes_from.values()):
-        stamped = _sampled(silver.stamped(log, deletes_from, silver_at), share)
+        stamped = _sample_keys(silver.read_expiring_tombstones(log, deletes_from, silver_at), share)
         rows = rows.unionAll(stamped.select(*columns, F.lit(False), F.lit(True)))
-    rows = rows.withColumn("content", _content()).withColumn("time", _time())
+    rows = rows.withColumn("content", _hash_content()).withColumn("time", _hash_time())
     keys = Window.partitionBy("partition", "key")
     order: list[Column] = [
         F.col("version").isNotNull().desc(),

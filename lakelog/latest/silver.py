@@ -18,23 +18,23 @@ from typing import TYPE_CHECKING
 
 from lakelog.delta import frames, past, table_properties
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION, IDENTITY
-from lakelog.latest.control_rows import CONTROL_BUCKET, has_control
-from lakelog.latest.progress import Progress, not_as_left
-from lakelog.log.notes import is_restore, restored_version
+from lakelog.latest.control_rows import CONTROL_BUCKET, has_control_columns
+from lakelog.latest.progress import Progress, build_invalid_progress_error
+from lakelog.log.notes import get_restore_target, is_restore
 from lakelog.model.config import TopicConfig
-from lakelog.model.names import TableRef, quoted
-from lakelog.model.records import HEADERS, columns, instant, looked_up
+from lakelog.model.names import TableRef, quote_identifier
+from lakelog.model.records import HEADERS, build_lookup, build_schema, build_timestamp
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import shaped
+from lakelog.model.widening import widen_column
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row, SparkSession
     from pyspark.sql.types import DataType, StructType
 
 
-def schema(key: DataType, value: DataType, version: DataType) -> StructType:
+def build_latest_schema(key: DataType, value: DataType, version: DataType) -> StructType:
     """Return the latest table's schema."""
-    return columns(
+    return build_schema(
         bucket="integer",
         partition="integer",
         key=key,
@@ -51,7 +51,7 @@ def schema(key: DataType, value: DataType, version: DataType) -> StructType:
     )
 
 
-def skipping_columns(key: DataType) -> str:
+def list_skipping_columns(key: DataType) -> str:
     """List the data skipping columns: partition, the key columns Delta supports, offset and timestamp."""
     from pyspark.sql.types import StructType
 
@@ -59,14 +59,14 @@ def skipping_columns(key: DataType) -> str:
         return not data_type.simpleString().startswith(("binary", "boolean", "struct"))
 
     if isinstance(key, StructType):
-        keys = [f"key.{quoted(field.name)}" for field in key.fields if has_statistics(field.dataType)]
+        keys = [f"key.{quote_identifier(field.name)}" for field in key.fields if has_statistics(field.dataType)]
     else:
         keys = ["key"] if has_statistics(key) else []
     return ",".join(["partition", *keys, "offset", "timestamp"])
 
 
 # The topic settings that determine Delta properties of the latest table.
-SHAPING = {"snapshot.retention.ms", "deletion.vectors"}
+TABLE_PROPERTY_SETTINGS = {"snapshot.retention.ms", "deletion.vectors"}
 
 
 # The ``control`` value of a row that only keeps a deleted key's version after its tombstone has expired.
@@ -74,9 +74,9 @@ REMEMBERED = json.dumps({"type": "remembered"})
 
 
 # Delta requires these two properties to be set together.
-RETENTIONS = ("delta.logRetentionDuration", "delta.deletedFileRetentionDuration")
+RETENTION_PROPERTIES = ("delta.logRetentionDuration", "delta.deletedFileRetentionDuration")
 # Delta operations that never change the retention properties.
-LEAVING_RETENTIONS = (
+RETENTION_NEUTRAL_OPERATIONS = (
     "MERGE",
     "WRITE",
     "DELETE",
@@ -88,23 +88,23 @@ LEAVING_RETENTIONS = (
     "CHANGE COLUMN",
 )
 # 100 years stands in for unlimited retention, because a Delta interval must fit in 64 bits of microseconds.
-AGES_MS = 36500 * 86_400_000
+UNLIMITED_RETENTION_MS = 36500 * 86_400_000
 
 
-def retention(settings: TopicConfig, kept_ms: int = 0) -> int:
+def compute_retention(settings: TopicConfig, kept_ms: int = 0) -> int:
     """Return the required retention in milliseconds: the greater of ``snapshot.retention.ms`` and ``kept_ms``."""
     configured = settings.number("snapshot.retention.ms")
-    return max(AGES_MS if configured < 0 else configured, min(kept_ms, AGES_MS))
+    return max(UNLIMITED_RETENTION_MS if configured < 0 else configured, min(kept_ms, UNLIMITED_RETENTION_MS))
 
 
-def delta_properties(settings: TopicConfig, kept_ms: int = 0) -> dict[str, str]:
+def build_delta_properties(settings: TopicConfig, kept_ms: int = 0) -> dict[str, str]:
     """Derive the Delta properties from the topic settings and the retention that snapshots need (``kept_ms``)."""
-    seconds = max(1, -(-retention(settings, kept_ms) // 1000))
-    retentions = dict.fromkeys(RETENTIONS, f"interval {seconds} seconds")
+    seconds = max(1, -(-compute_retention(settings, kept_ms) // 1000))
+    retentions = dict.fromkeys(RETENTION_PROPERTIES, f"interval {seconds} seconds")
     return {**retentions, "delta.enableDeletionVectors": str(settings.flag("deletion.vectors")).lower()}
 
 
-def follow(
+def sync_properties(
     spark: SparkSession, table: TableRef, settings: TopicConfig, kept_ms: int = 0, *, raising: bool = False
 ) -> bool:
     """Update the table's Delta properties to match the settings, for example after a lake default has changed.
@@ -119,8 +119,10 @@ def follow(
     Returns:
         Whether the properties were changed.
     """
-    stored, wanted = table_properties.read(spark, table) or {}, delta_properties(settings, kept_ms)
-    if raising and all(_seconds(stored.get(name)) >= _seconds(wanted[name]) for name in RETENTIONS):
+    stored, wanted = table_properties.read(spark, table) or {}, build_delta_properties(settings, kept_ms)
+    if raising and all(
+        _parse_seconds(stored.get(name)) >= _parse_seconds(wanted[name]) for name in RETENTION_PROPERTIES
+    ):
         return False
     if any(stored.get(name) != text for name, text in wanted.items()):
         # Set all of them, because Delta requires both retentions together.
@@ -129,42 +131,42 @@ def follow(
     return False
 
 
-def stored_retention(spark: SparkSession, table: TableRef) -> int:
+def read_retention(spark: SparkSession, table: TableRef) -> int:
     """Read the table's current deleted-file retention in milliseconds. Runs no Spark job."""
-    return 1000 * _seconds((table_properties.read(spark, table) or {}).get(RETENTIONS[1]))
+    return 1000 * _parse_seconds((table_properties.read(spark, table) or {}).get(RETENTION_PROPERTIES[1]))
 
 
-def retention_at(commits: Sequence[Row], version: int, stored: Mapping[str, str]) -> int:
+def find_retention_at(commits: Sequence[Row], version: int, stored: Mapping[str, str]) -> int:
     """Return the retention in milliseconds that applied at a version, or 0 if the history does not show it.
 
     Args:
-        commits: The table's history, newest first, from `past.commits`.
+        commits: The table's history, newest first, from `past.read_commits`.
         version: The table version.
         stored: The table's current properties.
     """
-    changes = [(int(row["version"]), row) for row in commits if _sets_retentions(row)]
+    changes = [(int(row["version"]), row) for row in commits if _may_change_retention(row)]
     last = next((row for at, row in changes if at <= version), None)
     if not changes or changes[0][0] <= version:
         properties = stored
     elif last is None:
         return 0
     elif is_restore(last):
-        target = restored_version(last)
-        return 0 if target is None or target >= last["version"] else retention_at(commits, target, stored)
+        target = get_restore_target(last)
+        return 0 if target is None or target >= last["version"] else find_retention_at(commits, target, stored)
     else:
-        properties = _said(last)
-    return 1000 * min(_seconds(properties.get(name)) for name in RETENTIONS)
+        properties = _parse_set_properties(last)
+    return 1000 * min(_parse_seconds(properties.get(name)) for name in RETENTION_PROPERTIES)
 
 
-def _sets_retentions(commit: Row) -> bool:
-    """Return whether a commit may have changed `RETENTIONS`."""
+def _may_change_retention(commit: Row) -> bool:
+    """Return whether a commit may have changed `RETENTION_PROPERTIES`."""
     operation, text = str(commit["operation"]).upper(), str((commit["operationParameters"] or {}).get("properties"))
     if operation in ("SET TBLPROPERTIES", "UNSET TBLPROPERTIES"):
-        return any(name in text for name in RETENTIONS)
-    return not operation.startswith(LEAVING_RETENTIONS)
+        return any(name in text for name in RETENTION_PROPERTIES)
+    return not operation.startswith(RETENTION_NEUTRAL_OPERATIONS)
 
 
-def _said(commit: Row) -> dict[str, str]:
+def _parse_set_properties(commit: Row) -> dict[str, str]:
     """Return the properties that a commit set, or an empty dict."""
     try:
         properties = json.loads((commit["operationParameters"] or {})["properties"])
@@ -173,19 +175,19 @@ def _said(commit: Row) -> dict[str, str]:
     return properties if isinstance(properties, dict) else {}
 
 
-def _seconds(interval: str | None) -> int:
-    """Parse an interval written by `delta_properties` into seconds. Return 0 for any other format."""
+def _parse_seconds(interval: str | None) -> int:
+    """Parse an interval written by `build_delta_properties` into seconds. Return 0 for any other format."""
     match = re.fullmatch(r"interval (\d+) seconds", interval or "")
     return int(match[1]) if match else 0
 
 
-def table_settings(log: TopicLog) -> dict[str, str]:
+def build_table_properties(log: TopicLog) -> dict[str, str]:
     """Build all table properties for a new latest table."""
-    skipping = {"delta.dataSkippingStatsColumns": skipping_columns(log.types.key)}
-    return {FORMAT: str(FORMAT_VERSION), IDENTITY: log.uuid, **skipping, **delta_properties(log.config)}
+    skipping = {"delta.dataSkippingStatsColumns": list_skipping_columns(log.types.key)}
+    return {FORMAT: str(FORMAT_VERSION), IDENTITY: log.uuid, **skipping, **build_delta_properties(log.config)}
 
 
-def control_frame(log: TopicLog, state: Progress, now: int, replaces: Progress | None = None) -> DataFrame:
+def build_progress_frame(log: TopicLog, state: Progress, now: int, replaces: Progress | None = None) -> DataFrame:
     """Build the control rows of all partitions. With ``replaces``, add the old rows' offsets and digests."""
     from pyspark.sql import functions as F
 
@@ -197,23 +199,23 @@ def control_frame(log: TopicLog, state: Progress, now: int, replaces: Progress |
         "bucket INT, partition INT, offset BIGINT, epoch INT, tombstone BOOLEAN, control STRING, match_offset BIGINT,"
         " match_digest STRING"
     )
-    frame = frames.small_frame(log.spark, ddl, rows).coalesce(1)
-    values = {**{name: F.col(name) for name in frame.columns}, "merged_at": instant(now, "partition")}
-    fields = schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).fields
+    frame = frames.create_local_frame(log.spark, ddl, rows).coalesce(1)
+    values = {**{name: F.col(name) for name in frame.columns}, "merged_at": build_timestamp(now, "partition")}
+    fields = build_latest_schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).fields
     columns = [values.get(field.name, F.lit(None).cast(field.dataType)).alias(field.name) for field in fields]
     return frame.select(*columns, *(["match_offset", "match_digest"] if replaces else []))
 
 
-def stored_rows(log: TopicLog, rows: DataFrame, now: int, *extra_columns: Column) -> DataFrame:
+def to_stored_rows(log: TopicLog, rows: DataFrame, now: int, *extra_columns: Column) -> DataFrame:
     """Project winning records to the latest table's columns, followed by ``extra_columns``."""
     from pyspark.sql import functions as F
 
     fixed = {
         "delete_horizon": F.lit(None).cast("timestamp"),
-        "merged_at": instant(now, "partition"),
+        "merged_at": build_timestamp(now, "partition"),
         "control": F.lit(None).cast("string"),
     }
-    fields = schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).fields
+    fields = build_latest_schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).fields
     return rows.select(
         *[fixed.get(field.name, F.col(field.name)).alias(field.name) for field in fields], *extra_columns
     )
@@ -222,48 +224,50 @@ def stored_rows(log: TopicLog, rows: DataFrame, now: int, *extra_columns: Column
 # ---- reading ----
 
 
-def rows(log: TopicLog, at: int | None = None) -> DataFrame:
+def read_rows(log: TopicLog, at: int | None = None) -> DataFrame:
     """Read the live rows and tombstones at version ``at`` (default: latest), in the topic's current types."""
-    return without_control(log, past.pinned(log.spark, log.silver, at))
+    return select_visible_rows(log, past.read_pinned(log.spark, log.silver, at))
 
 
-def remembered(log: TopicLog, at: int | None = None) -> DataFrame:
+def read_remembered_versions(log: TopicLog, at: int | None = None) -> DataFrame:
     """Read the remembered versions of deleted keys. They have an offset and version, but no value or headers."""
     from pyspark.sql import functions as F
 
     return (
-        with_remembered(log, past.pinned(log.spark, log.silver, at))
+        drop_control_rows(log, past.read_pinned(log.spark, log.silver, at))
         .filter(F.col("control").isNotNull())
         .drop("control")
     )
 
 
-def stamped(log: TopicLog, below: Mapping[int, int], at: int | None = None) -> DataFrame:
+def read_expiring_tombstones(log: TopicLog, below: Mapping[int, int], at: int | None = None) -> DataFrame:
     """Read the tombstones below the given offsets that have a delete horizon, and so may be gone from the log."""
     from pyspark.sql import functions as F
 
-    limits = looked_up([below.get(index, 0) for index in range(log.partitions)], F.col("partition"))
-    return rows(log, at).filter(F.col("tombstone") & F.col("delete_horizon").isNotNull() & (F.col("offset") < limits))
+    limits = build_lookup([below.get(index, 0) for index in range(log.partitions)], F.col("partition"))
+    return read_rows(log, at).filter(
+        F.col("tombstone") & F.col("delete_horizon").isNotNull() & (F.col("offset") < limits)
+    )
 
 
-def withheld(log: TopicLog, below: Mapping[int, int]) -> DataFrame:
-    """Read the deletes that a rebuild may not find in the log (`remembered` and `stamped`), without payloads."""
+def read_cleaned_deletes(log: TopicLog, below: Mapping[int, int]) -> DataFrame:
+    """Read the deletes that a rebuild may not find in the log (`read_remembered_versions` and `read_expiring_tombstones`), without payloads."""
     from pyspark.sql import functions as F
 
-    tombstones = stamped(log, below)
+    tombstones = read_expiring_tombstones(log, below)
     for name in ("value", "headers"):
         tombstones = tombstones.withColumn(name, F.lit(None).cast(tombstones.schema[name].dataType))
-    return remembered(log).unionAll(tombstones)
+    return read_remembered_versions(log).unionAll(tombstones)
 
 
-def carried(
+def carry_over_deletes(
     log: TopicLog, rows: DataFrame, below: Mapping[int, int], changes: DataFrame
 ) -> tuple[DataFrame, DataFrame]:
     """Reconcile a rebuild's winners with the deletes that only the latest table still knows about.
 
     Args:
         log: The topic's log.
-        rows: Those deletes, from `withheld`.
+        rows: Those deletes, from `read_cleaned_deletes`.
         below: The log end of each partition. Deletes at or beyond it belong to a discarded history.
         changes: The log's winners, with their ``rank``.
 
@@ -273,7 +277,7 @@ def carried(
     from pyspark.sql import Window
     from pyspark.sql import functions as F
 
-    ends = looked_up([below.get(index, 0) for index in range(log.partitions)], F.col("partition"))
+    ends = build_lookup([below.get(index, 0) for index in range(log.partitions)], F.col("partition"))
     # If an external writer duplicated a key, keep its highest-ranked delete.
     strongest = F.row_number().over(Window.partitionBy("partition", "key").orderBy(log.rule.rank().desc()))
     deletes = (
@@ -284,25 +288,25 @@ def carried(
     outranked = same & (F.col("rank") < F.col("r_rank"))
     winners = changes.join(deletes.select(*key_columns, log.rule.rank().alias("r_rank")), outranked, "left_anti")
     retained = deletes.join(winners.select(*key_columns), same, "left_anti")
-    names = schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
+    names = build_latest_schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
     return winners, retained.select(
         *[F.lit(REMEMBERED).alias(name) if name == "control" else F.col(name) for name in names]
     )
 
 
-def with_remembered(log: TopicLog, stored: DataFrame) -> DataFrame:
+def drop_control_rows(log: TopicLog, stored: DataFrame) -> DataFrame:
     """Drop the control rows and cast values to the current type. ``control`` marks the remembered versions."""
     from pyspark.sql import functions as F
 
     stored_schema = stored.schema
-    if not has_control(stored_schema.names):
-        raise not_as_left(log.silver)
+    if not has_control_columns(stored_schema.names):
+        raise build_invalid_progress_error(log.silver)
     data_rows = stored.filter(F.col("bucket") > CONTROL_BUCKET)
-    return data_rows.withColumn("value", shaped(F.col("value"), stored_schema["value"].dataType, log.types.value))
+    return data_rows.withColumn("value", widen_column(F.col("value"), stored_schema["value"].dataType, log.types.value))
 
 
-def without_control(log: TopicLog, stored: DataFrame) -> DataFrame:
+def select_visible_rows(log: TopicLog, stored: DataFrame) -> DataFrame:
     """Drop the control rows and remembered versions, and cast values to the current type."""
     from pyspark.sql import functions as F
 
-    return with_remembered(log, stored).filter(F.col("control").isNull()).drop("control")
+    return drop_control_rows(log, stored).filter(F.col("control").isNull()).drop("control")

@@ -5,38 +5,38 @@ from __future__ import annotations
 from lakelog.delta import commit_file
 from lakelog.delta.commit_file import CommitFile
 from lakelog.errors import Damaged
-from lakelog.latest.progress import progress
+from lakelog.latest.progress import read_progress
 from lakelog.model.hints import rebuild_hint
 from lakelog.model.names import TableRef
 from lakelog.model.topic_log import TopicLog
 
 # The commit at which this process last validated each latest table.
-_sound: dict[TableRef, CommitFile] = {}
+_validated_commits: dict[TableRef, CommitFile] = {}
 
 
-def require_sound(log: TopicLog) -> None:
+def require_valid_progress(log: TopicLog) -> None:
     """Check the latest table's merge progress before reading it. Without valid progress its rows are unreliable.
 
     Raises:
         Damaged: The control rows are missing or duplicated.
 
-    Cost: same as `progress`, or two stat calls for an unchanged local table.
+    Cost: same as `read_progress`, or two stat calls for an unchanged local table.
     """
-    if commit_file.is_current(log.spark, log.silver, _sound.get(log.silver)):
+    if commit_file.is_current(log.spark, log.silver, _validated_commits.get(log.silver)):
         return
-    newest = commit_file.newest(log.spark, log.silver)
-    progress(log)
+    newest = commit_file.find_latest(log.spark, log.silver)
+    read_progress(log)
     if newest is not None:
-        _sound[log.silver] = newest
+        _validated_commits[log.silver] = newest
 
 
-def outdated(log: TopicLog, name: str) -> dict[str, str]:
+def check_rule_changed(log: TopicLog, name: str) -> dict[str, str]:
     """Return a warning, keyed by setting, if the latest table was built with a different ordering rule.
 
-    Cost: same as `progress`.
+    Cost: same as `read_progress`.
     """
     try:
-        state = progress(log)
+        state = read_progress(log)
     except Damaged:
         return {}
     if state.empty or state.rule == log.rule:

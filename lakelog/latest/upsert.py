@@ -12,17 +12,17 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import tables
-from lakelog.delta.errors import condition_of, raised
+from lakelog.delta.errors import get_condition, has_error_marker
 from lakelog.delta.reader import open_table
 from lakelog.errors import TABLE_LOCKED, Conflict
 from lakelog.latest import silver
-from lakelog.latest.compare import Compared, compare, more_than_once
-from lakelog.latest.control_rows import CONTROL_BUCKET, fingerprint_of
-from lakelog.latest.fill import fill, large
-from lakelog.latest.fold import Fold, fold
-from lakelog.latest.progress import LogPlace, Progress, digest_sql
+from lakelog.latest.compare import ChangeSet, build_duplicate_keys_error, compare
+from lakelog.latest.control_rows import CONTROL_BUCKET, select_fingerprint
+from lakelog.latest.fill import compute_initial_changes, is_large_range
+from lakelog.latest.fold import RankedRange, rank_range
+from lakelog.latest.progress import LogPosition, Progress, build_row_digest_sql
 from lakelog.model.names import TableRef
-from lakelog.model.records import floor_of
+from lakelog.model.records import round_offset_down
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
@@ -31,12 +31,12 @@ if TYPE_CHECKING:
 # Error marker that aborts the MERGE if a control row has changed since it was read. The check needs no extra read.
 PROGRESS_MOVED = "LAKELOG_PROGRESS_MOVED"
 # Overwrite the affected buckets if a MERGE would rewrite at least this fraction of their bytes.
-MOSTLY = 0.5
-STOP = f"WHEN NOT MATCHED THEN INSERT (bucket) VALUES (CAST(raise_error('{PROGRESS_MOVED}') AS INT))"  # noqa: S608
+OVERWRITE_THRESHOLD = 0.5
+ABORT_CLAUSE = f"WHEN NOT MATCHED THEN INSERT (bucket) VALUES (CAST(raise_error('{PROGRESS_MOVED}') AS INT))"  # noqa: S608
 
 
 @dataclass(frozen=True)
-class Step:
+class MergeStep:
     """A merge step's offset range, per-partition counts and late-after-delete examples."""
 
     start: dict[int, int]
@@ -50,7 +50,7 @@ class Step:
 
 
 @dataclass(frozen=True)
-class Winners:
+class PendingChanges:
     """The changes that a merge is about to commit, as shown to a quality gate.
 
     Attributes:
@@ -63,9 +63,9 @@ class Winners:
     """
 
     rows: DataFrame
-    step: Step
+    step: MergeStep
     version: int | None
-    places: Mapping[int, LogPlace]
+    places: Mapping[int, LogPosition]
     anew: bool = False
 
 
@@ -80,13 +80,13 @@ class PendingCommit:
             read. It raises `Conflict` if a concurrent commit changed the same buckets.
     """
 
-    winners: Winners | None
-    step: Step
+    winners: PendingChanges | None
+    step: MergeStep
     commit: Callable[[], int | None]
 
 
 def prepare_upsert(
-    log: TopicLog, state: Progress, positions: Mapping[int, LogPlace], *, bronze_version: int, now: int
+    log: TopicLog, state: Progress, positions: Mapping[int, LogPosition], *, bronze_version: int, now: int
 ) -> PendingCommit:
     """Compute the commit that merges the log up to ``positions`` into the latest table.
 
@@ -101,11 +101,15 @@ def prepare_upsert(
     one pass instead. A first merge reads no stored rows, but reads a large log twice.
     """
     table, ends = log.silver, {index: position.end for index, position in positions.items()}
-    initial_load = state.empty and large(state.next, ends)
-    folded = None if initial_load else fold(log, state.next, ends, bronze_version)
+    initial_load = state.empty and is_large_range(state.next, ends)
+    folded = None if initial_load else rank_range(log, state.next, ends, bronze_version)
     silver_version = None if state.empty else state.version
-    compared = fill(log, state.next, ends, bronze_version) if folded is None else compare(log, folded, silver_version)
-    winners = Winners(compared.changes, Step(state.next, ends, compared.counts), state.version, positions)
+    compared = (
+        compute_initial_changes(log, state.next, ends, bronze_version)
+        if folded is None
+        else compare(log, folded, silver_version)
+    )
+    winners = PendingChanges(compared.changes, MergeStep(state.next, ends, compared.counts), state.version, positions)
     after = state.after(positions, compared.counts)
     upsert = Upsert(log, table, folded, compared, state, after, now)
 
@@ -113,29 +117,29 @@ def prepare_upsert(
         try:
             return (
                 upsert.commit_by_overwrite()
-                if initial_load or _mostly_touched(log, table, compared)
+                if initial_load or _should_overwrite(log, table, compared)
                 else upsert.commit_by_merge()
             )
         except Exception as error:
-            if condition_of(error).startswith("DELTA_MULTIPLE_SOURCE_ROW"):
-                raise more_than_once(log, "two identical rows") from error
-            if not raised(error, PROGRESS_MOVED):
+            if get_condition(error).startswith("DELTA_MULTIPLE_SOURCE_ROW"):
+                raise build_duplicate_keys_error(log, "two identical rows") from error
+            if not has_error_marker(error, PROGRESS_MOVED):
                 raise
             return None
 
-    return PendingCommit(winners, Step(state.next, ends, compared.counts, compared.late_after_delete), commit)
+    return PendingCommit(winners, MergeStep(state.next, ends, compared.counts, compared.late_after_delete), commit)
 
 
 def write_progress(log: TopicLog, before: Progress, after: Progress, *, now: int) -> bool:
     """Replace only the control rows, in one commit. Return False if they no longer match ``before``."""
-    control = silver.control_frame(log, after, now, replaces=before)
+    control = silver.build_progress_frame(log, after, now, replaces=before)
     try:
         tables.merge(
             control,
             log.silver,
             on=f"t.bucket = {CONTROL_BUCKET} AND t.bucket = s.bucket AND t.partition = s.partition"
-            f" AND s.match_digest = {digest_sql('t')}",
-            clauses=f"WHEN MATCHED THEN UPDATE SET * {STOP}",
+            f" AND s.match_digest = {build_row_digest_sql('t')}",
+            clauses=f"WHEN MATCHED THEN UPDATE SET * {ABORT_CLAUSE}",
             scatter=False,
             user_metadata=after.to_commit_metadata(),
         )
@@ -144,18 +148,18 @@ def write_progress(log: TopicLog, before: Progress, after: Progress, *, now: int
             raise
         return False
     except Exception as error:
-        if not raised(error, PROGRESS_MOVED):
+        if not has_error_marker(error, PROGRESS_MOVED):
             raise
         return False
     return True
 
 
-def _mostly_touched(log: TopicLog, table: TableRef, compared: Compared) -> bool:
+def _should_overwrite(log: TopicLog, table: TableRef, compared: ChangeSet) -> bool:
     """Return whether the files with replaced rows make up most of the affected buckets."""
     if compared.least is None or log.config.flag("deletion.vectors"):
         return False
     fraction = len(compared.buckets) / log.config.number("silver.buckets")
-    return compared.touched >= MOSTLY * fraction * open_table(log.spark, table).size()
+    return compared.touched >= OVERWRITE_THRESHOLD * fraction * open_table(log.spark, table).size()
 
 
 @dataclass(frozen=True)
@@ -164,8 +168,8 @@ class Upsert:
 
     log: TopicLog
     table: TableRef
-    folded: Fold | None
-    compared: Compared
+    folded: RankedRange | None
+    compared: ChangeSet
     before: Progress
     after: Progress
     now: int
@@ -175,19 +179,19 @@ class Upsert:
         from pyspark.sql import functions as F
 
         match = F.col("old_offset").alias("match_offset"), F.lit(None).cast("string").alias("match_digest")
-        control = silver.control_frame(self.log, self.after, self.now, replaces=self.before)
-        source = silver.stored_rows(self.log, self.compared.changes, self.now, *match).unionAll(control)
+        control = silver.build_progress_frame(self.log, self.after, self.now, replaces=self.before)
+        source = silver.to_stored_rows(self.log, self.compared.changes, self.now, *match).unionAll(control)
         return tables.merge(
             source if self.folded is None else self.folded.broadcast_if_small(source, "key", "value"),
             self.table,
             on=(
                 f"t.bucket IN ({', '.join(map(str, [CONTROL_BUCKET, *self.compared.buckets]))}) AND t.bucket = s.bucket"
-                f"{_narrowed(self.log, self.compared, [mark.offset for mark in self.before.marks.values()])}"
+                f"{_build_target_filter(self.log, self.compared, [mark.offset for mark in self.before.marks.values()])}"
                 " AND t.partition = s.partition AND t.offset = s.match_offset"
-                f" AND (s.match_digest IS NULL OR s.match_digest = {digest_sql('t')})"
+                f" AND (s.match_digest IS NULL OR s.match_digest = {build_row_digest_sql('t')})"
             ),
             clauses="WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED"
-            f" AND s.bucket > {CONTROL_BUCKET} THEN INSERT * {STOP}",
+            f" AND s.bucket > {CONTROL_BUCKET} THEN INSERT * {ABORT_CLAUSE}",
             scatter=self.log.config.number("silver.buckets") > 1,
             adaptive=True,
             user_metadata=self.after.to_commit_metadata(),
@@ -203,7 +207,7 @@ class Upsert:
 
         log, compared = self.log, self.compared
         current = tables.read(log.spark, self.table)
-        names = silver.schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
+        names = silver.build_latest_schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
         join_keys = ("bucket", "partition", "offset")
         surviving = current.filter(F.col("bucket").isin(compared.buckets))
         if self.folded is not None:
@@ -211,35 +215,37 @@ class Upsert:
                 "bucket", "partition", F.col("old_offset").alias("offset")
             )
             surviving = surviving.join(self.folded.broadcast_if_small(replaced), list(join_keys), "left_anti")
-        rows = surviving.select(*names).unionAll(silver.stored_rows(log, compared.changes, self.now))
-        rows = rows.unionAll(gated(silver.control_frame(log, self.after, self.now), current, self.before.fingerprint))
+        rows = surviving.select(*names).unionAll(silver.to_stored_rows(log, compared.changes, self.now))
+        rows = rows.unionAll(
+            guard_control_rows(silver.build_progress_frame(log, self.after, self.now), current, self.before.fingerprint)
+        )
         where = F.col("bucket").isin([CONTROL_BUCKET, *compared.buckets])
         return tables.replace(rows, self.table, where, user_metadata=self.after.to_commit_metadata())
 
 
-def gated(control: DataFrame, current: DataFrame, expected: str) -> DataFrame:
+def guard_control_rows(control: DataFrame, current: DataFrame, expected: str) -> DataFrame:
     """Make writing ``control`` fail unless the control rows of ``current`` have the expected fingerprint."""
     from pyspark.sql import functions as F
 
     stop = F.raise_error(F.lit(PROGRESS_MOVED)).cast("int")
     gate = F.when(F.col("fingerprint") == F.lit(expected), F.col("bucket")).otherwise(stop)
-    rows = control.join(F.broadcast(fingerprint_of(current)), F.lit(True), "left").withColumn("bucket", gate)
+    rows = control.join(F.broadcast(select_fingerprint(current)), F.lit(True), "left").withColumn("bucket", gate)
     return rows.select(*control.columns)
 
 
-def _narrowed(log: TopicLog, compared: Compared, progress: list[int]) -> str:
+def _build_target_filter(log: TopicLog, compared: ChangeSet, progress: list[int]) -> str:
     """Build a target-only predicate that matches every replaced row, so that the scan can drop most others.
 
     With deletion vectors, MERGE shuffles the entire target in an outer join to find new keys. A bitmap of the replaced
     offsets leaves little to shuffle. Without deletion vectors, every row of an affected file is rewritten anyway.
     """
     if log.config.flag("deletion.vectors") and compared.replaced is not None:
-        return f" AND {bitmap('t.offset', {*progress, *compared.replaced})}"
-    floor = floor_of(min([*([compared.least] if compared.least is not None else []), *progress]))
+        return f" AND {build_bitmap_filter('t.offset', {*progress, *compared.replaced})}"
+    floor = round_offset_down(min([*([compared.least] if compared.least is not None else []), *progress]))
     return f" AND t.offset >= {floor}" if floor else ""
 
 
-def bitmap(column: str, offsets: Collection[int]) -> str:
+def build_bitmap_filter(column: str, offsets: Collection[int]) -> str:
     """Build a SQL predicate that matches the given offsets, with few false positives, using their low bits.
 
     The bitmap is a single literal. An ``IN`` list with thousands of literals takes longer to plan than to run.

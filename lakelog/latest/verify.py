@@ -11,18 +11,18 @@ from lakelog.delta import tables
 from lakelog.delta.reader import open_table
 from lakelog.errors import Damaged, NotFound
 from lakelog.latest import erased, evolution, merge, recompute, silver
-from lakelog.latest.control_rows import control_rows_of
+from lakelog.latest.control_rows import collect_control_rows
 from lakelog.latest.erased import Erasure
-from lakelog.latest.progress import Progress, from_control_rows
-from lakelog.latest.recompute import Base
+from lakelog.latest.progress import Progress, parse_control_rows
+from lakelog.latest.recompute import SnapshotBase
 from lakelog.log import inspection
-from lakelog.log.notes import WHOLE_HISTORY, describe_commit, foreign_commits, since_repair
+from lakelog.log.notes import FULL_HISTORY_LIMIT, describe_commit, filter_since_repair, find_external_changes
 from lakelog.log.rows import open_log
-from lakelog.log.tail import LogEnd, newest_commit, true_end
+from lakelog.log.tail import LogEnd, check_latest_commit, scan_log_end
 from lakelog.model import positions
 from lakelog.model.hints import rebuild_hint
 from lakelog.model.log_state import CONFIGURE, TRUNCATE
-from lakelog.model.positions import SnapshotPlace
+from lakelog.model.positions import SnapshotPosition
 from lakelog.model.segments import Tail
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Verified
@@ -33,11 +33,11 @@ if TYPE_CHECKING:
 
 
 # Attempts to read both table versions without a concurrent write to silver.
-LOOKS = 5
+MAX_READ_ATTEMPTS = 5
 
 
 @dataclass(frozen=True)
-class View:
+class TopicView:
     """The log and the latest table at consistent versions, with the erasures up to that moment."""
 
     end: LogEnd
@@ -45,35 +45,35 @@ class View:
     gone: Sequence[Erasure]
 
     @classmethod
-    def of(cls, log: TopicLog) -> View:
-        """Read the log's end (`true_end`) and the merge progress from the rows of each table.
+    def of(cls, log: TopicLog) -> TopicView:
+        """Read the log's end (`scan_log_end`) and the merge progress from the rows of each table.
 
         Raises:
             NotFound: Silver is missing.
             Damaged: The log has no state, or silver has no merge progress.
 
-        Cost: A few metadata reads, `true_end`, and two small Spark jobs (three if the lake has erasures).
+        Cost: A few metadata reads, `scan_log_end`, and two small Spark jobs (three if the lake has erasures).
         """
-        for _ in range(LOOKS):
-            version = tables.newest_version(log.spark, log.silver)
+        for _ in range(MAX_READ_ATTEMPTS):
+            version = tables.read_latest_version(log.spark, log.silver)
             erasures, log_version = (
-                erased.entries(log.spark, log.root, log.uuid),
-                tables.newest_version(log.spark, log.table),
+                erased.read_erasures(log.spark, log.root, log.uuid),
+                tables.read_latest_version(log.spark, log.table),
             )
-            if tables.newest_version(log.spark, log.silver) == version:
+            if tables.read_latest_version(log.spark, log.silver) == version:
                 break
         # Even if every attempt raced, silver's version was read first, so the log contains all that silver does.
-        rows = control_rows_of(open_table(log.spark, log.silver, version))
-        return cls(true_end(log, at=log_version), from_control_rows(log.silver, rows, version), erasures)
+        rows = collect_control_rows(open_table(log.spark, log.silver, version))
+        return cls(scan_log_end(log, at=log_version), parse_control_rows(log.silver, rows, version), erasures)
 
 
 @dataclass(frozen=True)
-class Chosen:
+class BaseSnapshot:
     """The snapshot that replaces missing log records, if one is needed and usable. ``lost`` lists unreadable ones."""
 
-    place: SnapshotPlace | None = None
-    base: Base | None = None
-    lost: Sequence[SnapshotPlace] = ()
+    place: SnapshotPosition | None = None
+    base: SnapshotBase | None = None
+    lost: Sequence[SnapshotPosition] = ()
 
 
 @dataclass(frozen=True)
@@ -83,29 +83,29 @@ class Snapshots:
     ``rows`` raises `NotFound` if the snapshot's rows are missing, and `Damaged` if its control rows are.
     """
 
-    live: Sequence[SnapshotPlace]
-    rows: Callable[[SnapshotPlace], DataFrame]
+    live: Sequence[SnapshotPosition]
+    rows: Callable[[SnapshotPosition], DataFrame]
 
-    def base(self, log: TopicLog, view: View) -> Chosen:
+    def base(self, log: TopicLog, view: TopicView) -> BaseSnapshot:
         """Choose the oldest snapshot after which the log is complete, and remove the keys erased since."""
         end, progress = view.end, view.held
         if not end.lacks:
-            return Chosen()
+            return BaseSnapshot()
         states = {index: tail.state for index, tail in end.tails.items()}
         usable = [
             snapshot
-            for snapshot in positions.usable(states, end.ends(), self.live)
+            for snapshot in positions.find_usable_snapshots(states, end.ends(), self.live)
             if all(snapshot.ends[index] <= progress.next.get(index, -1) for index in states)
         ]
         for tried, snapshot in enumerate(usable):
             # Skip a snapshot whose data or progress files are missing.
             with contextlib.suppress(NotFound, Damaged):
-                return Chosen(
+                return BaseSnapshot(
                     snapshot,
-                    Base(erased.without(self.rows(snapshot), log.uuid, view.gone), snapshot.ends),
+                    SnapshotBase(erased.exclude_erased(self.rows(snapshot), log.uuid, view.gone), snapshot.ends),
                     usable[:tried],
                 )
-        return Chosen(lost=usable)
+        return BaseSnapshot(lost=usable)
 
 
 def verify(log: TopicLog, snapshots: Snapshots, share: float = 1.0) -> Verified:
@@ -121,31 +121,32 @@ def verify(log: TopicLog, snapshots: Snapshots, share: float = 1.0) -> Verified:
     Cost: The log's history, one scan of its offsets, one fold of the merged records and a full join with silver. With
     several partitions, one more shuffle of silver's keys.
     """
-    commits = open_log(log).history(WHOLE_HISTORY)
+    commits = open_log(log).history(FULL_HISTORY_LIMIT)
     problems = [
-        f"another writer changed the log: {describe_commit(row)}" for row in foreign_commits(since_repair(commits))
+        f"another writer changed the log: {describe_commit(row)}"
+        for row in find_external_changes(filter_since_repair(commits))
     ]
     if not problems:
         # Report appends lost to a Delta RESTORE, with the error that the next writer would get.
-        problems += _refused(log)
-    with tables.door(log.table):
-        records, new_problems = inspection.problems(log)
+        problems += _check_latest_commit(log)
+    with tables.translate_errors(log.table):
+        records, new_problems = inspection.check_log(log)
     problems += new_problems
-    new_problems, view = _state_problems(log)
+    new_problems, view = _check_state(log)
     problems += new_problems
     if view is None:
         return Verified(log.name, records, 0, len(commits), problems, share=0.0)
     chosen = snapshots.base(log, view)
     if not log.config.policy("delete"):
-        problems += _uncovered(
+        problems += _check_snapshot_coverage(
             view.end, [snapshot for snapshot in snapshots.live if snapshot not in chosen.lost], chosen.lost
         )
     warnings = [] if problems else _check_key_placement(log, view.held)
     if chosen.base is None and view.end.lacks:
-        problems += recompute.twice(log, view.held)
-        unproved = None if problems else _unproved(view.end, chosen.lost)
+        problems += recompute.check_duplicate_keys(log, view.held)
+        unproved = None if problems else _explain_unverified(view.end, chosen.lost)
         return Verified(log.name, records, 0, len(commits), problems, share=0.0, unproved=unproved, warnings=warnings)
-    compared = recompute.compared(log, view.held, view.end, chosen.base, share)
+    compared = recompute.compare_with_log(log, view.held, view.end, chosen.base, share)
     base_name = None if chosen.place is None else str(chosen.place)
     return Verified(
         log.name,
@@ -167,8 +168,8 @@ def _check_key_placement(log: TopicLog, progress: Progress) -> list[str]:
     if log.partitions == 1:
         return []
     position = F.struct("partition", "offset")
-    with tables.door(log.silver):
-        keys = silver.rows(log, progress.version).groupBy("key")
+    with tables.translate_errors(log.silver):
+        keys = silver.read_rows(log, progress.version).groupBy("key")
         spread = keys.agg(
             F.min(position).alias("low"), F.max(position).alias("high"), F.bool_and("tombstone").alias("deleted")
         ).filter("low.partition <> high.partition AND NOT deleted")
@@ -184,18 +185,18 @@ def _check_key_placement(log: TopicLog, progress: Progress) -> list[str]:
     ]
 
 
-def _refused(log: TopicLog) -> list[str]:
+def _check_latest_commit(log: TopicLog) -> list[str]:
     try:
-        newest_commit(log)
+        check_latest_commit(log)
     except Damaged as error:
         return [str(error)]
     return []
 
 
-def _state_problems(log: TopicLog) -> tuple[list[str], View | None]:
+def _check_state(log: TopicLog) -> tuple[list[str], TopicView | None]:
     """Check the state of the log and silver. Return the problems and a view, or None if they cannot be compared."""
     try:
-        view = View.of(log)
+        view = TopicView.of(log)
     except (Damaged, NotFound) as error:
         return [str(error)], None
     end, progress = view.end, view.held
@@ -206,14 +207,14 @@ def _state_problems(log: TopicLog) -> tuple[list[str], View | None]:
     problems = [
         f"partition {index}: {text}"
         for index, tail in sorted(end.tails.items())
-        for text in _wrong(tail, progress.next.get(index))
+        for text in _check_partition(tail, progress.next.get(index))
     ]
     problems += pending
     if problems:
         return problems, view
     for check in (
         lambda: merge.require_same_log(log, progress, end),
-        lambda: evolution.require_own(log, progress.version),
+        lambda: evolution.validate_schema(log, progress.version),
     ):
         try:
             check()
@@ -230,7 +231,7 @@ def _state_problems(log: TopicLog) -> tuple[list[str], View | None]:
     return problems, view
 
 
-def _wrong(tail: Tail, merged: int | None) -> list[str]:
+def _check_partition(tail: Tail, merged: int | None) -> list[str]:
     """List the inconsistencies in a partition's state and merge progress."""
     state, problems = tail.state, []
     firsts = [first for _, first in state.epochs]
@@ -257,29 +258,31 @@ def _wrong(tail: Tail, merged: int | None) -> list[str]:
     return problems
 
 
-def _uncovered(end: LogEnd, snapshots: Sequence[SnapshotPlace], lost: Sequence[SnapshotPlace]) -> list[str]:
+def _check_snapshot_coverage(
+    end: LogEnd, snapshots: Sequence[SnapshotPosition], lost: Sequence[SnapshotPosition]
+) -> list[str]:
     """Report records that are missing from the log and are not covered by a readable snapshot."""
     states = {index: tail.state for index, tail in end.tails.items()}
     incomplete = [state for state in states.values() if state.needs_snapshot]
-    if not incomplete or positions.covering(states, end.ends(), snapshots):
+    if not incomplete or positions.find_covering_snapshots(states, end.ends(), snapshots):
         return []
     return [
-        f"{incomplete[0].missing_description}, and {_no_snapshot(lost)} covers the missing records, so the latest table"
+        f"{incomplete[0].missing_description}, and {_describe_missing_snapshot(lost)} covers the missing records, so the latest table"
         " cannot be verified. If you trust it, take a snapshot so that later merges can be verified"
     ]
 
 
-def _no_snapshot(lost: Sequence[SnapshotPlace]) -> str:
+def _describe_missing_snapshot(lost: Sequence[SnapshotPosition]) -> str:
     """Describe the lack of a snapshot, naming those whose files are missing."""
     names = ", ".join(str(snapshot.point) for snapshot in lost)
     return f"no readable snapshot (files of {names} are missing)" if lost else "no snapshot"
 
 
-def _unproved(end: LogEnd, lost: Sequence[SnapshotPlace]) -> str | None:
+def _explain_unverified(end: LogEnd, lost: Sequence[SnapshotPosition]) -> str | None:
     incomplete = [tail.state for _, tail in sorted(end.tails.items()) if tail.state.needs_snapshot]
     if not incomplete:
         return None
     return (
-        f"{incomplete[0].missing_description}, and there is {_no_snapshot(lost)} after which the log is complete, so the latest"
+        f"{incomplete[0].missing_description}, and there is {_describe_missing_snapshot(lost)} after which the log is complete, so the latest"
         " table was not recomputed. Take a snapshot so that later merges can be verified"
     )

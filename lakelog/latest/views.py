@@ -14,9 +14,9 @@ from lakelog.delta import tables
 from lakelog.errors import NotFound
 from lakelog.log.rows import RECORD_COLUMNS
 from lakelog.model.config import did_you_mean
-from lakelog.model.names import TableRef, quoted, schema_sql
-from lakelog.model.records import Types, flat_columns
-from lakelog.model.widening import shaped_in_sql
+from lakelog.model.names import TableRef, quote_identifier, quote_schema
+from lakelog.model.records import Types, list_flat_columns
+from lakelog.model.widening import build_widening_sql
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -24,9 +24,9 @@ if TYPE_CHECKING:
 
 Result = TypeVar("Result")
 
-DESCRIBED = re.compile(r"\s*DESC(?:RIBE)?(?:\s+TABLE)?(?:\s+EXTENDED)?\s+(`?\w+`?)\s*;?\s*", re.IGNORECASE)
+DESCRIBE_TABLE = re.compile(r"\s*DESC(?:RIBE)?(?:\s+TABLE)?(?:\s+EXTENDED)?\s+(`?\w+`?)\s*;?\s*", re.IGNORECASE)
 SPACE = r"(?:\s|--[^\n]*\n|/\*.*?\*/)*"
-END = re.compile(r";(?:\s|--[^\n]*|/\*.*?\*/)*\Z", re.DOTALL)
+TRAILING_SEMICOLON = re.compile(r";(?:\s|--[^\n]*|/\*.*?\*/)*\Z", re.DOTALL)
 QUERY = re.compile(
     rf"(?P<head>{SPACE}(?:(?:EXPLAIN(?:\s+(?:EXTENDED|CODEGEN|COST|FORMATTED))?|DESC(?:RIBE)?\s+QUERY)(?=\W))?)"
     rf"{SPACE}(?P<first>\(|(?:SELECT|WITH|FROM|VALUES|TABLE|MAP|REDUCE)\b)",
@@ -34,11 +34,11 @@ QUERY = re.compile(
 )
 
 
-def _columns(types: Types) -> list[str]:
+def _build_select_list(types: Types) -> list[str]:
     """Build the SELECT list of the flattened views."""
     flattened = [
-        f"{side}.{quoted(field)} AS {quoted(name)}" if field else quoted(side)
-        for name, side, field in flat_columns(types.key, types.value)
+        f"{side}.{quote_identifier(field)} AS {quote_identifier(name)}" if field else quote_identifier(side)
+        for name, side, field in list_flat_columns(types.key, types.value)
     ]
     return [
         *flattened,
@@ -49,21 +49,21 @@ def _columns(types: Types) -> list[str]:
     ]
 
 
-def live(rows: DataFrame, types: Types) -> DataFrame:
+def select_live(rows: DataFrame, types: Types) -> DataFrame:
     """Select the live rows with flattened columns, one per (partition, key)."""
     from pyspark.sql import functions as F
 
-    return rows.filter(~F.col("tombstone")).selectExpr(*_columns(types))
+    return rows.filter(~F.col("tombstone")).selectExpr(*_build_select_list(types))
 
 
-def deleted(rows: DataFrame, types: Types) -> DataFrame:
+def select_deleted(rows: DataFrame, types: Types) -> DataFrame:
     """Select the tombstones with flattened columns, including their payloads."""
     from pyspark.sql import functions as F
 
-    return rows.filter(F.col("tombstone")).selectExpr(*_columns(types))
+    return rows.filter(F.col("tombstone")).selectExpr(*_build_select_list(types))
 
 
-def selects(
+def build_view_queries(
     topic: str,
     silver: TableRef,
     bronze: TableRef,
@@ -75,13 +75,13 @@ def selects(
 
     Pass the stored value type as ``have`` if it may be outdated. Values are then cast to the topic's current type.
     """
-    columns, log = ", ".join(_columns(types)), ", ".join(quoted(name) for name in RECORD_COLUMNS)
+    columns, log = ", ".join(_build_select_list(types)), ", ".join(quote_identifier(name) for name in RECORD_COLUMNS)
     table = f"{silver.sql()}{'' if version is None else f' VERSION AS OF {version}'}"
     if have is not None:
-        table = f"(SELECT * EXCEPT (value), {shaped_in_sql('value', have, types.value)} AS value FROM {table})"  # noqa: S608
+        table = f"(SELECT * EXCEPT (value), {build_widening_sql('value', have, types.value)} AS value FROM {table})"  # noqa: S608
     from_latest = f"FROM {table} WHERE bucket > -1"
     records = f"FROM {bronze.sql()} WHERE segment > -1 AND partition > -1 AND control IS NULL"
-    live_view, deleted_view, log_view = names(topic)
+    live_view, deleted_view, log_view = list_view_names(topic)
     return {  # all identifiers are quoted
         live_view: f"SELECT {columns} {from_latest} AND NOT tombstone",
         deleted_view: f"SELECT {columns} {from_latest} AND tombstone AND control IS NULL",
@@ -89,24 +89,24 @@ def selects(
     }
 
 
-def statements(topic: str, schema: str, silver: TableRef, bronze: TableRef, types: Types) -> list[str]:
+def build_create_statements(topic: str, schema: str, silver: TableRef, bronze: TableRef, types: Types) -> list[str]:
     """Build the CREATE VIEW statements that expose a topic to any reader of the catalog."""
-    definitions = selects(topic, silver, bronze, types)
+    definitions = build_view_queries(topic, silver, bronze, types)
     return [
-        f"CREATE OR REPLACE VIEW {schema_sql(schema)}.{quoted(name)} AS {select}"
+        f"CREATE OR REPLACE VIEW {quote_schema(schema)}.{quote_identifier(name)} AS {select}"
         for name, select in definitions.items()
     ]
 
 
-def named(topic: str, query: str, also: Set[str] = frozenset()) -> list[str]:
+def find_referenced_views(topic: str, query: str, also: Set[str] = frozenset()) -> list[str]:
     """List the topic's views whose names appear as words in a query.
 
-    ``also`` adds views whose names the query computes with ``IDENTIFIER`` or ``query_table`` (see `with_computed`).
+    ``also`` adds views whose names the query computes with ``IDENTIFIER`` or ``query_table`` (see `retry_with_computed_views`).
     """
-    return [view for view in names(topic) if view in also or re.search(rf"(?i)(?<!\w){view}(?!\w)", query)]
+    return [view for view in list_view_names(topic) if view in also or re.search(rf"(?i)(?<!\w){view}(?!\w)", query)]
 
 
-def over(definitions: Mapping[str, str], query: str) -> str:
+def prepend_views(definitions: Mapping[str, str], query: str) -> str:
     """Prepend view definitions to a query as common table expressions, leaving the session's views untouched.
 
     Args:
@@ -114,7 +114,7 @@ def over(definitions: Mapping[str, str], query: str) -> str:
         query: A query, optionally under ``EXPLAIN`` or ``DESCRIBE QUERY``. Other statements, such as SHOW, are returned
             unchanged.
     """
-    described = DESCRIBED.fullmatch(query)
+    described = DESCRIBE_TABLE.fullmatch(query)
     if described and described[1].strip("`").lower() in definitions:
         query = f"DESCRIBE QUERY SELECT * FROM {described[1]}"  # noqa: S608 - the name is one of our views
     match = QUERY.match(query)
@@ -123,9 +123,9 @@ def over(definitions: Mapping[str, str], query: str) -> str:
     if not definitions:
         return query
     head, rest = query[: match.end("head")], query[match.end("head") :]
-    views = ", ".join(f"{quoted(name)} AS ({select})" for name, select in definitions.items())
+    views = ", ".join(f"{quote_identifier(name)} AS ({select})" for name, select in definitions.items())
     # Nest a query that has its own WITH clause, so that its definitions shadow ours.
-    inner = f"(\n{re.sub(END, '', rest)}\n)" if match["first"].upper() == "WITH" else rest
+    inner = f"(\n{re.sub(TRAILING_SEMICOLON, '', rest)}\n)" if match["first"].upper() == "WITH" else rest
     return f"{head} WITH {views} {inner}"
 
 
@@ -133,17 +133,17 @@ def create(spark: SparkSession, topic: str, schema: str, silver: TableRef, bronz
     """Create or replace a topic's views in its catalog schema. Does nothing for a path-based lake."""
     if "/" in schema:
         return
-    for statement in statements(topic, schema, silver, bronze, types):
-        with tables.door(topic):
+    for statement in build_create_statements(topic, schema, silver, bronze, types):
+        with tables.translate_errors(topic):
             spark.sql(statement)
 
 
-def names(topic: str) -> tuple[str, str, str]:
+def list_view_names(topic: str) -> tuple[str, str, str]:
     """Return the names of a topic's three views."""
     return topic, f"{topic}_deleted", f"{topic}_log"
 
 
-def unknown(message: str, existing: Sequence[str]) -> NotFound:
+def build_unknown_table_error(message: str, existing: Sequence[str]) -> NotFound:
     """Build the error for an unknown table from Spark's or DuckDB's message, listing the available views."""
     match = re.search(r"name (\S+) does not exist|`(?:\w+`\.`)*(\w+)`", message)
     name = (match[1] or match[2]).strip('"') if match else ""
@@ -156,11 +156,11 @@ def unknown(message: str, existing: Sequence[str]) -> NotFound:
     )
 
 
-def with_computed(run_query: Callable[[Set[str]], Result]) -> Result:
+def retry_with_computed_views(run_query: Callable[[Set[str]], Result]) -> Result:
     """Run a query that may compute view names, retrying with each existing view that it reports as missing.
 
     Args:
-        run_query: Runs the query with the given additional views (see `named`).
+        run_query: Runs the query with the given additional views (see `find_referenced_views`).
     """
     also: frozenset[str] = frozenset()
     while True:
@@ -175,6 +175,6 @@ def with_computed(run_query: Callable[[Set[str]], Result]) -> Result:
 
 def drop(spark: SparkSession, topic: str, schema: str) -> None:
     """Remove a topic's views from a catalog."""
-    for name in names(topic):
-        with tables.door(f"{schema}.{name}"):
-            spark.sql(f"DROP VIEW IF EXISTS {schema_sql(schema)}.{quoted(name)}")
+    for name in list_view_names(topic):
+        with tables.translate_errors(f"{schema}.{name}"):
+            spark.sql(f"DROP VIEW IF EXISTS {quote_schema(schema)}.{quote_identifier(name)}")

@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
-from lakelog.arguments import check_offsets, check_whole
+from lakelog.arguments import validate_int, validate_offsets
 from lakelog.delta import tables
-from lakelog.delta.lock import held
+from lakelog.delta.lock import table_lock
 from lakelog.errors import (
     OUTCOME_UNKNOWN,
     TABLE_LOCKED,
@@ -26,20 +26,20 @@ from lakelog.inputs import staging
 from lakelog.inputs.request import Request
 from lakelog.inputs.staging import Batch
 from lakelog.log import bronze, conditions, guard, tokens
-from lakelog.log.notes import note
-from lakelog.log.rows import control_frame
-from lakelog.log.tail import LogEnd, followed, log_end
+from lakelog.log.notes import build_metadata
+from lakelog.log.rows import build_control_frame
+from lakelog.log.tail import LogEnd, advance_log_end, read_log_end
 from lakelog.log.terms import require_same_settings
-from lakelog.log.tokens import BatchMark, MarkedToken, Token, TokenKnown
-from lakelog.model.expectations import combined, stated
-from lakelog.model.mirroring import require_writer
+from lakelog.log.tokens import QuarantineMarker, Token, TokenAlreadyCommitted, TokenWithMarker
+from lakelog.model.expectations import combine_conditions, parse_expected_offsets
+from lakelog.model.mirroring import require_mirror_source
 from lakelog.model.row_rules import RowRules
-from lakelog.model.segments import Piece
+from lakelog.model.segments import OffsetAssignment
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Appended
 from lakelog.retry import attempts
 
-# Stages a request with optional rules. The flag defers the rejecting rules to the write (`staging.staged`).
+# Stages a request with optional rules. The flag defers the rejecting rules to the write (`staging.stage_request`).
 Stage = Callable[[RowRules | None, bool], Batch]
 
 
@@ -96,9 +96,9 @@ class AppendOptions:
 
     def __post_init__(self) -> None:
         """Raise `InvalidRequest` for an argument of the wrong type."""
-        check_offsets("expected_offset", self.expected_offset)
-        check_whole("epoch", self.epoch)
-        check_whole("problems", self.problems, least=1, needed=True)
+        validate_offsets("expected_offset", self.expected_offset)
+        validate_int("epoch", self.epoch)
+        validate_int("problems", self.problems, least=1, needed=True)
         if not isinstance(self.token, (str, Token, type(None))):
             raise InvalidRequest(f"token must be a string, got {self.token!r}. Nothing was written.")
 
@@ -121,7 +121,7 @@ def find_committed(log: TopicLog, options: AppendOptions, now: int) -> Appended 
     token = options.parsed_token
     if token is None or (original := token.remembered(log, now)) is None:
         return None
-    return _repeated(log, log.name, token, original)
+    return _build_repeated_result(log, log.name, token, original)
 
 
 def capture_end(log: TopicLog, options: AppendOptions, known: LogEnd | None) -> CapturedEnd:
@@ -131,14 +131,16 @@ def capture_end(log: TopicLog, options: AppendOptions, known: LogEnd | None) -> 
         Conflict: Validation settings have changed since ``known`` was read.
         FencedEpoch: The writer expects an older epoch.
     """
-    advanced = None if known is None else followed(log, known)
-    end = options.as_of or advanced or log_end(log, known=known)
+    advanced = None if known is None else advance_log_end(log, known)
+    end = options.as_of or advanced or read_log_end(log, known=known)
     if options.epoch not in (None, end.epoch):
-        end = _end_anew(log, log.name, options.epoch)
+        end = _reread_log_end(log, log.name, options.epoch)
     elif end is not advanced and end is not known:
         require_same_settings(log)
     if log.config.flag("check.expected.offsets"):
-        stated(options.expected_offset, log.partitions)  # Reject invalid offsets before the input is read.
+        parse_expected_offsets(
+            options.expected_offset, log.partitions
+        )  # Reject invalid offsets before the input is read.
     return CapturedEnd(end, cached=end is advanced)
 
 
@@ -148,35 +150,37 @@ def validate(log: TopicLog, request: Request, options: AppendOptions, end: LogEn
     terms = _build_conditions(log, request, batch, options)
     if options.gate is not None:
         options.gate.validate(batch)
-    conditions.check(log, batch, terms.expectations, end.ends(), per_key=terms.per_key)
+    conditions.check_expected_offsets(log, batch, terms.expectations, end.ends(), per_key=terms.per_key)
 
 
 def stage_batch(
     log: TopicLog, request: Request, options: AppendOptions, end: LogEnd, now: int, *, assume: bool
 ) -> Batch:
     """Validate and stage a request. With ``assume``, the gate may defer its rules to the write."""
-    require_writer(log.name, end.tails, request.mirrored)
+    require_mirror_source(log.name, end.tails, request.mirrored)
     token = options.parsed_token
     if token is not None and token.knows_input:
         # Cache the rows, so that what is written matches the token even if the files change.
         request = replace(request, repeatable=False)
 
     def stage(rules: RowRules | None, defer: bool) -> Batch:
-        with tables.door(log.name), tables.source_door():
-            return staging.staged(log, request, now, listed=options.problems, rules=rules, assume=defer)
+        with tables.translate_errors(log.name), tables.translate_input_errors():
+            return staging.stage_request(log, request, now, listed=options.problems, rules=rules, assume=defer)
 
     return stage(None, False) if options.gate is None else options.gate.staged(stage, assume=assume)
 
 
-def _build_conditions(log: TopicLog, request: Request, batch: Batch, options: AppendOptions) -> bronze.Terms:
+def _build_conditions(log: TopicLog, request: Request, batch: Batch, options: AppendOptions) -> bronze.AppendConditions:
     token = options.parsed_token
     if token is not None:
         token.require_unchanged()
     checked = log.config.flag("check.expected.offsets")
     per_key = checked and log.config.text("check.expected.offsets.scope") == "key"
-    of_partitions = stated(options.expected_offset, log.partitions) if checked else {}
-    of_records = conditions.expectations(batch) if checked and not per_key else {}
-    return bronze.Terms(combined(of_records, of_partitions), per_key, token, request.mirrored, options.as_of)
+    of_partitions = parse_expected_offsets(options.expected_offset, log.partitions) if checked else {}
+    of_records = conditions.compute_expected_ends(batch) if checked and not per_key else {}
+    return bronze.AppendConditions(
+        combine_conditions(of_records, of_partitions), per_key, token, request.mirrored, options.as_of
+    )
 
 
 def admit_and_commit(
@@ -190,16 +194,16 @@ def admit_and_commit(
     checked = log.config.flag("check.expected.offsets") if options.expected_offset or batch.conditional else None
     while True:
         terms = _build_conditions(log, request, batch, options)
-        batch_id, terms = _admitted(log, gate, batch, terms, captured.end, now)
+        batch_id, terms = _admit_batch(log, gate, batch, terms, captured.end, now)
         try:
             try:
-                result, end = _written(log, log.name, batch, terms, captured.end, checked, now, batch_id)
+                result, end = _commit_batch(log, log.name, batch, terms, captured.end, checked, now, batch_id)
             except ExpectedOffsetMismatch:
                 if not captured.cached:
                     raise
-                fresh = _end_anew(log, log.name, captured.end.epoch)
-                result, end = _written(log, log.name, batch, terms, fresh, checked, now, batch_id)
-        except TokenKnown:
+                fresh = _reread_log_end(log, log.name, captured.end.epoch)
+                result, end = _commit_batch(log, log.name, batch, terms, fresh, checked, now, batch_id)
+        except TokenAlreadyCommitted:
             # An append that looked interrupted has committed after all, or another took over the quarantined records.
             continue
         except LakelogError as error:
@@ -211,22 +215,22 @@ def admit_and_commit(
         return replace(result, warnings={**request.warnings, **batch.warnings}), end
 
 
-def _end_anew(log: TopicLog, name: str, epoch: int | None) -> LogEnd:
+def _reread_log_end(log: TopicLog, name: str, epoch: int | None) -> LogEnd:
     """Reread the log end and check that the writer's epoch and settings are still current.
 
     Raises:
         FencedEpoch: The log has a newer epoch.
         Conflict: Validation settings have changed.
     """
-    end = log_end(log)
+    end = read_log_end(log)
     _check_epoch(name, epoch, end.epoch)
     require_same_settings(log)
     return end
 
 
-def _admitted(
-    log: TopicLog, gate: Gate | None, batch: Batch, terms: bronze.Terms, captured: LogEnd, now: int
-) -> tuple[str, bronze.Terms]:
+def _admit_batch(
+    log: TopicLog, gate: Gate | None, batch: Batch, terms: bronze.AppendConditions, captured: LogEnd, now: int
+) -> tuple[str, bronze.AppendConditions]:
     """Pass a batch through its gate and return its id and conditions. One with quarantined records gets a marker."""
     if gate is None:
         return uuid.uuid4().hex, terms
@@ -237,14 +241,16 @@ def _admitted(
     )
     if batch_id is None:
         return uuid.uuid4().hex, terms
-    return batch_id, replace(terms, token=BatchMark.of(batch_id) if token is None else MarkedToken.of(token, batch_id))
+    return batch_id, replace(
+        terms, token=QuarantineMarker.of(batch_id) if token is None else TokenWithMarker.of(token, batch_id)
+    )
 
 
-def _written(
+def _commit_batch(
     log: TopicLog,
     name: str,
     batch: Batch,
-    terms: bronze.Terms,
+    terms: bronze.AppendConditions,
     captured: LogEnd,
     offsets_checked: bool | None,
     now: int,
@@ -253,20 +259,22 @@ def _written(
     """Commit a staged batch. An empty one is committed only to record a token, a marker or source offsets."""
     mark = terms.token
     if not batch.records and mark is None and terms.mirrored is None:
-        conditions.check(log, batch, terms.expectations, captured.ends(), per_key=False)
+        conditions.check_expected_offsets(log, batch, terms.expectations, captured.ends(), per_key=False)
         return Appended(name, {}, None, 0, None, None, False, offsets_checked), captured
     try:
-        version, assignments, end = in_turn(log, batch, batch_id=batch_id, now=now, terms=terms, captured=captured)
-    except TokenKnown as first:
+        version, assignments, end = append_under_lock(
+            log, batch, batch_id=batch_id, now=now, terms=terms, captured=captured
+        )
+    except TokenAlreadyCommitted as first:
         if mark is None or not first.answer:
             raise
-        return _repeated(log, name, mark, first.answer), None
+        return _build_repeated_result(log, name, mark, first.answer), None
     offsets = {partition: (assignment.start, assignment.end) for partition, assignment in sorted(assignments.items())}
-    token = None if mark is None or isinstance(mark, BatchMark) else mark.text
+    token = None if mark is None or isinstance(mark, QuarantineMarker) else mark.text
     return Appended(name, offsets, version, batch.records, batch_id, token, False, offsets_checked), end
 
 
-def fence(log: TopicLog, batch: str, *, now: int) -> bool:
+def fence_batch(log: TopicLog, batch: str, *, now: int) -> bool:
     """Prevent an interrupted or slow append from committing a batch that has quarantined records.
 
     Costs a read of the log end, one small commit and one small Spark query.
@@ -278,41 +286,41 @@ def fence(log: TopicLog, batch: str, *, now: int) -> bool:
         Conflict: Every attempt hit a commit conflict.
     """
     for _ in attempts(log.name, bronze.ATTEMPTS):
-        end = log_end(log)
-        row = control_frame(log.spark, log.types, [BatchMark.of(batch).void(end.epoch)], now)
-        text = note("void", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
+        end = read_log_end(log)
+        row = build_control_frame(log.spark, log.types, [QuarantineMarker.of(batch).void(end.epoch)], now)
+        text = build_metadata("void", id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
         try:
             if (
                 guard.insert(log, row, {0: end.tails[0]}, None, now=now, count=1, user_metadata=text, of_state=True)
                 is not None
             ):
-                return not tokens.marked(log, [batch])
+                return not tokens.find_marked_batches(log, [batch])
         except Conflict as error:
             if error.name == TABLE_LOCKED:
                 raise
     raise Conflict(f"{log.table}: gave up after {bronze.ATTEMPTS} commit conflicts. Nothing was written. Retry later.")
 
 
-def in_turn(
-    log: TopicLog, batch: Batch, *, batch_id: str, now: int, terms: bronze.Terms, captured: LogEnd
-) -> tuple[int, dict[int, Piece], LogEnd | None]:
+def append_under_lock(
+    log: TopicLog, batch: Batch, *, batch_id: str, now: int, terms: bronze.AppendConditions, captured: LogEnd
+) -> tuple[int, dict[int, OffsetAssignment], LogEnd | None]:
     """Append under the table lock.
 
-    If the append raises `Refused` and its token is already committed, raise `TokenKnown` with the original result
+    If the append raises `Refused` and its token is already committed, raise `TokenAlreadyCommitted` with the original result
     instead. That check costs one small Spark query.
     """
     try:
-        with _turn(log, captured) as current:
+        with _lock_log(log, captured) as current:
             return bronze.append(log, batch, batch_id=batch_id, now=now, terms=terms, captured=current)
     except Refused as error:
         original = None if terms.token is None else terms.token.remembered(log, now)
         if original is None:
             raise
-        raise TokenKnown(original) from error
+        raise TokenAlreadyCommitted(original) from error
 
 
 @contextlib.contextmanager
-def _turn(log: TopicLog, captured: LogEnd) -> Iterator[LogEnd]:
+def _lock_log(log: TopicLog, captured: LogEnd) -> Iterator[LogEnd]:
     """Take the table lock and yield the current log end, so that writers queue instead of conflicting.
 
     The log end is reread only if something other than appends was committed since it was captured.
@@ -321,13 +329,13 @@ def _turn(log: TopicLog, captured: LogEnd) -> Iterator[LogEnd]:
         FencedEpoch: The log has been restored since then.
         Conflict: Validation settings have changed since then.
     """
-    with held(log.spark, log.table):
+    with table_lock(log.spark, log.table):
         current, seen = captured, None
         # If the table was dropped or replaced, the write statement reports it.
         with contextlib.suppress(Conflict, NotFound):
             if captured.file is not None:
-                seen = followed(log, captured)
-                current = seen or log_end(log, sorted(captured.tails), captured)
+                seen = advance_log_end(log, captured)
+                current = seen or read_log_end(log, sorted(captured.tails), captured)
         if captured.file is not None and seen is None:
             require_same_settings(log)
         if current.epoch != captured.epoch:
@@ -354,7 +362,7 @@ def _check_epoch(name: str, epoch: int | None, current: int) -> None:
     )
 
 
-def _repeated(log: TopicLog, name: str, token: Token, original: Mapping[str, Any]) -> Appended:
+def _build_repeated_result(log: TopicLog, name: str, token: Token, original: Mapping[str, Any]) -> Appended:
     """Rebuild the original result of a committed token."""
-    version = bronze.version_of(log, original["batch"])
+    version = bronze.find_batch_version(log, original["batch"])
     return Appended(name, original["offsets"], version, original["records"], original["batch"], token.text, True, None)

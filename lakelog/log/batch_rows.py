@@ -6,18 +6,18 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import tables
-from lakelog.log.rows import control_row
+from lakelog.log.rows import build_control_row
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row
 
 # Partition to (last offset, batch ID, epoch) of an append.
-Last = Mapping[int, tuple[int, str, int]]
-Lost = Sequence[tuple[Any, ...]]
+LastBatches = Mapping[int, tuple[int, str, int]]
+BatchRows = Sequence[tuple[Any, ...]]
 
 
-def lost(log: TopicLog, last: Last) -> Lost:
+def rebuild_missing_rows(log: TopicLog, last: LastBatches) -> BatchRows:
     """Build batch rows for appends that have records but no batch row.
 
     The appends in ``last`` get a batch row even if their records are gone.
@@ -27,17 +27,17 @@ def lost(log: TopicLog, last: Last) -> Lost:
     from pyspark.sql import functions as F
 
     table = tables.read(log.spark, log.table).filter((F.col("partition") >= 0) & (F.col("segment") >= 0))
-    with tables.door(log.table):
-        orphans = {(row["partition"], row["batch"]): row for row in _without(table).collect()}
+    with tables.translate_errors(log.table):
+        orphans = {(row["partition"], row["batch"]): row for row in _find_orphan_batches(table).collect()}
         without_records = {
             index: offset for index, (offset, _, _) in last.items() if (index, last[index][1]) not in orphans
         }
-        segments = _segments(table, without_records) if without_records else {}
+        segments = _find_segments(table, without_records) if without_records else {}
     rows = []
     for index, (offset, batch, epoch) in sorted(last.items()):
         orphan = orphans.pop((index, batch), None)
         rows.append(
-            row(
+            build_batch_row(
                 index,
                 orphan["segment"] if orphan else segments.get(index, 0),
                 offset,
@@ -47,7 +47,7 @@ def lost(log: TopicLog, last: Last) -> Lost:
             )
         )
     rows += [
-        row(
+        build_batch_row(
             summary["partition"],
             summary["segment"],
             summary["last"],
@@ -60,7 +60,7 @@ def lost(log: TopicLog, last: Last) -> Lost:
     return rows
 
 
-def _without(table: DataFrame) -> DataFrame:
+def _find_orphan_batches(table: DataFrame) -> DataFrame:
     """Summarize the appends that have records but no batch row."""
     from pyspark.sql import functions as F
 
@@ -75,7 +75,7 @@ def _without(table: DataFrame) -> DataFrame:
     return batches.filter((F.col("rows") == 0) & F.col("batch").isNotNull()).orderBy("partition", "last")
 
 
-def _segments(table: DataFrame, offsets: Mapping[int, int]) -> dict[int, int]:
+def _find_segments(table: DataFrame, offsets: Mapping[int, int]) -> dict[int, int]:
     """Find the segment that contains the given offset of each partition."""
     from pyspark.sql import functions as F
 
@@ -86,7 +86,7 @@ def _segments(table: DataFrame, offsets: Mapping[int, int]) -> dict[int, int]:
     return {row["partition"]: row["segment"] for row in rows}
 
 
-def row(partition: int, segment: int, offset: int, epoch: int, records: int, batch: str) -> tuple[Any, ...]:
+def build_batch_row(partition: int, segment: int, offset: int, epoch: int, records: int, batch: str) -> tuple[Any, ...]:
     """Build a minimal batch row for an append of which only the record count is known."""
     content = {"type": "batch", "after": -1, "octets": 0, "first": None, "records": records}
-    return control_row(partition, segment, offset, epoch, content, batch)
+    return build_control_row(partition, segment, offset, epoch, content, batch)

@@ -17,22 +17,22 @@ from lakelog.delta import commit_file, past, table_properties, tables
 from lakelog.errors import Conflict, Damaged, FencedEpoch, InvalidRequest, TopicNotFound
 from lakelog.inputs.staging import Batch
 from lakelog.log import guard
-from lakelog.log.conditions import check
-from lakelog.log.notes import note
-from lakelog.log.rows import RECORD_COLUMNS, control_frame, control_row, open_log, schema
-from lakelog.log.state import require_writable, state_row
-from lakelog.log.tail import LogEnd, log_end
-from lakelog.log.terms import Terms as Terms
+from lakelog.log.conditions import check_expected_offsets
+from lakelog.log.notes import build_metadata
+from lakelog.log.rows import RECORD_COLUMNS, build_control_frame, build_control_row, build_log_schema, open_log
+from lakelog.log.state import build_state_row, require_writable
+from lakelog.log.tail import LogEnd, read_log_end
+from lakelog.log.terms import AppendConditions as AppendConditions
 from lakelog.log.terms import require_same_settings
-from lakelog.log.tokens import TokenKnown
+from lakelog.log.tokens import TokenAlreadyCommitted
 from lakelog.model.log_state import PartitionState
-from lakelog.model.mirroring import placed, require_writer
-from lakelog.model.names import TableRef, listed
-from lakelog.model.records import Types, instant, looked_up, zero
-from lakelog.model.segments import Piece, Tail
+from lakelog.model.mirroring import assign_batch_offsets, require_mirror_source
+from lakelog.model.names import TableRef, format_sql_list
+from lakelog.model.records import Types, build_lookup, build_timestamp, build_zero
+from lakelog.model.segments import OffsetAssignment, Tail
 from lakelog.model.steps import BatchEnd
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import shaped
+from lakelog.model.widening import widen_column
 from lakelog.retry import attempts
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 ATTEMPTS = 60
 # Batches of up to this many records are written by a single task.
-SMALL = 100_000
+SINGLE_TASK_MAX_RECORDS = 100_000
 
 
 def create(
@@ -64,7 +64,9 @@ def create(
     initial_states = {
         index: PartitionState.first(index, topic, origin=origins.get(index, 0)) for index in range(partitions)
     }
-    frame = control_frame(spark, types, [state_row(state, topic) for state in (states or initial_states).values()], now)
+    frame = build_control_frame(
+        spark, types, [build_state_row(state, topic) for state in (states or initial_states).values()], now
+    )
     tables.create(
         frame if rows is None else frame.unionAll(rows),
         table,
@@ -83,8 +85,8 @@ def create(
 
 
 def append(
-    log: TopicLog, batch: Batch, *, batch_id: str, now: int, terms: Terms, captured: LogEnd
-) -> tuple[int, dict[int, Piece], LogEnd | None]:
+    log: TopicLog, batch: Batch, *, batch_id: str, now: int, terms: AppendConditions, captured: LogEnd
+) -> tuple[int, dict[int, OffsetAssignment], LogEnd | None]:
     """Append a staged batch in one commit. After a commit conflict, reassign the offsets and retry.
 
     Args:
@@ -119,8 +121,8 @@ def append(
             if terms.token is not None:
                 original_result = terms.token.remembered(log, now)
                 if original_result is not None:
-                    raise TokenKnown(original_result)
-            current = log_end(log, sorted(current.tails))
+                    raise TokenAlreadyCommitted(original_result)
+            current = read_log_end(log, sorted(current.tails))
             require_same_settings(log)
         for index in touched:
             if current.tails[index].epoch != epoch:
@@ -132,13 +134,15 @@ def append(
                 )
         require_writable(log, current)
         terms.require_unmoved(current)
-        require_writer(log.table, {index: current.tails[index] for index in touched}, terms.mirrored)
+        require_mirror_source(log.table, {index: current.tails[index] for index in touched}, terms.mirrored)
         ends = {index: current.tails[index].end for index in touched}
-        check(log, batch, terms.expectations, ends, per_key=terms.per_key)
+        check_expected_offsets(log, batch, terms.expectations, ends, per_key=terms.per_key)
         limits = {"segment_bytes": log.config.number("segment.bytes"), "segment_ms": log.config.roll_ms()}
-        assignments = placed(current.tails, batch.shares, terms.mirrored, **limits)
-        new_tails = {index: _after(tail, assignments.get(index), batch_id) for index, tail in current.tails.items()}
-        metadata = note(
+        assignments = assign_batch_offsets(current.tails, batch.shares, terms.mirrored, **limits)
+        new_tails = {
+            index: _advance_tail(tail, assignments.get(index), batch_id) for index, tail in current.tails.items()
+        }
+        metadata = build_metadata(
             "append",
             batch=batch_id,
             attempts=attempt + 1,
@@ -146,7 +150,7 @@ def append(
             ends=LogEnd(0, new_tails, current.noted).ends(),
             tails={index: new_tails[index].to_commit_metadata() for index in assignments},
         )
-        rows, count = _rows(log, batch, assignments, epoch, batch_id, now, current, terms)
+        rows, count = _build_rows(log, batch, assignments, epoch, batch_id, now, current, terms)
         tails = {index: current.tails[index] for index in touched}
         try:
             version = guard.insert(log, rows, tails, terms.token, now=now, count=count, user_metadata=metadata)
@@ -154,26 +158,30 @@ def append(
             raise
         except Exception as error:
             # The commit may have succeeded: its acknowledgement was lost, or a retry conflicted with it.
-            version = guard.landed(log, assignments, terms.token, batch_id, user_metadata=metadata, error=error)
+            version = guard.find_committed_version(
+                log, assignments, terms.token, batch_id, user_metadata=metadata, error=error
+            )
             if version is None and not isinstance(error, Conflict):
                 raise
         if version is not None:
-            return version, assignments, _end_after(log, version, batch_id, current, new_tails)
+            return version, assignments, _compute_log_end(log, version, batch_id, current, new_tails)
     raise Conflict(
         f"{log.table}: the append failed after {ATTEMPTS} commit conflicts. Nothing was written. Retry later."
     )
 
 
-def _end_after(log: TopicLog, version: int, batch_id: str, before: LogEnd, tails: dict[int, Tail]) -> LogEnd | None:
+def _compute_log_end(
+    log: TopicLog, version: int, batch_id: str, before: LogEnd, tails: dict[int, Tail]
+) -> LogEnd | None:
     """Return the log end after our commit, or None if an intervening commit may have moved other partitions."""
     if version != before.version + 1:
         return None
-    file = commit_file.at(log.spark, log.table, version)
-    table_properties.still_hold(log.table, file)
+    file = commit_file.get_if_latest(log.spark, log.table, version)
+    table_properties.advance_cache(log.table, file)
     return LogEnd(version, tails, before.noted, batch_id, file)
 
 
-def _after(tail: Tail, assignment: Piece | None, batch_id: str) -> Tail:
+def _advance_tail(tail: Tail, assignment: OffsetAssignment | None, batch_id: str) -> Tail:
     return (
         tail
         if assignment is None
@@ -189,20 +197,20 @@ def _after(tail: Tail, assignment: Piece | None, batch_id: str) -> Tail:
     )
 
 
-def version_of(log: TopicLog, batch_id: str) -> int | None:
+def find_batch_version(log: TopicLog, batch_id: str) -> int | None:
     """Return the version that committed a batch, or None if it is no longer in the table history."""
-    return tables.version_with(log.spark, log.table, f'"{batch_id}"')
+    return tables.find_version_by_tag(log.spark, log.table, f'"{batch_id}"')
 
 
-def _rows(
+def _build_rows(
     log: TopicLog,
     batch: Batch,
-    assignments: Mapping[int, Piece],
+    assignments: Mapping[int, OffsetAssignment],
     epoch: int,
     batch_id: str,
     now: int,
     captured: LogEnd,
-    terms: Terms,
+    terms: AppendConditions,
 ) -> tuple[DataFrame, int]:
     """Return the rows to insert (records with offsets, plus control rows) and their count."""
     from pyspark.sql import functions as F
@@ -210,38 +218,40 @@ def _rows(
     generated = {
         "epoch": F.lit(epoch),
         "batch": F.lit(batch_id),
-        "appended_at": instant(now, "row_order"),
+        "appended_at": build_timestamp(now, "row_order"),
         "control": F.lit(None).cast("string"),
     }
-    numbered = _numbered(log, batch, assignments, keep_offsets=terms.mirrored is not None)
+    numbered = _assign_offsets(log, batch, assignments, keep_offsets=terms.mirrored is not None)
     records = numbered.select(
         *[
             generated[column.name].alias(column.name) if column.name in generated else F.col(column.name)
-            for column in schema(log.types)
+            for column in build_log_schema(log.types)
         ]
     )
     after = captured.version
     control = [
-        control_row(index, assignment.segment, assignment.end - 1, epoch, assignment.to_control(after), batch_id)
+        build_control_row(index, assignment.segment, assignment.end - 1, epoch, assignment.to_control(after), batch_id)
         for index, assignment in assignments.items()
     ]
     if terms.token is not None:
         spans = {index: (assignment.start, assignment.end) for index, assignment in assignments.items()}
         control += terms.token.rows(batch_id, epoch, spans, batch.records, captured.ends())
-    rows = records.unionAll(control_frame(log.spark, log.types, control, now))
-    return rows.coalesce(1) if batch.records <= SMALL else rows, batch.records + len(control)
+    rows = records.unionAll(build_control_frame(log.spark, log.types, control, now))
+    return rows.coalesce(1) if batch.records <= SINGLE_TASK_MAX_RECORDS else rows, batch.records + len(control)
 
 
-def _numbered(log: TopicLog, batch: Batch, assignments: Mapping[int, Piece], *, keep_offsets: bool) -> DataFrame:
+def _assign_offsets(
+    log: TopicLog, batch: Batch, assignments: Mapping[int, OffsetAssignment], *, keep_offsets: bool
+) -> DataFrame:
     """Add ``segment`` and ``offset`` to the batch. With ``keep_offsets``, use the source offset in ``line``."""
     from pyspark.sql import functions as F
 
     by_partition = [assignments.get(index) for index in range(log.partitions)]
     # Prevent constant folding: if all records share a partition, the lookups below would become literals.
-    index = F.col("partition") + zero("row_order")
-    segment = looked_up([assignment.segment if assignment else -1 for assignment in by_partition], index)
-    start = looked_up([assignment.start if assignment else -1 for assignment in by_partition], index)
-    size = looked_up([assignment.end - assignment.start if assignment else 0 for assignment in by_partition], index)
+    index = F.col("partition") + build_zero("row_order")
+    segment = build_lookup([assignment.segment if assignment else -1 for assignment in by_partition], index)
+    start = build_lookup([assignment.start if assignment else -1 for assignment in by_partition], index)
+    size = build_lookup([assignment.end - assignment.start if assignment else 0 for assignment in by_partition], index)
     # A non-deterministic source may put its rows in different partitions when it is read again.
     fail = F.raise_error(F.lit(tables.SOURCE_CHANGED)).cast("bigint")
     if keep_offsets:
@@ -256,13 +266,13 @@ def _numbered(log: TopicLog, batch: Batch, assignments: Mapping[int, Piece], *, 
 # ---- reading ----
 
 
-def records(
+def read_records(
     log: TopicLog, *, partition: int | None = None, offset: int | None = None, at: int | None = None
 ) -> DataFrame:
     """Read records from ``offset`` at table version ``at`` (default: latest), unordered, as `RECORD_COLUMNS`."""
     from pyspark.sql import functions as F
 
-    rows = past.pinned(log.spark, log.table, at).filter(
+    rows = past.read_pinned(log.spark, log.table, at).filter(
         (F.col("partition") >= 0) & (F.col("segment") >= 0) & F.col("control").isNull()
     )
     if partition is not None:
@@ -273,11 +283,11 @@ def records(
         rows = rows.filter(F.col("partition") == partition)
     if offset is not None:
         rows = rows.filter(F.col("offset") >= offset)
-    value = shaped(F.col("value"), rows.schema["value"].dataType, log.types.value).alias("value")
+    value = widen_column(F.col("value"), rows.schema["value"].dataType, log.types.value).alias("value")
     return rows.select(*[value if name == "value" else F.col(name) for name in RECORD_COLUMNS])
 
 
-def between(log: TopicLog, starts: Mapping[int, int], ends: Mapping[int, int], at: int) -> DataFrame:
+def read_range(log: TopicLog, starts: Mapping[int, int], ends: Mapping[int, int], at: int) -> DataFrame:
     """Read the records from ``starts`` to ``ends`` (exclusive) at table version ``at``.
 
     At least one partition must have a non-empty range. Data skipping prunes files outside the ranges.
@@ -292,11 +302,11 @@ def between(log: TopicLog, starts: Mapping[int, int], ends: Mapping[int, int], a
     index, offset = F.col("partition"), F.col("offset")
     # Apply the overall bounds for data skipping, then each partition's own. Rounding the overall bounds would make the
     # scan grow with the log.
-    rows = records(log, at=at).filter(index.isin(list(spans)) & (offset >= low) & (offset < high))
-    return rows.filter((offset >= looked_up(lower_bounds, index)) & (offset < looked_up(upper_bounds, index)))
+    rows = read_records(log, at=at).filter(index.isin(list(spans)) & (offset >= low) & (offset < high))
+    return rows.filter((offset >= build_lookup(lower_bounds, index)) & (offset < build_lookup(upper_bounds, index)))
 
 
-def batch_ends(log: TopicLog, after: Mapping[int, int], at: int) -> list[BatchEnd]:
+def read_batch_ends(log: TopicLog, after: Mapping[int, int], at: int) -> list[BatchEnd]:
     """List the ends of the appends beyond ``after`` at table version ``at``, ordered by partition and offset."""
     # The last append before a restore point has a second batch row.
     rows = open_log(log, at).select(f"""
@@ -313,7 +323,7 @@ def batch_ends(log: TopicLog, after: Mapping[int, int], at: int) -> list[BatchEn
     ]
 
 
-def batches_at(log: TopicLog, offsets: Mapping[int, int], at: int) -> dict[int, str]:
+def find_batches_ending_at(log: TopicLog, offsets: Mapping[int, int], at: int) -> dict[int, str]:
     """Return the ID of the batch that ends at each partition's offset, at table version ``at``.
 
     Partitions where no batch ends at that offset are omitted.
@@ -322,6 +332,6 @@ def batches_at(log: TopicLog, offsets: Mapping[int, int], at: int) -> dict[int, 
     """
     rows = open_log(log, at).select(
         "SELECT `partition`, `offset`, batch FROM t WHERE segment >= 0 AND control IS NOT NULL"
-        f" AND `partition` IN ({listed(offsets)}) AND `offset` IN ({listed(set(offsets.values()))})"
+        f" AND `partition` IN ({format_sql_list(offsets)}) AND `offset` IN ({format_sql_list(set(offsets.values()))})"
     )
     return {row["partition"]: row["batch"] for row in rows if offsets[row["partition"]] == row["offset"]}

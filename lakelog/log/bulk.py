@@ -11,7 +11,7 @@ import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
-from lakelog.arguments import check_whole, is_text
+from lakelog.arguments import is_text, validate_int
 from lakelog.delta import tables
 from lakelog.errors import Conflict, FencedEpoch, InvalidRequest, Refused
 from lakelog.inputs import staging
@@ -19,18 +19,18 @@ from lakelog.inputs.identity import InputIdentity
 from lakelog.inputs.request import Request
 from lakelog.inputs.staging import Batch
 from lakelog.log import bronze
-from lakelog.log.append import Gate, in_turn
-from lakelog.log.tail import log_end
+from lakelog.log.append import Gate, append_under_lock
+from lakelog.log.tail import read_log_end
 from lakelog.log.terms import require_same_settings
-from lakelog.log.tokens import ChunkToken, TokenKnown, chunks, remembered_since
-from lakelog.model.expectations import Expectation
+from lakelog.log.tokens import ChunkToken, TokenAlreadyCommitted, compute_expiry_cutoff, read_chunk_tokens
+from lakelog.model.expectations import ExpectedEnd
 from lakelog.model.row_rules import RowRules
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Loaded
 from lakelog.text import choose_hint, format_count
 
 # Leaves room for the record index in a chunk token, which is limited to 1024 bytes.
-IDENTITY_MOST = 1000
+MAX_IDENTITY_BYTES = 1000
 
 
 def load(
@@ -69,26 +69,28 @@ def load(
 
     Cost: the input is read once and cached in memory or on local disk. Each chunk is one append.
     """
-    check_whole("chunk", chunk, least=1, needed=True)
-    check_whole("problems", problems, least=1, needed=True)
+    validate_int("chunk", chunk, least=1, needed=True)
+    validate_int("problems", problems, least=1, needed=True)
     load_id = identity.text if isinstance(identity, InputIdentity) else identity
-    if not is_text(load_id) or not 1 <= len(load_id.encode()) <= IDENTITY_MOST:
+    if not is_text(load_id) or not 1 <= len(load_id.encode()) <= MAX_IDENTITY_BYTES:
         raise InvalidRequest(
-            f"The identity of a bulk load must be a string of 1 to {IDENTITY_MOST} bytes, got {load_id!r:.100}."
+            f"The identity of a bulk load must be a string of 1 to {MAX_IDENTITY_BYTES} bytes, got {load_id!r:.100}."
         )
     cached_request = replace(request, repeatable=False)
 
     def stage(rules: RowRules | None, assume: bool) -> Batch:
-        with tables.door(name), tables.source_door():
-            return staging.staged(log, cached_request, now, listed=problems, rules=rules, assume=assume)
+        with tables.translate_errors(name), tables.translate_input_errors():
+            return staging.stage_request(log, cached_request, now, listed=problems, rules=rules, assume=assume)
 
     batch = stage(None, False) if gate is None else gate.staged(stage)
     if isinstance(identity, InputIdentity):
         identity.require_unchanged()
         # Resume under the legacy identity if an older lakelog version started this load.
-        load_id = identity.earlier if identity.earlier is not None and chunks(log, identity.earlier) else load_id
+        load_id = (
+            identity.earlier if identity.earlier is not None and read_chunk_tokens(log, identity.earlier) else load_id
+        )
     # Capture the epoch first: the resume position is valid only within it.
-    initial_end = log_end(log)
+    initial_end = read_log_end(log)
     if gate is not None:
         gate.admit(batch, token=None, end=initial_end)
     if batch.conditional and log.config.flag("check.expected.offsets"):
@@ -97,12 +99,12 @@ def load(
             " expected offsets itself. Nothing was written. Remove the expected offsets, or"
             f" {choose_hint('use append() instead of load()', 'append without --bulk')}."
         )
-    finished = _finished(log, name, load_id, batch.records, now)
+    finished = _read_load_progress(log, name, load_id, batch.records, now)
     done, skipped, count = finished.records, finished.chunks, finished.chunks
     spans, end, version = finished.spans, None, None
     while done < batch.records:
-        part = _part(batch, done, min(done + chunk, batch.records), now)
-        captured = end or log_end(log, known=initial_end)
+        part = _slice_batch(batch, done, min(done + chunk, batch.records), now)
+        captured = end or read_log_end(log, known=initial_end)
         if captured.epoch != initial_end.epoch:
             raise FencedEpoch(
                 f"{name}: the log was restored during the load (expected epoch {initial_end.epoch}, found"
@@ -112,34 +114,34 @@ def load(
                 actual=captured.epoch,
             )
         expected = {
-            index: Expectation(index, spans[index][1], spans[index][1]) for index in part.shares if index in spans
+            index: ExpectedEnd(index, spans[index][1], spans[index][1]) for index in part.shares if index in spans
         }
-        conditions = bronze.Terms(expectations=expected, token=ChunkToken.of(load_id, done))
+        conditions = bronze.AppendConditions(expectations=expected, token=ChunkToken.of(load_id, done))
         try:
             # Unless the log end was tracked through commit files, a settings change could have gone unnoticed.
             if end is None or end.file is None:
                 require_same_settings(log)
-            version, assignments, end = in_turn(
+            version, assignments, end = append_under_lock(
                 log, part, batch_id=uuid.uuid4().hex, now=now, terms=conditions, captured=captured
             )
             written, chunk_spans = (
                 part.records,
                 {index: (assignment.start, assignment.end) for index, assignment in assignments.items()},
             )
-        except TokenKnown as known:
+        except TokenAlreadyCommitted as known:
             # Another process is running the same load, possibly with a different chunk size.
             written, chunk_spans, end = known.answer["records"], known.answer["offsets"], None
         except Conflict as conflict:
             if not done:
                 raise
-            raise _behind(conflict, done, batch.records) from conflict
-        done, count, spans = done + written, count + 1, _joined(spans, chunk_spans)
+            raise _add_progress_to_conflict(conflict, done, batch.records) from conflict
+        done, count, spans = done + written, count + 1, _extend_spans(spans, chunk_spans)
         tell(done, batch.records)
     return Loaded(name, dict(sorted(spans.items())), batch.records, count, skipped, load_id, version)
 
 
 @dataclass(frozen=True)
-class Finished:
+class LoadProgress:
     """The committed prefix of a load: record count, chunk count and (first, end) offsets by partition."""
 
     records: int
@@ -147,13 +149,13 @@ class Finished:
     spans: dict[int, tuple[int, int]]
 
 
-def _finished(log: TopicLog, name: str, identity: str, records: int, now: int) -> Finished:
+def _read_load_progress(log: TopicLog, name: str, identity: str, records: int, now: int) -> LoadProgress:
     """Read how much of a load is committed, checking that its chunks are contiguous.
 
     Raises:
         Refused: A token has expired or is missing, or the log has more records of the load than the input does.
     """
-    done, spans, rows = 0, dict[int, tuple[int, int]](), chunks(log, identity)
+    done, spans, rows = 0, dict[int, tuple[int, int]](), read_chunk_tokens(log, identity)
     committed = sum(row.records for row in rows)
     if committed > records:
         raise Refused(
@@ -164,7 +166,7 @@ def _finished(log: TopicLog, name: str, identity: str, records: int, now: int) -
             actual=records,
         )
     for row in rows:
-        if row.content["first"] != done or row.appended_ms <= remembered_since(log, now):
+        if row.content["first"] != done or row.appended_ms <= compute_expiry_cutoff(log, now):
             raise Refused(
                 f"{name}: {committed:,} of {records:,} records of bulk load {identity} are in the log, but its tokens"
                 " have expired. Nothing was written. To resume, increase producer.id.expiration.ms and run the load"
@@ -173,27 +175,27 @@ def _finished(log: TopicLog, name: str, identity: str, records: int, now: int) -
                 expected=done,
                 actual=committed,
             )
-        done, spans = done + row.records, _joined(spans, row.offsets)
-    return Finished(done, len(rows), spans)
+        done, spans = done + row.records, _extend_spans(spans, row.offsets)
+    return LoadProgress(done, len(rows), spans)
 
 
-def _behind(conflict: Conflict, done: int, records: int) -> Conflict:
+def _add_progress_to_conflict(conflict: Conflict, done: int, records: int) -> Conflict:
     """Reword a chunk's conflict to report that earlier chunks are committed."""
     cause = str(conflict).replace("Nothing was written", "This chunk was not written")
     message = f"{cause} {done:,} of {records:,} records are already in the log; running the load again resumes it."
     return Conflict(message, name=conflict.name, **conflict.details)
 
 
-def _joined(
+def _extend_spans(
     spans: Mapping[int, tuple[int, int]], chunk_spans: Mapping[int, tuple[int, int]]
 ) -> dict[int, tuple[int, int]]:
     """Extend a load's offset ranges with those of its next chunk."""
     return {**spans, **{index: (spans.get(index, span)[0], span[1]) for index, span in chunk_spans.items()}}
 
 
-def _part(batch: Batch, first: int, end: int, now: int) -> Batch:
+def _slice_batch(batch: Batch, first: int, end: int, now: int) -> Batch:
     """Return the records at positions ``first`` to ``end`` (exclusive) as a separate batch."""
     from pyspark.sql import functions as F
 
     rows = batch.with_positions().filter(F.col("record").between(first, end - 1)).drop("position", "record")
-    return staging.summed(rows, now)
+    return staging.summarize_rows(rows, now)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from lakelog.delta import frames, tables
 from lakelog.errors import InvalidConfig
 from lakelog.inputs.request import Request
-from lakelog.inputs.staging import partition_of
+from lakelog.inputs.staging import assign_partition
 from lakelog.log import bronze
 from lakelog.model.changes import (
     CONNECTOR_TIME,
@@ -28,9 +28,9 @@ from lakelog.model.changes import (
     build_header_sql,
 )
 from lakelog.model.config import LONG_MAX
-from lakelog.model.names import quoted
+from lakelog.model.names import quote_identifier
 from lakelog.model.ordering import OrderingRule
-from lakelog.model.records import ddl
+from lakelog.model.records import format_ddl
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
@@ -59,14 +59,14 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
             " Set compaction.header.encoding=int64.",
             setting="compaction.header.encoding",
         )
-    with tables.door(log.name):
+    with tables.translate_errors(log.name):
         if rule.strategy == "column" and rule.barriers and DELETE in events:
             rows = _clear_delete_versions(log, rows)
         by_timestamp = rule.strategy == "timestamp" and request.mirrored is None
         if (by_position and events & {SNAPSHOT, TOMBSTONE, UNPOSITIONED}) or (by_timestamp and TOMBSTONE in events):
-            rows = _inherit_versions(log, frames.kept(rows))
+            rows = _inherit_versions(log, frames.checkpoint_lazily(rows))
         if TRUNCATING in events:
-            rows = _apply_truncates(log, frames.kept(rows), has_truncate=TRUNCATE in events)
+            rows = _apply_truncates(log, frames.checkpoint_lazily(rows), has_truncate=TRUNCATE in events)
     warnings = {**request.warnings, **dict.fromkeys(list_ordering_warnings(rule, events), 0)}
     return replace(request, rows=rows, warnings=warnings, repeatable=request.repeatable and rows is request.rows)
 
@@ -101,7 +101,7 @@ def _clear_delete_versions(log: TopicLog, rows: DataFrame) -> DataFrame:
 
     cleared = F.col("value")
     for name in log.rule.columns:
-        cleared = cleared.withField(quoted(name), F.when(F.col("event") != DELETE, F.col("value")[name]))
+        cleared = cleared.withField(quote_identifier(name), F.when(F.col("event") != DELETE, F.col("value")[name]))
     return rows.withColumn("value", cleared)
 
 
@@ -122,14 +122,14 @@ def _read_history(log: TopicLog, rows: DataFrame) -> DataFrame:
     latest = tables.read(log.spark, log.silver).filter("bucket >= 0")
     batch = (
         rows.filter("problem IS NULL")
-        .withColumn("partition", F.coalesce("partition", partition_of(log, F.col("key"))))
+        .withColumn("partition", F.coalesce("partition", assign_partition(log, F.col("key"))))
         .selectExpr(*columns, "struct(true AS new, src, block, row_order) AS arrival", "event", "unranked", "row_order")
     )
     # The row that remembers a cleaned tombstone keeps only its version.
     has_positions = log.rule.header == POSITION_HEADER and latest.schema["version"].dataType.typeName() == "long"
     remembered = "if(control IS NULL, NULL, version)" if has_positions else "CAST(NULL AS BIGINT)"
     return (
-        batch.unionByName(bronze.records(log).selectExpr(*stored), allowMissingColumns=True)
+        batch.unionByName(bronze.read_records(log).selectExpr(*stored), allowMissingColumns=True)
         .unionByName(latest.selectExpr(*stored, f"{remembered} AS position"), allowMissingColumns=True)
         .withColumns(
             {
@@ -208,7 +208,7 @@ def _apply_truncates(log: TopicLog, rows: DataFrame, *, has_truncate: bool) -> D
     position, oldest = summary["position"], summary["oldest"]
     if position is None or not (has_truncate or (oldest is not None and oldest < position)):
         return rows
-    keys = frames.kept(
+    keys = frames.checkpoint_lazily(
         history.filter("key IS NOT NULL")
         .groupBy("partition", "key")
         .agg(
@@ -253,11 +253,11 @@ def _build_key_sql(key_type: DataType) -> str:
     from pyspark.sql.types import StructType
 
     if isinstance(key_type, StructType):
-        fields = (f"{_build_key_sql(field.dataType)} AS {quoted(field.name)}" for field in key_type.fields)
+        fields = (f"{_build_key_sql(field.dataType)} AS {quote_identifier(field.name)}" for field in key_type.fields)
         return f"struct({', '.join(fields)})"
     name = key_type.typeName()
     if name.startswith(("date", "timestamp")):
-        return f"CAST(date_from_unix_date(int(id)) AS {ddl(key_type)})"
+        return f"CAST(date_from_unix_date(int(id)) AS {format_ddl(key_type)})"
     if name == "binary":
         return "binary(string(id))"
-    return f"coalesce(try_cast(id AS {ddl(key_type)}), CAST(0 AS {ddl(key_type)}))"
+    return f"coalesce(try_cast(id AS {format_ddl(key_type)}), CAST(0 AS {format_ddl(key_type)}))"

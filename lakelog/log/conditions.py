@@ -15,17 +15,17 @@ from typing import TYPE_CHECKING
 from lakelog.delta import frames, tables
 from lakelog.errors import ExpectedOffsetMismatch
 from lakelog.inputs.staging import Batch
-from lakelog.log.rows import log_rows
-from lakelog.model.expectations import UNCONDITIONAL, Expectation
+from lakelog.log.rows import read_log_rows
+from lakelog.model.expectations import UNCONDITIONAL, ExpectedEnd
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import shaped
+from lakelog.model.widening import widen_column
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
     from pyspark.sql.types import DataType
 
 
-def expectations(batch: Batch) -> dict[int, Expectation]:
+def compute_expected_ends(batch: Batch) -> dict[int, ExpectedEnd]:
     """Compute the log end that the records' expected offsets imply for each partition.
 
     Cost: one Spark job if any record has an expected offset.
@@ -42,11 +42,11 @@ def expectations(batch: Batch) -> dict[int, Expectation]:
         .agg(F.min(implied).alias("least"), F.max(implied).alias("most"))
         .collect()
     )
-    return {row["partition"]: Expectation(row["partition"], row["least"], row["most"]) for row in rows}
+    return {row["partition"]: ExpectedEnd(row["partition"], row["least"], row["most"]) for row in rows}
 
 
-def check(
-    log: TopicLog, batch: Batch, expected: Mapping[int, Expectation], ends: Mapping[int, int], *, per_key: bool
+def check_expected_offsets(
+    log: TopicLog, batch: Batch, expected: Mapping[int, ExpectedEnd], ends: Mapping[int, int], *, per_key: bool
 ) -> None:
     """Check a request's conditions against a log that ends at ``ends``.
 
@@ -57,18 +57,18 @@ def check(
     """
     failed = [expectation for expectation in expected.values() if not expectation.holds(ends[expectation.partition])]
     if failed:
-        raise _mismatch(log, batch, failed, ends, of_records=not per_key)
+        raise _build_mismatch_error(log, batch, failed, ends, of_records=not per_key)
     if per_key:
         _check_keys(log, batch, ends)
 
 
-def _mismatch(
-    log: TopicLog, batch: Batch, failed: list[Expectation], ends: Mapping[int, int], *, of_records: bool
+def _build_mismatch_error(
+    log: TopicLog, batch: Batch, failed: list[ExpectedEnd], ends: Mapping[int, int], *, of_records: bool
 ) -> ExpectedOffsetMismatch:
     """Build the error for failed partition conditions. ``of_records`` includes per-record expected offsets."""
     from pyspark.sql import functions as F
 
-    rows = _with_offsets(batch, ends).filter(F.col("partition").isin([expectation.partition for expectation in failed]))
+    rows = _add_offsets(batch, ends).filter(F.col("partition").isin([expectation.partition for expectation in failed]))
     wrong = (F.col("expected_offset") > UNCONDITIONAL) & (F.col("expected_offset") != F.col("offset"))
     mismatches = (
         rows.filter(wrong).orderBy("record").select("record", "partition", "expected_offset", "offset").limit(1)
@@ -83,7 +83,7 @@ def _mismatch(
         if expected == actual:
             expected = failed[0].most
     start = next(expectation.least for expectation in failed if expectation.partition == partition)
-    duplicate_offset = _duplicate_of(log, batch, partition, start)
+    duplicate_offset = _find_duplicate(log, batch, partition, start)
     duplicate_hint = (
         f" The log already has identical records starting at offset {duplicate_offset}."
         if duplicate_offset is not None
@@ -101,23 +101,23 @@ def _mismatch(
     )
 
 
-def _with_offsets(batch: Batch, ends: Mapping[int, int]) -> DataFrame:
+def _add_offsets(batch: Batch, ends: Mapping[int, int]) -> DataFrame:
     """Add the ``offset`` that each record would be assigned."""
     from pyspark.sql import functions as F
 
-    starts = frames.small_frame(batch.rows.sparkSession, "e_partition INT, e_end BIGINT", sorted(ends.items()))
+    starts = frames.create_local_frame(batch.rows.sparkSession, "e_partition INT, e_end BIGINT", sorted(ends.items()))
     rows = batch.with_positions().join(F.broadcast(starts), F.col("partition") == F.col("e_partition"))
     return rows.withColumn("offset", F.col("e_end") + F.col("position"))
 
 
-def _comparable(column: str, data_type: DataType) -> Column:
+def _make_comparable(column: str, data_type: DataType) -> Column:
     from pyspark.sql import functions as F
 
     text = data_type.simpleString()
     return F.to_json(F.struct(column)) if "map<" in text or "variant" in text else F.col(column)
 
 
-def _duplicate_of(log: TopicLog, batch: Batch, partition: int, start: int) -> int | None:
+def _find_duplicate(log: TopicLog, batch: Batch, partition: int, start: int) -> int | None:
     """Return ``start`` if the partition already has the batch's records at that offset, otherwise None.
 
     Compares keys, values, headers, tombstone flags and explicitly supplied timestamps.
@@ -131,22 +131,22 @@ def _duplicate_of(log: TopicLog, batch: Batch, partition: int, start: int) -> in
     incoming = batch.with_positions().filter(F.col("partition") == partition)
     incoming = incoming.select(
         (F.col("position") + F.lit(start)).alias("offset"),
-        *[_comparable(name, data_type).alias(name) for name, data_type in compared.items()],
+        *[_make_comparable(name, data_type).alias(name) for name, data_type in compared.items()],
         "headers",
         "tombstone",
         "timestamp",
         "stamped",
     )
     stored = (
-        log_rows(log)
+        read_log_rows(log)
         .filter((F.col("partition") == partition) & (F.col("segment") >= 0) & F.col("control").isNull())
         .filter(F.col("offset").between(start, start + partition_batch.records - 1))
     )
     # A batch with new columns is checked before they are added to the table.
-    stored = stored.withColumn("value", shaped(F.col("value"), stored.schema["value"].dataType, log.types.value))
+    stored = stored.withColumn("value", widen_column(F.col("value"), stored.schema["value"].dataType, log.types.value))
     stored = stored.select(
         F.col("offset").alias("o"),
-        *[_comparable(name, data_type).alias(f"h_{name}") for name, data_type in compared.items()],
+        *[_make_comparable(name, data_type).alias(f"h_{name}") for name, data_type in compared.items()],
         F.col("headers").alias("h_headers"),
         F.col("tombstone").alias("h_tombstone"),
         F.col("timestamp").alias("h_timestamp"),
@@ -156,7 +156,7 @@ def _duplicate_of(log: TopicLog, batch: Batch, partition: int, start: int) -> in
         same = same & F.col(name).eqNullSafe(F.col(f"h_{name}"))
     no_headers = F.array().cast("array<struct<key:string,value:binary>>")
     same = same & F.coalesce("headers", no_headers).eqNullSafe(F.coalesce("h_headers", no_headers))
-    with tables.door(log.table):
+    with tables.translate_errors(log.table):
         equal = incoming.join(stored, F.col("offset") == F.col("o")).filter(same).count()
     return start if equal == partition_batch.records else None
 
@@ -174,10 +174,10 @@ def _check_keys(log: TopicLog, batch: Batch, ends: Mapping[int, int]) -> None:
     if not batch.conditional:
         return
     earlier = Window.partitionBy("partition", "key").orderBy("record").rowsBetween(Window.unboundedPreceding, -1)
-    rows = _with_offsets(batch, ends).withColumn("predecessor", F.max("offset").over(earlier))
+    rows = _add_offsets(batch, ends).withColumn("predecessor", F.max("offset").over(earlier))
     rows = rows.filter(F.col("expected_offset") > UNCONDITIONAL)
     keys = rows.select("partition", "key").distinct()
-    table = log_rows(log)
+    table = read_log_rows(log)
     log_records = table.filter(
         F.col("partition").isin(sorted(batch.shares)) & (F.col("segment") >= 0) & F.col("control").isNull()
     )
@@ -190,7 +190,7 @@ def _check_keys(log: TopicLog, batch: Batch, ends: Mapping[int, int]) -> None:
     )
     compared = rows.join(last, ["partition", "key"], "left")
     actual = F.greatest(F.coalesce("last", F.lit(-1)), F.coalesce("predecessor", F.lit(-1)))
-    with tables.door(log.table):
+    with tables.translate_errors(log.table):
         first = (
             compared.withColumn("actual", actual)
             .filter(F.col("expected_offset") <= F.col("actual"))

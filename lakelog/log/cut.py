@@ -8,29 +8,29 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, tables
-from lakelog.delta.commits import carries, carrying, marked, signed
-from lakelog.delta.errors import raised
-from lakelog.delta.statement import committing, during
+from lakelog.delta.commits import build_tag_conf, build_tag_predicate, create_commit_tag, is_tag_set
+from lakelog.delta.errors import has_error_marker
+from lakelog.delta.statement import lock_for_commit, override_conf
 from lakelog.errors import TABLE_LOCKED, Conflict
 from lakelog.log import withdrawn
-from lakelog.log.guard import STATE_MOVED, insisted, state_condition
-from lakelog.log.rows import control_frame, in_segments, log_rows
-from lakelog.log.state import state_note, state_row
+from lakelog.log.guard import STATE_MOVED, build_state_assertion, build_state_guard
+from lakelog.log.rows import build_control_frame, build_segment_filter, read_log_rows
+from lakelog.log.state import build_state_metadata, build_state_row
 from lakelog.log.tail import LogEnd
 from lakelog.log.tokens import TOKEN_PARTITION
 from lakelog.model.log_state import PartitionState
-from lakelog.model.names import quoted
+from lakelog.model.names import quote_identifier
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-MOST = 2**63 - 1
-Range = tuple[int, int, int, int, int, str | None]
+MAX_LONG = 2**63 - 1
+DeleteRange = tuple[int, int, int, int, int, str | None]
 
 
 @dataclass(frozen=True)
-class Cut:
+class Truncation:
     """How a restore truncates one partition.
 
     Attributes:
@@ -52,11 +52,11 @@ class Cut:
         return self.drop < self.end and self.start == self.end
 
 
-def cut(
+def truncate_tail(
     log: TopicLog,
     end: LogEnd,
     states: Mapping[int, PartitionState],
-    cuts: Mapping[int, Cut],
+    cuts: Mapping[int, Truncation],
     more: Sequence[tuple[Any, ...]],
     epochs: Mapping[int, int],
     *,
@@ -87,29 +87,34 @@ def cut(
     restore_points = {
         index: (truncation.leave, truncation.end, epochs.get(index)) for index, truncation in cuts.items()
     }
-    removed_tokens, ledger_rows = withdrawn.changes(log, restore_points, max(state.epoch for state in states.values()))
-    rows = [*(state_row(state, log.uuid) for state in states.values()), *more, *ledger_rows]
+    removed_tokens, ledger_rows = withdrawn.plan_ledger_changes(
+        log, restore_points, max(state.epoch for state in states.values())
+    )
+    rows = [*(build_state_row(state, log.uuid) for state in states.values()), *more, *ledger_rows]
     range_ddl = "m_segment_low BIGINT, m_segment_high BIGINT, m_low BIGINT, m_high BIGINT"
-    ranges: list[Range] = [(index, 0, MOST, truncation.drop, MOST, None) for index, truncation in sorted(cuts.items())]
+    ranges: list[DeleteRange] = [
+        (index, 0, MAX_LONG, truncation.drop, MAX_LONG, None) for index, truncation in sorted(cuts.items())
+    ]
     ranges += [(TOKEN_PARTITION, segment, segment, offset, offset, batch) for segment, offset, batch in removed_tokens]
     empty_range = [
-        f"CAST({number} AS BIGINT) AS {name}" for number, name in zip((1, 0, 1, 0), _names(range_ddl), strict=True)
+        f"CAST({number} AS BIGINT) AS {name}"
+        for number, name in zip((1, 0, 1, 0), _parse_column_names(range_ddl), strict=True)
     ]
-    written = control_frame(log.spark, log.types, rows, now)
+    written = build_control_frame(log.spark, log.types, rows, now)
     source = written.selectExpr("*", *empty_range).unionByName(
-        frames.small_frame(log.spark, f"partition INT, {range_ddl}, m_batch STRING", ranges).coalesce(1),
+        frames.create_local_frame(log.spark, f"partition INT, {range_ddl}, m_batch STRING", ranges).coalesce(1),
         allowMissingColumns=True,
     )
-    columns = ", ".join(quoted(name) for name in written.columns)
-    values = ", ".join(f"s.{quoted(name)}" for name in written.columns)
+    columns = ", ".join(quote_identifier(name) for name in written.columns)
+    values = ", ".join(f"s.{quote_identifier(name)}" for name in written.columns)
     touched = ", ".join(str(index) for index in sorted({*cuts, TOKEN_PARTITION}))
     known = {index: end.tails[index] for index in states}
     view = f"lakelog_{uuid.uuid4().hex}"
-    log_rows(log).createOrReplaceTempView(view)
+    read_log_rows(log).createOrReplaceTempView(view)
     try:
         source.createOrReplaceTempView(f"{view}_source")
-        guard_sql = state_condition(quoted(view), log, known)
-        guarded: DataFrame = log.spark.sql(f"SELECT * FROM {quoted(f'{view}_source')} WHERE {guard_sql}")  # noqa: S608
+        guard_sql = build_state_guard(quote_identifier(view), log, known)
+        guarded: DataFrame = log.spark.sql(f"SELECT * FROM {quote_identifier(f'{view}_source')} WHERE {guard_sql}")  # noqa: S608
         ends = {**end.ends(), **{index: truncation.end for index, truncation in cuts.items()}}
         return (
             tables.merge(
@@ -121,7 +126,7 @@ def cut(
                 " AND t.offset BETWEEN s.m_low AND s.m_high AND (s.m_batch IS NULL OR t.batch = s.m_batch)",
                 clauses=f"WHEN MATCHED THEN DELETE WHEN NOT MATCHED AND s.control IS NOT NULL THEN INSERT ({columns})"  # noqa: S608
                 f" VALUES ({values})",
-                user_metadata=state_note("restore", states, checked=end.version, ends=ends),
+                user_metadata=build_state_metadata("restore", states, checked=end.version, ends=ends),
             )
             is not None
         )
@@ -134,7 +139,7 @@ def cut(
         log.spark.catalog.dropTempView(f"{view}_source")
 
 
-def drop(log: TopicLog, end: LogEnd, segments: Sequence[tuple[int, int]], *, user_metadata: str) -> bool:
+def drop_segments(log: TopicLog, end: LogEnd, segments: Sequence[tuple[int, int]], *, user_metadata: str) -> bool:
     """Delete entire segments, given as (partition, segment), in one commit if the log state is unchanged.
 
     The state is checked because a restored log may reuse the same segments.
@@ -152,15 +157,19 @@ def drop(log: TopicLog, end: LogEnd, segments: Sequence[tuple[int, int]], *, use
     for index, segment in sorted(segments):
         by_partition.setdefault(index, []).append(segment)
     view = f"lakelog_{uuid.uuid4().hex}"
-    log_rows(log).createOrReplaceTempView(view)
+    read_log_rows(log).createOrReplaceTempView(view)
     try:
         # The dummy row forces the guard to run and is then filtered out, so the segments are replaced with no rows.
-        row = control_frame(log.spark, log.types, [state_row(tail.state, log.uuid) for tail in known.values()][:1], 0)
+        row = build_control_frame(
+            log.spark, log.types, [build_state_row(tail.state, log.uuid) for tail in known.values()][:1], 0
+        )
         row.createOrReplaceTempView(f"{view}_row")
-        empty = log.spark.sql(f"SELECT * FROM {quoted(f'{view}_row')} WHERE NOT {insisted(quoted(view), known)}")  # noqa: S608
-        tables.replace(empty, log.table, in_segments(by_partition), user_metadata=user_metadata)
+        empty = log.spark.sql(
+            f"SELECT * FROM {quote_identifier(f'{view}_row')} WHERE NOT {build_state_assertion(quote_identifier(view), known)}"  # noqa: S608
+        )
+        tables.replace(empty, log.table, build_segment_filter(by_partition), user_metadata=user_metadata)
     except Exception as error:
-        if not raised(error, STATE_MOVED):
+        if not has_error_marker(error, STATE_MOVED):
             raise
         return False
     finally:
@@ -169,17 +178,21 @@ def drop(log: TopicLog, end: LogEnd, segments: Sequence[tuple[int, int]], *, use
     return True
 
 
-def remove(log: TopicLog, where: str, *, user_metadata: str) -> None:
+def delete_rows(log: TopicLog, where: str, *, user_metadata: str) -> None:
     """Delete rows in one unguarded commit. ``where`` must not match rows that may have been appended since.
 
     Raises:
         Conflict: A concurrent commit changed data that this transaction read.
     """
-    tag = signed(user_metadata)
-    with committing(log.spark, log.table), tables.door(log.table), during(log.spark, carrying(tag)):
-        condition = where if carries(log.spark, tag) else f"({where}) AND {marked('segment', tag)}"
+    tag = create_commit_tag(user_metadata)
+    with (
+        lock_for_commit(log.spark, log.table),
+        tables.translate_errors(log.table),
+        override_conf(log.spark, build_tag_conf(tag)),
+    ):
+        condition = where if is_tag_set(log.spark, tag) else f"({where}) AND {build_tag_predicate('segment', tag)}"
         log.spark.sql(f"DELETE FROM {log.table.sql()} WHERE {condition}").collect()  # noqa: S608 - internal predicate, quoted names
 
 
-def _names(ddl: str) -> list[str]:
+def _parse_column_names(ddl: str) -> list[str]:
     return [column.split()[0] for column in ddl.split(",")]

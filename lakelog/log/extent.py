@@ -6,21 +6,21 @@ from collections.abc import Collection, Mapping, Sequence
 
 from lakelog.delta import tables
 from lakelog.delta.reader import TableReader
-from lakelog.delta.statement import interpreted
+from lakelog.delta.statement import disable_codegen
 from lakelog.log.rows import STATE_SEGMENT, open_log
-from lakelog.log.tail import clusters
-from lakelog.model.names import listed
-from lakelog.model.records import looked_up
+from lakelog.log.tail import group_by_end_offset
+from lakelog.model.names import format_sql_list
+from lakelog.model.records import build_lookup
 from lakelog.model.topic_log import TopicLog
 
 
-def created_at(log: TopicLog) -> int:
+def read_creation_time(log: TopicLog) -> int:
     """Return the log's creation time in milliseconds, from its first state row."""
     query = f"SELECT min(unix_millis(appended_at)) AS ms FROM t WHERE segment = {STATE_SEGMENT}"
     return int(open_log(log).select(query)[0]["ms"] or 0)
 
 
-def octets_between(log: TopicLog, first: Mapping[int, int], ends: Mapping[int, int]) -> int:
+def count_bytes_between(log: TopicLog, first: Mapping[int, int], ends: Mapping[int, int]) -> int:
     """Return the size in bytes of the records from ``first`` to ``ends``, which must be batch boundaries.
 
     Cost: one small Spark job over the batch rows, which record cumulative segment sizes.
@@ -33,7 +33,7 @@ def octets_between(log: TopicLog, first: Mapping[int, int], ends: Mapping[int, i
     )
     rows = rows.filter(F.col("offset") >= min(first.values(), default=0) - 1)
     starts, stops = ([edge.get(index, 0) for index in range(log.partitions)] for edge in (first, ends))
-    begin, stop = looked_up(starts, F.col("partition")), looked_up(stops, F.col("partition"))
+    begin, stop = build_lookup(starts, F.col("partition")), build_lookup(stops, F.col("partition"))
     growth = F.max(F.when(F.col("offset") >= begin, segment_bytes)) - F.coalesce(
         F.max(F.when(F.col("offset") < begin, segment_bytes)), F.lit(0)
     )
@@ -42,11 +42,11 @@ def octets_between(log: TopicLog, first: Mapping[int, int], ends: Mapping[int, i
         .groupBy("partition", "segment")
         .agg(growth.alias("octets"))
     )
-    with tables.door(log.table), interpreted(log.spark):
+    with tables.translate_errors(log.table), disable_codegen(log.spark):
         return int(sizes.agg(F.coalesce(F.sum("octets"), F.lit(0))).collect()[0][0])
 
 
-def batch_starts(log: TopicLog, batches: Collection[str]) -> dict[tuple[str, int], int]:
+def read_batch_starts(log: TopicLog, batches: Collection[str]) -> dict[tuple[str, int], int]:
     """Return the first offset of each (batch ID, partition), for those of ``batches`` that are in the log.
 
     Cost: one small Spark job over the batch rows.
@@ -62,7 +62,7 @@ def batch_starts(log: TopicLog, batches: Collection[str]) -> dict[tuple[str, int
     records, holes = (
         F.coalesce(F.get_json_object("control", f"$.{name}").cast("bigint"), F.lit(0)) for name in ("records", "holes")
     )
-    with tables.door(log.table), interpreted(log.spark):
+    with tables.translate_errors(log.table), disable_codegen(log.spark):
         starts = rows.select("batch", "partition", (F.col("offset") + 1 - records - holes).alias("start")).collect()
     return {(row["batch"], row["partition"]): int(row["start"]) for row in starts if row["start"] is not None}
 
@@ -86,7 +86,8 @@ def count_in_ranges(
         starts[index] = min(start, starts.get(index, start))
     # Skip files with a few conditions: delta-rs cannot plan one for each of thousands of partitions.
     pruning = " OR ".join(
-        f"(`partition` IN ({listed(group)}) AND `offset` >= {least})" for least, group in clusters(starts)
+        f"(`partition` IN ({format_sql_list(group)}) AND `offset` >= {least})"
+        for least, group in group_by_end_offset(starts)
     )
     values = ", ".join(f"({numbers[name]}, {index}, {start}, {stop})" for name, index, start, stop in ranges)
     rows = bronze.select(f"""

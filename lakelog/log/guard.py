@@ -11,15 +11,15 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from lakelog.delta import commit_file, table_properties, tables
-from lakelog.delta.errors import LOG_GONE, condition_of, first_line, raised
-from lakelog.delta.statement import FEW, committing, interpreted
+from lakelog.delta.errors import LOG_GONE, get_condition, has_error_marker, summarize_error
+from lakelog.delta.statement import INTERPRETED_MAX_ROWS, disable_codegen, lock_for_commit
 from lakelog.delta.table_properties import IDENTITY
 from lakelog.errors import OUTCOME_UNKNOWN, Damaged, NotFound, TopicNotFound
-from lakelog.log.rows import STATE_SEGMENT, any_of, log_rows
+from lakelog.log.rows import STATE_SEGMENT, any_of, read_log_rows
 from lakelog.log.tokens import TOKEN_PARTITION, Token
 from lakelog.model.hints import repair_hint
-from lakelog.model.names import TableRef, literal, quoted
-from lakelog.model.segments import Piece, Tail
+from lakelog.model.names import TableRef, quote_identifier, quote_literal
+from lakelog.model.segments import OffsetAssignment, Tail
 from lakelog.model.topic_log import TopicLog
 from lakelog.text import format_count
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 STATE_MOVED = "LAKELOG_STATE_MOVED"
 
 
-def condition(rows: str, log: TopicLog, tails: Mapping[int, Tail], token: Token | None, now: int) -> str:
+def build_append_guard(rows: str, log: TopicLog, tails: Mapping[int, Tail], token: Token | None, now: int) -> str:
     """Build the SQL guard: the last records and state rows in the view ``rows`` must match ``tails``.
 
     The guard is a scalar subquery with literal partition values, which define the scope of conflicts. If there is a
@@ -47,14 +47,14 @@ def condition(rows: str, log: TopicLog, tails: Mapping[int, Tail], token: Token 
         min(tail.end for tail in tails.values()) - 1,
     )
     non_empty = sum(1 for tail in tails.values() if tail.batch is not None)
-    past_end = f"offset - {_by_partition({index: tail.end for index, tail in tails.items()})}"
-    batch = _by_partition({index: literal(tail.batch or "") for index, tail in tails.items()})
+    past_end = f"offset - {_build_partition_case({index: tail.end for index, tail in tails.items()})}"
+    batch = _build_partition_case({index: quote_literal(tail.batch or "") for index, tail in tails.items()})
     last_record = f"segment >= 0 AND {past_end} = -1 AND batch = {batch}"
     guard_sql = (
-        f"(SELECT if({_gone(log)}, CAST(raise_error('{LOG_GONE}') AS BOOLEAN),"  # noqa: S608
+        f"(SELECT if({_build_topic_missing_sql(log)}, CAST(raise_error('{LOG_GONE}') AS BOOLEAN),"  # noqa: S608
         f" coalesce(max(if(segment >= 0, {past_end}, NULL)), -1) = -1"
         f" AND size(collect_set(if({last_record}, `partition`, NULL))) = {non_empty}"
-        f" AND {states_hold(tails)})"
+        f" AND {build_states_match_sql(tails)})"
         f" FROM {rows} WHERE partition IN ({', '.join(map(str, tails))})"
         f" AND (segment = {STATE_SEGMENT} OR segment >= {from_segment})"
         f" AND (segment = {STATE_SEGMENT} OR {past_end} >= -1) AND (offset < 0 OR offset >= {from_offset}))"
@@ -62,38 +62,38 @@ def condition(rows: str, log: TopicLog, tails: Mapping[int, Tail], token: Token 
     return guard_sql if token is None else f"{guard_sql} AND {token.guard(rows, log, now)}"
 
 
-def state_condition(rows: str, log: TopicLog, tails: Mapping[int, Tail]) -> str:
+def build_state_guard(rows: str, log: TopicLog, tails: Mapping[int, Tail]) -> str:
     """Build the SQL guard for a state change: the current state rows must match ``tails``.
 
     Appends in flight conflict with the change.
     """
     return (
-        f"(SELECT if({_gone(log)}, CAST(raise_error('{LOG_GONE}') AS BOOLEAN), {states_hold(tails)})"  # noqa: S608
+        f"(SELECT if({_build_topic_missing_sql(log)}, CAST(raise_error('{LOG_GONE}') AS BOOLEAN), {build_states_match_sql(tails)})"  # noqa: S608
         f" FROM {rows} WHERE partition IN ({', '.join(map(str, tails))}) AND segment = {STATE_SEGMENT})"
     )
 
 
-def insisted(rows: str, tails: Mapping[int, Tail]) -> str:
+def build_state_assertion(rows: str, tails: Mapping[int, Tail]) -> str:
     """Build a state guard that is true or raises `STATE_MOVED`, for statements that only delete rows."""
     return (
-        f"(SELECT if(coalesce({states_hold(tails)}, false), true, CAST(raise_error('{STATE_MOVED}') AS BOOLEAN))"  # noqa: S608
+        f"(SELECT if(coalesce({build_states_match_sql(tails)}, false), true, CAST(raise_error('{STATE_MOVED}') AS BOOLEAN))"  # noqa: S608
         f" FROM {rows} WHERE partition IN ({', '.join(map(str, tails))}) AND segment = {STATE_SEGMENT})"
     )
 
 
-def _gone(log: TopicLog) -> str:
+def _build_topic_missing_sql(log: TopicLog) -> str:
     """Build a SQL aggregate that is true if the state rows are missing or belong to another topic."""
     state = f"segment = {STATE_SEGMENT}"
     return (
         f"max(if({state}, offset, NULL)) IS NULL"
-        f" OR max({state} AND get_json_object(control, '$.topic') != {literal(log.uuid)})"
+        f" OR max({state} AND get_json_object(control, '$.topic') != {quote_literal(log.uuid)})"
     )
 
 
-def states_hold(tails: Mapping[int, Tail]) -> str:
+def build_states_match_sql(tails: Mapping[int, Tail]) -> str:
     """Build a SQL aggregate that is true if each partition's current state row matches ``tails``."""
-    offset = _by_partition({index: tail.state.row_offset for index, tail in tails.items()})
-    batch = _by_partition({index: literal(tail.state.batch) for index, tail in tails.items()})
+    offset = _build_partition_case({index: tail.state.row_offset for index, tail in tails.items()})
+    batch = _build_partition_case({index: quote_literal(tail.state.batch) for index, tail in tails.items()})
     state = f"segment = {STATE_SEGMENT}"
     return (
         f"min(if({state}, offset - {offset}, NULL)) = 0"
@@ -102,7 +102,7 @@ def states_hold(tails: Mapping[int, Tail]) -> str:
     )
 
 
-def _by_partition(values: Mapping[int, object]) -> str:
+def _build_partition_case(values: Mapping[int, object]) -> str:
     """Build a SQL expression that selects a value by the row's partition."""
     if len(set(values.values())) == 1:
         return str(next(iter(values.values())))
@@ -122,7 +122,7 @@ def insert(
 ) -> int | None:
     """Append rows in one transaction if the log still ends at ``tails``.
 
-    An exception does not prove that the commit failed, because its acknowledgement may have been lost. Use `landed` to
+    An exception does not prove that the commit failed, because its acknowledgement may have been lost. Use `find_committed_version` to
     find out.
 
     Args:
@@ -150,29 +150,35 @@ def insert(
     view = f"lakelog_{uuid.uuid4().hex}"
     rows.createOrReplaceTempView(view)
     try:
-        with committing(spark, table), tables.door(table), interpreted(spark, count <= FEW):
+        with (
+            lock_for_commit(spark, table),
+            tables.translate_errors(table),
+            disable_codegen(spark, count <= INTERPRETED_MAX_ROWS),
+        ):
             # A mounted file system may cache a directory as missing, so confirm through the table properties.
             if (
-                commit_file.is_gone(spark, table)
+                commit_file.is_table_missing(spark, table)
                 and (table_properties.read(spark, table) or {}).get(IDENTITY) != log.uuid
             ):
-                raise _deleted(table)
-            tables.forget_version(spark)
-            log_rows(log).createOrReplaceTempView(f"{view}_log")
-            log_view = quoted(f"{view}_log")
+                raise _build_deleted_error(table)
+            tables.clear_last_version(spark)
+            read_log_rows(log).createOrReplaceTempView(f"{view}_log")
+            log_view = quote_identifier(f"{view}_log")
             guard_sql = (
-                state_condition(log_view, log, tails) if of_state else condition(log_view, log, tails, token, now)
+                build_state_guard(log_view, log, tails)
+                if of_state
+                else build_append_guard(log_view, log, tails, token, now)
             )
-            guarded = spark.sql(f"SELECT * FROM {quoted(view)} WHERE {guard_sql}")  # noqa: S608
-            written = _appended(guarded, table, user_metadata)
+            guarded = spark.sql(f"SELECT * FROM {quote_identifier(view)} WHERE {guard_sql}")  # noqa: S608
+            written = _append_and_count(guarded, table, user_metadata)
             if not written:
                 return None
-            version = tables.version_committed(spark, table, user_metadata)
+            version = tables.resolve_commit_version(spark, table, user_metadata)
     except Exception as error:
-        if not raised(error, LOG_GONE):
+        if not has_error_marker(error, LOG_GONE):
             raise
         if (table_properties.read(spark, table) or {}).get(IDENTITY) != log.uuid:
-            raise _deleted(table) from error
+            raise _build_deleted_error(table) from error
         return None
     finally:
         spark.catalog.dropTempView(view)
@@ -189,9 +195,9 @@ def insert(
     return version
 
 
-def landed(
+def find_committed_version(
     log: TopicLog,
-    pieces: Mapping[int, Piece],
+    pieces: Mapping[int, OffsetAssignment],
     token: Token | None,
     batch_id: str,
     *,
@@ -224,16 +230,16 @@ def landed(
     if token is not None:
         locations.append((partition == TOKEN_PARTITION) & (segment == token.segment))
     try:
-        with tables.door(log.table), interpreted(log.spark):
-            if not log_rows(log).filter(any_of(locations) & (F.col("batch") == batch_id)).limit(1).count():
+        with tables.translate_errors(log.table), disable_codegen(log.spark):
+            if not read_log_rows(log).filter(any_of(locations) & (F.col("batch") == batch_id)).limit(1).count():
                 return None
-        return tables.version_committed(log.spark, log.table, user_metadata)
+        return tables.resolve_commit_version(log.spark, log.table, user_metadata)
     except NotFound:
         raise
     except Exception as lookup_error:
         raise Damaged(
-            f"{log.table}: the append failed ({first_line(error)}), and so did the check for its commit"
-            f" ({first_line(lookup_error)}). The batch may have been written. Once the log is readable, an append with"
+            f"{log.table}: the append failed ({summarize_error(error)}), and so did the check for its commit"
+            f" ({summarize_error(lookup_error)}). The batch may have been written. Once the log is readable, an append with"
             " a token or expected offsets is safe to retry. Otherwise, first check the log table for rows with batch"
             f" = '{batch_id}'.",
             name=OUTCOME_UNKNOWN,
@@ -241,7 +247,7 @@ def landed(
         ) from error
 
 
-def _appended(rows: DataFrame, table: TableRef, user_metadata: str) -> int:
+def _append_and_count(rows: DataFrame, table: TableRef, user_metadata: str) -> int:
     """Append rows and return their count. Path tables skip name resolution unless their types were widened."""
     from pyspark.sql import Observation
     from pyspark.sql import functions as F
@@ -256,7 +262,7 @@ def _appended(rows: DataFrame, table: TableRef, user_metadata: str) -> int:
             frame.write.format("delta").mode("append").option("userMetadata", user_metadata).save(table.path)
             return int(written.get["rows"])
         except Exception as error:
-            if not condition_of(error).startswith("DELTA_FAILED_TO_MERGE_FIELDS"):
+            if not get_condition(error).startswith("DELTA_FAILED_TO_MERGE_FIELDS"):
                 raise
         written, frame = observe_count()
     # Unlike save(), writeTo() casts to the table's types.
@@ -264,5 +270,5 @@ def _appended(rows: DataFrame, table: TableRef, user_metadata: str) -> int:
     return int(written.get["rows"])
 
 
-def _deleted(table: TableRef) -> TopicNotFound:
+def _build_deleted_error(table: TableRef) -> TopicNotFound:
     return TopicNotFound(f"{table}: the topic was deleted during the append. Nothing was written.")

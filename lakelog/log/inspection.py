@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.delta import tables
 from lakelog.log.rows import STATE_SEGMENT
 from lakelog.model.log_state import PartitionState
-from lakelog.model.records import looked_up
+from lakelog.model.records import build_lookup
 from lakelog.model.topic_log import TopicLog
 from lakelog.text import format_count
 
@@ -34,7 +34,7 @@ class Problem:
     message: str
 
 
-def problems(log: TopicLog) -> tuple[int, list[str]]:
+def check_log(log: TopicLog) -> tuple[int, list[str]]:
     """Return the record count and the messages of `classify_problems`."""
     records, classified = classify_problems(log)
     return records, [problem.message for problem in classified]
@@ -48,11 +48,11 @@ def classify_problems(log: TopicLog) -> tuple[int, list[Problem]]:
 
     Cost: one scan of the log's offsets, with two shuffles of one row per batch.
     """
-    rows = _by_partition(log).collect()
-    return sum(row["records"] for row in rows), told(rows, log.partitions)
+    rows = _compute_partition_stats(log).collect()
+    return sum(row["records"] for row in rows), describe_problems(rows, log.partitions)
 
 
-def told(rows: Iterable[Any], partitions: int) -> list[Problem]:
+def describe_problems(rows: Iterable[Any], partitions: int) -> list[Problem]:
     """Turn per-partition statistics into problems."""
     return [
         Problem(kind, f"partition {row['partition']}: {text}")
@@ -87,19 +87,19 @@ def _check_partition(row: Any, partitions: int) -> Iterator[tuple[ProblemKind, s
         yield ProblemKind.INCONSISTENT_METADATA, f"offset {row['first']} is below the log start offset {start}"
 
 
-def missing(log: TopicLog) -> dict[int, tuple[int, int]]:
+def find_missing_ranges(log: TopicLog) -> dict[int, tuple[int, int]]:
     """Return, for each partition with missing records, the (first, end) offset range that covers them all.
 
-    The range spans all incomplete or missing batches. Cost: same as `problems`.
+    The range spans all incomplete or missing batches. Cost: same as `check_log`.
     """
     return {
         row["partition"]: (row["hole"], row["below"])
-        for row in _by_partition(log).collect()
+        for row in _compute_partition_stats(log).collect()
         if row["missing"] or row["between"]
     }
 
 
-def across(log: TopicLog, expected: Mapping[int, tuple[int, str]]) -> list[int]:
+def find_batch_mismatches(log: TopicLog, expected: Mapping[int, tuple[int, str]]) -> list[int]:
     """List the partitions in which an offset is covered by a different batch than expected.
 
     ``expected`` maps each partition to (offset, batch ID).
@@ -108,17 +108,19 @@ def across(log: TopicLog, expected: Mapping[int, tuple[int, str]]) -> list[int]:
     """
     from pyspark.sql import functions as F
 
-    offset = looked_up([expected.get(index, (-1, ""))[0] for index in range(log.partitions)], F.col("partition"))
+    offset = build_lookup([expected.get(index, (-1, ""))[0] for index in range(log.partitions)], F.col("partition"))
     rows = tables.read(log.spark, log.table).filter(F.col("partition").isin(sorted(expected)) & (F.col("segment") >= 0))
     first = F.least(F.col("first"), F.col("end") + 1 - F.col("claimed") - F.coalesce("holes", F.lit(0)))
     covering = (
-        _batches(rows).filter((first <= offset) & (F.greatest("last", "end") >= offset)).select("partition", "batch")
+        _compute_batch_stats(rows)
+        .filter((first <= offset) & (F.greatest("last", "end") >= offset))
+        .select("partition", "batch")
     )
-    with tables.door(log.table):
+    with tables.translate_errors(log.table):
         return sorted({row["partition"] for row in covering.collect() if row["batch"] != expected[row["partition"]][1]})
 
 
-def _by_partition(log: TopicLog) -> DataFrame:
+def _compute_partition_stats(log: TopicLog) -> DataFrame:
     """Aggregate batch statistics by partition. ``hole`` and ``below`` bound the missing offsets."""
     from pyspark.sql import Window
     from pyspark.sql import functions as F
@@ -134,7 +136,7 @@ def _by_partition(log: TopicLog) -> DataFrame:
             for name in ("cleaned", "start")
         ]
     )
-    batches = _batches(table.filter(F.col("segment").isNull() | (F.col("segment") >= 0)))
+    batches = _compute_batch_stats(table.filter(F.col("segment").isNull() | (F.col("segment") >= 0)))
     # Two batches share offsets if one starts before the previous one ends.
     before = Window.partitionBy("partition").orderBy("first", "last").rowsBetween(Window.unboundedPreceding, -1)
     batches = batches.withColumn("reached", F.max("last").over(before))
@@ -183,7 +185,7 @@ def _by_partition(log: TopicLog) -> DataFrame:
     )
 
 
-def _batches(rows: DataFrame) -> DataFrame:
+def _compute_batch_stats(rows: DataFrame) -> DataFrame:
     """Compute each batch's actual contents per partition, alongside the counts stored in its batch row."""
     from pyspark.sql import functions as F
 

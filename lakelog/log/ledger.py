@@ -17,15 +17,15 @@ from dataclasses import dataclass
 from typing import Any
 
 from lakelog.inputs.identity import InputIdentity
-from lakelog.log.tokens import SEGMENTS, TOKEN_PARTITION, Token, answer, read_token_rows
-from lakelog.model.names import listed
+from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, read_token_rows
+from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog
 
-TYPE = "source"
+ROW_TYPE = "source"
 
 
 @dataclass(frozen=True)
-class Entry:
+class LedgerEntry:
     """One ingested item of a source, such as a file.
 
     Attributes:
@@ -45,7 +45,7 @@ class Entry:
     more: Mapping[str, Any] | None = None
 
 
-def _unchanged() -> None:
+def _skip_change_check() -> None:
     """Do nothing. This is the default for inputs that cannot be checked for changes."""
 
 
@@ -57,11 +57,13 @@ class SourceToken(Token):
     """
 
     source: str = ""
-    entries: tuple[Entry, ...] = ()
-    unchanged: Callable[[], None] = _unchanged
+    entries: tuple[LedgerEntry, ...] = ()
+    unchanged: Callable[[], None] = _skip_change_check
 
     @classmethod
-    def of(cls, source: str, entries: Sequence[Entry], unchanged: Callable[[], None] = _unchanged) -> SourceToken:
+    def of(
+        cls, source: str, entries: Sequence[LedgerEntry], unchanged: Callable[[], None] = _skip_change_check
+    ) -> SourceToken:
         """Create a deterministic token for the entries."""
         digest = hashlib.sha256(
             "\n".join([source, *(f"{entry.name}\t{entry.size}\t{entry.content}" for entry in entries)]).encode()
@@ -71,13 +73,14 @@ class SourceToken(Token):
     @property
     def segment(self) -> int:
         """The segment that stores the entries."""
-        return directory_of(self.source)
+        return compute_source_segment(self.source)
 
     @property
     def row_offsets(self) -> dict[str, int]:
         """The row offset of each entry, keyed by the digest of its source and name."""
         return {
-            digest: int(digest[:16], 16) >> 1 for digest in (_digest(self.source, entry.name) for entry in self.entries)
+            digest: int(digest[:16], 16) >> 1
+            for digest in (_hash_entry_name(self.source, entry.name) for entry in self.entries)
         }
 
     def guard(self, rows: str, log: TopicLog, now: int) -> str:
@@ -100,7 +103,7 @@ class SourceToken(Token):
         offsets = offsets or {index: (end, end) for index, end in ends.items()}
         for entry, (digest, row_offset) in zip(self.entries, self.row_offsets.items(), strict=True):
             content = {
-                "type": TYPE,
+                "type": ROW_TYPE,
                 "source": self.source,
                 "name": entry.name,
                 "digest": digest,
@@ -108,7 +111,7 @@ class SourceToken(Token):
                 "content": entry.content,
                 "modified": entry.modified,
                 "more": dict(entry.more or {}),
-                **answer(offsets, records),
+                **encode_result(offsets, records),
             }
             control_rows.append(
                 (TOKEN_PARTITION, self.segment, row_offset, True, epoch, batch, json.dumps(content, sort_keys=True))
@@ -121,7 +124,9 @@ class SourceToken(Token):
         row_offsets = self.row_offsets
         if not row_offsets:
             return None
-        condition = f"segment = {directory_of(self.source)} AND `offset` IN ({listed(row_offsets.values())})"
+        condition = (
+            f"segment = {compute_source_segment(self.source)} AND `offset` IN ({format_sql_list(row_offsets.values())})"
+        )
         for row, content in read_token_rows(log, condition):
             if content["digest"] in row_offsets:
                 offsets = {
@@ -137,7 +142,7 @@ class SourceToken(Token):
     @property
     def knows_input(self) -> bool:
         """Whether the entries hold digests of files that could change during the append."""
-        return self.unchanged is not _unchanged
+        return self.unchanged is not _skip_change_check
 
     def require_unchanged(self) -> None:
         """Raise an error if the input no longer matches the entries."""
@@ -177,15 +182,15 @@ class InputToken(Token):
         self.identity.require_unchanged()
 
 
-def entries(log: TopicLog, *source: str) -> dict[str, Entry]:
+def read_entries(log: TopicLog, *source: str) -> dict[str, LedgerEntry]:
     """Read a source's entries by name. If the source has several IDs, the newest entry for a name wins.
 
     Cost: one metadata query over the segments of those IDs.
     """
 
-    rows = read_token_rows(log, f"segment IN ({listed(map(directory_of, source))})")
+    rows = read_token_rows(log, f"segment IN ({format_sql_list(map(compute_source_segment, source))})")
     matching = [
-        Entry(
+        LedgerEntry(
             content["name"],
             content["size"],
             content["content"],
@@ -199,16 +204,16 @@ def entries(log: TopicLog, *source: str) -> dict[str, Entry]:
     return {entry.name: entry for entry in sorted(matching, key=lambda entry: entry.taken_ms)}
 
 
-def sources(log: TopicLog) -> list[str]:
+def list_sources(log: TopicLog) -> list[str]:
     """List the sources that have ledger entries, sorted. Cost: one metadata query over the ledger."""
-    rows = read_token_rows(log, f"segment BETWEEN {SEGMENTS} AND {2 * SEGMENTS - 1}")
+    rows = read_token_rows(log, f"segment BETWEEN {TOKEN_SEGMENTS} AND {2 * TOKEN_SEGMENTS - 1}")
     return sorted({str(content["source"]) for _, content in rows})
 
 
-def directory_of(source: str) -> int:
+def compute_source_segment(source: str) -> int:
     """Return the segment that stores a source's entries. Ledger segments follow the token segments."""
-    return SEGMENTS + int(hashlib.sha256(source.encode()).hexdigest()[:8], 16) % SEGMENTS
+    return TOKEN_SEGMENTS + int(hashlib.sha256(source.encode()).hexdigest()[:8], 16) % TOKEN_SEGMENTS
 
 
-def _digest(source: str, name: str) -> str:
+def _hash_entry_name(source: str, name: str) -> str:
     return hashlib.sha256(f"{source}\n{name}".encode()).hexdigest()

@@ -15,7 +15,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta.commits import sign_of
+from lakelog.delta.commits import get_commit_tag
 from lakelog.errors import Damaged
 from lakelog.model.hints import repair_hint, verify_hint
 
@@ -23,22 +23,22 @@ if TYPE_CHECKING:
     from pyspark.sql import Row
 
 # Maximum number of commits checked for external writers at a time. `verify` checks the rest.
-LOOK_BACK = 200
+HISTORY_CHECK_LIMIT = 200
 # Maximum number of reverted appends listed in a message.
-MOST_NAMED = 20
+MAX_LISTED_APPENDS = 20
 # Delta rejects a version older than the log retention as soon as a newer version exists.
-OLD = (
+OLD_VERSION_ADVICE = (
     " If Delta rejects that version as too old, first run ALTER TABLE … SET TBLPROPERTIES"
     " ('delta.logRetentionDuration' = 'interval 365 days', 'delta.deletedFileRetentionDuration' = 'interval 365"
     " days')."
 )
 # A history limit high enough to return every commit.
-WHOLE_HISTORY = 100_000
+FULL_HISTORY_LIMIT = 100_000
 # The possible UTC offsets of a Java time zone.
-ZONES = tuple(datetime.timedelta(minutes=minutes) for minutes in range(-18 * 60, 18 * 60 + 1, 15))
+UTC_OFFSETS = tuple(datetime.timedelta(minutes=minutes) for minutes in range(-18 * 60, 18 * 60 + 1, 15))
 # Name prefixes of Delta operations that leave records unchanged. CREATE OR REPLACE (`saveAsTable` in overwrite mode) is
 # deliberately absent.
-HARMLESS = (
+NON_DATA_OPERATIONS = (
     "OPTIMIZE",
     "VACUUM",
     "SET TBLPROPERTIES",
@@ -58,7 +58,7 @@ HARMLESS = (
 )
 
 
-def note(operation: str, *, ends: Mapping[int, int], checked: int, **fields: Any) -> str:
+def build_metadata(operation: str, *, ends: Mapping[int, int], checked: int, **fields: Any) -> str:
     """Build the ``userMetadata`` JSON for a commit to the log."""
     return json.dumps(
         {
@@ -70,12 +70,12 @@ def note(operation: str, *, ends: Mapping[int, int], checked: int, **fields: Any
     )
 
 
-def noted(row: Row) -> dict[str, Any]:
+def get_metadata(row: Row) -> dict[str, Any]:
     """Return the lakelog metadata of a history row, or an empty dict if it has none."""
-    return parsed(sign_of(row))
+    return parse_metadata(get_commit_tag(row))
 
 
-def parsed(text: str | None) -> dict[str, Any]:
+def parse_metadata(text: str | None) -> dict[str, Any]:
     """Parse ``userMetadata``. Return an empty dict if it is missing or was not written by lakelog."""
     try:
         metadata = json.loads(text or "{}")
@@ -84,13 +84,13 @@ def parsed(text: str | None) -> dict[str, Any]:
     return metadata if isinstance(metadata, dict) and "lakelog" in metadata else {}
 
 
-def noted_epoch(rows: Sequence[Row]) -> int:
+def find_max_epoch(rows: Sequence[Row]) -> int:
     """Return the highest epoch in the commits' metadata, including reverted commits, or 0 if there is none."""
-    return max((int(noted(row).get("epoch", 0)) for row in rows), default=0)
+    return max((int(get_metadata(row).get("epoch", 0)) for row in rows), default=0)
 
 
-def restored_version(row: Row) -> int | None:
-    """Return the target version of a RESTORE, or None if it used a timestamp (see `restored_between`)."""
+def get_restore_target(row: Row) -> int | None:
+    """Return the target version of a RESTORE, or None if it used a timestamp (see `estimate_restore_target`)."""
     version = (row["operationParameters"] or {}).get("version")
     return int(version) if version not in (None, "", "null") else None
 
@@ -100,7 +100,7 @@ def is_restore(row: Row) -> bool:
     return str(row["operation"]).upper().startswith("RESTORE")
 
 
-def restored_between(row: Row, older: Sequence[Row]) -> tuple[int, int]:
+def estimate_restore_target(row: Row, older: Sequence[Row]) -> tuple[int, int]:
     """Return the lowest and highest version that a RESTORE may have targeted.
 
     For a RESTORE by timestamp, Delta records local time in the unknown time zone of the JVM that ran it, so every zone
@@ -115,7 +115,7 @@ def restored_between(row: Row, older: Sequence[Row]) -> tuple[int, int]:
         The bounds, which are equal for a RESTORE by version. If the timestamps are inconclusive, -1 and the version
             before the RESTORE.
     """
-    target, before = restored_version(row), int(row["version"]) - 1
+    target, before = get_restore_target(row), int(row["version"]) - 1
     if target is not None:
         return target, target
     rows = list(reversed(older))
@@ -128,7 +128,7 @@ def restored_between(row: Row, older: Sequence[Row]) -> tuple[int, int]:
     for position in range(1, len(times)):
         # Make the timestamps strictly increasing, as Delta does.
         times[position] = max(times[position], times[position - 1] + datetime.timedelta(milliseconds=1))
-    positions = {bisect_right(times, local_time - zone) for zone in ZONES}
+    positions = {bisect_right(times, local_time - zone) for zone in UTC_OFFSETS}
     candidates = (
         {int(rows[position - 1]["version"]) if position else int(rows[0]["version"]) - 1 for position in positions}
         if rows
@@ -138,7 +138,7 @@ def restored_between(row: Row, older: Sequence[Row]) -> tuple[int, int]:
     return (min(candidates), max(candidates)) if candidates else (-1, before)
 
 
-def standing(rows: Sequence[Row], *, surely: bool = False) -> list[Row]:
+def filter_unreverted(rows: Sequence[Row], *, surely: bool = False) -> list[Row]:
     """Return the commits that no later RESTORE reverted.
 
     A RESTORE by timestamp is ambiguous. Commits that it may have reverted are included unless ``surely`` is set.
@@ -150,52 +150,57 @@ def standing(rows: Sequence[Row], *, surely: bool = False) -> list[Row]:
             continue
         surviving.append(row)
         if is_restore(row):
-            least, greatest = restored_between(row, rows[position + 1 :])
+            least, greatest = estimate_restore_target(row, rows[position + 1 :])
             target = least if surely else greatest
             max_version = target if max_version is None else min(max_version, target)
     return surviving
 
 
-def is_harmless(row: Row) -> bool:
-    """Return whether a commit's operation leaves records unchanged (see `HARMLESS`)."""
-    return str(row["operation"]).upper().startswith(HARMLESS)
+def preserves_data(row: Row) -> bool:
+    """Return whether a commit's operation leaves records unchanged (see `NON_DATA_OPERATIONS`)."""
+    return str(row["operation"]).upper().startswith(NON_DATA_OPERATIONS)
 
 
-def is_foreign(row: Row) -> bool:
-    """Return whether a commit is external and may have changed records. `lost_appends` handles RESTOREs."""
-    return row["version"] != 0 and not noted(row) and not is_restore(row) and not is_harmless(row)
+def is_external_change(row: Row) -> bool:
+    """Return whether a commit is external and may have changed records. `find_destructive_restore` handles RESTOREs."""
+    return row["version"] != 0 and not get_metadata(row) and not is_restore(row) and not preserves_data(row)
 
 
-def foreign_commits(rows: Sequence[Row]) -> list[Row]:
+def find_external_changes(rows: Sequence[Row]) -> list[Row]:
     """Return the external data changes that may still be in effect."""
-    return [row for row in standing(rows) if is_foreign(row)]
+    return [row for row in filter_unreverted(rows) if is_external_change(row)]
 
 
-def since_repair(rows: Sequence[Row]) -> list[Row]:
+def filter_since_repair(rows: Sequence[Row]) -> list[Row]:
     """Return the commits after the latest repair still in effect. The repair dealt with all earlier ones."""
     repaired = next(
-        (row["version"] for row in standing(rows, surely=True) if noted(row).get("lakelog") == "repair"), -1
+        (
+            row["version"]
+            for row in filter_unreverted(rows, surely=True)
+            if get_metadata(row).get("lakelog") == "repair"
+        ),
+        -1,
     )
     return [row for row in rows if row["version"] > repaired]
 
 
-def lost_appends(rows: Sequence[Row]) -> Row | None:
+def find_destructive_restore(rows: Sequence[Row]) -> Row | None:
     """Return the latest RESTORE that reverted lakelog commits, or None.
 
     Consumers and the latest table may already have seen the reverted offsets, which would now be reused.
     """
     for position, row in enumerate(rows):
-        target = restored_version(row)
+        target = get_restore_target(row)
         if (
             is_restore(row)
             and target is not None
-            and any(noted(older) and older["version"] > target for older in rows[position + 1 :])
+            and any(get_metadata(older) and older["version"] > target for older in rows[position + 1 :])
         ):
             return row
     return None
 
 
-def appends_above(rows: Sequence[Row], version: int) -> str:
+def describe_reverted_appends(rows: Sequence[Row], version: int) -> str:
     """Describe the appends that a RESTORE to ``version`` reverts, oldest first, or return an empty string.
 
     Appends that a lakelog restore had already removed are omitted.
@@ -203,7 +208,7 @@ def appends_above(rows: Sequence[Row], version: int) -> str:
     descriptions: list[str] = []
     truncated_to: dict[str, int] = {}
     for row in rows:
-        metadata = noted(row)
+        metadata = get_metadata(row)
         ends = metadata.get("ends", {})
         if (
             row["version"] > version
@@ -215,30 +220,34 @@ def appends_above(rows: Sequence[Row], version: int) -> str:
         if metadata.get("lakelog") == "restore":
             truncated_to |= {index: min(end, truncated_to.get(index, end)) for index, end in ends.items()}
     descriptions.reverse()
-    more = f" and {len(descriptions) - MOST_NAMED} more" if len(descriptions) > MOST_NAMED else ""
-    return f"{'; '.join(descriptions[:MOST_NAMED])}{more}"
+    more = f" and {len(descriptions) - MAX_LISTED_APPENDS} more" if len(descriptions) > MAX_LISTED_APPENDS else ""
+    return f"{'; '.join(descriptions[:MAX_LISTED_APPENDS])}{more}"
 
 
-def _asked_again(intro: str, rows: Sequence[Row], version: int) -> str:
+def _format_reappend_advice(intro: str, rows: Sequence[Row], version: int) -> str:
     """Build advice on repeating the reverted appends, with a leading space, or return an empty string."""
-    appends = appends_above(rows, version)
+    appends = describe_reverted_appends(rows, version)
     return f" {intro}: {appends}. Read their records from those versions and append them again." if appends else ""
 
 
-def names_rows(metadata: Mapping[str, Any]) -> bool:
+def references_rows(metadata: Mapping[str, Any]) -> bool:
     """Return whether commit metadata references the batch rows or state rows that the commit wrote."""
     return bool(metadata.get("tails") or metadata.get("state"))
 
 
-def note_before(history: Callable[[int], Sequence[Row]], version: int) -> dict[str, Any]:
+def find_metadata_before(history: Callable[[int], Sequence[Row]], version: int) -> dict[str, Any]:
     """Return the latest metadata before ``version`` that references rows or (in older releases) an epoch.
 
     Falls back to the latest metadata of any kind, then to an empty dict.
     """
     candidates: list[dict[str, Any]] = []
-    for limit in (LOOK_BACK, WHOLE_HISTORY):
-        candidates = [metadata for row in history(limit) if row["version"] < version and (metadata := noted(row))]
-        with_rows = next((metadata for metadata in candidates if names_rows(metadata) or "epoch" in metadata), None)
+    for limit in (HISTORY_CHECK_LIMIT, FULL_HISTORY_LIMIT):
+        candidates = [
+            metadata for row in history(limit) if row["version"] < version and (metadata := get_metadata(row))
+        ]
+        with_rows = next(
+            (metadata for metadata in candidates if references_rows(metadata) or "epoch" in metadata), None
+        )
         if with_rows is not None:
             return with_rows
     return candidates[0] if candidates else {}
@@ -251,7 +260,7 @@ def describe_commit(row: Row) -> str:
     return f"version {row['version']} at {row['timestamp']} ({row['operation']} by {by})"
 
 
-def newest_note(
+def read_latest_metadata(
     table: object, history: Callable[[int], Sequence[Row]], is_intact: Callable[[Mapping[str, Any]], bool]
 ) -> tuple[int, dict[str, Any]]:
     """Return the log's version and latest lakelog metadata (possibly empty), checking for external changes.
@@ -266,63 +275,63 @@ def newest_note(
         Damaged: An external commit changed records, or a RESTORE reverted lakelog commits.
     """
     newest = history(1)[0]
-    version, metadata = int(newest["version"]), noted(newest)
+    version, metadata = int(newest["version"]), get_metadata(newest)
     checked = int(metadata.get("checked", -1)) if metadata else -1
     unseen = version - checked - 1 if metadata else version
     rows: Sequence[Row] = [newest]
     if (metadata and unseen > 0) or not metadata:
-        rows = history(min(max(unseen, 1) + 1, LOOK_BACK))
-        last = next((row for row in rows if noted(row)), None)
-        metadata = noted(last) if last else {}
+        rows = history(min(max(unseen, 1) + 1, HISTORY_CHECK_LIMIT))
+        last = next((row for row in rows if get_metadata(row)), None)
+        metadata = get_metadata(last) if last else {}
         reached = int(metadata.get("checked", -1))
         # Always include the commit that carries the metadata, because a RESTORE may have reverted it.
         rows = [
             row for row in rows if row["version"] > reached or (last is not None and row["version"] >= last["version"])
         ]
-    restore_targets = [target for row in rows if is_restore(row) and (target := restored_version(row)) is not None]
+    restore_targets = [target for row in rows if is_restore(row) and (target := get_restore_target(row)) is not None]
     if restore_targets and min(restore_targets) < rows[-1]["version"]:
         rows = history(version - min(restore_targets))
-    _refuse_foreign(table, rows, history, is_intact)
+    _reject_external_changes(table, rows, history, is_intact)
     return version, metadata
 
 
-def _refuse_foreign(
+def _reject_external_changes(
     table: object,
     rows: Sequence[Row],
     history: Callable[[int], Sequence[Row]],
     is_intact: Callable[[Mapping[str, Any]], bool],
 ) -> None:
     """Raise `Damaged` if the commits include an external data change or a RESTORE that reverted lakelog commits."""
-    rows = since_repair(rows)
-    external = foreign_commits(rows)
+    rows = filter_since_repair(rows)
+    external = find_external_changes(rows)
     if external:
         last_good = int(external[-1]["version"]) - 1
         caveat = (
             ""
-            if external[-1] in standing(rows, surely=True)
+            if external[-1] in filter_unreverted(rows, surely=True)
             else " A later RESTORE by timestamp may not have reverted it."
         )
         raise Damaged(
             f"{table}: another writer changed the log: {describe_commit(external[-1])}.{caveat} Only lakelog may write"
             f" to this table. Revert that commit (RESTORE to version {last_good}), append its records through lakelog,"
             " and run"
-            f" {verify_hint()}.{_asked_again('The RESTORE will also revert these appends', rows, last_good)}{OLD}"
+            f" {verify_hint()}.{_format_reappend_advice('The RESTORE will also revert these appends', rows, last_good)}{OLD_VERSION_ADVICE}"
             f" Alternatively, run {repair_hint()}. If possible, it keeps the log as it is, starts a new epoch and"
             " rebuilds the latest table.",
             version=external[-1]["version"],
         )
-    restore = lost_appends(rows)
-    timestamp_restores = [row for row in rows if is_restore(row) and restored_version(row) is None]
+    restore = find_destructive_restore(rows)
+    timestamp_restores = [row for row in rows if is_restore(row) and get_restore_target(row) is None]
     if restore is None and timestamp_restores:
         # The target version is unknown. If lakelog's last rows from before the RESTORE survive, no offsets were lost.
-        if not all(is_intact(note_before(history, row["version"])) for row in timestamp_restores):
+        if not all(is_intact(find_metadata_before(history, row["version"])) for row in timestamp_restores):
             restore = timestamp_restores[0]
     if restore is not None:
-        target = restored_version(restore)
+        target = get_restore_target(restore)
         advice = (
             ""
             if target is None
-            else _asked_again(
+            else _format_reappend_advice(
                 "The RESTORE reverted these appends",
                 [row for row in rows if row["version"] < restore["version"]],
                 target,

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, tables
 from lakelog.delta.reader import TableReader, open_table
-from lakelog.model.records import HEADERS, Types, columns, instant
+from lakelog.model.records import HEADERS, Types, build_schema, build_timestamp
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
@@ -23,9 +23,9 @@ STATE_SEGMENT, CLEANER_SEGMENT = -1, -2
 WITHDRAWN_SEGMENT = -4
 
 
-def log_rows(log: TopicLog) -> DataFrame:
+def read_log_rows(log: TopicLog) -> DataFrame:
     """Return all rows of the log, including control rows. Each action sees the current table version."""
-    return tables.analysed(log.spark, log.table, (log.uuid, log.types))
+    return tables.read_analyzed(log.spark, log.table, (log.uuid, log.types))
 
 
 def open_log(log: TopicLog, version: int | None = None) -> TableReader:
@@ -33,7 +33,7 @@ def open_log(log: TopicLog, version: int | None = None) -> TableReader:
     return open_table(log.spark, log.table, version, identity=(log.uuid, log.types))
 
 
-def in_segments(segments: Mapping[int, Sequence[int]]) -> Column:
+def build_segment_filter(segments: Mapping[int, Sequence[int]]) -> Column:
     """Build a filter for segments (partition to base offsets), using only partition columns to allow pruning."""
     from pyspark.sql import functions as F
 
@@ -52,9 +52,9 @@ def any_of(conditions: Sequence[Column]) -> Column:
     return any_of(conditions[:middle]) | any_of(conditions[middle:])
 
 
-def schema(types: Types) -> StructType:
+def build_log_schema(types: Types) -> StructType:
     """Return the log table's schema. The columns used for data skipping come first."""
-    return columns(
+    return build_schema(
         partition="integer",
         segment="long",
         offset="long",
@@ -70,22 +70,26 @@ def schema(types: Types) -> StructType:
     )
 
 
-def control_row(
+def build_control_row(
     partition: int, segment: int, offset: int, epoch: int, content: Mapping[str, Any], batch: str | None = None
 ) -> tuple[Any, ...]:
-    """Build a control row for `control_frame`."""
+    """Build a control row for `build_control_frame`."""
     return (partition, segment, offset, True, epoch, batch, json.dumps(content, sort_keys=True))
 
 
-def control_frame(spark: SparkSession, types: Types, rows: list[tuple[Any, ...]], now: int) -> DataFrame:
+def build_control_frame(spark: SparkSession, types: Types, rows: list[tuple[Any, ...]], now: int) -> DataFrame:
     """Build a DataFrame of control rows in the log's schema. It writes one file per segment. Runs no Spark job."""
     from pyspark.sql import functions as F
 
     ddl = "partition INT, segment BIGINT, offset BIGINT, tombstone BOOLEAN, epoch INT, batch STRING, control STRING"
-    frame = frames.small_frame(spark, ddl, rows).coalesce(1).withColumn("appended_at", instant(now, "segment"))
+    frame = (
+        frames.create_local_frame(spark, ddl, rows)
+        .coalesce(1)
+        .withColumn("appended_at", build_timestamp(now, "segment"))
+    )
     return frame.select(
         *[
             F.col(field.name) if field.name in frame.columns else F.lit(None).cast(field.dataType).alias(field.name)
-            for field in schema(types)
+            for field in build_log_schema(types)
         ]
     )

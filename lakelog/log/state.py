@@ -9,9 +9,9 @@ from typing import Any
 from lakelog.delta import table_properties, tables
 from lakelog.errors import TABLE_LOCKED, Conflict, InvalidConfig, LogIncomplete
 from lakelog.log import guard, inspection
-from lakelog.log.notes import note
-from lakelog.log.rows import STATE_SEGMENT, control_frame
-from lakelog.log.tail import LogEnd, log_end
+from lakelog.log.notes import build_metadata
+from lakelog.log.rows import STATE_SEGMENT, build_control_frame
+from lakelog.log.tail import LogEnd, read_log_end
 from lakelog.model.hints import verify_hint
 from lakelog.model.log_state import Intent, PartitionState
 from lakelog.model.topic_log import TopicLog
@@ -19,17 +19,17 @@ from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.text import choose_hint
 
 
-def state_row(state: PartitionState, topic: str) -> tuple[Any, ...]:
+def build_state_row(state: PartitionState, topic: str) -> tuple[Any, ...]:
     """Encode a partition's state as a control row."""
     return (state.partition, STATE_SEGMENT, state.row_offset, True, state.epoch, state.batch, state.to_json(topic))
 
 
-def state_note(
+def build_state_metadata(
     operation: str, states: Mapping[int, PartitionState], *, ends: Mapping[int, int], checked: int, **fields: Any
 ) -> str:
     """Build the commit metadata for a state change. It references one of the new state rows."""
     first = min(states)
-    return note(
+    return build_metadata(
         operation,
         ends=ends,
         checked=checked,
@@ -68,11 +68,11 @@ def change_state(
 
     Cost: one Spark job for the guard and one for the write, which adds a small file per partition.
     """
-    rows = [*(state_row(state, log.uuid) for state in states.values()), *more]
-    metadata = state_note(operation, states, id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
+    rows = [*(build_state_row(state, log.uuid) for state in states.values()), *more]
+    metadata = build_state_metadata(operation, states, id=uuid.uuid4().hex, checked=end.version, ends=end.ends())
     tails = {index: end.tails[index] for index in states}
     try:
-        frame = control_frame(log.spark, log.types, rows, now)
+        frame = build_control_frame(log.spark, log.types, rows, now)
         return guard.insert(
             log, frame, tails, None, now=now, count=len(rows), user_metadata=metadata, of_state=of_state
         )
@@ -102,7 +102,7 @@ def require_writable(log: TopicLog, end: LogEnd) -> None:
         )
 
 
-def require_whole(log: TopicLog, name: str, end: LogEnd, *, remedy: str = "") -> None:
+def require_complete_log(log: TopicLog, name: str, end: LogEnd, *, remedy: str = "") -> None:
     """Check that the log still has every record ever appended.
 
     A change of compaction strategy needs this, because a removed record could win under the new strategy. ``remedy`` is
@@ -124,22 +124,22 @@ def require_whole(log: TopicLog, name: str, end: LogEnd, *, remedy: str = "") ->
                 actual=max(state.start, state.cleaned),
                 partition=index,
             )
-    with tables.door(log.table):
-        _, problems = inspection.problems(log)
+    with tables.translate_errors(log.table):
+        _, problems = inspection.check_log(log)
     if problems:
         raise LogIncomplete(
             f"{name}: the log is damaged: {'; '.join(problems[:3])}. Nothing was changed. Run {verify_hint(name)}."
         )
 
 
-def close(log: TopicLog, intent: Intent, *, now: int, known: LogEnd | None = None) -> None:
+def complete_intent(log: TopicLog, intent: Intent, *, now: int, known: LogEnd | None = None) -> None:
     """Mark a pending operation as complete, unless another writer already has. ``known`` is a cached log end.
 
     Raises:
         Conflict: Every attempt hit a commit conflict.
     """
     for _ in attempts(log.name):
-        end = log_end(log, known=known)
+        end = read_log_end(log, known=known)
         if end.intent is None or end.intent.id != intent.id:
             return
         states = {index: tail.state.next(uuid.uuid4().hex, intent=None) for index, tail in end.tails.items()}

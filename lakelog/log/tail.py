@@ -16,11 +16,11 @@ from lakelog.delta.commit_file import CommitFile
 from lakelog.delta.reader import TableReader
 from lakelog.errors import Damaged
 from lakelog.log import inspection
-from lakelog.log.notes import LOOK_BACK, newest_note, parsed
+from lakelog.log.notes import HISTORY_CHECK_LIMIT, parse_metadata, read_latest_metadata
 from lakelog.log.rows import STATE_SEGMENT, open_log
 from lakelog.model.hints import verify_hint
 from lakelog.model.log_state import Intent, PartitionState
-from lakelog.model.names import listed
+from lakelog.model.names import format_sql_list
 from lakelog.model.segments import Tail
 from lakelog.model.topic_log import TopicLog
 from lakelog.native import inspection as native_inspection
@@ -83,7 +83,7 @@ class LogEnd:
         return self.noted | {index: tail.end for index, tail in sorted(self.tails.items())}
 
 
-def newest_commit(log: TopicLog, bronze: TableReader | None = None) -> tuple[int, dict[str, Any]]:
+def check_latest_commit(log: TopicLog, bronze: TableReader | None = None) -> tuple[int, dict[str, Any]]:
     """Return the log's version and latest lakelog metadata (possibly empty), checking for external changes.
 
     Raises:
@@ -97,15 +97,15 @@ def newest_commit(log: TopicLog, bronze: TableReader | None = None) -> tuple[int
     def is_intact(metadata: Mapping[str, Any]) -> bool:
         # This scans every record, so it runs on Spark if there is a session.
         if isinstance(table, Table):
-            problems = native_inspection.problems(table, log.partitions)
+            problems = native_inspection.find_problems(table, log.partitions)
         else:
-            _, problems = inspection.problems(log)
-        return not problems and is_newest(_read(table, list(range(log.partitions)), {}), metadata)
+            _, problems = inspection.check_log(log)
+        return not problems and matches_tails(_read_tails(table, list(range(log.partitions)), {}), metadata)
 
-    return newest_note(log.table, table.history, is_intact)
+    return read_latest_metadata(log.table, table.history, is_intact)
 
 
-def is_newest(tails: Mapping[int, Tail], metadata: Mapping[str, Any]) -> bool:
+def matches_tails(tails: Mapping[int, Tail], metadata: Mapping[str, Any]) -> bool:
     """Return whether the append or state change described by ``metadata`` is the latest in its partitions.
 
     Metadata from older releases references no rows, so it is compared by end offsets and epoch.
@@ -120,7 +120,7 @@ def is_newest(tails: Mapping[int, Tail], metadata: Mapping[str, Any]) -> bool:
     return ends == {index: tail.end for index, tail in tails.items()} and metadata.get("epoch", epoch) == epoch
 
 
-def log_end(
+def read_log_end(
     log: TopicLog,
     partitions: Sequence[int] | None = None,
     known: LogEnd | None = None,
@@ -147,7 +147,7 @@ def log_end(
     if known is not None and known.covers(wanted) and commit_file.is_current(log.spark, log.table, known.file):
         return known
     bronze = bronze or open_log(log)
-    version, metadata = newest_commit(log, bronze)
+    version, metadata = check_latest_commit(log, bronze)
     commit_id = metadata.get("batch") or metadata.get("id")
     # If no commit has followed, the cached tails are exact for this version. The ID proves it is the same table.
     same = (
@@ -160,14 +160,14 @@ def log_end(
     hints = {int(index): int(end) for index, end in metadata.get("ends", {}).items()}
     if pin:
         bronze = bronze.at_version(version)
-    tails = _read(bronze, wanted, hints)
+    tails = _read_tails(bronze, wanted, hints)
     below_hint = [index for index in wanted if tails[index].end < hints.get(index, 0)]
     if below_hint:
-        tails |= _read(bronze, below_hint, {})
-    return LogEnd(version, tails, hints, commit_id, commit_file.at(log.spark, log.table, version))
+        tails |= _read_tails(bronze, below_hint, {})
+    return LogEnd(version, tails, hints, commit_id, commit_file.get_if_latest(log.spark, log.table, version))
 
 
-def clusters(hints: Mapping[int, int], most: int = 16) -> list[tuple[int, list[int]]]:
+def group_by_end_offset(hints: Mapping[int, int], most: int = 16) -> list[tuple[int, list[int]]]:
     """Group partitions with similar end offsets for scanning, as (lowest end offset, partitions).
 
     An extra scan costs more than reading a few extra files, so ends within 10,000 offsets or 25% share a group.
@@ -181,7 +181,7 @@ def clusters(hints: Mapping[int, int], most: int = 16) -> list[tuple[int, list[i
     return groups
 
 
-def true_end(log: TopicLog, damage: Damaged | None = None, *, at: int | None = None) -> LogEnd:
+def scan_log_end(log: TopicLog, damage: Damaged | None = None, *, at: int | None = None) -> LogEnd:
     """Find the log end from the last record or batch row, ignoring commit metadata. Used for repairs.
 
     Args:
@@ -191,9 +191,9 @@ def true_end(log: TopicLog, damage: Damaged | None = None, *, at: int | None = N
 
     Cost: one scan of the log's control rows and offsets.
     """
-    version = tables.newest_version(log.spark, log.table) if at is None else at
+    version = tables.read_latest_version(log.spark, log.table) if at is None else at
     try:
-        tails = _read(open_log(log, version), list(range(log.partitions)), {}, records_beyond=True)
+        tails = _read_tails(open_log(log, version), list(range(log.partitions)), {}, records_beyond=True)
     except Damaged:
         if damage is None:
             raise
@@ -201,7 +201,7 @@ def true_end(log: TopicLog, damage: Damaged | None = None, *, at: int | None = N
     return LogEnd(version, tails, {})
 
 
-def _read(
+def _read_tails(
     bronze: TableReader, partitions: list[int], hints: Mapping[int, int], *, records_beyond: bool = False
 ) -> dict[int, Tail]:
     """Read each partition's tail from its newest state row, batch row and record.
@@ -242,9 +242,9 @@ def _read_newest_rows(bronze: TableReader, hints: Mapping[int, int]) -> dict[tup
     """Return the newest row by partition and kind (``state``, ``batch`` or ``record``). ``top`` is its offset."""
     scans = " UNION ALL ".join(
         f"""SELECT `partition`, segment, `offset`, epoch, batch, control FROM t
-            WHERE `partition` IN ({listed(group)}) AND segment >= {STATE_SEGMENT}
+            WHERE `partition` IN ({format_sql_list(group)}) AND segment >= {STATE_SEGMENT}
               AND (`offset` < 0 OR `offset` >= {least - 1})"""
-        for least, group in clusters(hints)
+        for least, group in group_by_end_offset(hints)
     )
     # State rows count down from offset -1. In format 1 they all have offset -1, so the epoch decides, and they share
     # their segment with rows of type "segment".
@@ -267,7 +267,7 @@ def _read_newest_rows(bronze: TableReader, hints: Mapping[int, int]) -> dict[tup
     return {(row["partition"], row["kind"]): row for row in rows}
 
 
-def followed(log: TopicLog, known: LogEnd) -> LogEnd | None:
+def advance_log_end(log: TopicLog, known: LogEnd) -> LogEnd | None:
     """Advance ``known`` past later appends by reading their commit files. Runs no Spark job.
 
     Returns None unless the table is on local disk and all the later commits are lakelog appends.
@@ -275,15 +275,15 @@ def followed(log: TopicLog, known: LogEnd) -> LogEnd | None:
     if (
         known.file is None
         or not known.covers(range(log.partitions))
-        or not commit_file.is_there(log.spark, log.table, known.file)
+        or not commit_file.is_unchanged(log.spark, log.table, known.file)
     ):
         return None
     version, tails, end_hints, batch_id = known.version, dict(known.tails), dict(known.noted), known.batch
     while (
-        version < known.version + LOOK_BACK
-        and (text := commit_file.note(log.spark, log.table, version + 1)) is not None
+        version < known.version + HISTORY_CHECK_LIMIT
+        and (text := commit_file.read_user_metadata(log.spark, log.table, version + 1)) is not None
     ):
-        metadata = parsed(text)
+        metadata = parse_metadata(text)
         if metadata.get("lakelog") != "append" or "tails" not in metadata:
             return None
         tails |= {
@@ -291,5 +291,5 @@ def followed(log: TopicLog, known: LogEnd) -> LogEnd | None:
         }
         end_hints |= {int(index): int(end) for index, end in metadata["ends"].items()}
         version, batch_id = version + 1, metadata["batch"]
-    file = commit_file.at(log.spark, log.table, version)
+    file = commit_file.get_if_latest(log.spark, log.table, version)
     return None if file is None else LogEnd(version, tails, end_hints, batch_id, file)

@@ -10,12 +10,12 @@ from lakelog.errors import Conflict
 from lakelog.log.tail import LogEnd
 from lakelog.log.tokens import Token
 from lakelog.model.config import SETTINGS
-from lakelog.model.expectations import Expectation
-from lakelog.model.mirroring import Mirrored
+from lakelog.model.expectations import ExpectedEnd
+from lakelog.model.mirroring import MirroredRanges
 from lakelog.model.topic_log import TopicLog
 
 # The settings that determine whether a record is accepted.
-DECIDING = (
+VALIDATION_SETTINGS = (
     "check.expected.offsets",
     "check.expected.offsets.scope",
     "cleanup.policy",
@@ -36,7 +36,7 @@ LOG_MOVED = "LOG_MOVED"
 
 
 @dataclass(frozen=True)
-class Terms:
+class AppendConditions:
     """The conditions of an append.
 
     Attributes:
@@ -47,10 +47,10 @@ class Terms:
         as_of: If set, every partition must still have this end offset and state.
     """
 
-    expectations: Mapping[int, Expectation] = field(default_factory=dict)
+    expectations: Mapping[int, ExpectedEnd] = field(default_factory=dict)
     per_key: bool = False
     token: Token | None = None
-    mirrored: Mirrored | None = None
+    mirrored: MirroredRanges | None = None
     as_of: LogEnd | None = None
 
     def list_guarded_partitions(self, partitions: Collection[int]) -> list[int]:
@@ -89,15 +89,17 @@ def require_same_settings(log: TopicLog) -> None:
     stored = table_properties.read(log.spark, log.table)
     if stored is None:
         return
-    current = table_properties.settings(log.table, stored, {name: SETTINGS[name] for name in DECIDING})
+    current = table_properties.extract_settings(
+        log.table, stored, {name: SETTINGS[name] for name in VALIDATION_SETTINGS}
+    )
     before = {
         setting.name: setting.value
         for setting in log.config.effective()
-        if setting.name in DECIDING and setting.origin == "topic"
+        if setting.name in VALIDATION_SETTINGS and setting.origin == "topic"
     }
     changed = [
         name
-        for name in DECIDING
+        for name in VALIDATION_SETTINGS
         if (SETTINGS[name].parse(current[name]) if name in current else None) != before.get(name)
     ]
     if changed:

@@ -15,13 +15,13 @@ from typing import Any
 from lakelog.arguments import is_text
 from lakelog.errors import InvalidRequest
 from lakelog.log.rows import open_log
-from lakelog.model.names import listed
+from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog
 
 TOKEN_PARTITION = -1
-SEGMENTS = 16
-# Row types of a `BatchMark`: committed with its batch, or written instead of it to fence it.
-MARKS = ASIDE, VOID = "aside", "void"
+TOKEN_SEGMENTS = 16
+# Row types of a `QuarantineMarker`: committed with its batch, or written instead of it to fence it.
+MARKER_TYPES = QUARANTINED, VOID = "aside", "void"
 
 
 @dataclass(frozen=True)
@@ -37,12 +37,12 @@ class Token:
     @property
     def digest(self) -> str:
         """The token's SHA-256 digest in hexadecimal, which is safe to embed in SQL."""
-        return _digest(self.text)
+        return _compute_digest(self.text)
 
     @property
     def hash(self) -> int:
         """The offset of the token row: the first 63 bits of the digest."""
-        return _hash(self.digest)
+        return _digest_to_offset(self.digest)
 
     @property
     def more(self) -> dict[str, Any]:
@@ -52,26 +52,32 @@ class Token:
     @property
     def segment(self) -> int:
         """The segment that stores the token row."""
-        return self.hash % SEGMENTS
+        return self.hash % TOKEN_SEGMENTS
 
     def guard(self, rows: str, log: TopicLog, now: int) -> str:
         """Build the SQL condition that the log view ``rows`` has no unexpired row for this token."""
         return (
             f"(SELECT count(*) FROM {rows} WHERE partition = {TOKEN_PARTITION} AND segment = {self.segment}"
             f" AND offset = {self.hash} AND get_json_object(control, '$.digest') = '{self.digest}'"
-            f" AND unix_millis(appended_at) > {remembered_since(log, now)}) = 0"
+            f" AND unix_millis(appended_at) > {compute_expiry_cutoff(log, now)}) = 0"
         )
 
     def rows(
         self, batch: str, epoch: int, offsets: Mapping[int, tuple[int, int]], records: int, ends: Mapping[int, int]
     ) -> list[tuple[Any, ...]]:
         """Build the control rows that store the append's result. ``ends`` are the log ends before the append."""
-        content = {**self.more, "type": "token", "token": self.text, "digest": self.digest, **answer(offsets, records)}
+        content = {
+            **self.more,
+            "type": "token",
+            "token": self.text,
+            "digest": self.digest,
+            **encode_result(offsets, records),
+        }
         return [(TOKEN_PARTITION, self.segment, self.hash, True, epoch, batch, json.dumps(content, sort_keys=True))]
 
     def forgotten(self, log: TopicLog, now: int) -> int | None:
         """Return the time in milliseconds up to which uses of this token have expired, or None if none do."""
-        return remembered_since(log, now)
+        return compute_expiry_cutoff(log, now)
 
     @property
     def knows_input(self) -> bool:
@@ -86,20 +92,20 @@ class Token:
 
         Cost: one metadata query.
         """
-        for row in _at(log, self.hash):
-            if row.content["digest"] == self.digest and row.appended_ms > remembered_since(log, now):
+        for row in _read_token_rows(log, self.hash):
+            if row.content["digest"] == self.digest and row.appended_ms > compute_expiry_cutoff(log, now):
                 return {"batch": row.batch, "records": row.records, "offsets": row.offsets}
         return None
 
 
-def answer(offsets: Mapping[int, tuple[int, int]], records: int) -> dict[str, Any]:
+def encode_result(offsets: Mapping[int, tuple[int, int]], records: int) -> dict[str, Any]:
     """Encode an append's result for a control row. A restore that truncates these offsets removes the row."""
     return {"records": records, "offsets": {str(index): list(span) for index, span in sorted(offsets.items())}}
 
 
-def found(log: TopicLog, token: Token) -> TokenRow | None:
+def find_token_row(log: TopicLog, token: Token) -> TokenRow | None:
     """Return a token's newest row, even if expired, or None. Cost: one metadata query."""
-    rows = [row for row in _at(log, token.hash) if row.content["digest"] == token.digest]
+    rows = [row for row in _read_token_rows(log, token.hash) if row.content["digest"] == token.digest]
     return max(rows, key=lambda row: row.appended_ms, default=None)
 
 
@@ -107,7 +113,7 @@ def found(log: TopicLog, token: Token) -> TokenRow | None:
 class ChunkToken(Token):
     """The token of a bulk load chunk. It uses the first record's index, so it is independent of chunk size.
 
-    All tokens of a load share the hash of its ``identity``, so `chunks` finds them in one lookup.
+    All tokens of a load share the hash of its ``identity``, so `read_chunk_tokens` finds them in one lookup.
     """
 
     identity: str = ""
@@ -121,12 +127,12 @@ class ChunkToken(Token):
     @property
     def hash(self) -> int:
         """The row offset shared by all chunks of the load."""
-        return _hash(_digest(self.identity))
+        return _digest_to_offset(_compute_digest(self.identity))
 
     @property
     def more(self) -> dict[str, Any]:
         """The fields that identify the load and the chunk's position in it."""
-        return {"load": _digest(self.identity), "first": self.first}
+        return {"load": _compute_digest(self.identity), "first": self.first}
 
 
 @dataclass(frozen=True)
@@ -149,7 +155,7 @@ class TokenRow:
 
 
 @dataclass(frozen=True)
-class BatchMark(Token):
+class QuarantineMarker(Token):
     """A marker committed with a batch that had records quarantined, even if none were accepted.
 
     It never expires and survives restores and retention. Quarantined records whose batch has no marker therefore belong
@@ -160,7 +166,7 @@ class BatchMark(Token):
     batch: str = ""
 
     @classmethod
-    def of(cls, batch: str) -> BatchMark:
+    def of(cls, batch: str) -> QuarantineMarker:
         """Create the marker for a batch."""
         return cls(f"aside-{batch}", batch)
 
@@ -175,32 +181,32 @@ class BatchMark(Token):
         self, batch: str, epoch: int, offsets: Mapping[int, tuple[int, int]], records: int, ends: Mapping[int, int]
     ) -> list[tuple[Any, ...]]:
         """Build the marker's control row. It has no offsets, so a restore keeps it."""
-        return [self._row(ASIDE, epoch, batch, records)]
+        return [self._row(QUARANTINED, epoch, batch, records)]
 
     def void(self, epoch: int) -> tuple[Any, ...]:
         """Build the control row that prevents the batch from committing."""
         return self._row(VOID, epoch, self.batch, 0)
 
     def _row(self, row_type: str, epoch: int, batch: str, records: int) -> tuple[Any, ...]:
-        content = {"type": row_type, "digest": self.digest, **answer({}, records)}
+        content = {"type": row_type, "digest": self.digest, **encode_result({}, records)}
         return (TOKEN_PARTITION, self.segment, self.hash, True, epoch, batch, json.dumps(content, sort_keys=True))
 
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
         """Return an empty result if a marker or void row exists, otherwise None. Cost: one metadata query."""
-        return None if found(log, self) is None else {}
+        return None if find_token_row(log, self) is None else {}
 
 
 @dataclass(frozen=True)
-class MarkedToken(Token):
+class TokenWithMarker(Token):
     """A token combined with a quarantine marker. Neither may be in the log yet, and both are written."""
 
     token: Token
-    mark: BatchMark
+    mark: QuarantineMarker
 
     @classmethod
-    def of(cls, token: Token, batch: str) -> MarkedToken:
+    def of(cls, token: Token, batch: str) -> TokenWithMarker:
         """Combine a token with the marker for its batch."""
-        return cls(token.text, token, BatchMark.of(batch))
+        return cls(token.text, token, QuarantineMarker.of(batch))
 
     @property
     def segment(self) -> int:
@@ -223,55 +229,55 @@ class MarkedToken(Token):
         return self.mark.remembered(log, now) if result is None else result
 
 
-def marked(log: TopicLog, batches: Collection[str]) -> set[str]:
-    """Return the batches that were committed with a `BatchMark`. Cost: at most one metadata query."""
-    marks = {mark.digest: mark for mark in map(BatchMark.of, batches)}
+def find_marked_batches(log: TopicLog, batches: Collection[str]) -> set[str]:
+    """Return the batches that were committed with a `QuarantineMarker`. Cost: at most one metadata query."""
+    marks = {mark.digest: mark for mark in map(QuarantineMarker.of, batches)}
     if not marks:
         return set()
     segments, hashes = {mark.segment for mark in marks.values()}, {mark.hash for mark in marks.values()}
-    rows = read_token_rows(log, f"segment IN ({listed(segments)}) AND `offset` IN ({listed(hashes)})")
-    committed = {content["digest"] for _, content in rows if content["type"] == ASIDE}
+    rows = read_token_rows(log, f"segment IN ({format_sql_list(segments)}) AND `offset` IN ({format_sql_list(hashes)})")
+    committed = {content["digest"] for _, content in rows if content["type"] == QUARANTINED}
     return {mark.batch for digest, mark in marks.items() if digest in committed}
 
 
-def named(log: TopicLog, batch: str) -> bool:
+def has_token(log: TopicLog, batch: str) -> bool:
     """Return whether a batch was committed with a token (even an expired one) or a ledger entry.
 
     Cost: one metadata query over the token rows.
     """
-    rows = read_token_rows(log, f"segment BETWEEN 0 AND {2 * SEGMENTS - 1} AND batch = :batch", batch=batch)
-    return any(content["type"] not in MARKS for _, content in rows)
+    rows = read_token_rows(log, f"segment BETWEEN 0 AND {2 * TOKEN_SEGMENTS - 1} AND batch = :batch", batch=batch)
+    return any(content["type"] not in MARKER_TYPES for _, content in rows)
 
 
-def chunks(log: TopicLog, identity: str) -> list[TokenRow]:
+def read_chunk_tokens(log: TopicLog, identity: str) -> list[TokenRow]:
     """Read a bulk load's chunk tokens in record order, including expired ones. Cost: one metadata query."""
-    load = _digest(identity)
+    load = _compute_digest(identity)
     return sorted(
-        (row for row in _at(log, _hash(load)) if row.content.get("load") == load),
+        (row for row in _read_token_rows(log, _digest_to_offset(load)) if row.content.get("load") == load),
         key=lambda row: int(row.content["first"]),
     )
 
 
-def _at(log: TopicLog, token_hash: int) -> list[TokenRow]:
+def _read_token_rows(log: TopicLog, token_hash: int) -> list[TokenRow]:
     """Read the token rows with the given hash."""
-    rows = read_token_rows(log, f"segment = {token_hash % SEGMENTS} AND `offset` = {token_hash}")
+    rows = read_token_rows(log, f"segment = {token_hash % TOKEN_SEGMENTS} AND `offset` = {token_hash}")
     return [TokenRow(row["batch"], content, row["ms"]) for row, content in rows]
 
 
-def _digest(text: str) -> str:
+def _compute_digest(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()
 
 
-def _hash(digest: str) -> int:
+def _digest_to_offset(digest: str) -> int:
     return int(digest[:16], 16) >> 1
 
 
-def remembered_since(log: TopicLog, now: int) -> int:
+def compute_expiry_cutoff(log: TopicLog, now: int) -> int:
     """Return the time in milliseconds at or before which tokens have expired."""
     return now - log.config.number("producer.id.expiration.ms")
 
 
-class TokenKnown(Exception):  # control flow, not an error
+class TokenAlreadyCommitted(Exception):  # control flow, not an error
     """Signals that the token is already committed.
 
     ``answer`` is the original append's result. It is empty if the match was a quarantine marker, in which case another

@@ -12,20 +12,22 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import tables
-from lakelog.delta.statement import interpreted
+from lakelog.delta.statement import disable_codegen
 from lakelog.log import ledger
-from lakelog.log.rows import WITHDRAWN_SEGMENT, control_row
-from lakelog.log.tokens import TOKEN_PARTITION, read_token_rows, remembered_since
+from lakelog.log.rows import WITHDRAWN_SEGMENT, build_control_row
+from lakelog.log.tokens import TOKEN_PARTITION, compute_expiry_cutoff, read_token_rows
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
     from pyspark.sql import Row
 
 # Partition to (first offset rolled back, snapshot end offset, epoch of the snapshot's last record if known).
-Places = Mapping[int, tuple[int, int, int | None]]
+RestorePoints = Mapping[int, tuple[int, int, int | None]]
 
 
-def changes(log: TopicLog, points: Places, new_epoch: int) -> tuple[list[tuple[int, int, str]], list[tuple[Any, ...]]]:
+def plan_ledger_changes(
+    log: TopicLog, points: RestorePoints, new_epoch: int
+) -> tuple[list[tuple[int, int, str]], list[tuple[Any, ...]]]:
     """Plan a restore's changes to the tokens and the ledger.
 
     Args:
@@ -39,21 +41,23 @@ def changes(log: TopicLog, points: Places, new_epoch: int) -> tuple[list[tuple[i
 
     Cost: reads all tokens, ledger entries and withdrawn entries.
     """
-    return decided(read_token_rows(log, f"segment >= 0 OR segment = {WITHDRAWN_SEGMENT}"), points, new_epoch)
+    return compute_ledger_changes(
+        read_token_rows(log, f"segment >= 0 OR segment = {WITHDRAWN_SEGMENT}"), points, new_epoch
+    )
 
 
-def told(log: TopicLog, source: str) -> list[Mapping[str, Any]]:
+def read_resume_states(log: TopicLog, source: str) -> list[Mapping[str, Any]]:
     """Read the resume state of a source's withdrawn entries. Cost: one metadata query."""
-    return [entry["more"] for entry in entries(log, source)]
+    return [entry["more"] for entry in read_withdrawn_entries(log, source)]
 
 
-def entries(log: TopicLog, source: str) -> list[Mapping[str, Any]]:
+def read_withdrawn_entries(log: TopicLog, source: str) -> list[Mapping[str, Any]]:
     """Read a source's withdrawn entries. Cost: one metadata query."""
     rows = read_token_rows(log, f"segment = {WITHDRAWN_SEGMENT}")
-    return [content for _, content in rows if content["type"] == ledger.TYPE and content["source"] == source]
+    return [content for _, content in rows if content["type"] == ledger.ROW_TYPE and content["source"] == source]
 
 
-def claimed(log: TopicLog, spans: Mapping[int, tuple[int, int]], *, now: int) -> list[str]:
+def describe_orphaned_tokens(log: TopicLog, spans: Mapping[int, tuple[int, int]], *, now: int) -> list[str]:
     """Describe the tokens and ledger entries whose records are missing from the log.
 
     Args:
@@ -73,18 +77,24 @@ def claimed(log: TopicLog, spans: Mapping[int, tuple[int, int]], *, now: int) ->
     token_rows = table.filter((F.col("partition") == TOKEN_PARTITION) & (F.col("segment") >= 0))
     token_rows = token_rows.select("batch", "control", F.unix_millis("appended_at").alias("ms"))
     records = table.filter(in_spans & F.col("control").isNull()).groupBy("partition", "batch").count()
-    with tables.door(log.table), interpreted(log.spark):
+    with tables.translate_errors(log.table), disable_codegen(log.spark):
         parsed = [(row, json.loads(row["control"])) for row in token_rows.collect()]
         counts = {(row["partition"], row["batch"]): row["count"] for row in records.collect()}
     valid = [
         (row["batch"], content)
         for row, content in parsed
-        if content["type"] == ledger.TYPE or row["ms"] > remembered_since(log, now)
+        if content["type"] == ledger.ROW_TYPE or row["ms"] > compute_expiry_cutoff(log, now)
     ]
-    return sorted({_named(content) for batch, content in valid if _lacks(batch, content["offsets"], spans, counts)})
+    return sorted(
+        {
+            _describe_token(content)
+            for batch, content in valid
+            if _has_missing_records(batch, content["offsets"], spans, counts)
+        }
+    )
 
 
-def _lacks(
+def _has_missing_records(
     batch: str,
     offsets: Mapping[str, Sequence[int]],
     spans: Mapping[int, tuple[int, int]],
@@ -98,45 +108,45 @@ def _lacks(
     return False
 
 
-def _named(content: Mapping[str, Any]) -> str:
+def _describe_token(content: Mapping[str, Any]) -> str:
     """Describe a token or ledger entry for a message."""
     return (
         f"{content['name']} of the source {content['source']}"
-        if content["type"] == ledger.TYPE
+        if content["type"] == ledger.ROW_TYPE
         else f"the token {content['token']}"
     )
 
 
-def decided(
-    rows: Sequence[tuple[Row | Mapping[str, Any], Mapping[str, Any]]], points: Places, new_epoch: int
+def compute_ledger_changes(
+    rows: Sequence[tuple[Row | Mapping[str, Any], Mapping[str, Any]]], points: RestorePoints, new_epoch: int
 ) -> tuple[list[tuple[int, int, str]], list[tuple[Any, ...]]]:
-    """Compute the result of `changes` from (row, parsed control JSON) pairs."""
+    """Compute the result of `plan_ledger_changes` from (row, parsed control JSON) pairs."""
     to_delete, to_write = set(), []
     active = set()
     for row, content in rows:
         if row["segment"] == WITHDRAWN_SEGMENT:
             continue
-        if not _leaves(content["offsets"], points):
+        if not _is_rolled_back(content["offsets"], points):
             active.add((row["segment"], content["digest"]))
             continue
         to_delete.add((int(row["segment"]), int(row["offset"]), str(row["batch"])))
-        if content["type"] == ledger.TYPE:
+        if content["type"] == ledger.ROW_TYPE:
             withdrawn = {
                 **content,
                 "lives": [*content.get("lives", []), [row["epoch"], new_epoch]],
                 "taken": content.get("taken", row["ms"]),
             }
-            to_write.append(_row(WITHDRAWN_SEGMENT, row, row["epoch"], {**withdrawn, "segment": row["segment"]}))
+            to_write.append(_build_row(WITHDRAWN_SEGMENT, row, row["epoch"], {**withdrawn, "segment": row["segment"]}))
     for row, content in rows:
         if (
             row["segment"] != WITHDRAWN_SEGMENT
             or (content["segment"], content["digest"]) in active
-            or not _holds(content, points)
+            or not _is_in_snapshot(content, points)
         ):
             continue
         active.add((content["segment"], content["digest"]))
         to_write.append(
-            _row(
+            _build_row(
                 content["segment"],
                 row,
                 new_epoch,
@@ -146,12 +156,12 @@ def decided(
     return sorted(to_delete), to_write
 
 
-def _leaves(offsets: Mapping[str, Sequence[int]], points: Places) -> bool:
+def _is_rolled_back(offsets: Mapping[str, Sequence[int]], points: RestorePoints) -> bool:
     """Return whether the restore rolls back any of these offsets."""
     return any(span[1] > points[int(index)][0] for index, span in offsets.items() if int(index) in points)
 
 
-def _holds(entry: Mapping[str, Any], points: Places) -> bool:
+def _is_in_snapshot(entry: Mapping[str, Any], points: RestorePoints) -> bool:
     """Return whether the snapshot contains an entry's records."""
     for index, (_, end) in entry["offsets"].items():
         _, stop, epoch = points.get(int(index), (0, 0, None))
@@ -160,5 +170,5 @@ def _holds(entry: Mapping[str, Any], points: Places) -> bool:
     return bool(entry["offsets"])
 
 
-def _row(segment: int, row: Row | Mapping[str, Any], epoch: int, content: Mapping[str, Any]) -> tuple[Any, ...]:
-    return control_row(TOKEN_PARTITION, segment, row["offset"], epoch, content, row["batch"])
+def _build_row(segment: int, row: Row | Mapping[str, Any], epoch: int, content: Mapping[str, Any]) -> tuple[Any, ...]:
+    return build_control_row(TOKEN_PARTITION, segment, row["offset"], epoch, content, row["batch"])

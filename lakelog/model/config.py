@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from lakelog.errors import InvalidConfig
-from lakelog.model.names import absolute_folder
+from lakelog.model.names import resolve_folder
 
 LONG_MAX = 2**63 - 1
 Value = str | int | float | bool
@@ -38,7 +38,7 @@ class Setting:
         return self.broker or self.name
 
 
-def _long(least: int, most: int = LONG_MAX) -> Callable[[str], int]:
+def _build_int_parser(least: int, most: int = LONG_MAX) -> Callable[[str], int]:
     def parse(text: str) -> int:
         number = int(text)
         if not least <= number <= most:
@@ -48,13 +48,13 @@ def _long(least: int, most: int = LONG_MAX) -> Callable[[str], int]:
     return parse
 
 
-def _boolean(text: str) -> bool:
+def _parse_boolean(text: str) -> bool:
     if text.strip().lower() not in ("true", "false"):
         raise ValueError("must be true or false")
     return text.strip().lower() == "true"
 
 
-def _choice(*choices: str, blank: str | None = None, any_case: bool = False) -> Callable[[str], str]:
+def _build_choice_parser(*choices: str, blank: str | None = None, any_case: bool = False) -> Callable[[str], str]:
     def parse(text: str) -> str:
         if blank is not None and not text.strip():
             return blank
@@ -66,7 +66,7 @@ def _choice(*choices: str, blank: str | None = None, any_case: bool = False) -> 
     return parse
 
 
-def _share(text: str) -> float:
+def _parse_fraction(text: str) -> float:
     try:
         number = float(text)
     except ValueError:
@@ -76,7 +76,7 @@ def _share(text: str) -> float:
     return number
 
 
-def _policies(text: str) -> str:
+def _parse_policies(text: str) -> str:
     """Parse a list of cleanup policies into Kafka's order, without duplicates."""
     policies = {policy.strip() for policy in text.split(",")}
     if not policies <= set(POLICIES):
@@ -90,7 +90,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting(
             "compaction.strategy",
             "offset",
-            _choice(*STRATEGIES, blank="offset", any_case=True),
+            _build_choice_parser(*STRATEGIES, blank="offset", any_case=True),
             "how the latest record of a key is chosen: offset, timestamp, header or column (KIP-280)",
             "log.cleaner.compaction.strategy",
         ),
@@ -110,151 +110,155 @@ SETTINGS: Mapping[str, Setting] = {
         Setting(
             "compaction.header.encoding",
             "int64",
-            _choice("int64", "varlong", "text"),
+            _build_choice_parser("int64", "varlong", "text"),
             "how the version header is encoded: int64 (8 bytes, big-endian, signed), varlong (zig-zag) or text (decimal)",
         ),
         Setting(
             "compaction.header.invalid",
             "absent",
-            _choice("absent", "reject"),
+            _build_choice_parser("absent", "reject"),
             "how to handle an invalid version header: absent (treat as missing and count it) or reject (fail)",
         ),
         Setting(
             "compaction.header.required",
             False,
-            _boolean,
+            _parse_boolean,
             "reject a blank compaction.strategy.header under the header strategy instead of falling back to offset",
         ),
         Setting(
             "tombstone.unversioned",
             "",
-            _choice("lose", "win_by_offset", blank=""),
+            _build_choice_parser("lose", "win_by_offset", blank=""),
             "rank of a delete without a version: lose (ignored and counted; default under header) or win_by_offset"
             " (beats earlier records, loses to later ones; default under column)",
         ),
-        Setting("tombstone.strict", False, _boolean, "reject a null value without the tombstone flag"),
+        Setting("tombstone.strict", False, _parse_boolean, "reject a null value without the tombstone flag"),
         Setting(
             "tombstone.version.retention.ms",
             -1,
-            _long(-1),
+            _build_int_parser(-1),
             "how long a deleted key's version outlives its tombstone, to block late records; -1 = forever",
         ),
         Setting(
             "unknown.columns",
             "fail",
-            _choice("fail", "ignore", "add"),
+            _build_choice_parser("fail", "ignore", "add"),
             "how to handle input columns that the topic lacks: fail, ignore, or add them to the value",
         ),
         Setting(
             "check.expected.offsets",
             True,
-            _boolean,
+            _parse_boolean,
             "check expected offsets on append (KIP-27); if false they are ignored, and the result reports that",
         ),
         Setting(
             "check.expected.offsets.scope",
             "partition",
-            _choice("partition", "key"),
+            _build_choice_parser("partition", "key"),
             "partition: the expected offset must equal the record's offset; key: it must exceed the key's last offset"
             " (late records count until they are cleaned)",
         ),
         Setting(
             "producer.id.expiration.ms",
             604800000,
-            _long(1),
+            _build_int_parser(1),
             "how long tokens are remembered",
             "producer.id.expiration.ms",
         ),
         Setting(
             "offsets.retention.ms",
             604800000,
-            _long(1),
+            _build_int_parser(1),
             "how long after its last commit a consumer group's position protects unread records",
         ),
         Setting(
-            "segment.ms", 604800000, _long(1), "a segment older than this is closed at the next append", "log.roll.ms"
+            "segment.ms",
+            604800000,
+            _build_int_parser(1),
+            "a segment older than this is closed at the next append",
+            "log.roll.ms",
         ),
         Setting(
             "segment.bytes",
             1073741824,
-            _long(14),
+            _build_int_parser(14),
             "a segment that would grow past this is closed at the next append",
             "log.segment.bytes",
         ),
         Setting(
             "cleanup.policy",
             "compact",
-            _policies,
+            _parse_policies,
             "compact: the cleaner removes superseded records; delete: it drops old segments; or both, as a list",
             "log.cleanup.policy",
         ),
         Setting(
             "delete.retention.ms",
             86400000,
-            _long(0),
+            _build_int_parser(0),
             "how long a tombstone is kept after the first clean that retains it",
             "log.cleaner.delete.retention.ms",
         ),
         Setting(
             "min.compaction.lag.ms",
             0,
-            _long(0),
+            _build_int_parser(0),
             "a segment with a record younger than this is not cleaned, nor are later segments",
             "log.cleaner.min.compaction.lag.ms",
         ),
         Setting(
             "max.compaction.lag.ms",
             LONG_MAX,
-            _long(1),
+            _build_int_parser(1),
             "a closed segment older than this is cleaned regardless of the dirty ratio",
             "log.cleaner.max.compaction.lag.ms",
         ),
         Setting(
             "min.cleanable.dirty.ratio",
             0.5,
-            _share,
+            _parse_fraction,
             "a partition is cleaned when more than this fraction of its closed segments is dirty",
             "log.cleaner.min.cleanable.ratio",
         ),
         Setting(
             "retention.ms",
             604800000,
-            _long(-1),
+            _build_int_parser(-1),
             "under the delete policy, drop closed segments whose newest record is older than this; -1 = never",
             "log.retention.ms",
         ),
         Setting(
             "retention.bytes",
             -1,
-            _long(-LONG_MAX - 1),
+            _build_int_parser(-LONG_MAX - 1),
             "under the delete policy, drop closed segments while the partition is larger than this; negative = never",
             "log.retention.bytes",
         ),
         Setting(
             "max.message.bytes",
             1048588,
-            _long(0),
+            _build_int_parser(0),
             "maximum record size in bytes, counting key, value and headers",
             "message.max.bytes",
         ),
         Setting(
             "message.timestamp.type",
             "CreateTime",
-            _choice("CreateTime", "LogAppendTime"),
+            _build_choice_parser("CreateTime", "LogAppendTime"),
             "source of a record's timestamp: CreateTime (the producer) or LogAppendTime (the append)",
             "log.message.timestamp.type",
         ),
         Setting(
             "message.timestamp.before.max.ms",
             LONG_MAX,
-            _long(0),
+            _build_int_parser(0),
             "how much earlier than the append a record's timestamp may be",
             "log.message.timestamp.before.max.ms",
         ),
         Setting(
             "message.timestamp.after.max.ms",
             LONG_MAX,
-            _long(0),
+            _build_int_parser(0),
             "how much later than the append a record's timestamp may be",
             "log.message.timestamp.after.max.ms",
         ),
@@ -262,26 +266,26 @@ SETTINGS: Mapping[str, Setting] = {
         Setting(
             "snapshot.retention.ms",
             2592000000,
-            _long(-1, LONG_MAX // 1000),
+            _build_int_parser(-1, LONG_MAX // 1000),
             "how long versions of the latest table (time travel) and unnamed snapshots are kept; -1 = forever",
         ),
         Setting(
             "snapshot.retention.count",
             -1,
-            _long(-1),
+            _build_int_parser(-1),
             "maximum number of unnamed snapshots; -1 = unlimited",
         ),
         Setting(
             "max.snapshot.interval.ms",
             0,
-            _long(0),
+            _build_int_parser(0),
             "a merge takes a snapshot when the last one is older than this; 0 = off",
             "metadata.log.max.snapshot.interval.ms",
         ),
         Setting(
             "max.record.bytes.between.snapshots",
             0,
-            _long(0),
+            _build_int_parser(0),
             "a merge takes a snapshot once this many bytes have been merged since the last one; 0 = off",
             "metadata.log.max.record.bytes.between.snapshots",
         ),
@@ -295,16 +299,18 @@ SETTINGS: Mapping[str, Setting] = {
         Setting(
             "quality.on.failure",
             "refuse",
-            _choice("refuse", "quarantine"),
+            _build_choice_parser("refuse", "quarantine"),
             "how to handle records that fail a critical row rule: refuse (reject the batch) or quarantine",
         ),
         Setting(
             "deletion.vectors",
             False,
-            _boolean,
+            _parse_boolean,
             "use deletion vectors in the latest table; merges are cheaper, but readers must support them",
         ),
-        Setting("silver.buckets", 1, _long(1, 4096), "number of hash buckets in the latest table", fixed=True),
+        Setting(
+            "silver.buckets", 1, _build_int_parser(1, 4096), "number of hash buckets in the latest table", fixed=True
+        ),
     )
 }
 RULE_SETTINGS = (
@@ -317,7 +323,7 @@ RULE_SETTINGS = (
 
 
 @dataclass(frozen=True)
-class Effective:
+class EffectiveSetting:
     """A setting's effective value and its origin: ``topic``, ``lake`` or ``default``."""
 
     name: str
@@ -335,7 +341,7 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
     return f" Did you mean {matches[0]}?" if matches else ""
 
 
-def _other_name(name: str, known: Mapping[str, Setting]) -> str:
+def _suggest_name(name: str, known: Mapping[str, Setting]) -> str:
     """Suggest a name for an unknown setting: its topic or lake-wide synonym, or else the closest match."""
     for setting in SETTINGS.values():
         if name in (setting.name, setting.lake_name) and setting in known.values():
@@ -346,7 +352,7 @@ def _other_name(name: str, known: Mapping[str, Setting]) -> str:
     return did_you_mean(name, known)
 
 
-def _text(value: Any) -> str:
+def _format_value(value: Any) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
@@ -369,16 +375,16 @@ def parse(settings: Mapping[str, Any], *, lake: bool = False) -> dict[str, str]:
     for name, value in settings.items():
         if name not in known:
             raise InvalidConfig(
-                f"There is no {'lake-wide default' if lake else 'setting'} {name!r}.{_other_name(name, known)}",
+                f"There is no {'lake-wide default' if lake else 'setting'} {name!r}.{_suggest_name(name, known)}",
                 setting=name,
             )
-        text = _text(value)
+        text = _format_value(value)
         try:
             parsed = known[name].parse(text)
         except ValueError as error:
             reason = str(error) if "must be" in str(error) else "must be an integer"
             raise InvalidConfig(f"{name}={text}: {reason}.", setting=name, value=text) from error
-        stored[name] = absolute_folder(text.strip()) if known[name].folder and text.strip() else _text(parsed)
+        stored[name] = resolve_folder(text.strip()) if known[name].folder and text.strip() else _format_value(parsed)
     return stored
 
 
@@ -387,17 +393,17 @@ class TopicConfig:
 
     def __init__(self, topic: Mapping[str, str], lake: Mapping[str, str] | None = None) -> None:
         """Combine the stored settings of the topic and the lake (broker names), skipping unknown ones."""
-        self._effective: dict[str, Effective] = {}
+        self._effective: dict[str, EffectiveSetting] = {}
         for name, setting in SETTINGS.items():
             value, origin = setting.default, "default"
             if lake and setting.lake_name in lake:
                 value, origin = setting.parse(lake[setting.lake_name]), "lake"
             if name in topic:
                 value, origin = setting.parse(topic[name]), "topic"
-            self._effective[name] = Effective(name, value, origin, setting.says)
+            self._effective[name] = EffectiveSetting(name, value, origin, setting.says)
         if not self._effective["tombstone.unversioned"].value:
             unversioned = "win_by_offset" if self.text("compaction.strategy") == "column" else "lose"
-            self._effective["tombstone.unversioned"] = Effective(
+            self._effective["tombstone.unversioned"] = EffectiveSetting(
                 "tombstone.unversioned", unversioned, "default", SETTINGS["tombstone.unversioned"].says
             )
 
@@ -426,7 +432,7 @@ class TopicConfig:
         """Return a boolean setting."""
         return bool(self._effective[name].value)
 
-    def effective(self) -> list[Effective]:
+    def effective(self) -> list[EffectiveSetting]:
         """List every setting with its value and origin, in reference order."""
         return list(self._effective.values())
 
@@ -451,7 +457,7 @@ class TopicConfig:
             raise InvalidConfig("min.compaction.lag.ms must not be greater than max.compaction.lag.ms.")
 
 
-def changed(
+def apply_changes(
     stored: Mapping[str, str], settings: Mapping[str, Any], lake: Mapping[str, str] | None = None
 ) -> tuple[TopicConfig, dict[str, str | None]]:
     """Compute a topic's configuration after a change of settings.

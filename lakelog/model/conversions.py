@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     import pyarrow
 
 
-def as_pandas(table: pyarrow.Table) -> pandas.DataFrame:
+def to_pandas(table: pyarrow.Table) -> pandas.DataFrame:
     """Convert an Arrow table to pandas, keeping time zones and `Decimal` values.
 
     Integers and booleans always use nullable dtypes (``Int64``, ``boolean``), so that a column's type does not depend
@@ -29,7 +29,7 @@ def as_pandas(table: pyarrow.Table) -> pandas.DataFrame:
     return frame
 
 
-def as_polars(table: pyarrow.Table) -> polars.DataFrame:
+def to_polars(table: pyarrow.Table) -> polars.DataFrame:
     """Convert an Arrow table to polars. Raises `NotReady` if polars is not installed."""
     try:
         import polars

@@ -12,7 +12,7 @@ UNCONDITIONAL = -1
 
 
 @dataclass(frozen=True)
-class Expectation:
+class ExpectedEnd:
     """The lowest and highest log end offset implied by a request's conditions on one partition.
 
     If the partition's record at index i expects offset e, it implies the log end e - i. ``least`` and ``most``
@@ -27,12 +27,12 @@ class Expectation:
         """Return whether every record would get its expected offset in a log that ends at ``end``."""
         return self.least == self.most == end
 
-    def with_end(self, end: int) -> Expectation:
+    def with_end(self, end: int) -> ExpectedEnd:
         """Return a copy that also requires the log to end at ``end``."""
-        return Expectation(self.partition, min(self.least, end), max(self.most, end))
+        return ExpectedEnd(self.partition, min(self.least, end), max(self.most, end))
 
 
-def stated(expected_offset: Mapping[int, int] | None, partitions: int) -> dict[int, int]:
+def parse_expected_offsets(expected_offset: Mapping[int, int] | None, partitions: int) -> dict[int, int]:
     """Validate the ``expected_offset`` argument and drop its unconditional (-1) entries.
 
     Raises:
@@ -53,11 +53,13 @@ def stated(expected_offset: Mapping[int, int] | None, partitions: int) -> dict[i
     return conditions
 
 
-def combined(from_records: Mapping[int, Expectation], from_argument: Mapping[int, int]) -> dict[int, Expectation]:
+def combine_conditions(
+    from_records: Mapping[int, ExpectedEnd], from_argument: Mapping[int, int]
+) -> dict[int, ExpectedEnd]:
     """Combine the per-record conditions with the ``expected_offset`` argument, by partition."""
     conditions = dict(from_records)
     for partition, end in from_argument.items():
         conditions[partition] = (
-            conditions[partition].with_end(end) if partition in conditions else Expectation(partition, end, end)
+            conditions[partition].with_end(end) if partition in conditions else ExpectedEnd(partition, end, end)
         )
     return conditions

@@ -14,7 +14,7 @@ EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)
 EXACT = Context(prec=40)
 
 
-def plain(value: Any, data_type: Any) -> Any:
+def to_json_value(value: Any, data_type: Any) -> Any:
     """Convert a value for JSON. Timestamps become ISO 8601 in UTC, and bytes become text or ``{"hex": ...}``.
 
     Args:
@@ -25,67 +25,70 @@ def plain(value: Any, data_type: Any) -> Any:
         return None
     type_name = data_type.typeName()
     if type_name == "timestamp":
-        return instant(value).isoformat().replace("+00:00", "Z")
+        return to_utc_datetime(value).isoformat().replace("+00:00", "Z")
     if type_name == "variant" and hasattr(value, "toPython"):
         # PySpark decodes decimals by multiplication, which the caller's decimal context could round.
         with localcontext(EXACT):
-            return _untyped(value.toPython())
+            return _convert_variant(value.toPython())
     if type_name == "struct":
-        return {field.name: plain(value[index], field.dataType) for index, field in enumerate(data_type.fields)}
+        return {field.name: to_json_value(value[index], field.dataType) for index, field in enumerate(data_type.fields)}
     if type_name == "array":
-        return [plain(item, data_type.elementType) for item in value]
+        return [to_json_value(item, data_type.elementType) for item in value]
     if type_name == "map":
         # Sort by key, because Spark and delta-rs return the entries in different orders.
         entries = value.items() if isinstance(value, dict) else value
-        converted = {_name(plain(key, data_type.keyType)): plain(item, data_type.valueType) for key, item in entries}
+        converted = {
+            _format_map_key(to_json_value(key, data_type.keyType)): to_json_value(item, data_type.valueType)
+            for key, item in entries
+        }
         return dict(sorted(converted.items()))
     if type_name == "binary":
-        return octets(bytes(value))
+        return encode_bytes(bytes(value))
     if isinstance(value, Decimal):
         # Always a string, because JSON parsers may lose digits. Use the declared scale, because PySpark returns
         # values such as 0.00000001 with an extra digit.
         return f"{value:.{data_type.scale}f}" if type_name == "decimal" else f"{value:f}"
     if isinstance(value, float) and not math.isfinite(value):
-        return _no_number(value)
+        return _format_non_finite(value)
     return value if isinstance(value, (str, int, float)) else str(value)
 
 
-def _untyped(value: Any) -> Any:
+def _convert_variant(value: Any) -> Any:
     """Convert a value inside a VARIANT. A decimal becomes a JSON number unless that would lose digits."""
     if isinstance(value, dict):
-        return {name: _untyped(item) for name, item in value.items()}
+        return {name: _convert_variant(item) for name, item in value.items()}
     if isinstance(value, list):
-        return [_untyped(item) for item in value]
+        return [_convert_variant(item) for item in value]
     if isinstance(value, Decimal):
         number = int(value) if value == value.to_integral_value() and value.as_tuple().exponent == 0 else float(value)
         return number if Decimal(repr(number)) == value else f"{value:f}"
     if isinstance(value, float) and not math.isfinite(value):
-        return _no_number(value)
+        return _format_non_finite(value)
     if isinstance(value, (bytes, bytearray)):
-        return octets(bytes(value))
+        return encode_bytes(bytes(value))
     if isinstance(value, datetime.datetime) and value.tzinfo:
-        return instant(value).isoformat().replace("+00:00", "Z")
+        return to_utc_datetime(value).isoformat().replace("+00:00", "Z")
     return value.isoformat() if isinstance(value, datetime.date) else value
 
 
-def _no_number(value: float) -> str:
+def _format_non_finite(value: float) -> str:
     """Format NaN or an infinity as the string that `append` accepts."""
     return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
 
 
-def instant(value: datetime.datetime | int) -> datetime.datetime:
+def to_utc_datetime(value: datetime.datetime | int) -> datetime.datetime:
     """Convert a datetime or epoch microseconds to a UTC datetime."""
     if isinstance(value, int):
         return EPOCH + datetime.timedelta(microseconds=value)
     return value.astimezone(datetime.timezone.utc)
 
 
-def _name(key: Any) -> str:
+def _format_map_key(key: Any) -> str:
     """Format a map key as a JSON object key."""
     return key if isinstance(key, str) else json.dumps(key, ensure_ascii=False)
 
 
-def octets(value: bytes) -> Any:
+def encode_bytes(value: bytes) -> Any:
     """Encode bytes as text if they are printable UTF-8, and as ``{"hex": ...}`` otherwise."""
     with contextlib.suppress(UnicodeDecodeError):
         text = value.decode("utf-8")

@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import Any
 
 # SQL names of the atomic types that have a different name in the schema JSON.
-SQL_WORDS = {"long": "bigint", "integer": "int", "short": "smallint", "byte": "tinyint"}
+SQL_TYPE_NAMES = {"long": "bigint", "integer": "int", "short": "smallint", "byte": "tinyint"}
 
 
 @dataclass(frozen=True)
@@ -17,11 +17,11 @@ class Field:
     """A field of a STRUCT."""
 
     name: str
-    dataType: Kind
+    dataType: DeltaType
 
 
 @dataclass(frozen=True)
-class Kind:
+class DeltaType:
     """A Delta data type. It mirrors ``pyspark.sql.types``, so that formatting code accepts either.
 
     ``word`` is the type name in the schema JSON. ``arguments`` holds its parameters, such as ``10,2`` for a decimal.
@@ -30,9 +30,9 @@ class Kind:
     word: str
     arguments: str = ""
     fields: tuple[Field, ...] = ()
-    elementType: Kind | None = None
-    keyType: Kind | None = None
-    valueType: Kind | None = None
+    elementType: DeltaType | None = None
+    keyType: DeltaType | None = None
+    valueType: DeltaType | None = None
 
     def typeName(self) -> str:
         """Return the type name, without parameters or nested types."""
@@ -46,7 +46,7 @@ class Kind:
             return f"array<{self.elementType.simpleString()}>"
         if self.keyType is not None and self.valueType is not None:
             return f"map<{self.keyType.simpleString()},{self.valueType.simpleString()}>"
-        return f"{SQL_WORDS.get(self.word, self.word)}{f'({self.arguments})' if self.arguments else ''}"
+        return f"{SQL_TYPE_NAMES.get(self.word, self.word)}{f'({self.arguments})' if self.arguments else ''}"
 
     @cached_property
     def names(self) -> list[str]:
@@ -62,24 +62,24 @@ class Kind:
         return next(field for field in self.fields if field.name == name)
 
 
-def struct(fields: list[tuple[str, Kind]]) -> Kind:
+def build_struct(fields: list[tuple[str, DeltaType]]) -> DeltaType:
     """Build a STRUCT type from (name, type) pairs."""
-    return Kind("struct", fields=tuple(Field(name, data_type) for name, data_type in fields))
+    return DeltaType("struct", fields=tuple(Field(name, data_type) for name, data_type in fields))
 
 
-def from_json(text: str) -> Kind:
+def from_json(text: str) -> DeltaType:
     """Parse a Delta schema JSON string."""
-    return _of(json.loads(text))
+    return _parse_type(json.loads(text))
 
 
-def _of(node: Any) -> Kind:
+def _parse_type(node: Any) -> DeltaType:
     if isinstance(node, str):
         match = re.fullmatch(r"(\w+)(?:\(([^)]*)\))?", node.strip())
-        return Kind(match[1], match[2] or "") if match else Kind(node)
+        return DeltaType(match[1], match[2] or "") if match else DeltaType(node)
     if node["type"] == "struct":
-        return struct([(field["name"], _of(field["type"])) for field in node["fields"]])
+        return build_struct([(field["name"], _parse_type(field["type"])) for field in node["fields"]])
     if node["type"] == "array":
-        return Kind("array", elementType=_of(node["elementType"]))
+        return DeltaType("array", elementType=_parse_type(node["elementType"]))
     if node["type"] == "map":
-        return Kind("map", keyType=_of(node["keyType"]), valueType=_of(node["valueType"]))
-    return Kind(str(node["type"]))
+        return DeltaType("map", keyType=_parse_type(node["keyType"]), valueType=_parse_type(node["valueType"]))
+    return DeltaType(str(node["type"]))

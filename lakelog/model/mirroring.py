@@ -10,11 +10,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from lakelog.errors import ExpectedOffsetMismatch, InvalidRequest, Refused
-from lakelog.model.segments import Piece, Share, Tail, place
+from lakelog.model.segments import OffsetAssignment, PartitionBatch, Tail, assign_offsets
 
 
 @dataclass(frozen=True)
-class Mirrored:
+class MirroredRanges:
     """The offset ranges read from a source for one append.
 
     Attributes:
@@ -35,8 +35,8 @@ class Mirrored:
         return f"mirror of {self.source} from {offsets}"
 
     def assign(
-        self, tails: Mapping[int, Tail], batches: Mapping[int, Share], *, segment_bytes: int, segment_ms: int
-    ) -> dict[int, Piece]:
+        self, tails: Mapping[int, Tail], batches: Mapping[int, PartitionBatch], *, segment_bytes: int, segment_ms: int
+    ) -> dict[int, OffsetAssignment]:
         """Assign segments, and advance each partition to the end of its range even if it has no records.
 
         Raises:
@@ -63,8 +63,8 @@ class Mirrored:
                     duplicate_of=None,
                 )
             if end > first:
-                batch = batches.get(partition, Share(partition, 0, 0, 0, 0))
-                assignment = place(tail, batch, segment_bytes=segment_bytes, segment_ms=segment_ms)
+                batch = batches.get(partition, PartitionBatch(partition, 0, 0, 0, 0))
+                assignment = assign_offsets(tail, batch, segment_bytes=segment_bytes, segment_ms=segment_ms)
                 if not batch.records:
                     # An empty batch must not set the segment's first timestamp.
                     assignment = replace(
@@ -74,24 +74,24 @@ class Mirrored:
         return assignments
 
 
-def placed(
+def assign_batch_offsets(
     tails: Mapping[int, Tail],
-    batches: Mapping[int, Share],
-    mirrored: Mirrored | None,
+    batches: Mapping[int, PartitionBatch],
+    mirrored: MirroredRanges | None,
     *,
     segment_bytes: int,
     segment_ms: int,
-) -> dict[int, Piece]:
+) -> dict[int, OffsetAssignment]:
     """Assign offsets to a batch: the next offsets of each partition, or the source's offsets when mirroring."""
     if mirrored is not None:
         return mirrored.assign(tails, batches, segment_bytes=segment_bytes, segment_ms=segment_ms)
     return {
-        partition: place(tails[partition], batch, segment_bytes=segment_bytes, segment_ms=segment_ms)
+        partition: assign_offsets(tails[partition], batch, segment_bytes=segment_bytes, segment_ms=segment_ms)
         for partition, batch in sorted(batches.items())
     }
 
 
-def require_writer(log: object, tails: Mapping[int, Tail], mirrored: Mirrored | None) -> None:
+def require_mirror_source(log: object, tails: Mapping[int, Tail], mirrored: MirroredRanges | None) -> None:
     """Check that a mirrored log is written only from its source, and that no other log is written as a mirror.
 
     Raises:

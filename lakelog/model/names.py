@@ -10,30 +10,30 @@ from dataclasses import dataclass
 from lakelog.errors import InvalidRequest
 
 TOPIC_NAME = re.compile(r"[a-z][a-z0-9_]*\Z")
-RESERVED_ENDINGS = ("_bronze", "_silver", "_quarantine", "_deleted", "_log", "_fresh")
+RESERVED_SUFFIXES = ("_bronze", "_silver", "_quarantine", "_deleted", "_log", "_fresh")
 
 
-def quoted(name: str) -> str:
+def quote_identifier(name: str) -> str:
     """Quote a name as a single SQL identifier."""
     return "`" + name.replace("`", "``") + "`"
 
 
-def schema_sql(root: str) -> str:
+def quote_schema(root: str) -> str:
     """Quote each part of a catalog schema name."""
-    return ".".join(map(quoted, root.split(".")))
+    return ".".join(map(quote_identifier, root.split(".")))
 
 
-def listed(numbers: Iterable[int]) -> str:
+def format_sql_list(numbers: Iterable[int]) -> str:
     """Format integers as a comma-separated SQL list."""
     return ", ".join(map(str, numbers))
 
 
-def literal(text: str) -> str:
+def quote_literal(text: str) -> str:
     """Quote a string as a SQL literal, for statements that do not accept parameters."""
     return "'" + text.replace("\\", "\\\\").replace("'", "\\'") + "'"
 
 
-def key_text(text: str) -> str:
+def format_json_key(text: str) -> str:
     """Format a JSON-encoded key for display by stripping the ``{"key": ...}`` wrapper and quotes."""
     inside = text.removeprefix('{"key":').removesuffix("}") if text.startswith('{"key":') else text
     return inside.strip('"')
@@ -47,7 +47,7 @@ def check_topic_name(name: str) -> None:
             " starting with a letter.",
             name="INVALID_TOPIC",
         )
-    suffix = next((suffix for suffix in RESERVED_ENDINGS if name.endswith(suffix)), None)
+    suffix = next((suffix for suffix in RESERVED_SUFFIXES if name.endswith(suffix)), None)
     if suffix or name.startswith("lakelog_"):
         raise InvalidRequest(
             f"{name!r} is not a valid topic name: {suffix or 'lakelog_'} is reserved for lakelog's own tables.",
@@ -75,36 +75,36 @@ def check_root(root: str) -> None:
         )
 
 
-def scheme_of(location: str) -> str:
+def get_scheme(location: str) -> str:
     """Return a URI's scheme, such as ``s3a``, or "" for a plain path."""
     match = re.match(r"([A-Za-z][A-Za-z0-9+.-]*)://", location)
     return match[1] if match else ""
 
 
-def absolute_root(root: str, folder: str | os.PathLike[str] = "") -> str:
+def resolve_root(root: str, folder: str | os.PathLike[str] = "") -> str:
     """Resolve a root against ``folder`` or the working directory. URIs and catalog schemas are unchanged."""
     if "/" not in root or re.match(r"[A-Za-z][A-Za-z0-9+.-]*:", root):
         return root
     return os.path.abspath(os.path.join(folder, os.path.expanduser(root)))
 
 
-def absolute_folder(folder: str, base: str | os.PathLike[str] = "") -> str:
+def resolve_folder(folder: str, base: str | os.PathLike[str] = "") -> str:
     """Resolve a directory against ``base`` or the working directory. Unlike a root, a bare name is a path."""
     if re.match(r"[A-Za-z][A-Za-z0-9+.-]+:", folder):
         return folder
-    return absolute_root(folder if "/" in folder else f"./{folder}", base)
+    return resolve_root(folder if "/" in folder else f"./{folder}", base)
 
 
-def local_path(location: str) -> str | None:
+def to_local_path(location: str) -> str | None:
     """Return the path of a plain or ``file:`` location, or None for any other scheme.
 
-    Whether Spark resolves the path on this machine depends on the session. See `delta.location.on_this_disk`.
+    Whether Spark resolves the path on this machine depends on the session. See `location.resolve_local_path`.
     """
     path = re.sub(r"^file:(//)?(?=/)", "", location)
     return None if re.match(r"[A-Za-z][A-Za-z0-9+.-]+:", path) else path
 
 
-def shown(location: str) -> str:
+def strip_file_scheme(location: str) -> str:
     """Strip a leading ``file:`` scheme for display."""
     return re.sub("^file:/+", "/", location)
 
@@ -127,8 +127,8 @@ class TableRef:
     def sql(self) -> str:
         """Return the quoted SQL identifier."""
         if self.path is not None:
-            return f"delta.{quoted(self.path)}"
-        return ".".join(quoted(part) for part in self.name)
+            return f"delta.{quote_identifier(self.path)}"
+        return ".".join(quote_identifier(part) for part in self.name)
 
     def __str__(self) -> str:
         """Return the path or the unquoted name."""

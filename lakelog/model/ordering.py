@@ -89,7 +89,7 @@ class OrderingRule:
             return TimestampType()
         if self.strategy != "column":
             return LongType()
-        fields = [_orderable(name, value) for name in self.columns]
+        fields = [_get_orderable_type(name, value) for name in self.columns]
         if len(fields) == 1:
             return fields[0]
         return StructType([StructField(f"v{index}", data_type) for index, data_type in enumerate(fields)])
@@ -101,7 +101,7 @@ class OrderingRule:
         if self.strategy == "timestamp":
             return F.col("timestamp")
         if self.strategy == "header":
-            return _decoded(_last_header(self.header), self.encoding)
+            return _decode_version(_select_last_header(self.header), self.encoding)
         if self.strategy == "column":
             fields = [F.col("value").getField(name) for name in self.columns]
             if len(fields) == 1:
@@ -140,34 +140,34 @@ class OrderingRule:
         return F.struct(*fields)
 
 
-def _orderable(name: str, value: DataType) -> DataType:
+def _get_orderable_type(name: str, value: DataType) -> DataType:
     from pyspark.sql.types import StructType
 
     if not isinstance(value, StructType) or name not in value.names:
         available = f"its fields are {', '.join(value.names)}" if isinstance(value, StructType) else "it has no fields"
         raise InvalidConfig(f"compaction.strategy.column: the value has no field {name!r}; {available}.")
     data_type = value[name].dataType
-    if _has_no_order(data_type):
+    if _is_unorderable(data_type):
         raise InvalidConfig(
             f"compaction.strategy.column: {name} is {data_type.simpleString()}, which is not orderable."
         )
     return data_type
 
 
-def _has_no_order(data_type: DataType) -> bool:
+def _is_unorderable(data_type: DataType) -> bool:
     """Return whether a type is or contains a type that cannot be ordered."""
     from pyspark.sql.types import ArrayType, StructType
 
     if isinstance(data_type, StructType):
-        return any(_has_no_order(field.dataType) for field in data_type.fields)
+        return any(_is_unorderable(field.dataType) for field in data_type.fields)
     return (
-        _has_no_order(data_type.elementType)
+        _is_unorderable(data_type.elementType)
         if isinstance(data_type, ArrayType)
         else data_type.simpleString().startswith(UNORDERABLE)
     )
 
 
-def _last_header(name: str) -> Column:
+def _select_last_header(name: str) -> Column:
     """Select the value of the last header with this exact, case-sensitive name, or NULL if there is none."""
     from pyspark.sql import functions as F
 
@@ -175,7 +175,7 @@ def _last_header(name: str) -> Column:
     return F.try_element_at(matching, F.lit(-1))["value"]
 
 
-def _decoded(data: Column, encoding: str) -> Column:
+def _decode_version(data: Column, encoding: str) -> Column:
     """Decode a header value as a signed 64-bit version, or NULL if it is malformed."""
     from pyspark.sql import functions as F
 
@@ -183,13 +183,13 @@ def _decoded(data: Column, encoding: str) -> Column:
         text = data.cast("string")
         return F.when(text.rlike(r"\A[+-]?[0-9]{1,19}\z"), text.try_cast("bigint"))
     if encoding == "varlong":
-        return _varlong(data)
+        return _decode_varlong(data)
     digits = F.hex(data)
     # conv() parses 16 hex digits as an unsigned 64-bit number. A negative target base makes the result signed.
     return F.when(F.octet_length(data) == 8, F.conv(digits, 16, -10).cast("bigint"))
 
 
-def _varlong(data: Column) -> Column:
+def _decode_varlong(data: Column) -> Column:
     """Decode Kafka's zigzag varlong: 1 to 10 bytes of 7 bits, low bits first, with a continuation bit."""
     from pyspark.sql import functions as F
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime
 
-from lakelog.arguments import is_whole
+from lakelog.arguments import is_int
 from lakelog.errors import InvalidRequest
 from lakelog.model.snapshot_id import ID, NAME
 from lakelog.text import choose_hint
@@ -13,17 +13,17 @@ from lakelog.text import choose_hint
 At = int | str | datetime.date | datetime.datetime | None
 Time = datetime.datetime | None
 # The example timestamp in error messages.
-TIME = "2026-05-06T12:00:00"
+EXAMPLE_TIMESTAMP = "2026-05-06T12:00:00"
 # int() accepts this many digits under every PYTHONINTMAXSTRDIGITS setting.
-READABLE_DIGITS = 640
+MAX_VERSION_DIGITS = 640
 
 
-def is_name(at: At) -> bool:
+def is_snapshot_reference(at: At) -> bool:
     """Return whether ``at`` is a snapshot name or ID. Versions and timestamps start with a digit and have no ``@``."""
     return isinstance(at, str) and bool(NAME.fullmatch(at) or ID.fullmatch(at))
 
 
-def time_of(text: str, *, what: str, also: str = "") -> datetime.datetime:
+def parse_timestamp(text: str, *, what: str, also: str = "") -> datetime.datetime:
     """Parse a past or future timestamp.
 
     Args:
@@ -35,15 +35,15 @@ def time_of(text: str, *, what: str, also: str = "") -> datetime.datetime:
         InvalidRequest: The text is not a timestamp.
     """
     try:
-        parsed = moment(text)
+        parsed = parse_version_or_time(text)
     except InvalidRequest:
         parsed = None
     if not isinstance(parsed, datetime.datetime):
-        raise InvalidRequest(f"{what} {text!r} is not a timestamp such as {TIME}{also}.")
+        raise InvalidRequest(f"{what} {text!r} is not a timestamp such as {EXAMPLE_TIMESTAMP}{also}.")
     return parsed
 
 
-def moment(at: At, *, now: int | None = None) -> int | datetime.datetime | None:
+def parse_version_or_time(at: At, *, now: int | None = None) -> int | datetime.datetime | None:
     """Normalize ``at`` to a version number, a timezone-aware datetime, or None.
 
     Args:
@@ -55,21 +55,21 @@ def moment(at: At, *, now: int | None = None) -> int | datetime.datetime | None:
     """
     option = choose_hint("at=", "--at ")
     if isinstance(at, str):
-        if at.isdecimal() and len(at) <= READABLE_DIGITS:
+        if at.isdecimal() and len(at) <= MAX_VERSION_DIGITS:
             return int(at)
         try:
             at = datetime.datetime.fromisoformat(at.replace("Z", "+00:00"))
         except ValueError as error:
             raise InvalidRequest(
-                f"{option}{at!r} is not a version, a timestamp such as {TIME}, or a snapshot name."
+                f"{option}{at!r} is not a version, a timestamp such as {EXAMPLE_TIMESTAMP}, or a snapshot name."
             ) from error
     if isinstance(at, datetime.date) and not isinstance(at, datetime.datetime):
         at = datetime.datetime(at.year, at.month, at.day)  # noqa: DTZ001
-    is_version = is_whole(at) and int(at) >= 0  # type: ignore[arg-type]
+    is_version = is_int(at) and int(at) >= 0  # type: ignore[arg-type]
     # `at != at` detects pandas' NaT.
     if at != at or not (is_version or isinstance(at, (datetime.datetime, type(None)))):
         raise InvalidRequest(
-            f"{option}{at!r} is not a version (a non-negative integer), a timestamp such as {TIME}, or a snapshot name."
+            f"{option}{at!r} is not a version (a non-negative integer), a timestamp such as {EXAMPLE_TIMESTAMP}, or a snapshot name."
         )
     if isinstance(at, datetime.datetime) and at.tzinfo is None:
         at = at.replace(tzinfo=datetime.timezone.utc)

@@ -18,7 +18,7 @@ VALID, DIVERGING, SNAPSHOT = "VALID", "DIVERGING", "SNAPSHOT"
 
 
 @dataclass(frozen=True)
-class SnapshotPlace:
+class SnapshotPosition:
     """A snapshot's epoch, exclusive end offsets and table version, plus its ID and name if it is registered."""
 
     epoch: int
@@ -45,7 +45,7 @@ class SnapshotPlace:
 
 
 @dataclass(frozen=True)
-class Answer:
+class PositionCheck:
     """The outcome of validating a position.
 
     For DIVERGING, ``offset`` and ``epoch`` are the position to rewind to. For SNAPSHOT, ``snapshot`` is the one to
@@ -55,10 +55,10 @@ class Answer:
     answer: str
     offset: int | None = None
     epoch: int | None = None
-    snapshot: SnapshotPlace | None = None
+    snapshot: SnapshotPosition | None = None
 
 
-def epoch_end(state: PartitionState, log_end: int, epoch: int) -> int | None:
+def find_epoch_end(state: PartitionState, log_end: int, epoch: int) -> int | None:
     """Return an epoch's exclusive end offset, or None if the partition has no such epoch."""
     for index, (candidate, _) in enumerate(state.epochs):
         if candidate == epoch:
@@ -66,52 +66,58 @@ def epoch_end(state: PartitionState, log_end: int, epoch: int) -> int | None:
     return None
 
 
-def diverged(state: PartitionState, log_end: int, offset: int, epoch: int) -> tuple[int, int] | None:
+def find_divergence(state: PartitionState, log_end: int, offset: int, epoch: int) -> tuple[int, int] | None:
     """Return the last (offset, epoch) that a consumer's history shares with the log, or None if they agree.
 
     A consumer that shares no epoch with the log rewinds to the log's origin.
     """
-    end = epoch_end(state, log_end, epoch)
+    end = find_epoch_end(state, log_end, epoch)
     if end is not None and offset <= end:
         return None
     shared = [candidate for candidate, _ in state.epochs if candidate <= epoch]
     if not shared:
         return state.epochs[0][1], state.epochs[0][0]
-    return min(epoch_end(state, log_end, shared[-1]) or 0, offset), shared[-1]
+    return min(find_epoch_end(state, log_end, shared[-1]) or 0, offset), shared[-1]
 
 
-def cut_off(state: PartitionState, log_end: int, offset: int, epoch: int) -> tuple[int, int] | None:
-    """Like `diverged` for a topic-wide epoch, but return None if no record read from this partition was removed.
+def find_truncation(state: PartitionState, log_end: int, offset: int, epoch: int) -> tuple[int, int] | None:
+    """Like `find_divergence` for a topic-wide epoch, but return None if no record read from this partition was removed.
 
     A restore drops an epoch from a partition's history if none of its records survive there. A consumer that has not
-    read past the previous epoch has lost nothing, unless the history is incomplete (see `forgotten`).
+    read past the previous epoch has lost nothing, unless the history is incomplete (see `is_history_discarded`).
     """
-    rewind_to = diverged(state, log_end, offset, epoch)
-    return None if rewind_to is None or (rewind_to[0] == offset and not forgotten(state, offset, epoch)) else rewind_to
+    rewind_to = find_divergence(state, log_end, offset, epoch)
+    return (
+        None
+        if rewind_to is None or (rewind_to[0] == offset and not is_history_discarded(state, offset, epoch))
+        else rewind_to
+    )
 
 
-def forgotten(state: PartitionState, offset: int, epoch: int) -> bool:
+def is_history_discarded(state: PartitionState, offset: int, epoch: int) -> bool:
     """Return whether records read below ``offset`` in ``epoch`` may belong to a history that the log has discarded."""
     return 0 < offset <= state.forgotten and epoch not in dict(state.epochs)
 
 
-def on_history(states: Mapping[int, PartitionState], log_ends: Mapping[int, int], snapshot: SnapshotPlace) -> bool:
+def is_on_history(
+    states: Mapping[int, PartitionState], log_ends: Mapping[int, int], snapshot: SnapshotPosition
+) -> bool:
     """Return whether a snapshot is on the log's current history, with no records that a restore removed."""
     return all(
         partition in snapshot.ends
-        and cut_off(state, log_ends[partition], snapshot.ends[partition], snapshot.epoch) is None
+        and find_truncation(state, log_ends[partition], snapshot.ends[partition], snapshot.epoch) is None
         for partition, state in states.items()
     )
 
 
-def usable(
-    states: Mapping[int, PartitionState], log_ends: Mapping[int, int], snapshots: Sequence[SnapshotPlace]
-) -> list[SnapshotPlace]:
+def find_usable_snapshots(
+    states: Mapping[int, PartitionState], log_ends: Mapping[int, int], snapshots: Sequence[SnapshotPosition]
+) -> list[SnapshotPosition]:
     """Return the snapshots that a consumer can start from, oldest first.
 
-    These are the `covering` snapshots that also include every delete that has expired from the log.
+    These are the `find_covering_snapshots` snapshots that also include every delete that has expired from the log.
     """
-    candidates = covering(states, log_ends, snapshots)
+    candidates = find_covering_snapshots(states, log_ends, snapshots)
     return [
         snapshot
         for snapshot in candidates
@@ -119,11 +125,11 @@ def usable(
     ]
 
 
-def covering(
-    states: Mapping[int, PartitionState], log_ends: Mapping[int, int], snapshots: Sequence[SnapshotPlace]
-) -> list[SnapshotPlace]:
+def find_covering_snapshots(
+    states: Mapping[int, PartitionState], log_ends: Mapping[int, int], snapshots: Sequence[SnapshotPosition]
+) -> list[SnapshotPosition]:
     """Return the snapshots on the current history that cover all records missing from the log, oldest first."""
-    candidates = [snapshot for snapshot in snapshots if on_history(states, log_ends, snapshot)]
+    candidates = [snapshot for snapshot in snapshots if is_on_history(states, log_ends, snapshot)]
     candidates = [
         snapshot
         for snapshot in candidates
@@ -132,7 +138,7 @@ def covering(
     return sorted(candidates, key=lambda snapshot: snapshot.order)
 
 
-def missed(state: PartitionState, offset: int, *, versioned: bool) -> bool:
+def would_miss_records(state: PartitionState, offset: int, *, versioned: bool) -> bool:
     """Return whether a consumer at ``offset`` would miss removed records or expired tombstones.
 
     Expired tombstones do not matter at the very start of an untruncated log, where the consumer has nothing to
@@ -144,34 +150,35 @@ def missed(state: PartitionState, offset: int, *, versioned: bool) -> bool:
     return offset < max(state.complete_from, state.deletes_from)
 
 
-def stands(state: PartitionState, log_end: int, offset: int, epoch: int, *, versioned: bool) -> Answer:
+def check_position(state: PartitionState, log_end: int, offset: int, epoch: int, *, versioned: bool) -> PositionCheck:
     """Validate a consumer's position. ``versioned`` is whether the topic's ordering rule compares versions.
 
-    Unlike Kafka (see `fetch`), lakelog keeps the epochs below the log start offset. A consumer at the log start can
+    Unlike Kafka (see `check_fetch_position`), lakelog keeps the epochs below the log start offset. A consumer at the log start can
     therefore continue if its epoch is on the log's history, whatever the epoch of the oldest snapshot.
 
     A SNAPSHOT result does not include the snapshot. The caller looks it up if needed.
     """
-    if missed(state, offset, versioned=versioned):
-        return Answer(SNAPSHOT)
+    if would_miss_records(state, offset, versioned=versioned):
+        return PositionCheck(SNAPSHOT)
     if offset == state.origin == state.start:
-        return Answer(VALID)
-    rewind_to = cut_off(state, log_end, offset, epoch)
+        return PositionCheck(VALID)
+    rewind_to = find_truncation(state, log_end, offset, epoch)
     if rewind_to is None:
-        return Answer(VALID)
+        return PositionCheck(VALID)
     return (
-        Answer(SNAPSHOT)
-        if missed(state, rewind_to[0], versioned=versioned) or forgotten(state, rewind_to[0], epoch)
-        else Answer(DIVERGING, *rewind_to)
+        PositionCheck(SNAPSHOT)
+        if would_miss_records(state, rewind_to[0], versioned=versioned)
+        or is_history_discarded(state, rewind_to[0], epoch)
+        else PositionCheck(DIVERGING, *rewind_to)
     )
 
 
-def fetch(
-    state: PartitionState, log_end: int, offset: int, epoch: int, snapshots: Callable[[], Sequence[SnapshotPlace]]
-) -> Answer:
+def check_fetch_position(
+    state: PartitionState, log_end: int, offset: int, epoch: int, snapshots: Callable[[], Sequence[SnapshotPosition]]
+) -> PositionCheck:
     """Validate a replica's fetch position exactly as KIP-630 specifies.
 
-    The very start of an untruncated log is VALID under every ordering rule (compare `missed`). The replica needs
+    The very start of an untruncated log is VALID under every ordering rule (compare `would_miss_records`). The replica needs
     the latest snapshot if it is below the log start, if its epoch precedes the oldest snapshot's, or if it is at the
     log start with a different epoch than that snapshot.
 
@@ -180,23 +187,23 @@ def fetch(
         log_end: The partition's log end offset.
         offset: The next offset to fetch.
         epoch: The epoch of the last fetched record.
-        snapshots: Returns the `usable` snapshots, oldest first. Called only if needed.
+        snapshots: Returns the `find_usable_snapshots` snapshots, oldest first. Called only if needed.
     """
-    if missed(state, offset, versioned=False):
-        return Answer(SNAPSHOT, snapshot=next(reversed(snapshots()), None))
+    if would_miss_records(state, offset, versioned=False):
+        return PositionCheck(SNAPSHOT, snapshot=next(reversed(snapshots()), None))
     if offset == state.origin == state.start:
-        return Answer(VALID)
+        return PositionCheck(VALID)
     if (offset == state.start or epoch < state.epoch) and (available := snapshots()):
         oldest_epoch = available[0].epoch
         if epoch < oldest_epoch or (offset == state.start and epoch != oldest_epoch):
-            return Answer(SNAPSHOT, snapshot=available[-1])
-    rewind_to = diverged(state, log_end, offset, epoch)
-    if rewind_to is not None and forgotten(state, rewind_to[0], epoch):
-        return Answer(SNAPSHOT, snapshot=next(reversed(snapshots()), None))
-    return Answer(VALID) if rewind_to is None else Answer(DIVERGING, *rewind_to)
+            return PositionCheck(SNAPSHOT, snapshot=available[-1])
+    rewind_to = find_divergence(state, log_end, offset, epoch)
+    if rewind_to is not None and is_history_discarded(state, rewind_to[0], epoch):
+        return PositionCheck(SNAPSHOT, snapshot=next(reversed(snapshots()), None))
+    return PositionCheck(VALID) if rewind_to is None else PositionCheck(DIVERGING, *rewind_to)
 
 
-def next_ends(starts: Mapping[int, int], log_ends: Mapping[int, int], most: int | None) -> dict[int, int]:
+def plan_batch_ends(starts: Mapping[int, int], log_ends: Mapping[int, int], most: int | None) -> dict[int, int]:
     """Return the end offsets of a consumer's next batch, dividing ``most`` offsets evenly among lagging partitions.
 
     If ``most`` is None, the batch extends to the log end. A compacted range has fewer records than offsets.

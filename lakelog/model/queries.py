@@ -4,63 +4,65 @@ from __future__ import annotations
 
 import re
 
-from lakelog.arguments import check_text
+from lakelog.arguments import validate_text
 from lakelog.errors import InvalidRequest
 from lakelog.model.config import did_you_mean
 
 COMMENT = r"--[^\n]*(?:\n|\Z)|/\*.*?\*/"
-BEFORE = re.compile(rf"(?:\s|{COMMENT})*", re.DOTALL)
-BEHIND = re.compile(rf";(?:\s|;|{COMMENT})*\Z", re.DOTALL)
-QUERIES = ("SELECT", "WITH", "VALUES", "FROM", "TABLE", "(")
+LEADING_COMMENTS = re.compile(rf"(?:\s|{COMMENT})*", re.DOTALL)
+TRAILING_SEMICOLONS = re.compile(rf";(?:\s|;|{COMMENT})*\Z", re.DOTALL)
+QUERY_KEYWORDS = ("SELECT", "WITH", "VALUES", "FROM", "TABLE", "(")
 # Keywords of statements that only return metadata.
-TELLING = ("SHOW", "DESCRIBE", "DESC")
-BEGINNINGS = (*QUERIES, *TELLING, "EXPLAIN")
-KINDS = "SELECT, WITH … SELECT, VALUES, SHOW, DESCRIBE or EXPLAIN"
+METADATA_KEYWORDS = ("SHOW", "DESCRIBE", "DESC")
+ALLOWED_KEYWORDS = (*QUERY_KEYWORDS, *METADATA_KEYWORDS, "EXPLAIN")
+ALLOWED_STATEMENTS = "SELECT, WITH … SELECT, VALUES, SHOW, DESCRIBE or EXPLAIN"
 
 
-def without_comments_before(text: str) -> str:
+def strip_leading_comments(text: str) -> str:
     """Strip leading whitespace and comments."""
-    return text[BEFORE.match(text).end() :]  # type: ignore[union-attr]
+    return text[LEADING_COMMENTS.match(text).end() :]  # type: ignore[union-attr]
 
 
-def begun(text: str) -> tuple[str, str]:
+def classify_statement(text: str) -> tuple[str, str]:
     """Return a statement without its leading comments, and its first keyword in upper case.
 
     Raises:
         InvalidRequest: The keyword cannot start a query, or the text is not valid UTF-8.
     """
-    check_text("query", text)
+    validate_text("query", text)
     try:
         text.encode()
     except UnicodeEncodeError as error:
-        raise refusal(
+        raise build_not_a_query_error(
             f"The SQL text is not valid UTF-8 ({text[error.start : error.end]!a} after {text[: error.start]!r})"
         ) from error
-    text = without_comments_before(text)
-    keyword = first_word(text)
+    text = strip_leading_comments(text)
+    keyword = get_first_keyword(text)
     if keyword == "EXPLAIN":
-        begun(explained(text)[1])
-    elif keyword not in BEGINNINGS:
-        hint = "" if keyword in ("DELETE", "SET") else did_you_mean(keyword, BEGINNINGS)
-        raise refusal(
+        classify_statement(split_explain(text)[1])
+    elif keyword not in ALLOWED_KEYWORDS:
+        hint = "" if keyword in ("DELETE", "SET") else did_you_mean(keyword, ALLOWED_KEYWORDS)
+        raise build_not_a_query_error(
             f"A query cannot start with {keyword or repr(text[0])}" if text else "The SQL text is empty", hint
         )
     return text, keyword
 
 
-def first_word(text: str) -> str:
+def get_first_keyword(text: str) -> str:
     """Return the leading word in upper case or the leading parenthesis, or "" if there is neither."""
     match = re.match(r"\w+|\(", text)
     return match[0].upper() if match else ""
 
 
-def explained(text: str) -> tuple[str, str]:
+def split_explain(text: str) -> tuple[str, str]:
     """Split an EXPLAIN statement into its mode and the statement to explain."""
-    inner = without_comments_before(text[len("EXPLAIN") :])
+    inner = strip_leading_comments(text[len("EXPLAIN") :])
     mode = re.match(r"(EXTENDED|FORMATTED|CODEGEN|COST)\b", inner, re.IGNORECASE)
     return (mode[0], inner[mode.end() :]) if mode else ("", inner)
 
 
-def refusal(problem: str, hint: str = "") -> InvalidRequest:
+def build_not_a_query_error(problem: str, hint: str = "") -> InvalidRequest:
     """Build the NOT_A_QUERY error. ``problem`` is a sentence without its final period."""
-    return InvalidRequest(f"{problem}.{hint} Nothing was run. Use a single {KINDS} statement.", name="NOT_A_QUERY")
+    return InvalidRequest(
+        f"{problem}.{hint} Nothing was run. Use a single {ALLOWED_STATEMENTS} statement.", name="NOT_A_QUERY"
+    )

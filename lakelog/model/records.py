@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidConfig
 from lakelog.model.json_values import EPOCH
-from lakelog.model.names import quoted
+from lakelog.model.names import quote_identifier
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
@@ -21,8 +21,8 @@ RECORD_FIELDS = ("key", "value", "headers", "timestamp", "tombstone", "partition
 KAFKA_FIELDS = ("topic", "offset", "timestampType")
 FLAT_FIELDS = ("_timestamp", "_headers", "_tombstone", "_partition", "_expected_offset")
 ROW_FIELDS = ("_partition", "_offset", "_timestamp", "_version")
-TIMESTAMP_MS_LEAST, TIMESTAMP_MS_MOST = -62135596800000, 253402300799999
-FIXED_OCTETS = {
+MIN_TIMESTAMP_MS, MAX_TIMESTAMP_MS = -62135596800000, 253402300799999
+FIXED_WIDTHS = {
     "boolean": 1,
     "tinyint": 1,
     "smallint": 2,
@@ -46,7 +46,7 @@ class Types:
     value: DataType
 
 
-def columns(**types: str | DataType) -> StructType:
+def build_schema(**types: str | DataType) -> StructType:
     """Build a schema. Each argument is a DataType, the JSON name of an atomic type (``long``), or `HEADERS`."""
     from pyspark.sql.types import ArrayType, StructType
 
@@ -57,7 +57,7 @@ def columns(**types: str | DataType) -> StructType:
     return schema
 
 
-def looked_up(numbers: Sequence[int], index: Column) -> Column:
+def build_lookup(numbers: Sequence[int], index: Column) -> Column:
     """Select ``numbers[index]`` for each row. This replaces a small broadcast join and saves its Spark job.
 
     The numbers are not inlined into Spark's generated code, so statements with different numbers share compiled code.
@@ -67,16 +67,16 @@ def looked_up(numbers: Sequence[int], index: Column) -> Column:
     return F.get(F.split(F.lit(",".join(map(str, numbers))), ",").cast("array<bigint>"), index)
 
 
-def constant(number: int, any_row: str) -> Column:
+def build_constant(number: int, any_row: str) -> Column:
     """Build a constant that is not inlined into generated code. ``any_row`` is any non-null integer column."""
-    return looked_up((number,), zero(any_row))
+    return build_lookup((number,), build_zero(any_row))
 
 
-def instant(ms: int, any_row: str) -> Column:
-    """Build a timestamp `constant` from epoch milliseconds."""
+def build_timestamp(ms: int, any_row: str) -> Column:
+    """Build a timestamp `build_constant` from epoch milliseconds."""
     from pyspark.sql import functions as F
 
-    return F.timestamp_millis(constant(ms, any_row))
+    return F.timestamp_millis(build_constant(ms, any_row))
 
 
 def as_datetime(ms: int) -> datetime.datetime:
@@ -84,14 +84,14 @@ def as_datetime(ms: int) -> datetime.datetime:
     return EPOCH + datetime.timedelta(milliseconds=ms)
 
 
-def zero(any_row: str) -> Column:
+def build_zero(any_row: str) -> Column:
     """Build a 0 that prevents constant folding. ``any_row`` is any non-null integer column."""
     from pyspark.sql import functions as F
 
     return F.col(any_row).bitwiseAND(F.lit(0)).cast("int")
 
 
-def floor_of(offset: int) -> int:
+def round_offset_down(offset: int) -> int:
     """Round an offset down to its six most significant bits, or to 0 if it is below 65536.
 
     The bound rarely changes, so Spark can reuse the generated scan code. Do not use it to read the log, where it
@@ -103,7 +103,7 @@ def floor_of(offset: int) -> int:
     return offset >> shift << shift
 
 
-def declared_type(text: str, *, what: str) -> DataType:
+def parse_declared_type(text: str, *, what: str) -> DataType:
     """Parse a key or value type, given as a SQL type or as a field list. ``what`` is ``key`` or ``value``.
 
     Raises:
@@ -112,16 +112,16 @@ def declared_type(text: str, *, what: str) -> DataType:
     """
     from pyspark.sql.types import StructType
 
-    single = _parsed(f"`x` {text}")
-    data_type = single[0].dataType if single is not None and len(single) == 1 else _parsed(text)
+    single = _parse_ddl(f"`x` {text}")
+    data_type = single[0].dataType if single is not None and len(single) == 1 else _parse_ddl(text)
     if data_type is None or (isinstance(data_type, StructType) and not data_type.fields):
         raise InvalidConfig(
             f"{what}: {text!r} is not a valid type. Use a SQL type such as BINARY or STRING,"
             " or a field list such as: order_id BIGINT, region STRING."
         )
-    data_type = nullable(data_type)
-    for nested in kinds_within(data_type):
-        _refuse_unusable(nested, data_type, what)
+    data_type = make_nullable(data_type)
+    for nested in list_nested_types(data_type):
+        _validate_nested_type(nested, data_type, what)
     if isinstance(data_type, StructType) and what == "key" and "key" in [name.lower() for name in data_type.names]:
         raise InvalidConfig(
             "key: a field cannot be called key, because input with a key column is read as key/value records."
@@ -130,7 +130,7 @@ def declared_type(text: str, *, what: str) -> DataType:
     return data_type
 
 
-def _parsed(ddl: str) -> StructType | None:
+def _parse_ddl(ddl: str) -> StructType | None:
     from pyspark.errors import PySparkException
     from pyspark.sql.types import StructType
 
@@ -157,11 +157,11 @@ ATOMIC = (
     "timestamp",
     "timestamp_ntz",
 )
-BEYOND_KEYS = ("struct", "array", "map", "variant")
-NOT_IN_NAMES = " ,;{}()\n\t="
+COMPLEX_TYPES = ("struct", "array", "map", "variant")
+INVALID_NAME_CHARACTERS = " ,;{}()\n\t="
 
 
-def _refuse_unusable(nested: DataType, declared: DataType, what: str) -> None:
+def _validate_nested_type(nested: DataType, declared: DataType, what: str) -> None:
     """Reject an unsupported type or field name in ``nested``, which is part of the type ``declared``."""
     from pyspark.sql.types import StructType
 
@@ -172,7 +172,7 @@ def _refuse_unusable(nested: DataType, declared: DataType, what: str) -> None:
         raise InvalidConfig(
             f"{what}: {label[:200]} is not supported: its length would not be enforced everywhere. Use STRING."
         )
-    if type_name not in ATOMIC and (what == "key" and type_name != "struct" or type_name not in BEYOND_KEYS):
+    if type_name not in ATOMIC and (what == "key" and type_name != "struct" or type_name not in COMPLEX_TYPES):
         raise InvalidConfig(
             f"{what}: {label[:200]} cannot be used: {type_name} values cannot be compared or stored reliably."
             " Use another type."
@@ -182,53 +182,53 @@ def _refuse_unusable(nested: DataType, declared: DataType, what: str) -> None:
         if len(set(lower_names)) < len(lower_names):
             raise InvalidConfig(f"{what}: duplicate field names (ignoring case): {', '.join(nested.names)[:300]}.")
         for name in nested.names:
-            if not name or any(character in name for character in NOT_IN_NAMES):
+            if not name or any(character in name for character in INVALID_NAME_CHARACTERS):
                 raise InvalidConfig(
                     f"{what}: the field name {name!r} cannot be used: Delta does not allow spaces, line breaks, tabs"
                     " or any of ,;{}()= in names."
                 )
 
 
-def kinds_within(data_type: DataType) -> list[DataType]:
+def list_nested_types(data_type: DataType) -> list[DataType]:
     """Return a type and all the types nested in it."""
     from pyspark.sql.types import ArrayType, MapType, StructType
 
     if isinstance(data_type, StructType):
-        return [data_type, *[nested for field in data_type.fields for nested in kinds_within(field.dataType)]]
+        return [data_type, *[nested for field in data_type.fields for nested in list_nested_types(field.dataType)]]
     if isinstance(data_type, ArrayType):
-        return [data_type, *kinds_within(data_type.elementType)]
+        return [data_type, *list_nested_types(data_type.elementType)]
     if isinstance(data_type, MapType):
-        return [data_type, *kinds_within(data_type.keyType), *kinds_within(data_type.valueType)]
+        return [data_type, *list_nested_types(data_type.keyType), *list_nested_types(data_type.valueType)]
     return [data_type]
 
 
-def ddl(data_type: DataType) -> str:
+def format_ddl(data_type: DataType) -> str:
     """Format a type as DDL, with quoted field names and independent of ``spark.sql.timestampType``."""
     from pyspark.sql.types import ArrayType, MapType, StructType, TimestampType
 
     if isinstance(data_type, StructType):
-        return f"struct<{', '.join(f'{quoted(field.name)}: {ddl(field.dataType)}' for field in data_type.fields)}>"
+        return f"struct<{', '.join(f'{quote_identifier(field.name)}: {format_ddl(field.dataType)}' for field in data_type.fields)}>"
     if isinstance(data_type, ArrayType):
-        return f"array<{ddl(data_type.elementType)}>"
+        return f"array<{format_ddl(data_type.elementType)}>"
     if isinstance(data_type, MapType):
-        return f"map<{ddl(data_type.keyType)}, {ddl(data_type.valueType)}>"
+        return f"map<{format_ddl(data_type.keyType)}, {format_ddl(data_type.valueType)}>"
     return LTZ if isinstance(data_type, TimestampType) else data_type.simpleString()
 
 
-def nullable(data_type: DataType) -> DataType:
+def make_nullable(data_type: DataType) -> DataType:
     """Make every field and element of a type nullable, and drop field metadata."""
     from pyspark.sql.types import ArrayType, MapType, StructField, StructType
 
     if isinstance(data_type, StructType):
-        return StructType([StructField(field.name, nullable(field.dataType)) for field in data_type.fields])
+        return StructType([StructField(field.name, make_nullable(field.dataType)) for field in data_type.fields])
     if isinstance(data_type, ArrayType):
-        return ArrayType(nullable(data_type.elementType))
+        return ArrayType(make_nullable(data_type.elementType))
     if isinstance(data_type, MapType):
-        return MapType(nullable(data_type.keyType), nullable(data_type.valueType))
+        return MapType(make_nullable(data_type.keyType), make_nullable(data_type.valueType))
     return data_type
 
 
-def flat_columns(key: DataType, value: DataType) -> list[tuple[str, str, str]]:
+def list_flat_columns(key: DataType, value: DataType) -> list[tuple[str, str, str]]:
     """List the flattened view's columns as (name, ``key`` or ``value``, field name).
 
     A key or value that is not a STRUCT becomes a single column with an empty field name.
@@ -251,10 +251,10 @@ def flat_columns(key: DataType, value: DataType) -> list[tuple[str, str, str]]:
 
 # Above this many fields of one type, process them as an array. With separate expressions for 2,000 fields, Spark's
 # recursive plan rewrites take minutes.
-MANY = 8
+MAX_INLINE_FIELDS = 8
 
 
-def octets(path: str, data_type: DataType) -> str:
+def build_size_sql(path: str, data_type: DataType) -> str:
     """Build a SQL expression for the size of a key or value in bytes.
 
     Strings and binary values count their length, other atomic types a fixed width, a STRUCT the sum of its fields,
@@ -267,33 +267,35 @@ def octets(path: str, data_type: DataType) -> str:
     from pyspark.sql.types import StructType
 
     if isinstance(data_type, StructType):
-        return " + ".join(_octets_of_many(field_type, paths) for field_type, paths in _by_type(path, data_type))
+        return " + ".join(
+            _build_total_size_sql(field_type, paths) for field_type, paths in _group_fields_by_type(path, data_type)
+        )
     name = data_type.simpleString()
     if name in ("string", "binary"):
         return f"CAST(coalesce(octet_length({path}), 0) AS BIGINT)"
-    width = FIXED_OCTETS.get(name, 16 if name.startswith("decimal") else None)
+    width = FIXED_WIDTHS.get(name, 16 if name.startswith("decimal") else None)
     if width is not None:
         return f"if({path} IS NULL, 0L, {width}L)"
     return f"CAST(coalesce(octet_length(to_json(struct({path}))), 0) AS BIGINT)"
 
 
-def _by_type(path: str, struct: StructType) -> list[tuple[DataType, list[str]]]:
+def _group_fields_by_type(path: str, struct: StructType) -> list[tuple[DataType, list[str]]]:
     """Group a STRUCT's fields by type, as (type, SQL names) pairs."""
     groups: dict[str, tuple[DataType, list[str]]] = {}
     for field in struct.fields:
         groups.setdefault(field.dataType.simpleString(), (field.dataType, []))[1].append(
-            f"{path}.{quoted(field.name)}".lstrip(".")
+            f"{path}.{quote_identifier(field.name)}".lstrip(".")
         )
     return list(groups.values())
 
 
-def _octets_of_many(data_type: DataType, paths: Sequence[str]) -> str:
-    if len(paths) <= MANY:
-        return " + ".join(octets(path, data_type) for path in paths)
-    return f"aggregate(array({', '.join(paths)}), 0L, (sum, one) -> sum + {octets('one', data_type)})"
+def _build_total_size_sql(data_type: DataType, paths: Sequence[str]) -> str:
+    if len(paths) <= MAX_INLINE_FIELDS:
+        return " + ".join(build_size_sql(path, data_type) for path in paths)
+    return f"aggregate(array({', '.join(paths)}), 0L, (sum, one) -> sum + {build_size_sql('one', data_type)})"
 
 
-def any_set(path: str, data_type: DataType) -> str:
+def build_not_null_sql(path: str, data_type: DataType) -> str:
     """Build a SQL condition that a value, or any field of a STRUCT, is not NULL. The condition is never NULL.
 
     ``path`` is the column's SQL name, or "" to treat a DataFrame's columns as the STRUCT.
@@ -303,16 +305,16 @@ def any_set(path: str, data_type: DataType) -> str:
     if not isinstance(data_type, StructType):
         return f"{path} IS NOT NULL"
     conditions = [
-        any_set(field_path, field_type)
+        build_not_null_sql(field_path, field_type)
         if isinstance(field_type, StructType)
         else f"coalesce({', '.join(paths)}) IS NOT NULL"
-        for field_type, paths in _by_type(path, data_type)
+        for field_type, paths in _group_fields_by_type(path, data_type)
         for field_path in (paths if isinstance(field_type, StructType) else paths[:1])
     ]
     return f"({' OR '.join(conditions or ['false'])})"
 
 
-def header_octets(headers: Column) -> Column:
+def sum_header_bytes(headers: Column) -> Column:
     """Compute the total size of header names and values in bytes."""
     from pyspark.sql import functions as F
 
@@ -328,18 +330,18 @@ def header_octets(headers: Column) -> Column:
     )
 
 
-def first_problem(problems: Sequence[Column]) -> Column:
+def coalesce_problems(problems: Sequence[Column]) -> Column:
     """Select the first problem that is not NULL."""
     from pyspark.sql import functions as F
 
     return F.coalesce(*problems, F.lit(None).cast("string"))
 
 
-def timestamp_problem(problem: Column, ms: Column) -> Column:
+def find_timestamp_problem(problem: Column, ms: Column) -> Column:
     """Report INVALID_TIMESTAMP for an existing ``problem``, or for milliseconds outside the years 1 to 9999."""
     from pyspark.sql import functions as F
 
-    out_of_range = ~ms.between(TIMESTAMP_MS_LEAST, TIMESTAMP_MS_MOST)
+    out_of_range = ~ms.between(MIN_TIMESTAMP_MS, MAX_TIMESTAMP_MS)
     text = F.coalesce(
         problem, F.when(out_of_range, F.concat(F.lit("timestamp is not in the years 1 to 9999: "), ms.cast("string")))
     )
@@ -350,4 +352,4 @@ def from_ms(ms: Column) -> Column:
     """Convert epoch milliseconds to a timestamp, or to NULL if they are out of range."""
     from pyspark.sql import functions as F
 
-    return F.when(ms.between(TIMESTAMP_MS_LEAST, TIMESTAMP_MS_MOST), F.timestamp_millis(ms))
+    return F.when(ms.between(MIN_TIMESTAMP_MS, MAX_TIMESTAMP_MS), F.timestamp_millis(ms))

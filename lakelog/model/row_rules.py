@@ -13,19 +13,19 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from lakelog.model.names import quoted
-from lakelog.model.records import Types, flat_columns, instant
+from lakelog.model.names import quote_identifier
+from lakelog.model.records import Types, build_timestamp, list_flat_columns
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
 # The maximum number of rules in the bitmask.
-MOST = 60
-BROKEN = "broken"
+MAX_ROW_RULES = 60
+VIOLATIONS = "broken"
 # Prefix that keeps the original columns from clashing with user-defined field names during evaluation.
-HELD = "__lakelog_held_"
+ORIGINAL_PREFIX = "__lakelog_held_"
 # Metadata columns available to rules, and their source columns.
-EXTRA = {
+METADATA_COLUMNS = {
     "_timestamp": "timestamp",
     "_headers": "headers",
     "_tombstone": "tombstone",
@@ -33,7 +33,7 @@ EXTRA = {
     "_offset": "offset",
     "_version": "version",
 }
-WHOLE = {"_key": "key", "_value": "value"}
+UNFLATTENED_COLUMNS = {"_key": "key", "_value": "value"}
 
 
 @dataclass(frozen=True)
@@ -79,72 +79,74 @@ class RowRules:
         ]
         if not reported:
             return F.array().cast("array<string>")
-        return F.array_compact(F.array(*[F.when(bit(index), F.lit(rule.name)) for index, rule in reported]))
+        return F.array_compact(F.array(*[F.when(violates_rule(index), F.lit(rule.name)) for index, rule in reported]))
 
     def is_excluded(self) -> Column:
         """Test whether an evaluated row violates a rule that excludes it."""
         from pyspark.sql import functions as F
 
-        return F.col(BROKEN).bitwiseAND(F.lit(self.exclusion_mask)) != 0
+        return F.col(VIOLATIONS).bitwiseAND(F.lit(self.exclusion_mask)) != 0
 
     def counts(self) -> list[Column]:
         """Build the aggregates ``rule_0``, ``rule_1``, ... that count each rule's violations."""
         from pyspark.sql import functions as F
 
-        return [F.count_if(bit(index)).alias(f"rule_{index}") for index in range(len(self.rules))]
+        return [F.count_if(violates_rule(index)).alias(f"rule_{index}") for index in range(len(self.rules))]
 
 
-def bit(index: int) -> Column:
+def violates_rule(index: int) -> Column:
     """Test whether an evaluated row violates the rule at ``index``."""
     from pyspark.sql import functions as F
 
-    return F.col(BROKEN).bitwiseAND(F.lit(1 << index)) != 0
+    return F.col(VIOLATIONS).bitwiseAND(F.lit(1 << index)) != 0
 
 
-def flat(types: Types, available: Sequence[str], now: int, any_row: str, *, prefix: str = "") -> list[Column]:
+def build_rule_columns(
+    types: Types, available: Sequence[str], now: int, any_row: str, *, prefix: str = ""
+) -> list[Column]:
     """Build the columns that rules can reference.
 
     Args:
         types: The topic's types.
-        available: The input columns: ``key``, ``value`` and any of the source columns in `EXTRA`.
+        available: The input columns: ``key``, ``value`` and any of the source columns in `METADATA_COLUMNS`.
         now: The time of the operation in milliseconds.
-        any_row: Any non-null integer column. See `records.constant`.
+        any_row: Any non-null integer column. See `records.build_constant`.
         prefix: The prefix of the input columns' names.
     """
     from pyspark.sql import functions as F
 
     fields = {
         name: F.col(f"{prefix}{side}")[field] if field else F.col(f"{prefix}{side}")
-        for name, side, field in flat_columns(types.key, types.value)
+        for name, side, field in list_flat_columns(types.key, types.value)
     }
     used_names = {name.lower() for name in fields}
     metadata = {
         name: F.col(f"{prefix}{source}")
-        for name, source in {**EXTRA, **WHOLE}.items()
+        for name, source in {**METADATA_COLUMNS, **UNFLATTENED_COLUMNS}.items()
         if source in available and name not in used_names
     }
-    time = {"_now": instant(now, f"{prefix}{any_row}")} if "_now" not in used_names else {}
+    time = {"_now": build_timestamp(now, f"{prefix}{any_row}")} if "_now" not in used_names else {}
     return [column.alias(name) for name, column in {**fields, **metadata, **time}.items()]
 
 
-def judged(
+def evaluate_rules(
     rows: DataFrame, types: Types, rules: RowRules, now: int, *, any_row: str = "partition", unless: str | None = None
 ) -> DataFrame:
-    """Evaluate the rules and add the `BROKEN` column, the bitmask of each row's violations.
+    """Evaluate the rules and add the `VIOLATIONS` column, the bitmask of each row's violations.
 
     Args:
         rows: Records with ``key`` and ``value`` columns.
         types: The topic's types.
-        rules: At most `MOST` rules.
+        rules: At most `MAX_ROW_RULES` rules.
         now: The time of the operation in milliseconds.
-        any_row: Any non-null integer column. See `records.constant`.
+        any_row: Any non-null integer column. See `records.build_constant`.
         unless: A column that is not NULL for malformed records, which are not evaluated.
     """
     from pyspark.sql import functions as F
 
     wide = rows.select(
-        *[F.col(quoted(name)).alias(f"{HELD}{name}") for name in rows.columns],
-        *flat(types, rows.columns, now, any_row, prefix=HELD),
+        *[F.col(quote_identifier(name)).alias(f"{ORIGINAL_PREFIX}{name}") for name in rows.columns],
+        *build_rule_columns(types, rows.columns, now, any_row, prefix=ORIGINAL_PREFIX),
     )
     zero = F.lit(0).cast("bigint")
     bits = [
@@ -153,10 +155,13 @@ def judged(
     ]
     violations = functools.reduce(lambda left, right: left + right, bits, zero)
     if unless is not None:
-        violations = F.when(F.col(f"{HELD}{unless}").isNull(), violations).otherwise(zero)
-    return wide.select(*[F.col(quoted(f"{HELD}{name}")).alias(name) for name in rows.columns], violations.alias(BROKEN))
+        violations = F.when(F.col(f"{ORIGINAL_PREFIX}{unless}").isNull(), violations).otherwise(zero)
+    return wide.select(
+        *[F.col(quote_identifier(f"{ORIGINAL_PREFIX}{name}")).alias(name) for name in rows.columns],
+        violations.alias(VIOLATIONS),
+    )
 
 
-def counted(rules: RowRules, row: Mapping[str, int]) -> dict[str, int]:
+def parse_violation_counts(rules: RowRules, row: Mapping[str, int]) -> dict[str, int]:
     """Map each rule name to its violation count, given a result row of `RowRules.counts`."""
     return {rule.name: int(row[f"rule_{index}"] or 0) for index, rule in enumerate(rules.rules)}

@@ -50,7 +50,7 @@ class Tail:
 
 
 @dataclass(frozen=True)
-class Share:
+class PartitionBatch:
     """The part of a batch that goes to one partition: record count, bytes, and first and largest timestamp.
 
     ``undated`` means that the first record has no timestamp (-1), so the append time is used.
@@ -65,8 +65,8 @@ class Share:
 
 
 @dataclass(frozen=True)
-class Piece:
-    """The offsets [start, end) and the segment assigned to a `Share`.
+class OffsetAssignment:
+    """The offsets [start, end) and the segment assigned to a `PartitionBatch`.
 
     ``rolls`` is whether it opens a new segment. ``octets`` and ``first_ms`` describe the segment after the append,
     while ``largest_ms`` and ``undated`` describe the batch. ``holes`` counts a mirrored log's unused offsets.
@@ -91,7 +91,7 @@ class Piece:
         return {"type": "batch", "after": after, **sizes, **optional}
 
 
-def place(tail: Tail, batch: Share, *, segment_bytes: int, segment_ms: int) -> Piece:
+def assign_offsets(tail: Tail, batch: PartitionBatch, *, segment_bytes: int, segment_ms: int) -> OffsetAssignment:
     """Assign offsets and a segment to one partition's records. A batch never spans segments.
 
     As in Kafka, a non-empty active segment rolls first if it would exceed ``segment_bytes``, or if the batch's largest
@@ -102,7 +102,7 @@ def place(tail: Tail, batch: Share, *, segment_bytes: int, segment_ms: int) -> P
     too_old = tail.first_ms is not None and batch.largest_ms - tail.first_ms > segment_ms
     rolls = not empty and (too_large or too_old or tail.active > tail.segment)
     new_segment = rolls or empty
-    return Piece(
+    return OffsetAssignment(
         partition=batch.partition,
         start=tail.end,
         end=tail.end + batch.records,

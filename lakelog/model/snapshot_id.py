@@ -14,7 +14,7 @@ FOREVER = 253402214400000
 NAME = re.compile(r"[A-Za-z][A-Za-z0-9._-]{0,199}")
 ID = re.compile(r"(\d+)@(\d+(?:,\d+)*)")
 # Keywords that cannot be used as snapshot names.
-WORDS = ("latest", "earliest", "now")
+RESERVED_NAMES = ("latest", "earliest", "now")
 UNITS = {"minute": 60_000, "hour": 3_600_000, "day": 86_400_000, "week": 604_800_000}
 Keep = str | int | datetime.timedelta | None
 
@@ -48,16 +48,16 @@ class SnapshotId:
 
 def check_name(name: str) -> str:
     """Return a valid snapshot name. Raise `InvalidRequest` if it could be mistaken for a version, timestamp or ID."""
-    if not isinstance(name, str) or not NAME.fullmatch(name) or name.lower() in WORDS:
+    if not isinstance(name, str) or not NAME.fullmatch(name) or name.lower() in RESERVED_NAMES:
         raise InvalidRequest(
             f"{name!r} is not a valid snapshot name. Nothing was written. Use up to 200 letters, digits, '.', '_'"
-            f" and '-', starting with a letter. Reserved names: {', '.join(WORDS)}.",
+            f" and '-', starting with a letter. Reserved names: {', '.join(RESERVED_NAMES)}.",
             name="INVALID_SNAPSHOT_NAME",
         )
     return name
 
 
-def keep_ms(keep: Keep, *, what: str = "keep") -> int | None:
+def parse_duration_ms(keep: Keep, *, what: str = "keep") -> int | None:
     """Convert a duration to milliseconds: ``90 days``, ``12 hours``, ``forever``, a timedelta or milliseconds.
 
     Raises:
@@ -79,13 +79,13 @@ def keep_ms(keep: Keep, *, what: str = "keep") -> int | None:
     return keep
 
 
-def until(now: int, keep: int) -> int:
+def compute_expiry(now: int, keep: int) -> int:
     """Return the expiry time in milliseconds for a retention period that starts now."""
     return min(now + keep, FOREVER)
 
 
 @dataclass(frozen=True)
-class Kept:
+class RetainedSnapshot:
     """The attributes of a snapshot that retention needs. ``kept_until`` is None for an unnamed snapshot."""
 
     key: str
@@ -94,7 +94,9 @@ class Kept:
     kept_until: int | None
 
 
-def expired(snapshots: Sequence[Kept], newest: str | None, *, now: int, retention_ms: int, count: int) -> list[str]:
+def find_expired(
+    snapshots: Sequence[RetainedSnapshot], newest: str | None, *, now: int, retention_ms: int, count: int
+) -> list[str]:
     """Return the keys of the snapshots to delete.
 
     A named snapshot expires at ``kept_until``. Unnamed snapshots are deleted oldest first, until one is within
@@ -138,12 +140,12 @@ def is_due(*, since_ms: int, octets: int, interval_ms: int, most_octets: int) ->
     return (interval_ms > 0 and since_ms >= interval_ms) or (most_octets > 0 and octets >= most_octets)
 
 
-def is_on(epochs: Sequence[tuple[int, int]], epoch: int, end: int, *, forgotten: int = 0) -> bool:
-    """Return whether a snapshot that ends at ``end`` in ``epoch`` is on this epoch history. See `common_end`."""
-    return end <= common_end(epochs, epoch, end, forgotten=forgotten)
+def is_on_epoch_history(epochs: Sequence[tuple[int, int]], epoch: int, end: int, *, forgotten: int = 0) -> bool:
+    """Return whether a snapshot that ends at ``end`` in ``epoch`` is on this epoch history. See `find_common_end`."""
+    return end <= find_common_end(epochs, epoch, end, forgotten=forgotten)
 
 
-def common_end(epochs: Sequence[tuple[int, int]], epoch: int, end: int, *, forgotten: int = 0) -> int:
+def find_common_end(epochs: Sequence[tuple[int, int]], epoch: int, end: int, *, forgotten: int = 0) -> int:
     """Return the offset up to which a snapshot and a log share the same records.
 
     Args:

@@ -18,7 +18,7 @@ class BatchEnd:
     after: int = -1
 
 
-def step_ends(start: Mapping[int, int], batches: Sequence[BatchEnd], max_records: int) -> dict[int, int]:
+def plan_step_ends(start: Mapping[int, int], batches: Sequence[BatchEnd], max_records: int) -> dict[int, int]:
     """Return each partition's exclusive end offset for the next merge step.
 
     Appends are taken in causal order. Each follows the earlier appends in all of its partitions, and the appends to

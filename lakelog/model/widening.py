@@ -8,8 +8,8 @@ from functools import reduce
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidConfig
-from lakelog.model.names import quoted
-from lakelog.model.records import ddl
+from lakelog.model.names import quote_identifier
+from lakelog.model.records import format_ddl
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
@@ -37,7 +37,7 @@ class Change:
     added: bool
 
 
-def plan(old: DataType, new: DataType, path: tuple[str, ...] = ("value",)) -> list[Change]:
+def plan_type_changes(old: DataType, new: DataType, path: tuple[str, ...] = ("value",)) -> list[Change]:
     """List the changes that turn one value type into another.
 
     Raises:
@@ -47,21 +47,21 @@ def plan(old: DataType, new: DataType, path: tuple[str, ...] = ("value",)) -> li
 
     where = ".".join(path)
     if isinstance(old, ArrayType) and isinstance(new, ArrayType):
-        return plan(old.elementType, new.elementType, (*path, "element"))
-    if isinstance(old, MapType) and isinstance(new, MapType) and ddl(old.keyType) == ddl(new.keyType):
-        return plan(old.valueType, new.valueType, (*path, "value"))
+        return plan_type_changes(old.elementType, new.elementType, (*path, "element"))
+    if isinstance(old, MapType) and isinstance(new, MapType) and format_ddl(old.keyType) == format_ddl(new.keyType):
+        return plan_type_changes(old.valueType, new.valueType, (*path, "value"))
     if isinstance(old, StructType) and isinstance(new, StructType):
         changes = []
         for name in old.names:
             if name not in new.names:
                 raise InvalidConfig(f"{where}: the field {name} is missing. {ALLOWED}")
-            changes += plan(old[name].dataType, new[name].dataType, (*path, name))
+            changes += plan_type_changes(old[name].dataType, new[name].dataType, (*path, name))
         return changes + [
-            Change((*path, field.name), ddl(field.dataType), True)
+            Change((*path, field.name), format_ddl(field.dataType), True)
             for field in new.fields
             if field.name not in old.names
         ]
-    before, after = ddl(old), ddl(new)
+    before, after = format_ddl(old), format_ddl(new)
     if before == after:
         return []
     wider = (before, after) in WIDENINGS
@@ -114,7 +114,7 @@ def map_leaves(data_type: DataType, convert: Callable[[DataType], DataType | Non
     return convert(data_type)
 
 
-def shaped(column: Column, source: DataType, target: DataType) -> Column:
+def widen_column(column: Column, source: DataType, target: DataType) -> Column:
     """Convert a column to a wider type, matching fields by name. Missing fields are NULL and extra ones are dropped."""
     from pyspark.sql import functions as F
     from pyspark.sql.types import ArrayType, MapType, StructType
@@ -122,13 +122,13 @@ def shaped(column: Column, source: DataType, target: DataType) -> Column:
     if source.simpleString() == target.simpleString():
         return column
     if isinstance(source, ArrayType) and isinstance(target, ArrayType):
-        return F.transform(column, lambda element: shaped(element, source.elementType, target.elementType))
+        return F.transform(column, lambda element: widen_column(element, source.elementType, target.elementType))
     if isinstance(source, MapType) and isinstance(target, MapType):
-        return F.transform_values(column, lambda _, value: shaped(value, source.valueType, target.valueType))
+        return F.transform_values(column, lambda _, value: widen_column(value, source.valueType, target.valueType))
     if not (isinstance(source, StructType) and isinstance(target, StructType)):
         return column.cast(target)
     fields = [
-        shaped(column.getField(field.name), source[field.name].dataType, field.dataType).alias(field.name)
+        widen_column(column.getField(field.name), source[field.name].dataType, field.dataType).alias(field.name)
         if field.name in source.names
         else F.lit(None).cast(field.dataType).alias(field.name)
         for field in target.fields
@@ -136,25 +136,23 @@ def shaped(column: Column, source: DataType, target: DataType) -> Column:
     return F.when(column.isNotNull(), F.struct(*fields))
 
 
-def shaped_in_sql(column: str, source: DataType, target: DataType) -> str:
-    """Return `shaped` as Spark SQL. ``column`` is a SQL expression with quoted names."""
+def build_widening_sql(column: str, source: DataType, target: DataType) -> str:
+    """Return `widen_column` as Spark SQL. ``column`` is a SQL expression with quoted names."""
     from pyspark.sql.types import ArrayType, MapType, StructType
 
     if source.simpleString() == target.simpleString():
         return column
     if isinstance(source, ArrayType) and isinstance(target, ArrayType):
-        return f"transform({column}, item -> {shaped_in_sql('item', source.elementType, target.elementType)})"
+        return f"transform({column}, item -> {build_widening_sql('item', source.elementType, target.elementType)})"
     if isinstance(source, MapType) and isinstance(target, MapType):
-        return (
-            f"transform_values({column}, (name, item) -> {shaped_in_sql('item', source.valueType, target.valueType)})"
-        )
+        return f"transform_values({column}, (name, item) -> {build_widening_sql('item', source.valueType, target.valueType)})"
     if not (isinstance(source, StructType) and isinstance(target, StructType)):
-        return f"CAST({column} AS {ddl(target)})"
+        return f"CAST({column} AS {format_ddl(target)})"
     fields = [
-        shaped_in_sql(f"{column}.{quoted(field.name)}", source[field.name].dataType, field.dataType)
+        build_widening_sql(f"{column}.{quote_identifier(field.name)}", source[field.name].dataType, field.dataType)
         if field.name in source.names
-        else f"CAST(NULL AS {ddl(field.dataType)})"
+        else f"CAST(NULL AS {format_ddl(field.dataType)})"
         for field in target.fields
     ]
-    named = ", ".join(f"{field} AS {quoted(name)}" for field, name in zip(fields, target.names, strict=True))
+    named = ", ".join(f"{field} AS {quote_identifier(name)}" for field, name in zip(fields, target.names, strict=True))
     return f"CASE WHEN {column} IS NOT NULL THEN struct({named}) END"

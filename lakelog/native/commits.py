@@ -10,13 +10,13 @@ from itertools import takewhile
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
-from lakelog.delta.commit_file import info_of
+from lakelog.delta.commit_file import parse_commit_info
 from lakelog.errors import Damaged, NotFound
-from lakelog.model.names import TableRef, local_path
-from lakelog.native.stores import location, options
+from lakelog.model.names import TableRef, to_local_path
+from lakelog.native.stores import get_storage_options, get_table_uri
 
 # Number of commit files fetched from an object store in parallel.
-AT_ONCE = 16
+PARALLEL_READS = 16
 
 
 class Commit(NamedTuple):
@@ -28,7 +28,7 @@ class Commit(NamedTuple):
     is_there: bool = False
 
 
-def newest(ref: TableRef, version: int, limit: int) -> list[Commit]:
+def read_recent_commits(ref: TableRef, version: int, limit: int) -> list[Commit]:
     """Read up to ``limit`` consecutive commits, from ``version`` backwards.
 
     The result always has an entry for ``version``, even if its file is missing. Files are read by name because
@@ -37,56 +37,60 @@ def newest(ref: TableRef, version: int, limit: int) -> list[Commit]:
     Cost: opens one file per commit.
     """
     versions = range(version, max(-1, version - max(1, limit)), -1)
-    path = local_path(ref.path or "")
-    commits = _elsewhere(ref, versions) if path is None else (_local(path, number) for number in versions)
+    path = to_local_path(ref.path or "")
+    commits = (
+        _read_remote_commits(ref, versions)
+        if path is None
+        else (_read_local_commit(path, number) for number in versions)
+    )
     return list(takewhile(lambda commit: commit.is_there, commits)) or [Commit(version)]
 
 
-def _local(folder: str, version: int) -> Commit:
+def _read_local_commit(folder: str, version: int) -> Commit:
     try:
         with open(os.path.join(folder, "_delta_log", f"{version:020}.json"), "rb") as file:
-            return _commit(version, file.read(), os.fstat(file.fileno()).st_mtime_ns // 1_000_000)
+            return _parse_commit(version, file.read(), os.fstat(file.fileno()).st_mtime_ns // 1_000_000)
     except FileNotFoundError:
         return Commit(version)
 
 
-def _elsewhere(ref: TableRef, versions: Sequence[int]) -> Iterator[Commit]:
+def _read_remote_commits(ref: TableRef, versions: Sequence[int]) -> Iterator[Commit]:
     from deltalake.fs import DeltaStorageHandler
     from pyarrow.fs import PyFileSystem
 
-    store = PyFileSystem(DeltaStorageHandler(location(ref), options(ref) or None))
+    store = PyFileSystem(DeltaStorageHandler(get_table_uri(ref), get_storage_options(ref) or None))
 
     def read(version: int) -> Commit:
         try:
             with store.open_input_file(f"_delta_log/{version:020}.json") as file:
-                return _commit(version, file.read(), None)
+                return _parse_commit(version, file.read(), None)
         except FileNotFoundError:
             return Commit(version)
 
-    with ThreadPoolExecutor(AT_ONCE) as pool:
-        for start in range(0, len(versions), AT_ONCE):
-            yield from pool.map(read, versions[start : start + AT_ONCE])
+    with ThreadPoolExecutor(PARALLEL_READS) as pool:
+        for start in range(0, len(versions), PARALLEL_READS):
+            yield from pool.map(read, versions[start : start + PARALLEL_READS])
 
 
-def _commit(version: int, content: bytes, modified_ms: int | None) -> Commit:
+def _parse_commit(version: int, content: bytes, modified_ms: int | None) -> Commit:
     """Parse a commit file.
 
     The commit time is the in-commit timestamp if there is one. Otherwise it is the modification time of a local
     file, as in Delta, or the ``commitInfo`` timestamp in an object store.
     """
-    info = info_of(content.splitlines()) or {}
+    info = parse_commit_info(content.splitlines()) or {}
     commit_ms = info.get("inCommitTimestamp", modified_ms)
     return Commit(version, info, int((info.get("timestamp") or 0) if commit_ms is None else commit_ms), is_there=True)
 
 
-def require_whole(ref: TableRef, version: int, at: int | None) -> None:
+def require_contiguous_commits(ref: TableRef, version: int, at: int | None) -> None:
     """Check that a local Delta log has no gaps after its latest checkpoint. delta-rs does not detect them.
 
     Raises:
         Damaged: A commit is missing.
         NotFound: A commit is missing and a specific version (``at``) was requested.
     """
-    path = local_path(ref.path or "")
+    path = to_local_path(ref.path or "")
     if path is None:
         return
     names = os.listdir(os.path.join(path, "_delta_log"))
@@ -104,7 +108,7 @@ def require_whole(ref: TableRef, version: int, at: int | None) -> None:
     raise Damaged(f"{ref}: commit {missing} of its Delta log is missing. Restore the file or the table from a backup.")
 
 
-def newest_version(folder: str) -> int | None:
+def find_latest_version(folder: str) -> int | None:
     """Return the highest version that has a commit or checkpoint file, or None."""
     return max(
         (int(name[:20]) for name in os.listdir(folder) if re.match(r"\d{20}\.(json\Z|checkpoint\.)", name)),
@@ -112,7 +116,7 @@ def newest_version(folder: str) -> int | None:
     )
 
 
-def oldest(folder: str) -> int:
+def find_oldest_version(folder: str) -> int:
     """Return the oldest readable version: 0 if its commit file exists, otherwise the oldest checkpoint."""
     names = os.listdir(folder)
     first = 0 if f"{0:020}.json" in names else None

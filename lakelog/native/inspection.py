@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from lakelog.latest.control_rows import said
-from lakelog.log.inspection import told
+from lakelog.latest.control_rows import parse_control
+from lakelog.log.inspection import describe_problems
 from lakelog.log.rows import STATE_SEGMENT
 from lakelog.native.table import Table
 
 # Initial statistics of one batch in one partition: the records found, and what the batch's control row declares.
-NOTHING: Mapping[str, Any] = {
+EMPTY_BATCH_STATS: Mapping[str, Any] = {
     "records": 0,
     "offsets": 0,
     "first": None,
@@ -21,58 +21,58 @@ NOTHING: Mapping[str, Any] = {
     "claimed": None,
     "holes": None,
 }
-Batches = dict[Any, dict[Any, dict[str, Any]]]
+BatchStats = dict[Any, dict[Any, dict[str, Any]]]
 
 
-def problems(table: Table, partitions: int) -> list[str]:
-    """Return one message per integrity problem in the log, like `log.inspection.problems`.
+def find_problems(table: Table, partitions: int) -> list[str]:
+    """Return one message per integrity problem in the log, like `inspection.check_log`.
 
     Cost: one scan of the log's offsets. Keeps one row per batch and partition in memory.
     """
     data_partitions = '("partition" IS NULL OR "partition" >= 0)'
-    batches: Batches = {}
+    batches: BatchStats = {}
     for row in table.query_rows(
         'SELECT "partition", "batch", count(*) AS records, count(DISTINCT "offset") AS offsets,'
         ' min("offset") AS first, max("offset") AS last,'
         ' sum(CASE WHEN "segment" IS NULL OR "epoch" IS NULL THEN 1 ELSE 0 END) AS unmarked'
         f' FROM t WHERE {data_partitions} AND ("segment" IS NULL OR "segment" >= 0) AND "control" IS NULL GROUP BY 1, 2'
     ):
-        batches.setdefault(row["partition"], {})[row["batch"]] = {**NOTHING, **row}
+        batches.setdefault(row["partition"], {})[row["batch"]] = {**EMPTY_BATCH_STATS, **row}
     states: dict[Any, tuple[Any, ...]] = {}
     for row in table.query_rows(
         f'SELECT "partition", "segment", "offset", "epoch", "batch", "control" FROM t WHERE {data_partitions}'
         f' AND ("segment" IS NULL OR "segment" >= 0 OR "segment" = {STATE_SEGMENT}) AND "control" IS NOT NULL'
     ):
-        content = said(row)
+        content = parse_control(row)
         if row["segment"] == STATE_SEGMENT:
             if content.get("type", "segment") != "segment":
                 order = (-(row["offset"] or 0), row["epoch"] or 0, row["control"])
                 states[row["partition"]] = max(states.get(row["partition"], order), order)
             continue
-        stats = batches.setdefault(row["partition"], {}).setdefault(row["batch"], dict(NOTHING))
+        stats = batches.setdefault(row["partition"], {}).setdefault(row["batch"], dict(EMPTY_BATCH_STATS))
         if content.get("type") == "batch":
             declared = {"end": row["offset"], "claimed": content.get("records"), "holes": content.get("holes")}
             stats |= {
                 name: max((value for value in (stats[name], new) if value is not None), default=None)
                 for name, new in declared.items()
             }
-    return [problem.message for problem in told(_by_partition(batches, states), partitions)]
+    return [problem.message for problem in describe_problems(_summarize_partitions(batches, states), partitions)]
 
 
-def _by_partition(batches: Batches, states: Mapping[Any, tuple[Any, ...]]) -> Iterator[dict[str, Any]]:
+def _summarize_partitions(batches: BatchStats, states: Mapping[Any, tuple[Any, ...]]) -> Iterator[dict[str, Any]]:
     """Yield each partition's metrics in the format that `log.inspection` uses."""
     for partition in sorted({*batches, *states}, key=lambda partition: -1 if partition is None else partition):
         state = None
         if partition in states:
             _, epoch, control = states[partition]
             state = {"epoch": epoch, "control": control}
-        content = {} if state is None else said(state)
+        content = {} if state is None else parse_control(state)
         # Records below this offset may have been removed.
         floor = max(content.get("cleaned") or 0, content.get("start") or 0)
-        yield {"partition": partition, "state": state, **_figures(batches.get(partition, {}), floor)}
+        yield {"partition": partition, "state": state, **_count_anomalies(batches.get(partition, {}), floor)}
 
 
-def _figures(batches: Mapping[Any, Mapping[str, Any]], floor: int) -> dict[str, Any]:
+def _count_anomalies(batches: Mapping[Any, Mapping[str, Any]], floor: int) -> dict[str, Any]:
     """Count a partition's records and each kind of anomaly in its batches."""
     counts = dict.fromkeys(("records", "twice", "strange", "unended", "missing", "between", "outside"), 0)
     for batch, stats in batches.items():

@@ -6,26 +6,23 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NotFound
-from lakelog.latest.control_rows import CONTROL_BUCKET, has_control
-from lakelog.latest.progress import (
-    build_missing_table_error,
-    not_as_left,
-)
-from lakelog.model.kinds import Kind, struct
+from lakelog.latest.control_rows import CONTROL_BUCKET, has_control_columns
+from lakelog.latest.progress import build_invalid_progress_error, build_missing_table_error
+from lakelog.model.kinds import DeltaType, build_struct
 from lakelog.model.names import TableRef
-from lakelog.model.records import flat_columns
+from lakelog.model.records import list_flat_columns
 from lakelog.native.rows import Rows
-from lakelog.native.shapes import shaped
+from lakelog.native.shapes import evolve_array
 from lakelog.native.table import Table
 
 if TYPE_CHECKING:
     import pyarrow
 
 # Metadata columns: user-facing name to stored name.
-SHOWN = {"_partition": "partition", "_offset": "offset", "_timestamp": "timestamp", "_version": "version"}
+METADATA_COLUMNS = {"_partition": "partition", "_offset": "offset", "_timestamp": "timestamp", "_version": "version"}
 
 
-def opened(ref: TableRef) -> Table:
+def open_latest_table(ref: TableRef) -> Table:
     """Open the current version of the latest table.
 
     Raises:
@@ -37,21 +34,21 @@ def opened(ref: TableRef) -> Table:
         raise build_missing_table_error(ref) from error
 
 
-def shown(table: Table, key: Kind, value: Kind, *, deleted: bool) -> Rows:
+def read_flat_rows(table: Table, key: DeltaType, value: DeltaType, *, deleted: bool) -> Rows:
     """Return the live rows or the tombstones, cast to the current types, with struct keys and values flattened."""
-    stored_schema, flat = table.schema, flat_columns(key, value)  # type: ignore[arg-type]
-    if not has_control(stored_schema.names):
-        raise not_as_left(table.ref)
+    stored_schema, flat = table.schema, list_flat_columns(key, value)  # type: ignore[arg-type]
+    if not has_control_columns(stored_schema.names):
+        raise build_invalid_progress_error(table.ref)
     column_types = {"key": key, "value": value}
-    sort_expressions = {name: f'"{column}"' for name, column in SHOWN.items()}
+    sort_expressions = {name: f'"{column}"' for name, column in METADATA_COLUMNS.items()}
     # A field added after this version is NULL in every row, so it does not affect the sort order.
     sort_expressions |= {
-        name: _place(source, field)
+        name: _build_field_sql(source, field)
         for name, source, field in flat
         if not field or field in stored_schema[source].dataType.names
     }
 
-    def resolve_type(source: str, field: str) -> Kind:
+    def resolve_type(source: str, field: str) -> DeltaType:
         return column_types[source][field].dataType if field else column_types[source]
 
     def read(order_by: Sequence[str], limit: int | None) -> Iterator[pyarrow.RecordBatch]:
@@ -67,7 +64,7 @@ def shown(table: Table, key: Kind, value: Kind, *, deleted: bool) -> Rows:
         )
         for batch in table.query_batches(query):
             columns = {
-                source: shaped(batch.column(source), stored_schema[source].dataType, data_type)
+                source: evolve_array(batch.column(source), stored_schema[source].dataType, data_type)
                 for source, data_type in column_types.items()
             }
             # flatten() propagates a NULL struct to its fields.
@@ -77,13 +74,17 @@ def shown(table: Table, key: Kind, value: Kind, *, deleted: bool) -> Rows:
             ]
             names = [name for name, _, _ in flat]
             yield pyarrow.RecordBatch.from_arrays(
-                [*arrays, *(batch.column(name) for name in SHOWN.values())], names=[*names, *SHOWN]
+                [*arrays, *(batch.column(name) for name in METADATA_COLUMNS.values())],
+                names=[*names, *METADATA_COLUMNS],
             )
 
     fields = [(name, resolve_type(source, field)) for name, source, field in flat]
-    return Rows(struct([*fields, *((name, stored_schema[column].dataType) for name, column in SHOWN.items())]), read)
+    return Rows(
+        build_struct([*fields, *((name, stored_schema[column].dataType) for name, column in METADATA_COLUMNS.items())]),
+        read,
+    )
 
 
-def _place(column: str, field: str) -> str:
+def _build_field_sql(column: str, field: str) -> str:
     """Return the DataFusion SQL expression for the key or value column, or for one of its fields."""
     return f"get_field({column}, '{field.replace(chr(39), chr(39) * 2)}')" if field else column

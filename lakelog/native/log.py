@@ -7,17 +7,17 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidRequest
 from lakelog.log.rows import RECORD_COLUMNS
-from lakelog.model.kinds import Kind, struct
+from lakelog.model.kinds import DeltaType, build_struct
 from lakelog.native.rows import Rows
-from lakelog.native.shapes import shaped
+from lakelog.native.shapes import evolve_array
 from lakelog.native.table import Table
 
 if TYPE_CHECKING:
     import pyarrow
 
-PLACE = ("partition", "offset")
+POSITION_COLUMNS = ("partition", "offset")
 # Target size, in rows and file bytes, of a slice that is sorted in memory. A single file may exceed it.
-SLICE, SLICE_OCTETS = 200_000, 64 << 20
+SLICE_ROWS, SLICE_BYTES = 200_000, 64 << 20
 IS_RECORD = '"partition" >= 0 AND "segment" >= 0 AND "control" IS NULL'
 
 
@@ -27,7 +27,7 @@ def require_partition(table: Table, partition: int, partitions: int) -> None:
         raise InvalidRequest(f"{table.ref}: there is no partition {partition}; partitions are 0 to {partitions - 1}.")
 
 
-def records(table: Table, value: Kind, *, partition: int | None = None, offset: int | None = None) -> Rows:
+def read_records(table: Table, value: DeltaType, *, partition: int | None = None, offset: int | None = None) -> Rows:
     """Return log records from ``offset`` on, with `RECORD_COLUMNS` and values cast to the current type."""
     stored_schema = table.schema
     filters = [IS_RECORD]
@@ -39,24 +39,27 @@ def records(table: Table, value: Kind, *, partition: int | None = None, offset: 
         query = f"SELECT {names} FROM t WHERE {' AND '.join(filters)}"
         remaining = limit
         for slice_filter in (
-            slices(table.list_record_files(), limit, partition, offset) if tuple(order_by) == PLACE else [""]
+            plan_slices(table.list_record_files(), limit, partition, offset)
+            if tuple(order_by) == POSITION_COLUMNS
+            else [""]
         ):
-            for batch in table.query_batches(query + slice_filter + _ending(order_by, remaining)):
+            for batch in table.query_batches(query + slice_filter + _build_order_and_limit(order_by, remaining)):
                 yield batch.set_column(
                     RECORD_COLUMNS.index("value"),
                     "value",
-                    shaped(batch.column("value"), stored_schema["value"].dataType, value),
+                    evolve_array(batch.column("value"), stored_schema["value"].dataType, value),
                 )
                 remaining = remaining if remaining is None else remaining - batch.num_rows
             if remaining is not None and remaining <= 0:
                 return
 
     return Rows(
-        struct([(name, value if name == "value" else stored_schema[name].dataType) for name in RECORD_COLUMNS]), read
+        build_struct([(name, value if name == "value" else stored_schema[name].dataType) for name in RECORD_COLUMNS]),
+        read,
     )
 
 
-def slices(
+def plan_slices(
     files: Iterable[tuple[int, int, int, int]],
     most: int | None,
     partition: int | None = None,
@@ -72,21 +75,21 @@ def slices(
         offset: The first offset to read, if any.
     """
     after: tuple[int, int] | None = None
-    rows, total_bytes, target_rows, last = 0, 0, SLICE if most is None else min(2 * most, SLICE), None
+    rows, total_bytes, target_rows, last = 0, 0, SLICE_ROWS if most is None else min(2 * most, SLICE_ROWS), None
     for file_partition, min_offset, count, size in files:
         if partition is not None and file_partition != partition:
             continue
         position = (file_partition, min_offset)
-        if (rows >= target_rows or total_bytes >= SLICE_OCTETS) and position != last:
-            yield _between(after, position)
-            after, rows, total_bytes, target_rows = position, 0, 0, min(4 * target_rows, SLICE)
+        if (rows >= target_rows or total_bytes >= SLICE_BYTES) and position != last:
+            yield _build_range_filter(after, position)
+            after, rows, total_bytes, target_rows = position, 0, 0, min(4 * target_rows, SLICE_ROWS)
         # A file that starts below the requested offset may contribute no rows, so do not count it.
         wanted = offset is None or min_offset >= offset
         rows, total_bytes, last = rows + wanted * count, total_bytes + wanted * size, position
-    yield _between(after, None)
+    yield _build_range_filter(after, None)
 
 
-def _between(after: tuple[int, int] | None, before: tuple[int, int] | None) -> str:
+def _build_range_filter(after: tuple[int, int] | None, before: tuple[int, int] | None) -> str:
     """Build the ``AND`` conditions for ``after <= (partition, offset) < before``."""
     conditions = ""
     if after is not None:
@@ -96,7 +99,7 @@ def _between(after: tuple[int, int] | None, before: tuple[int, int] | None) -> s
     return conditions
 
 
-def _ending(order_by: Sequence[str], limit: int | None) -> str:
+def _build_order_and_limit(order_by: Sequence[str], limit: int | None) -> str:
     """Build the ORDER BY and LIMIT clauses."""
     sort_keys = ", ".join(f'"{name}" ASC NULLS FIRST' for name in order_by)
     return f"{f' ORDER BY {sort_keys}' if sort_keys else ''}{'' if limit is None else f' LIMIT {limit}'}"

@@ -10,8 +10,8 @@ from lakelog.model.names import TableRef
 from lakelog.native.table import Table
 
 # The table property for the retention of removed files, and Delta's default.
-RETENTION, DEFAULT = "delta.deletedFileRetentionDuration", "interval 1 week"
-SECONDS = {
+RETENTION, DEFAULT_RETENTION = "delta.deletedFileRetentionDuration", "interval 1 week"
+UNIT_SECONDS = {
     "week": 604_800.0,
     "day": 86_400.0,
     "hour": 3600.0,
@@ -20,10 +20,10 @@ SECONDS = {
     "millisecond": 1e-3,
     "microsecond": 1e-6,
 }
-STEP = re.compile(rf"(\d+)\s+({'|'.join(SECONDS)})s?\s*")
+INTERVAL_PART = re.compile(rf"(\d+)\s+({'|'.join(UNIT_SECONDS)})s?\s*")
 
 
-def table_at(ref: TableRef, point: int | datetime.datetime, *, now: int) -> Table:
+def open_table_at(ref: TableRef, point: int | datetime.datetime, *, now: int) -> Table:
     """Open a table at a version or timestamp that is not protected by a snapshot.
 
     Args:
@@ -41,8 +41,8 @@ def table_at(ref: TableRef, point: int | datetime.datetime, *, now: int) -> Tabl
         current = Table(ref)
     except Damaged:
         return table
-    retention = current.properties.get(RETENTION, DEFAULT)
-    retention_seconds, committed = seconds(retention), table.read_commit_time()
+    retention = current.properties.get(RETENTION, DEFAULT_RETENTION)
+    retention_seconds, committed = parse_interval(retention), table.read_commit_time()
     if (
         table.version >= current.version
         or retention_seconds is None
@@ -57,9 +57,9 @@ def table_at(ref: TableRef, point: int | datetime.datetime, *, now: int) -> Tabl
     )
 
 
-def seconds(interval: str) -> float | None:
+def parse_interval(interval: str) -> float | None:
     """Convert a Delta interval such as ``interval 1 week`` to seconds. Return None if it cannot be parsed."""
     text = re.sub(r"^\s*interval\s+", "", interval.lower())
-    if not re.fullmatch(rf"(?:{STEP.pattern})+", text):
+    if not re.fullmatch(rf"(?:{INTERVAL_PART.pattern})+", text):
         return None
-    return sum(int(number) * SECONDS[unit] for number, unit in STEP.findall(text))
+    return sum(int(number) * UNIT_SECONDS[unit] for number, unit in INTERVAL_PART.findall(text))

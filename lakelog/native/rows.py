@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.arguments import check_whole
+from lakelog.arguments import validate_int
 from lakelog.errors import InvalidRequest
 from lakelog.model.config import did_you_mean
-from lakelog.model.conversions import as_pandas
-from lakelog.model.kinds import Kind, struct
-from lakelog.native.shapes import arrow_of
+from lakelog.model.conversions import to_pandas
+from lakelog.model.kinds import DeltaType, build_struct
+from lakelog.native.shapes import to_arrow_type
 
 if TYPE_CHECKING:
     import pandas
@@ -38,9 +38,9 @@ ATOMIC = {
 
 
 # Upper bound for limits. Arrow and DataFusion reject much larger numbers.
-MOST = 2**62
+MAX_LIMIT = 2**62
 # Unsupported DataFrame attributes that get an explanatory error.
-OF_FRAMES = (
+DATAFRAME_ATTRIBUTES = (
     "select",
     "filter",
     "where",
@@ -71,7 +71,7 @@ Reader = Callable[[Sequence[str], int | None], "Iterator[pyarrow.RecordBatch]"]
 class Rows:
     """Lazily evaluated rows. As with a DataFrame, every action reads them again."""
 
-    schema: Kind
+    schema: DeltaType
     read: Reader
     ordered: tuple[str, ...] = ()
     most: int | None = None
@@ -87,7 +87,7 @@ class Rows:
         return f"<Rows {', '.join(f'{field.name}: {field.dataType.simpleString()}' for field in self.schema.fields)}>"
 
     def __getattr__(self, name: str) -> Any:
-        if name in OF_FRAMES:
+        if name in DATAFRAME_ATTRIBUTES:
             raise AttributeError(
                 f"Rows is not a Spark DataFrame and has no attribute {name!r}. Use lake.sql(..., engine='duckdb'),"
                 " or convert with toArrow(), toPandas() or collect(). For DataFrames, use Lake(spark, root)."
@@ -104,8 +104,8 @@ class Rows:
         Raises:
             InvalidRequest: ``number`` is not a non-negative integer.
         """
-        check_whole("limit", number, least=0, needed=True)
-        return replace(self, most=min(number, MOST if self.most is None else self.most))
+        validate_int("limit", number, least=0, needed=True)
+        return replace(self, most=min(number, MAX_LIMIT if self.most is None else self.most))
 
     def orderBy(self, *columns: str) -> Rows:
         """Sort in ascending order, NULLs first. An earlier `limit` is applied before the sort.
@@ -135,7 +135,9 @@ class Rows:
     def __iter__(self) -> Iterator[Record]:
         names = self.columns
         for batch in self._batches():
-            columns = [_values(batch.column(index), field.dataType) for index, field in enumerate(self.schema.fields)]
+            columns = [
+                _column_to_python(batch.column(index), field.dataType) for index, field in enumerate(self.schema.fields)
+            ]
             for values in zip(*columns, strict=True):
                 yield Record(values, names)
 
@@ -145,12 +147,14 @@ class Rows:
 
         batches = list(self._batches())
         if batches or self.arrow_schema is not None:
-            return _plain(pyarrow.Table.from_batches(batches, None if batches else self.arrow_schema))
-        return pyarrow.schema([(field.name, arrow_of(field.dataType)) for field in self.schema.fields]).empty_table()
+            return _simplify_table(pyarrow.Table.from_batches(batches, None if batches else self.arrow_schema))
+        return pyarrow.schema(
+            [(field.name, to_arrow_type(field.dataType)) for field in self.schema.fields]
+        ).empty_table()
 
     def toPandas(self) -> pandas.DataFrame:
         """Return the rows as a pandas DataFrame, with the same dtypes as `Topic.to_pandas`."""
-        return as_pandas(self.toArrow())
+        return to_pandas(self.toArrow())
 
     def _batches(self) -> Iterator[pyarrow.RecordBatch]:
         return (batch for batch in self.read(self.ordered, self.most) if batch.num_rows)
@@ -161,7 +165,7 @@ class Rows:
 
         batches = list(self._batches())
         if batches:
-            table = in_order(pyarrow.Table.from_batches(batches), order_by)
+            table = sort_table(pyarrow.Table.from_batches(batches), order_by)
             yield from (table if limit is None else table.slice(0, limit)).to_batches(max_chunksize=10_000)
 
 
@@ -192,14 +196,14 @@ class Record(tuple):  # type: ignore[type-arg]
         return dict(zip(self.names, self, strict=True))
 
 
-def in_order(rows: pyarrow.Table, order_by: Sequence[str]) -> pyarrow.Table:
+def sort_table(rows: pyarrow.Table, order_by: Sequence[str]) -> pyarrow.Table:
     """Sort an Arrow table as Spark does: NULL first, NaN after all other numbers."""
     import pyarrow
     from pyarrow import compute
 
     if not order_by:
         return rows
-    rows, keys = _plain(rows), []
+    rows, keys = _simplify_table(rows), []
     for column in (rows.column(name) for name in order_by):
         if not pyarrow.types.is_null(column.type):
             # Arrow sorts NULL and NaN to the same end, so sort by validity first.
@@ -212,56 +216,56 @@ def in_order(rows: pyarrow.Table, order_by: Sequence[str]) -> pyarrow.Table:
     )
 
 
-def kind_of(arrow: pyarrow.DataType) -> Kind:
+def from_arrow_type(arrow: pyarrow.DataType) -> DeltaType:
     """Convert an Arrow type to a Delta type."""
     from pyarrow import types
 
     if types.is_struct(arrow):
-        return struct(
-            [(arrow.field(index).name, kind_of(arrow.field(index).type)) for index in range(arrow.num_fields)]
+        return build_struct(
+            [(arrow.field(index).name, from_arrow_type(arrow.field(index).type)) for index in range(arrow.num_fields)]
         )
     if types.is_map(arrow):
-        return Kind("map", keyType=kind_of(arrow.key_type), valueType=kind_of(arrow.item_type))
+        return DeltaType("map", keyType=from_arrow_type(arrow.key_type), valueType=from_arrow_type(arrow.item_type))
     if (
         types.is_list(arrow)
         or types.is_large_list(arrow)
         or types.is_list_view(arrow)
         or types.is_fixed_size_list(arrow)
     ):
-        return Kind("array", elementType=kind_of(arrow.value_type))
+        return DeltaType("array", elementType=from_arrow_type(arrow.value_type))
     if types.is_decimal(arrow):
-        return Kind("decimal", f"{arrow.precision},{arrow.scale}")
+        return DeltaType("decimal", f"{arrow.precision},{arrow.scale}")
     if types.is_timestamp(arrow):
-        return Kind("timestamp" if arrow.tz else "timestamp_ntz")
-    return Kind(ATOMIC.get(str(arrow), str(arrow)))
+        return DeltaType("timestamp" if arrow.tz else "timestamp_ntz")
+    return DeltaType(ATOMIC.get(str(arrow), str(arrow)))
 
 
-def _plain(rows: pyarrow.Table) -> pyarrow.Table:
+def _simplify_table(rows: pyarrow.Table) -> pyarrow.Table:
     import pyarrow
 
-    return rows.cast(pyarrow.schema([(field.name, plain_type(field.type)) for field in rows.schema]))
+    return rows.cast(pyarrow.schema([(field.name, simplify_type(field.type)) for field in rows.schema]))
 
 
-def plain_type(arrow: pyarrow.DataType) -> pyarrow.DataType:
+def simplify_type(arrow: pyarrow.DataType) -> pyarrow.DataType:
     """Replace Arrow view types and list variants with the basic types that all readers support."""
     import pyarrow
     from pyarrow import types
 
     if types.is_struct(arrow):
         return pyarrow.struct(
-            [(arrow.field(index).name, plain_type(arrow.field(index).type)) for index in range(arrow.num_fields)]
+            [(arrow.field(index).name, simplify_type(arrow.field(index).type)) for index in range(arrow.num_fields)]
         )
     if types.is_map(arrow):
-        return pyarrow.map_(plain_type(arrow.key_type), plain_type(arrow.item_type))
+        return pyarrow.map_(simplify_type(arrow.key_type), simplify_type(arrow.item_type))
     if types.is_list(arrow) or types.is_large_list(arrow) or types.is_fixed_size_list(arrow):
-        return pyarrow.list_(plain_type(arrow.value_type))
+        return pyarrow.list_(simplify_type(arrow.value_type))
     return {"string_view": pyarrow.string(), "binary_view": pyarrow.binary()}.get(str(arrow), arrow)
 
 
 EPOCH = datetime.datetime(1970, 1, 1)  # noqa: DTZ001
 
 
-def _values(column: pyarrow.Array, data_type: Kind) -> list[Any]:
+def _column_to_python(column: pyarrow.Array, data_type: DeltaType) -> list[Any]:
     """Convert a column to Python values as PySpark does, except that a TIMESTAMP is in UTC, not naive local time.
 
     Timestamps are read as integers, because Arrow's own conversion imports pandas, which would dominate the run
@@ -274,34 +278,37 @@ def _values(column: pyarrow.Array, data_type: Kind) -> list[Any]:
     elif "timestamp" in data_type.simpleString():
         from pyarrow.compute import CastOptions
 
-        micros = CastOptions(_with_times(column.type, pyarrow.timestamp("us")), allow_time_truncate=True)
-        column = column.cast(options=micros).cast(_with_times(column.type, pyarrow.int64()))
+        micros = CastOptions(_replace_timestamps(column.type, pyarrow.timestamp("us")), allow_time_truncate=True)
+        column = column.cast(options=micros).cast(_replace_timestamps(column.type, pyarrow.int64()))
     elif not _is_nested(data_type):
         return list(column.to_pylist())
-    return [_value(value, data_type) for value in column.to_pylist()]
+    return [_value_to_python(value, data_type) for value in column.to_pylist()]
 
 
-def _with_times(arrow: pyarrow.DataType, time: pyarrow.DataType) -> pyarrow.DataType:
+def _replace_timestamps(arrow: pyarrow.DataType, time: pyarrow.DataType) -> pyarrow.DataType:
     """Replace every timestamp type in ``arrow`` with ``time``."""
     import pyarrow
     from pyarrow import types
 
     if types.is_struct(arrow):
         return pyarrow.struct(
-            [(arrow.field(index).name, _with_times(arrow.field(index).type, time)) for index in range(arrow.num_fields)]
+            [
+                (arrow.field(index).name, _replace_timestamps(arrow.field(index).type, time))
+                for index in range(arrow.num_fields)
+            ]
         )
     if types.is_map(arrow):
-        return pyarrow.map_(_with_times(arrow.key_type, time), _with_times(arrow.item_type, time))
+        return pyarrow.map_(_replace_timestamps(arrow.key_type, time), _replace_timestamps(arrow.item_type, time))
     if types.is_list(arrow) or types.is_large_list(arrow) or types.is_fixed_size_list(arrow):
-        return pyarrow.list_(_with_times(arrow.value_type, time))
-    return time if types.is_timestamp(arrow) else plain_type(arrow)
+        return pyarrow.list_(_replace_timestamps(arrow.value_type, time))
+    return time if types.is_timestamp(arrow) else simplify_type(arrow)
 
 
-def _is_nested(data_type: Kind) -> bool:
+def _is_nested(data_type: DeltaType) -> bool:
     return data_type.word in ("struct", "map", "array")
 
 
-def _value(value: Any, data_type: Kind) -> Any:
+def _value_to_python(value: Any, data_type: DeltaType) -> Any:
     if value is None:
         return None
     if data_type.word == "timestamp":
@@ -309,18 +316,23 @@ def _value(value: Any, data_type: Kind) -> Any:
     if data_type.word == "timestamp_ntz":
         return EPOCH + datetime.timedelta(microseconds=value)
     if data_type.word == "struct":
-        return Record([_value(value[field.name], field.dataType) for field in data_type.fields], data_type.names)
+        return Record(
+            [_value_to_python(value[field.name], field.dataType) for field in data_type.fields], data_type.names
+        )
     if data_type.elementType is not None:
-        return [_value(item, data_type.elementType) for item in value]
+        return [_value_to_python(item, data_type.elementType) for item in value]
     if data_type.keyType is not None and data_type.valueType is not None:
-        return {_as_key(_value(key, data_type.keyType)): _value(item, data_type.valueType) for key, item in value}
+        return {
+            _make_hashable(_value_to_python(key, data_type.keyType)): _value_to_python(item, data_type.valueType)
+            for key, item in value
+        }
     return value
 
 
-def _as_key(value: Any) -> Any:
+def _make_hashable(value: Any) -> Any:
     """Make a map key hashable by recursively converting arrays and maps to tuples."""
     if isinstance(value, dict):
-        return tuple((key, _as_key(item)) for key, item in value.items())
+        return tuple((key, _make_hashable(item)) for key, item in value.items())
     if isinstance(value, Record):
-        return Record([_as_key(item) for item in value], value.names)
-    return tuple(_as_key(item) for item in value) if isinstance(value, list) else value
+        return Record([_make_hashable(item) for item in value], value.names)
+    return tuple(_make_hashable(item) for item in value) if isinstance(value, list) else value

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from lakelog.latest.control_rows import control_rows_of
+from lakelog.latest.control_rows import collect_control_rows
 from lakelog.model.names import TableRef
 from lakelog.native.table import Table
 from lakelog.snapshots import point
-from lakelog.snapshots.registry import Entry
+from lakelog.snapshots.registry import SnapshotEntry
 
 
-def state(topic: str, root: str, silver: TableRef, entry: Entry) -> Table:
+def open_snapshot(topic: str, root: str, silver: TableRef, entry: SnapshotEntry) -> Table:
     """Open a snapshot's data: a version of the latest table, or the snapshot's separate copy.
 
     Raises:
@@ -19,5 +19,5 @@ def state(topic: str, root: str, silver: TableRef, entry: Entry) -> Table:
     if copy is not None:
         return Table(copy)
     table = Table(silver, entry.version)
-    point.require_same(topic, entry, control_rows_of(table))
+    point.require_matching_progress(topic, entry, collect_control_rows(table))
     return table

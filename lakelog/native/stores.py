@@ -6,9 +6,9 @@ import importlib.util
 import os
 from collections.abc import Mapping
 
-from lakelog.delta.object_store import S3_SCHEMES, native_options
+from lakelog.delta.object_store import S3_SCHEMES, build_storage_options
 from lakelog.errors import InvalidRequest
-from lakelog.model.names import TableRef, local_path, scheme_of
+from lakelog.model.names import TableRef, get_scheme, to_local_path
 
 # Supported URI schemes: Hadoop name to delta-rs name.
 SCHEMES = {
@@ -23,7 +23,7 @@ SCHEMES = {
     "az": "az",
 }
 # Characters that delta-rs interprets as URL syntax in a local path.
-UNREADABLE = ("#", "?", "%", "\\")
+URL_CHARACTERS = ("#", "?", "%", "\\")
 PACKAGES = ("deltalake", "pyarrow")
 # Process-wide delta-rs storage options for S3.
 _s3_options: dict[str, str] = {}
@@ -32,14 +32,14 @@ UNKNOWN_WRITER = "the LogStore used for S3 commits is unknown"
 _s3_writer = [UNKNOWN_WRITER]
 
 
-def why_not(root: str) -> str:
+def explain_unreadable(root: str) -> str:
     """Return why a root cannot be read without Spark, or "" if it can. Resolves symlinks but reads no files."""
     if "/" not in root:
         return "catalog tables require Spark"
-    if scheme_of(root) not in SCHEMES:
-        return f"delta-rs does not support {scheme_of(root)}://"
-    path = local_path(root)
-    if path is not None and (problem := misread(path)):
+    if get_scheme(root) not in SCHEMES:
+        return f"delta-rs does not support {get_scheme(root)}://"
+    path = to_local_path(root)
+    if path is not None and (problem := find_path_problem(path)):
         return problem
     missing = [name for name in PACKAGES if importlib.util.find_spec(name) is None]
     return (
@@ -50,22 +50,22 @@ def why_not(root: str) -> str:
     )
 
 
-def misread(path: str) -> str:
+def find_path_problem(path: str) -> str:
     """Return why delta-rs would misinterpret a local path, or "" if it would not."""
     # delta-rs resolves symlinks before it parses the path as a URL.
-    special = next((character for character in UNREADABLE if character in f"{path} {os.path.realpath(path)}"), None)
+    special = next((character for character in URL_CHARACTERS if character in f"{path} {os.path.realpath(path)}"), None)
     return f"delta-rs interprets {special} in a directory name as URL syntax" if special else ""
 
 
-def why_not_written(root: str) -> str:
+def explain_unwritable(root: str) -> str:
     """Return why the lake's metadata tables cannot be written without Spark, or "" if they can.
 
     On S3, delta-rs commits with conditional puts. These bypass a LogStore that coordinates commits differently (a
     lock table, the Databricks commit service), so delta-rs may write only if `use_settings` has ruled that out.
     """
-    if reason := why_not(root):
+    if reason := explain_unreadable(root):
         return reason
-    return _s3_writer[0] if scheme_of(root) in S3_SCHEMES else ""
+    return _s3_writer[0] if get_scheme(root) in S3_SCHEMES else ""
 
 
 def use_settings(spark: Mapping[str, str], *, s3_writer: str = UNKNOWN_WRITER) -> None:
@@ -79,28 +79,28 @@ def use_settings(spark: Mapping[str, str], *, s3_writer: str = UNKNOWN_WRITER) -
         s3_writer: The reason why only Spark may write to S3, or "" if delta-rs may write too.
     """
     _s3_options.clear()
-    _s3_options.update(native_options(spark))
+    _s3_options.update(build_storage_options(spark))
     _s3_writer[0] = s3_writer
 
 
-def location(ref: TableRef) -> str:
+def get_table_uri(ref: TableRef) -> str:
     """Return a table's path or URI in the form that delta-rs expects."""
     path = ref.path or ""
-    local = local_path(path)
+    local = to_local_path(path)
     if local is not None:
         return local
-    scheme = scheme_of(path)
+    scheme = get_scheme(path)
     return f"{SCHEMES[scheme]}{path[len(scheme) :]}"
 
 
-def options(ref: TableRef) -> dict[str, str]:
+def get_storage_options(ref: TableRef) -> dict[str, str]:
     """Return the delta-rs storage options for a table."""
-    return dict(_s3_options) if scheme_of(ref.path or "") in S3_SCHEMES else {}
+    return dict(_s3_options) if get_scheme(ref.path or "") in S3_SCHEMES else {}
 
 
 def require_native(root: str) -> None:
     """Raise `InvalidRequest` if a root cannot be read without Spark."""
-    reason = why_not(root)
+    reason = explain_unreadable(root)
     if reason:
         raise InvalidRequest(
             f"{root} cannot be read without Spark: {reason}."

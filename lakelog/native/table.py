@@ -12,26 +12,29 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, unquote
 
-from lakelog.delta.commit_file import parameters_of
+from lakelog.delta.commit_file import get_operation_parameters
 from lakelog.errors import NotFound, NotReady
 from lakelog.model import kinds
 from lakelog.model.json_values import EPOCH
-from lakelog.model.kinds import Kind
-from lakelog.model.names import TableRef, local_path
+from lakelog.model.kinds import DeltaType
+from lakelog.model.names import TableRef, to_local_path
 from lakelog.native import commits
 from lakelog.native.commits import Commit
 from lakelog.native.dialect import translate
-from lakelog.native.opening import door, opened
-from lakelog.native.stores import location, why_not
+from lakelog.native.opening import open_table, translate_deltars_errors
+from lakelog.native.stores import explain_unreadable, get_table_uri
 
 if TYPE_CHECKING:
     import pyarrow
 
 # Table properties for in-commit timestamps. The second is set only if they were enabled after version 0.
-KEEPS_TIMES, KEPT_FROM = "delta.enableInCommitTimestamps", "delta.inCommitTimestampEnablementVersion"
+IN_COMMIT_TIMESTAMPS, IN_COMMIT_TIMESTAMPS_VERSION = (
+    "delta.enableInCommitTimestamps",
+    "delta.inCommitTimestampEnablementVersion",
+)
 # Spark writes INT96 timestamps by default, for example in a manual OPTIMIZE. DataFusion would read them as
 # nanoseconds, which overflow silently before 1677 and after 2262.
-MICROSECONDS = "SET datafusion.execution.parquet.coerce_int96 = 'us'"
+INT96_AS_MICROSECONDS = "SET datafusion.execution.parquet.coerce_int96 = 'us'"
 
 
 class Table:
@@ -45,9 +48,9 @@ class Table:
     def __init__(self, ref: TableRef, at: int | None = None) -> None:
         self.ref = ref
         self.at = at
-        self._opened = opened(ref, at)
+        self._opened = open_table(ref, at)
         self.version = int(self._opened.version())
-        commits.require_whole(ref, self.version, at)
+        commits.require_contiguous_commits(ref, self.version, at)
 
     @property
     def properties(self) -> dict[str, str]:
@@ -55,7 +58,7 @@ class Table:
         return {name: str(text) for name, text in self._opened.metadata().configuration.items()}
 
     @cached_property
-    def schema(self) -> Kind:
+    def schema(self) -> DeltaType:
         """The table's schema."""
         return kinds.from_json(self._opened.schema().to_json())
 
@@ -64,25 +67,25 @@ class Table:
 
         Cost: opens up to ``limit`` commit files.
         """
-        with door(self.ref, self.at):
-            return [_commit(commit) for commit in commits.newest(self.ref, self.version, limit)]
+        with translate_deltars_errors(self.ref, self.at):
+            return [_to_history_row(commit) for commit in commits.read_recent_commits(self.ref, self.version, limit)]
 
     def read_commit_time(self) -> float | None:
         """Read this version's commit time in epoch seconds. Return None if its commit file is missing."""
-        with door(self.ref, self.at):
-            (newest,) = commits.newest(self.ref, self.version, 1)
+        with translate_deltars_errors(self.ref, self.at):
+            (newest,) = commits.read_recent_commits(self.ref, self.version, 1)
         return newest.ms / 1000 if newest.is_there else None
 
     def size(self) -> int:
         """Return the total size of this version's data files in bytes. Reads only the Delta log."""
-        with door(self.ref, self.at):
+        with translate_deltars_errors(self.ref, self.at):
             return sum(int(size or 0) for size in self._opened.get_add_actions(flatten=True)["size_bytes"].to_pylist())
 
     def files(self) -> list[str]:
         """Return the URIs of this version's data files. Reads only the Delta log."""
-        with door(self.ref, self.at):
+        with translate_deltars_errors(self.ref, self.at):
             paths = self._opened.get_add_actions(flatten=True)["path"].to_pylist()
-        folder = quote(location(self.ref), safe=":/")
+        folder = quote(get_table_uri(self.ref), safe=":/")
         return [path if ":/" in path else f"{folder}/{path}" for path in paths]
 
     def find_broken_files(self) -> list[str]:
@@ -91,20 +94,20 @@ class Table:
         Raises:
             NotReady: Access to the files is denied.
         """
-        path = local_path(self.ref.path or "")
+        path = to_local_path(self.ref.path or "")
         if path is None:
             return []
-        with door(self.ref, self.at):
+        with translate_deltars_errors(self.ref, self.at):
             actions = self._opened.get_add_actions(flatten=True)
             files = zip(*(actions[name].to_pylist() for name in ("path", "size_bytes")), strict=True)
-            return [problem for name, size in files if (problem := _wrong(path, unquote(name), size))]
+            return [problem for name, size in files if (problem := _check_data_file(path, unquote(name), size))]
 
     def list_record_files(self) -> list[tuple[int, int, int, int]]:
         """Return the sorted (partition, minimum offset, rows, bytes) of each file that holds log records.
 
         The minimum offset is 0 for a file without statistics. Reads only the Delta log.
         """
-        with door(self.ref, self.at):
+        with translate_deltars_errors(self.ref, self.at):
             actions = self._opened.get_add_actions(flatten=True)
             columns = dict(zip(actions.schema.names, (column.to_pylist() for column in actions.columns), strict=True))
         unknown = [None] * actions.num_rows
@@ -144,9 +147,9 @@ class Table:
         import pyarrow
         from deltalake import QueryBuilder
 
-        with door(self.ref, self.at):
+        with translate_deltars_errors(self.ref, self.at):
             builder = QueryBuilder()
-            builder.execute(MICROSECONDS)
+            builder.execute(INT96_AS_MICROSECONDS)
             yield from pyarrow.RecordBatchReader.from_stream(builder.register("t", self._opened).execute(query))
 
     def query_rows(self, query: str) -> list[dict[str, Any]]:
@@ -179,12 +182,12 @@ class Table:
 
         Cost: lists ``_delta_log`` and opens the commits with in-commit timestamps (all commits in an object store).
         """
-        path = local_path(self.ref.path or "")
+        path = to_local_path(self.ref.path or "")
         if path is None:
-            with door(self.ref, self.at):
+            with translate_deltars_errors(self.ref, self.at):
                 return [
                     (commit.version, commit.ms)
-                    for commit in reversed(commits.newest(self.ref, self.version, self.version + 1))
+                    for commit in reversed(commits.read_recent_commits(self.ref, self.version, self.version + 1))
                 ]
         times: list[tuple[int, int]] = []
         folder, enabled_from = os.path.join(path, "_delta_log"), self._find_in_commit_timestamps_start()
@@ -195,10 +198,10 @@ class Table:
             times.append((int(name[:20]), max(modified_ms, times[-1][1] + 1) if times else modified_ms))
         if enabled_from > self.version:
             return times
-        with door(self.ref, self.at):
+        with translate_deltars_errors(self.ref, self.at):
             in_commit_times = [
                 (commit.version, commit.ms)
-                for commit in commits.newest(self.ref, self.version, self.version + 1 - enabled_from)
+                for commit in commits.read_recent_commits(self.ref, self.version, self.version + 1 - enabled_from)
                 if commit.is_there
             ]
         return times + in_commit_times[::-1]
@@ -206,12 +209,12 @@ class Table:
     def _find_in_commit_timestamps_start(self) -> int:
         """Return the first version with an in-commit timestamp, or ``sys.maxsize`` if they are disabled."""
         stored = self.properties
-        if stored.get(KEEPS_TIMES, "").lower() != "true":
+        if stored.get(IN_COMMIT_TIMESTAMPS, "").lower() != "true":
             return sys.maxsize
-        return int(stored.get(KEPT_FROM, 0))
+        return int(stored.get(IN_COMMIT_TIMESTAMPS_VERSION, 0))
 
 
-def _wrong(folder: str, name: str, size: int) -> str:
+def _check_data_file(folder: str, name: str, size: int) -> str:
     """Describe a data file that is missing or has the wrong size. Return "" otherwise."""
     try:
         actual_size = os.stat(os.path.join(folder, name)).st_size
@@ -220,7 +223,7 @@ def _wrong(folder: str, name: str, size: int) -> str:
     return "" if actual_size == size else f"{name} is corrupt: expected {size} bytes, found {actual_size}"
 
 
-def properties(ref: TableRef) -> dict[str, str] | None:
+def read_properties(ref: TableRef) -> dict[str, str] | None:
     """Return a table's properties, or None if the table does not exist."""
     try:
         return Table(ref).properties
@@ -228,7 +231,7 @@ def properties(ref: TableRef) -> dict[str, str] | None:
         return None
 
 
-def _commit(commit: Commit) -> dict[str, Any]:
+def _to_history_row(commit: Commit) -> dict[str, Any]:
     """Convert a commit to a DESCRIBE HISTORY row with the columns that lakelog uses."""
     info = commit.info
     columns = {name: info.get(name) for name in ("userMetadata", "engineInfo", "userName", "userId")}
@@ -239,7 +242,7 @@ def _commit(commit: Commit) -> dict[str, Any]:
         "operation": info.get("operation") or "",
         # Naive local time, as PySpark returns it.
         "timestamp": datetime.datetime.fromtimestamp(commit.ms / 1000),  # noqa: DTZ006
-        "operationParameters": parameters_of(info),
+        "operationParameters": get_operation_parameters(info),
         "operationMetrics": {
             name: str(value) for name, value in (metrics if isinstance(metrics, dict) else {}).items()
         },
@@ -252,10 +255,10 @@ def append(ref: TableRef, rows: pyarrow.Table) -> None:
     Raises:
         NotReady: delta-rs is not installed or cannot access the table.
     """
-    reason = "catalog tables require Spark" if ref.path is None else why_not(ref.path)
+    reason = "catalog tables require Spark" if ref.path is None else explain_unreadable(ref.path)
     if reason:
         raise NotReady(f"{ref} cannot be written without Spark: {reason}.")
     from deltalake import write_deltalake
 
-    with door(ref):
-        write_deltalake(opened(ref, None), rows, mode="append")
+    with translate_deltars_errors(ref):
+        write_deltalake(open_table(ref, None), rows, mode="append")

@@ -8,27 +8,27 @@ from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.api.context import ContextAttribute, TopicContext
 from lakelog.api.inspection import describe_topic, list_snapshot_positions, list_snapshots
-from lakelog.arguments import check_whole
+from lakelog.arguments import validate_int
 from lakelog.cleaning.topic_status import read_lag, read_status
-from lakelog.delta.errors import damaged, door
+from lakelog.delta.errors import build_damaged_file_error, translate_errors
 from lakelog.errors import build_needs_spark_error
 from lakelog.latest import views
-from lakelog.latest.progress import progress, require_held
-from lakelog.log.tail import log_end
+from lakelog.latest.progress import read_progress, require_within_log
+from lakelog.log.tail import read_log_end
 from lakelog.model.config import TopicConfig
-from lakelog.model.conversions import as_pandas, as_polars
-from lakelog.model.kinds import Kind
+from lakelog.model.conversions import to_pandas, to_polars
+from lakelog.model.kinds import DeltaType
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
-from lakelog.model.point_in_time import At, is_name, moment
-from lakelog.model.records import flat_columns
+from lakelog.model.point_in_time import At, is_snapshot_reference, parse_version_or_time
+from lakelog.model.records import list_flat_columns
 from lakelog.native import latest, log, past, snapshots
 from lakelog.native.rows import Rows
 from lakelog.native.table import Table
 from lakelog.reader_results import Lag, Position
 from lakelog.readers import validate
 from lakelog.results import Snapshot, TopicDescription
-from lakelog.snapshots.point import Point, named
+from lakelog.snapshots.point import Point, find_snapshot
 from lakelog.status_results import TopicStatus
 
 if TYPE_CHECKING:
@@ -71,21 +71,21 @@ class NativeTopic:
         self._context.refresh()
 
     @property
-    def key(self) -> Kind:
+    def key(self) -> DeltaType:
         """The declared key type."""
-        return cast("Kind", self._context.types.key)
+        return cast("DeltaType", self._context.types.key)
 
     @property
-    def value(self) -> Kind:
+    def value(self) -> DeltaType:
         """The declared value type."""
-        return cast("Kind", self._context.types.value)
+        return cast("DeltaType", self._context.types.value)
 
     # ---- reading ----
 
     @property
     def columns(self) -> list[str]:
         """The column names of `latest`, as of the last refresh."""
-        return [name for name, _, _ in flat_columns(self.key, self.value)] + list(latest.SHOWN)  # type: ignore[arg-type]
+        return [name for name, _, _ in list_flat_columns(self.key, self.value)] + list(latest.METADATA_COLUMNS)  # type: ignore[arg-type]
 
     def describe(self) -> TopicDescription:
         """Return the topic's schema, tables and settings. See `Topic.describe`."""
@@ -93,7 +93,7 @@ class NativeTopic:
 
     def ends(self) -> dict[int, int]:
         """Return each partition's log end offset. See `Topic.ends`."""
-        return log_end(self._context.log).ends()
+        return read_log_end(self._context.log).ends()
 
     def status(self) -> TopicStatus:
         """Return the topic's status. See `Topic.status`.
@@ -106,16 +106,16 @@ class NativeTopic:
     def latest(self, at: At = None) -> Rows:
         """Return the latest row of each live key. See `Topic.latest`."""
         self.refresh()
-        return latest.shown(self._open_latest(at), self.key, self.value, deleted=False)
+        return latest.read_flat_rows(self._open_latest(at), self.key, self.value, deleted=False)
 
     def deleted(self, at: At = None) -> Rows:
         """Return the tombstones in the latest table. See `Topic.deleted`."""
         self.refresh()
-        return latest.shown(self._open_latest(at), self.key, self.value, deleted=True)
+        return latest.read_flat_rows(self._open_latest(at), self.key, self.value, deleted=True)
 
     def reading(self, *points: At) -> AbstractContextManager[None]:
         """Translate errors from converting rows to Python. `Rows` translates file errors itself."""
-        return door(self.name)
+        return translate_errors(self.name)
 
     def to_arrow(self, at: At = None) -> pyarrow.Table:
         """Return `latest` as an Arrow table."""
@@ -123,11 +123,11 @@ class NativeTopic:
 
     def to_pandas(self, at: At = None) -> pandas.DataFrame:
         """Return `latest` as a pandas DataFrame. See `Topic.to_pandas`."""
-        return as_pandas(self.to_arrow(at))
+        return to_pandas(self.to_arrow(at))
 
     def to_polars(self, at: At = None) -> polars.DataFrame:
         """Return `latest` as a Polars DataFrame. See `Topic.to_polars`."""
-        return as_polars(self.to_arrow(at))
+        return to_polars(self.to_arrow(at))
 
     def read(
         self,
@@ -148,19 +148,19 @@ class NativeTopic:
         """
         if since is not None or max_records is not None:
             raise build_needs_spark_error("topic.read from a position (since=)", self.root)
-        check_whole("partition", partition)
-        check_whole("offset", offset)
-        check_whole("limit", limit, least=0)
+        validate_int("partition", partition)
+        validate_int("offset", offset)
+        validate_int("limit", limit, least=0)
         self.refresh()
         bronze = Table(self.bronze)
         if partition is not None:
             log.require_partition(bronze, partition, self.partitions)
         if offset is not None:
-            end = log_end(self._context.log, bronze=bronze)
+            end = read_log_end(self._context.log, bronze=bronze)
             validate.require_within(
                 self._context.log, end, partition, offset, lambda: list_snapshot_positions(self._context)
             )
-        rows = log.records(bronze, self.value, partition=partition, offset=offset).orderBy(*log.PLACE)
+        rows = log.read_records(bronze, self.value, partition=partition, offset=offset).orderBy(*log.POSITION_COLUMNS)
         return rows if limit is None else rows.limit(limit)
 
     def read_views(self, names: Sequence[str], at: At = None) -> dict[str, Rows]:
@@ -170,15 +170,15 @@ class NativeTopic:
             Damaged: The latest table is damaged.
             NotFound: ``at`` does not exist, even if only the log view is requested (SNAPSHOT_NOT_FOUND).
         """
-        live_view, deleted_view, log_view = views.names(self.name)
+        live_view, deleted_view, log_view = views.list_view_names(self.name)
         rows_by_view: dict[str, Rows] = {}
         # Open the latest table first, so that it is never ahead of the log view.
         if at is not None or live_view in names or deleted_view in names:
             silver = self._open_latest(at)
             for view, deleted in ((live_view, False), (deleted_view, True)):
-                rows_by_view[view] = latest.shown(silver, self.key, self.value, deleted=deleted)
+                rows_by_view[view] = latest.read_flat_rows(silver, self.key, self.value, deleted=deleted)
         if log_view in names:
-            rows_by_view[log_view] = log.records(Table(self.bronze), self.value).orderBy(*log.PLACE)
+            rows_by_view[log_view] = log.read_records(Table(self.bronze), self.value).orderBy(*log.POSITION_COLUMNS)
         return {name: rows_by_view[name] for name in names}
 
     def snapshots(self) -> list[Snapshot]:
@@ -188,28 +188,30 @@ class NativeTopic:
     def describe_snapshot(self, name: str) -> Snapshot:
         """Return one snapshot. See `Topic.describe_snapshot`."""
         self.refresh()
-        return named(self._context.log, name).to_result(self.root)
+        return find_snapshot(self._context.log, name).to_result(self.root)
 
     def lag(self, *, cleaning: bool = False) -> Lag:
         """Return the lag of each consumer group. See `Topic.lag`."""
         self.refresh()
-        return read_lag(self._context.log, log_end(self._context.log, pin=True), cleaning=cleaning, now=self.clock())
+        return read_lag(
+            self._context.log, read_log_end(self._context.log, pin=True), cleaning=cleaning, now=self.clock()
+        )
 
     def require_sound(self) -> None:
         """Raise `Damaged` if the latest table is missing or its merge progress is invalid."""
-        progress(self._context.log)
+        read_progress(self._context.log)
 
     def require_whole(self) -> None:
         """Raise `Damaged` if either table is inconsistent or has lost a data file. Checks each local file's size."""
-        silver = latest.opened(self.silver)
-        merged = progress(self._context.log, silver=silver)
+        silver = latest.open_latest_table(self.silver)
+        merged = read_progress(self._context.log, silver=silver)
         bronze = Table(self.bronze)
         for table in (bronze, silver):
             broken = table.find_broken_files()
             if broken:
                 more = f" (and {len(broken) - 1} more)" if len(broken) > 1 else ""
-                raise damaged(table.ref, f"{broken[0]}{more}")
-        require_held(self.name, merged, log_end(self._context.log, bronze=bronze).ends())
+                raise build_damaged_file_error(table.ref, f"{broken[0]}{more}")
+        require_within_log(self.name, merged, read_log_end(self._context.log, bronze=bronze).ends())
 
     # ---- helpers ----
 
@@ -223,14 +225,16 @@ class NativeTopic:
             at = None
         if isinstance(at, Snapshot):
             at = at.name or at.id
-        if is_name(at):
-            return snapshots.state(self.name, self.root, self.silver, named(self._context.log, str(at), any_point=True))
-        point = moment(at)
+        if is_snapshot_reference(at):
+            return snapshots.open_snapshot(
+                self.name, self.root, self.silver, find_snapshot(self._context.log, str(at), any_point=True)
+            )
+        point = parse_version_or_time(at)
         if point is None:
-            table = latest.opened(self.silver)
-            progress(self._context.log, silver=table)
+            table = latest.open_latest_table(self.silver)
+            read_progress(self._context.log, silver=table)
             return table
-        return past.table_at(self.silver, point, now=self.clock())
+        return past.open_table_at(self.silver, point, now=self.clock())
 
 
 def _is_topic_attribute(name: str) -> bool:

@@ -13,16 +13,16 @@ from lakelog.delta import table_properties, tables
 from lakelog.delta.table_properties import PREFIX, TYPES
 from lakelog.errors import Conflict, Damaged, InvalidConfig
 from lakelog.latest import evolution, views
-from lakelog.latest.progress import progress
+from lakelog.latest.progress import read_progress
 from lakelog.log import state
-from lakelog.log.tail import LogEnd, log_end
+from lakelog.log.tail import LogEnd, read_log_end
 from lakelog.model import config
 from lakelog.model.config import RULE_SETTINGS
 from lakelog.model.log_state import CONFIGURE, Intent
 from lakelog.model.ordering import OrderingRule
-from lakelog.model.records import Types, flat_columns, nullable
+from lakelog.model.records import Types, list_flat_columns, make_nullable
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import plan
+from lakelog.model.widening import plan_type_changes
 from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import keeping
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
 
-def require_rule(log: TopicLog, rule: OrderingRule) -> None:
+def validate_rule_change(log: TopicLog, rule: OrderingRule) -> None:
     """Reject a new ordering rule if the log lacks records that the rebuild would need.
 
     Returning to the rule that built the latest table needs no rebuild. Any other change costs one count over the log.
@@ -41,9 +41,9 @@ def require_rule(log: TopicLog, rule: OrderingRule) -> None:
     if rule == log.rule:
         return
     with contextlib.suppress(Damaged):
-        if progress(log).rule == rule:
+        if read_progress(log).rule == rule:
             return
-    state.require_whole(log, log.name, log_end(log))
+    state.require_complete_log(log, log.name, read_log_end(log))
 
 
 def change_settings(
@@ -66,14 +66,14 @@ def change_settings(
             retained snapshot. Nothing was changed.
         LogIncomplete: The ordering rule would change but the log is incomplete. Nothing was changed.
     """
-    after, changes = config.changed(stored, settings, lake)
+    after, changes = config.apply_changes(stored, settings, lake)
     rule = OrderingRule.from_config(after)
     rule.version_type(log.types.value)
     if set(settings) & set(RULE_SETTINGS):
-        require_rule(log, rule)
-    keeping.require_longer(log, after, now=now)
+        validate_rule_change(log, rule)
+    keeping.require_sufficient_retention(log, after, now=now)
     table_properties.change(log.spark, log.table, {PREFIX + name: text for name, text in changes.items()})
-    keeping.follow(log, after, now=now)
+    keeping.apply_retention(log, after, now=now)
 
 
 def widen(log: TopicLog, value: DataType, *, now: int) -> None:
@@ -85,25 +85,25 @@ def widen(log: TopicLog, value: DataType, *, now: int) -> None:
         InvalidConfig: The type is not wider, or its columns clash with the key's. Nothing was changed.
         Conflict: Every attempt hit a commit conflict.
     """
-    plan(log.types.value, value)
-    flat_columns(log.types.key, value)
+    plan_type_changes(log.types.value, value)
+    list_flat_columns(log.types.key, value)
     log.rule.version_type(value)
     from pyspark.sql.types import StructType
 
     arguments = {"value": StructType().add("value", value).jsonValue()}
     for _ in attempts(log.name):
-        end = log_end(log)
+        end = read_log_end(log)
         state.require_writable(log, end)
         # Recheck after a concurrent type change. Types change only under an intent, so this is valid for ``end``.
-        plan(_value_type(log), value)
+        plan_type_changes(_read_value_type(log), value)
         intent = Intent(CONFIGURE, uuid.uuid4().hex, arguments)
         states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
         if state.change_state(log, end, states, "intent", now=now):
-            return carry_out(log, log_end(log), intent, now=now)
+            return complete_type_change(log, read_log_end(log), intent, now=now)
     raise Conflict(f"{log.name}: gave up after {MAX_ATTEMPTS} commit conflicts. Nothing was changed. Retry later.")
 
 
-def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
+def complete_type_change(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
     """Complete a type change: the log, the declared types, the latest table, then the views. Idempotent.
 
     Raises:
@@ -113,20 +113,20 @@ def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
 
     wanted = StructType.fromJson(json.loads(json.dumps(intent.arguments["value"])))["value"].dataType
     try:
-        changes = plan(_value_type(log), wanted)
+        changes = plan_type_changes(_read_value_type(log), wanted)
     except InvalidConfig:
-        state.close(log, intent, now=now)
+        state.complete_intent(log, intent, now=now)
         raise
     evolution.apply(log.spark, log.table, changes)
     # Delta adds fields at the end, regardless of their position in the requested type.
-    value = nullable(_value_type(log))
-    table_properties.change(log.spark, log.table, {TYPES: evolution.types_json(log.types.key, value)})
+    value = make_nullable(_read_value_type(log))
+    table_properties.change(log.spark, log.table, {TYPES: evolution.serialize_types(log.types.key, value)})
     wider = dataclasses.replace(log, types=Types(log.types.key, value))
     evolution.reconcile(wider, tables.read(log.spark, log.silver).schema)
     views.create(log.spark, log.name, log.root, log.silver, log.table, wider.types)
-    state.close(wider, intent, now=now)
+    state.complete_intent(wider, intent, now=now)
 
 
-def _value_type(log: TopicLog) -> DataType:
+def _read_value_type(log: TopicLog) -> DataType:
     """Read the value type from the log table's schema."""
     return tables.read(log.spark, log.table).schema["value"].dataType

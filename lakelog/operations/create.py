@@ -12,15 +12,15 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from lakelog.delta import past, table_properties, tables
-from lakelog.delta.filesystem import holds_files
-from lakelog.delta.lock import held
+from lakelog.delta.filesystem import contains_files
+from lakelog.delta.lock import table_lock
 from lakelog.delta.reader import open_table
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, PARTITIONS, PREFIX, TYPES
 from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, InvalidRequest, NotFound
 from lakelog.latest import evolution, rebuild, views
-from lakelog.latest.progress import LOOK_BACK, LogPlace, stored
+from lakelog.latest.progress import ROLLBACK_SEARCH_LIMIT, LogPosition, read_stored_progress
 from lakelog.log import bronze
-from lakelog.log.tail import LogEnd, log_end
+from lakelog.log.tail import LogEnd, read_log_end
 from lakelog.model.hints import repair_hint
 from lakelog.model.names import TableRef
 from lakelog.model.records import Types
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 IMPORTED = f"{PREFIX}topic.imported"
 
 
-def make_log(
+def create_log(
     spark: SparkSession, root: str, name: str, types: Types, *, partitions: int, settings: Mapping[str, str], now: int
 ) -> bool:
     """Create an empty log whose properties hold the types, partition count, settings and a new UUID.
@@ -52,12 +52,12 @@ def make_log(
     table = TableRef.of(root, name, "bronze")
     if IDENTITY in (table_properties.read(spark, table) or {}):
         return False
-    refuse_foreign(spark, root, name)
+    require_names_available(spark, root, name)
     properties = {
         FORMAT: str(FORMAT_VERSION),
         IDENTITY: str(uuid.uuid4()),
         PARTITIONS: str(partitions),
-        TYPES: evolution.types_json(types.key, types.value),
+        TYPES: evolution.serialize_types(types.key, types.value),
         **{PREFIX + setting: text for setting, text in settings.items()},
     }
     try:
@@ -73,7 +73,7 @@ def complete(log: TopicLog, *, now: int) -> None:
     """Create the latest table and, in a catalog, the views. Idempotent.
 
     A latest table left by an interrupted deletion is replaced. One that a competing import overwrote is recovered
-    (`bring_back`). A missing one is created only if the log never had records, since data could be lost silently.
+    (`recover_latest_table`). A missing one is created only if the log never had records, since data could be lost silently.
 
     Raises:
         Damaged: the latest table is missing, and the log has had records or was imported.
@@ -82,13 +82,13 @@ def complete(log: TopicLog, *, now: int) -> None:
     """
     properties = table_properties.read(log.spark, log.silver)
     if is_foreign(log.spark, log.silver, properties):
-        raise _taken(str(log.silver), log.name)
+        raise _build_name_error(str(log.silver), log.name)
     # Capture the table's state before checking it, so that the replace below detects a concurrent change.
-    known = rebuild.found(log) if properties is not None and IDENTITY in properties else None
-    if not bring_back(log, now=now):
-        end = log_end(log)
+    known = rebuild.read_rebuild_baseline(log) if properties is not None and IDENTITY in properties else None
+    if not recover_latest_table(log, now=now):
+        end = read_log_end(log)
         _require_empty(log, end)
-        places = {index: LogPlace(tail.end, tail.epoch, None) for index, tail in end.tails.items()}
+        places = {index: LogPosition(tail.end, tail.epoch, None) for index, tail in end.tails.items()}
         if not rebuild.create(log, places, known, replace=properties is not None, now=now):
             # A concurrent creator builds the same table from the same log.
             table_properties.wait_for(log.spark, log.silver, IDENTITY, log.uuid)
@@ -97,7 +97,7 @@ def complete(log: TopicLog, *, now: int) -> None:
 
 def _require_empty(log: TopicLog, end: LogEnd) -> None:
     """Raise `Damaged` if an empty latest table would be wrong, because the log has had records or was imported."""
-    if imported(table_properties.read(log.spark, log.table) or {}) is not None:
+    if parse_import_marker(table_properties.read(log.spark, log.table) or {}) is not None:
         delete = choose_hint("delete_topic()", f"`lakelog topic delete {log.name}`")
         raise Damaged(
             f"{log.silver}: the latest table of the imported topic {log.name} is missing, and the log does not go back"
@@ -111,7 +111,7 @@ def _require_empty(log: TopicLog, end: LogEnd) -> None:
         )
 
 
-def bring_back(log: TopicLog, *, now: int) -> bool:
+def recover_latest_table(log: TopicLog, *, now: int) -> bool:
     """Restore the topic's own latest table if a competing import overwrote it.
 
     An import writes the latest table before the log. Without a lock, an import that loses the race for the log can
@@ -129,14 +129,14 @@ def bring_back(log: TopicLog, *, now: int) -> bool:
         properties = table_properties.read(log.spark, log.silver)
         if properties is None or properties.get(IDENTITY) == log.uuid:
             return properties is not None
-        newest, own_version = _own_version(log)
+        newest, own_version = _find_own_version(log)
         if own_version is None:
             return False
         try:
             committed = past.restore(log.spark, log.silver, own_version)
             # Another process may have restored it first, and merged since.
-            if restore.stands(log, newest, committed, now=now):
-                restore.settle(log, [committed], now=now)
+            if restore.confirm_or_roll_back(log, newest, committed, now=now):
+                restore.mark_own_restores(log, [committed], now=now)
         except NotFound:
             return False
         except Conflict as error:
@@ -148,24 +148,24 @@ def bring_back(log: TopicLog, *, now: int) -> bool:
     )
 
 
-def _own_version(log: TopicLog) -> tuple[int, int | None]:
+def _find_own_version(log: TopicLog) -> tuple[int, int | None]:
     """Return silver's current version, and the last version that belonged to this topic before it was replaced."""
-    commits = open_table(log.spark, log.silver).history(LOOK_BACK)
+    commits = open_table(log.spark, log.silver).history(ROLLBACK_SEARCH_LIMIT)
     for row in commits:
         if row["version"] > 0 and row["operation"].upper().startswith(("REPLACE", "CREATE OR REPLACE", "RESTORE")):
             with contextlib.suppress(NotFound, Damaged):
-                if stored(log.spark, log.silver, row["version"] - 1).uuid == log.uuid:
+                if read_stored_progress(log.spark, log.silver, row["version"] - 1).uuid == log.uuid:
                     return commits[0]["version"], row["version"] - 1
     return commits[0]["version"], None
 
 
-def imported(stored: Mapping[str, str]) -> tuple[int, str] | None:
+def parse_import_marker(stored: Mapping[str, str]) -> tuple[int, str] | None:
     """Parse `IMPORTED` from a log's properties. Return None if the topic was not imported."""
     version, _, export = stored.get(IMPORTED, "").partition(" ")
     return (int(version), export) if export else None
 
 
-def topic_tables(root: str, name: str) -> tuple[TableRef, TableRef]:
+def get_topic_tables(root: str, name: str) -> tuple[TableRef, TableRef]:
     """Return the log table and the latest table."""
     return TableRef.of(root, name, "bronze"), TableRef.of(root, name, "silver")
 
@@ -174,23 +174,23 @@ def is_foreign(spark: SparkSession, table: TableRef, stored: Mapping[str, str] |
     """Return whether a table exists that has no topic UUID and whose last commit was not made by lakelog."""
     if stored is None or IDENTITY in stored:
         return False
-    return '"lakelog' not in (tables.history(spark, table, 1)[0]["userMetadata"] or "")
+    return '"lakelog' not in (tables.read_history(spark, table, 1)[0]["userMetadata"] or "")
 
 
-def refuse_foreign(spark: SparkSession, root: str, name: str) -> None:
+def require_names_available(spark: SparkSession, root: str, name: str) -> None:
     """Raise `InvalidRequest` if an unrelated table or view has a name that the topic needs."""
     taken = [
         str(table)
-        for table in topic_tables(root, name)
+        for table in get_topic_tables(root, name)
         if is_foreign(spark, table, table_properties.read(spark, table))
     ]
     if "/" not in root:
-        taken += [view for view in views.names(name) if spark.catalog.tableExists(f"{root}.{view}")]
+        taken += [view for view in views.list_view_names(name) if spark.catalog.tableExists(f"{root}.{view}")]
     if taken:
-        raise _taken(taken[0], name)
+        raise _build_name_error(taken[0], name)
 
 
-def require_not_lost(spark: SparkSession, root: str, name: str) -> None:
+def require_no_orphaned_data(spark: SparkSession, root: str, name: str) -> None:
     """Check that recreating a listed topic whose Delta log is missing would not overwrite its remaining data.
 
     Waits for a concurrent deletion to finish.
@@ -198,10 +198,10 @@ def require_not_lost(spark: SparkSession, root: str, name: str) -> None:
     Raises:
         Damaged: tables or files of the topic remain. Nothing was changed.
     """
-    if _left(spark, root, name):
-        log, _ = topic_tables(root, name)
-        with held(spark, log):
-            remaining = _left(spark, root, name)
+    if _find_orphaned_tables(spark, root, name):
+        log, _ = get_topic_tables(root, name)
+        with table_lock(spark, log):
+            remaining = _find_orphaned_tables(spark, root, name)
         if remaining:
             delete = choose_hint("delete_topic()", f"`lakelog topic delete {name}`")
             raise Damaged(
@@ -211,20 +211,22 @@ def require_not_lost(spark: SparkSession, root: str, name: str) -> None:
             )
 
 
-def _left(spark: SparkSession, root: str, name: str) -> list[TableRef]:
+def _find_orphaned_tables(spark: SparkSession, root: str, name: str) -> list[TableRef]:
     """Return the topic's tables that still exist or have files, or an empty list if its log is intact."""
 
     def has_remains(table: TableRef) -> bool:
         stored = table_properties.read(spark, table)
-        return IDENTITY in stored if stored is not None else table.path is not None and holds_files(spark, table.path)
+        return (
+            IDENTITY in stored if stored is not None else table.path is not None and contains_files(spark, table.path)
+        )
 
-    log, latest = topic_tables(root, name)
+    log, latest = get_topic_tables(root, name)
     if IDENTITY in (table_properties.read(spark, log) or {}):
         return []
     return [table for table in (log, latest) if has_remains(table)]
 
 
-def _taken(existing: str, name: str) -> InvalidRequest:
+def _build_name_error(existing: str, name: str) -> InvalidRequest:
     return InvalidRequest(
         f"The topic {name} needs the name {existing}, which already exists and does not belong to lakelog. Nothing was"
         " created. Choose another name for the topic.",

@@ -8,18 +8,18 @@ import uuid
 from typing import TYPE_CHECKING
 
 from lakelog.delta import table_properties, tables
-from lakelog.delta.filesystem import is_cut_off, names_in, remove, require_removable
-from lakelog.delta.location import on_this_disk
-from lakelog.delta.lock import held
+from lakelog.delta.filesystem import is_leftover_directory, list_directory, remove, require_removable
+from lakelog.delta.location import resolve_local_path
+from lakelog.delta.lock import table_lock
 from lakelog.delta.table_properties import IDENTITY
 from lakelog.errors import Conflict, Damaged, Invalid, InvalidRequest, LakelogError
 from lakelog.latest import views
 from lakelog.log import state
-from lakelog.log.tail import true_end
+from lakelog.log.tail import scan_log_end
 from lakelog.model.log_state import DELETE, Intent
 from lakelog.model.names import TableRef
 from lakelog.model.topic_log import TopicLog
-from lakelog.operations.create import is_foreign, topic_tables
+from lakelog.operations.create import get_topic_tables, is_foreign
 from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import maintain, registry
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
-def announce(log: TopicLog, *, now: int) -> None:
+def begin(log: TopicLog, *, now: int) -> None:
     """Commit the deletion intent. Concurrent appends then fail, and the next write finishes the deletion.
 
     No intent is written to a log that is unreadable or in an older format.
@@ -39,7 +39,7 @@ def announce(log: TopicLog, *, now: int) -> None:
     """
     for _ in attempts(log.name):
         try:
-            end = true_end(log)
+            end = scan_log_end(log)
             if end.format < table_properties.FORMAT_VERSION or (
                 end.intent is not None and end.intent.operation == DELETE
             ):
@@ -58,14 +58,14 @@ def announce(log: TopicLog, *, now: int) -> None:
     )
 
 
-def own(spark: SparkSession, root: str, name: str) -> list[TableRef]:
+def list_tables(spark: SparkSession, root: str, name: str) -> list[TableRef]:
     """List the topic's existing tables, including partially deleted ones.
 
     Raises:
         Invalid: one of the tables does not belong to lakelog.
     """
     existing = []
-    for table in topic_tables(root, name):
+    for table in get_topic_tables(root, name):
         try:
             properties = table_properties.read(spark, table)
         except Damaged:  # Partially deleted.
@@ -73,21 +73,21 @@ def own(spark: SparkSession, root: str, name: str) -> list[TableRef]:
             continue
         if is_foreign(spark, table, properties):
             raise Invalid(f"{table} does not belong to lakelog. Nothing was deleted.", name="NOT_A_TOPIC")
-        if properties is not None or (table.path is not None and is_cut_off(spark, table.path)):
+        if properties is not None or (table.path is not None and is_leftover_directory(spark, table.path)):
             existing.append(table)
     return existing
 
 
-def identity(spark: SparkSession, root: str, name: str) -> str | None:
+def read_topic_uuid(spark: SparkSession, root: str, name: str) -> str | None:
     """Read the topic's UUID without a Spark job. Return None if its log is missing or unreadable."""
     try:
-        return (table_properties.read(spark, topic_tables(root, name)[0]) or {}).get(IDENTITY)
+        return (table_properties.read(spark, get_topic_tables(root, name)[0]) or {}).get(IDENTITY)
     except Damaged:
         return None
 
 
 def require_droppable(spark: SparkSession, root: str, existing: list[TableRef]) -> None:
-    """Raise `InvalidRequest` if this session cannot remove the tables' directories. Call this before `announce`."""
+    """Raise `InvalidRequest` if this session cannot remove the tables' directories. Call this before `begin`."""
     if "/" in root:
         for table in existing:
             require_removable(spark, str(table))
@@ -108,31 +108,31 @@ def drop(spark: SparkSession, root: str, name: str, deleted: str | None) -> None
     Raises:
         InvalidRequest: the directories could not be removed.
     """
-    log, latest = topic_tables(root, name)
+    log, latest = get_topic_tables(root, name)
 
     def was_recreated() -> bool:
-        return identity(spark, root, name) not in (None, deleted)
+        return read_topic_uuid(spark, root, name) not in (None, deleted)
 
     if "/" not in root:
         if not was_recreated():
             views.drop(spark, name, root)
         copies = {
             snapshot.copy
-            for snapshot in registry.entries(spark, root)
+            for snapshot in registry.read_entries(spark, root)
             if snapshot.topic == name and snapshot.copy is not None
         }
         if deleted is not None:
             # Drop unregistered copies too, since maintenance will never run on this topic again.
-            copies |= set(maintain.copies(spark, root, name, deleted))
+            copies |= set(maintain.list_copies(spark, root, name, deleted))
         for table in [*(TableRef.of(root, name, copy) for copy in (*sorted(copies), "quarantine")), latest, log]:
             if not was_recreated():
                 tables.drop(spark, table)
         return
     # Remove table by table: once the log is gone, another process may create a new topic in this directory.
-    for entry in sorted(names_in(spark, f"{root}/{name}"), key=lambda entry: entry == "bronze"):
+    for entry in sorted(list_directory(spark, f"{root}/{name}"), key=lambda entry: entry == "bronze"):
         table = TableRef.of(root, name, entry)
         # Check under the lock. A new topic creates its log first, and needs this lock to create the table.
-        with held(spark, table), tables.door(table):
+        with table_lock(spark, table), tables.translate_errors(table):
             if was_recreated():
                 return
             remove(spark, str(table))
@@ -142,7 +142,7 @@ def drop(spark: SparkSession, root: str, name: str, deleted: str | None) -> None
                     " storage, then delete the topic again.",
                     name="NOT_REMOVABLE",
                 )
-    folder = on_this_disk(spark, f"{root}/{name}")
+    folder = resolve_local_path(spark, f"{root}/{name}")
     if folder is not None:
         with contextlib.suppress(OSError):
             os.rmdir(folder)

@@ -22,56 +22,58 @@ from dataclasses import dataclass
 from typing import Any
 
 from lakelog.delta import frames, past, table_properties, tables
-from lakelog.delta.statement import interpreted
+from lakelog.delta.statement import disable_codegen
 from lakelog.errors import Conflict
 from lakelog.inputs import keys
-from lakelog.inputs.keys import NamedKey
+from lakelog.inputs.keys import ParsedKey
 from lakelog.latest import erased, merge, upsert
-from lakelog.latest.erased import Erasure, digest_sql, text_digest
-from lakelog.latest.progress import progress
+from lakelog.latest.erased import Erasure, build_key_digest_sql, hash_key_text
+from lakelog.latest.progress import read_progress
 from lakelog.log import cut, state
-from lakelog.log.notes import note
-from lakelog.log.tail import LogEnd, log_end
-from lakelog.model.json_values import plain
+from lakelog.log.notes import build_metadata
+from lakelog.log.tail import LogEnd, read_log_end
+from lakelog.model.json_values import to_json_value
 from lakelog.model.log_state import ERASE, Intent
-from lakelog.model.names import TableRef, key_text
+from lakelog.model.names import TableRef, format_json_key
 from lakelog.model.topic_log import TopicLog
 from lakelog.operations import quotes
 from lakelog.quality import quarantine, verdicts
 from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import maintain, point, registry, take
-from lakelog.snapshots.registry import Entry
+from lakelog.snapshots.registry import SnapshotEntry
 
-AGAIN = "Try again; the next write will resume the erasure."
+RETRY_ADVICE = "Try again; the next write will resume the erasure."
 
 
 @dataclass(frozen=True)
-class Target:
+class KeyDigests:
     """The digest of the key to erase, and the digests of its text forms in verdicts and reports."""
 
     digest: str
     quoted: tuple[str, ...]
 
     @classmethod
-    def from_key(cls, log: TopicLog, key: NamedKey) -> Target:
+    def from_key(cls, log: TopicLog, key: ParsedKey) -> KeyDigests:
         """Compute the digests of a key, with one single-row Spark job."""
-        variants = _spellings(key.value)
-        rows = keys.frame(log.spark, variants, key.kind)
-        with interpreted(log.spark):
+        variants = _list_equivalent_keys(key.value)
+        rows = keys.build_key_frame(log.spark, variants, key.kind)
+        with disable_codegen(log.spark):
             collected = rows.selectExpr(
-                f"{digest_sql(log.uuid, key.kind)} AS digest", "to_json(struct(key)) AS text"
+                f"{build_key_digest_sql(log.uuid, key.kind)} AS digest", "to_json(struct(key)) AS text"
             ).collect()
-        texts = {key_text(row["text"]) for row in collected}
-        texts |= {serialize(plain(variant, key.kind)) for variant in variants for serialize in (json.dumps, str)}
-        return cls(collected[0]["digest"], tuple(sorted(text_digest(log.uuid, text) for text in texts)))
+        texts = {format_json_key(row["text"]) for row in collected}
+        texts |= {
+            serialize(to_json_value(variant, key.kind)) for variant in variants for serialize in (json.dumps, str)
+        }
+        return cls(collected[0]["digest"], tuple(sorted(hash_key_text(log.uuid, text) for text in texts)))
 
     @classmethod
-    def from_intent(cls, intent: Intent) -> Target:
+    def from_intent(cls, intent: Intent) -> KeyDigests:
         """Parse the digests from an intent."""
         return cls(intent.arguments["digest"], tuple(intent.arguments["quoted"]))
 
 
-def _spellings(value: Any) -> list[Any]:
+def _list_equivalent_keys(value: Any) -> list[Any]:
     """Return all values that a merge treats as the same key: each 0.0 in it can also be -0.0."""
     from pyspark.sql import Row
 
@@ -79,13 +81,13 @@ def _spellings(value: Any) -> list[Any]:
         fields = value.asDict()
         return [
             Row(**dict(zip(fields, values, strict=True)))
-            for values in itertools.product(*map(_spellings, fields.values()))
+            for values in itertools.product(*map(_list_equivalent_keys, fields.values()))
         ]
     return [0.0, -0.0] if isinstance(value, float) and value == 0 else [value]
 
 
 @dataclass(frozen=True)
-class Found:
+class KeyOccurrences:
     """The occurrences of a key.
 
     Attributes:
@@ -121,7 +123,7 @@ class Found:
         return bool(self.log or self.silver or self.quarantine or self.snapshots)
 
 
-def find(log: TopicLog, target: Target) -> Found:
+def find(log: TopicLog, target: KeyDigests) -> KeyOccurrences:
     """Find all occurrences of a key.
 
     Raises:
@@ -132,27 +134,27 @@ def find(log: TopicLog, target: Target) -> Found:
     """
     from pyspark.sql import functions as F
 
-    hit = F.expr(f"{digest_sql(log.uuid, log.types.key)} = '{target.digest}'")
-    records = _in_log(log, target)
-    with tables.door(log.silver):
+    hit = F.expr(f"{build_key_digest_sql(log.uuid, log.types.key)} = '{target.digest}'")
+    records = _count_in_log(log, target)
+    with tables.translate_errors(log.silver):
         rows = tables.read(log.spark, log.silver).filter((F.col("bucket") >= 0) & hit)
-        in_silver = frames.sums(rows, held=F.lit(1), live=F.when(~F.col("tombstone"), 1).otherwise(0))
+        in_silver = frames.sum_columns(rows, held=F.lit(1), live=F.when(~F.col("tombstone"), 1).otherwise(0))
     in_quarantine = {"held": 0, "unread": 0}
     if quarantine.exists(log):
-        with tables.door(log.quarantine):
+        with tables.translate_errors(log.quarantine):
             unread = F.col("key").isNull() & F.col("raw").isNotNull()
-            in_quarantine = frames.sums(
+            in_quarantine = frames.sum_columns(
                 tables.read(log.spark, log.quarantine),
                 held=F.when(hit, 1).otherwise(0),
                 unread=F.when(unread, 1).otherwise(0),
             )
     redactions = quotes.find(log, target.quoted)
-    snapshots = _holding(log, target)
+    snapshots = _find_affected_snapshots(log, target)
     for entry in snapshots:
-        point.require_whole(log, entry)
+        point.require_readable(log, entry)
     names = tuple(sorted(entry.name or entry.id.text for entry in snapshots))
     copies = tuple(sorted({entry.copy for entry in snapshots if entry.copy is not None}))
-    return Found(
+    return KeyOccurrences(
         records,
         in_silver["held"],
         in_silver["live"],
@@ -165,12 +167,12 @@ def find(log: TopicLog, target: Target) -> Found:
     )
 
 
-def _in_log(log: TopicLog, target: Target) -> dict[int, tuple[int, int]]:
+def _count_in_log(log: TopicLog, target: KeyDigests) -> dict[int, tuple[int, int]]:
     from pyspark.sql import functions as F
 
     rows = tables.read(log.spark, log.table).filter((F.col("segment") >= 0) & F.col("control").isNull())
-    matches = rows.filter(f"{digest_sql(log.uuid, log.types.key)} = '{target.digest}'").groupBy("partition")
-    with tables.door(log.table):
+    matches = rows.filter(f"{build_key_digest_sql(log.uuid, log.types.key)} = '{target.digest}'").groupBy("partition")
+    with tables.translate_errors(log.table):
         counted = (
             matches.agg(F.count(F.lit(1)).alias("records"), F.max("offset").alias("last"))
             .orderBy("partition")
@@ -179,10 +181,10 @@ def _in_log(log: TopicLog, target: Target) -> dict[int, tuple[int, int]]:
     return {row["partition"]: (row["records"], row["last"]) for row in counted}
 
 
-def _holding(log: TopicLog, target: Target) -> list[Entry]:
+def _find_affected_snapshots(log: TopicLog, target: KeyDigests) -> list[SnapshotEntry]:
     """Return the snapshots that contain the key and are named, copied or the newest (which never expires)."""
-    registered = registry.entries(log.spark, log.root, log.uuid)
-    newest = take.newest(registered, log_end(log))
+    registered = registry.read_entries(log.spark, log.root, log.uuid)
+    newest = take.find_newest(registered, read_log_end(log))
     entries = [
         entry
         for entry in registered
@@ -192,13 +194,13 @@ def _holding(log: TopicLog, target: Target) -> list[Entry]:
     for entry in entries:
         location = (entry.version, entry.copy)
         if location not in contains_key:
-            contains_key[location] = point.holds(
-                log, entry, f"bucket >= 0 AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'"
+            contains_key[location] = point.has_matching_rows(
+                log, entry, f"bucket >= 0 AND {build_key_digest_sql(log.uuid, log.types.key)} = '{target.digest}'"
             )
     return [entry for entry in entries if contains_key[(entry.version, entry.copy)]]
 
 
-def begin(log: TopicLog, target: Target, copies: Sequence[str], end: LogEnd, *, now: int) -> Intent | None:
+def begin(log: TopicLog, target: KeyDigests, copies: Sequence[str], end: LogEnd, *, now: int) -> Intent | None:
     """Commit the intent to every partition. If the log changed concurrently, write nothing and return None.
 
     ``copies`` names the snapshot copies that contain the key.
@@ -209,9 +211,9 @@ def begin(log: TopicLog, target: Target, copies: Sequence[str], end: LogEnd, *, 
     """
     state.require_writable(log, end)
     # Silver cannot be fenced without valid merge progress, so check that before writing anything.
-    merged = progress(log, from_rows=True)
+    merged = read_progress(log, from_rows=True)
     merge.require_rule(log, merged)
-    merge.require_reached(log, merged, end)
+    merge.require_no_gap(log, merged, end)
     intent = Intent(
         ERASE,
         uuid.uuid4().hex,
@@ -221,25 +223,25 @@ def begin(log: TopicLog, target: Target, copies: Sequence[str], end: LogEnd, *, 
     return intent if state.change_state(log, end, states, "intent", now=now) else None
 
 
-def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
+def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
     """Finish a pending erasure. Several processes can run this concurrently.
 
     Raises:
         Conflict: every attempt hit a commit conflict.
     """
-    target = Target.from_intent(intent)
+    target = KeyDigests.from_intent(intent)
     # The open intent blocks appends, so every process sees the same end offsets.
     erasure = Erasure(log.uuid, intent.id, target.digest, end.epoch, end.ends(), intent.arguments["at"])
     erased.add(log.spark, log.root, erasure)
-    erasures = erased.entries(log.spark, log.root, log.uuid)
-    _snapshots(log, target, intent)
-    _silver(log, intent, erasures, now=now)
-    _log(log, target, intent, now=now)
-    _others(log, target, intent)
-    state.close(log, intent, now=now)
+    erasures = erased.read_erasures(log.spark, log.root, log.uuid)
+    _erase_from_snapshots(log, target, intent)
+    _erase_from_silver(log, intent, erasures, now=now)
+    _erase_from_log(log, target, intent, now=now)
+    _erase_from_other_tables(log, target, intent)
+    state.complete_intent(log, intent, now=now)
 
 
-def _snapshots(log: TopicLog, target: Target, intent: Intent) -> None:
+def _erase_from_snapshots(log: TopicLog, target: KeyDigests, intent: Intent) -> None:
     """Copy the snapshots that contain the key to tables without it, and drop their previous copies.
 
     Raises:
@@ -249,47 +251,53 @@ def _snapshots(log: TopicLog, target: Target, intent: Intent) -> None:
     new_copies: dict[tuple[int, str | None], str] = {}
     for _ in attempts(log.name, reason="a snapshot changed during the erasure"):
         stale = False
-        for entry in _holding(log, target):
+        for entry in _find_affected_snapshots(log, target):
             location = (entry.version, entry.copy)
             if location not in new_copies:
-                new_copies[location] = maintain.copy_name(
+                new_copies[location] = maintain.derive_copy_name(
                     f"{entry.uuid} {entry.id.text} {entry.version} {entry.copy} {target.digest}"
                 )
             # Check again if the snapshot was moved, replaced or deleted concurrently.
-            with point.naming(log, entry):
-                stale |= not maintain.own_table(log, entry, new_copies[location])
+            with point.translate_snapshot_errors(log, entry):
+                stale |= not maintain.materialize_snapshot(log, entry, new_copies[location])
         if not stale:
             break
     else:
-        raise Conflict(f"{log.name}: could not rewrite the snapshots after {MAX_ATTEMPTS} commit conflicts. {AGAIN}")
+        raise Conflict(
+            f"{log.name}: could not rewrite the snapshots after {MAX_ATTEMPTS} commit conflicts. {RETRY_ADVICE}"
+        )
     # The intent also lists copies that were unregistered before an interruption. Older intents have no such list.
     for name in sorted({*intent.arguments.get("copies", ()), *(copy for _, copy in new_copies if copy is not None)}):
         maintain.drop_copy(log, name)
 
 
-def _silver(log: TopicLog, intent: Intent, erasures: list[Erasure], *, now: int) -> None:
+def _erase_from_silver(log: TopicLog, intent: Intent, erasures: list[Erasure], *, now: int) -> None:
     """Fence silver so that merges in progress cannot commit, then delete the key."""
     for _ in attempts(log.name):
-        before = progress(log, from_rows=True)
+        before = read_progress(log, from_rows=True)
         if before.restore != intent.id and not upsert.write_progress(
             log, before, before.with_restore_id(intent.id), now=now
         ):
             continue
         try:
-            erased.sweep(log.spark, log.silver, log.uuid, erasures, user_metadata=json.dumps({"lakelog": ERASE}))
+            erased.delete_erased(
+                log.spark, log.silver, log.uuid, erasures, user_metadata=json.dumps({"lakelog": ERASE})
+            )
             if log.config.flag("deletion.vectors"):
                 past.purge(log.spark, log.silver)
             return
         except Conflict as error:
             if error.name != Conflict.name:
                 raise
-    raise Conflict(f"{log.name}: could not update the latest table after {MAX_ATTEMPTS} commit conflicts. {AGAIN}")
+    raise Conflict(
+        f"{log.name}: could not update the latest table after {MAX_ATTEMPTS} commit conflicts. {RETRY_ADVICE}"
+    )
 
 
-def _log(log: TopicLog, target: Target, intent: Intent, *, now: int) -> None:
+def _erase_from_log(log: TopicLog, target: KeyDigests, intent: Intent, *, now: int) -> None:
     """Mark the log as missing records and deletes, then delete the key. Batch rows are kept to preserve offsets."""
     for _ in attempts(log.name):
-        end, occurrences = log_end(log, pin=True), _in_log(log, target)
+        end, occurrences = read_log_end(log, pin=True), _count_in_log(log, target)
         if not occurrences or end.intent is None or end.intent.id != intent.id:
             return
         states = {
@@ -312,54 +320,58 @@ def _log(log: TopicLog, target: Target, intent: Intent, *, now: int) -> None:
             f" AND segment >= 0 AND epoch <= {end.epoch} AND control IS NULL"
         )
         try:
-            cut.remove(
+            cut.delete_rows(
                 log,
-                f"{where} AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'",
-                user_metadata=note(ERASE, id=intent.id, checked=end.version, ends=end.ends()),
+                f"{where} AND {build_key_digest_sql(log.uuid, log.types.key)} = '{target.digest}'",
+                user_metadata=build_metadata(ERASE, id=intent.id, checked=end.version, ends=end.ends()),
             )
             return
         except Conflict as error:
             if error.name != Conflict.name:
                 raise
-    raise Conflict(f"{log.name}: could not update the log after {MAX_ATTEMPTS} commit conflicts. {AGAIN}")
+    raise Conflict(f"{log.name}: could not update the log after {MAX_ATTEMPTS} commit conflicts. {RETRY_ADVICE}")
 
 
-def _others(log: TopicLog, target: Target, intent: Intent) -> None:
+def _erase_from_other_tables(log: TopicLog, target: KeyDigests, intent: Intent) -> None:
     """Erase the key from the quarantine, verdicts and runs. Rows quarantined after the intent closed are kept."""
     from pyspark.sql import functions as F
 
     has_quarantine = quarantine.exists(log)
     for _ in range(MAX_ATTEMPTS):
-        rows = quarantine.rows(log, at=tables.newest_version(log.spark, log.quarantine)) if has_quarantine else None
-        end = log_end(log, pin=True)
+        rows = (
+            quarantine.read_rows(log, at=tables.read_latest_version(log.spark, log.quarantine))
+            if has_quarantine
+            else None
+        )
+        end = read_log_end(log, pin=True)
         if end.intent is None or end.intent.id != intent.id:
             return
         matches = (
             None
             if rows is None
-            else rows.filter(f"key IS NOT NULL AND {digest_sql(log.uuid, log.types.key)} = '{target.digest}'")
+            else rows.filter(f"key IS NOT NULL AND {build_key_digest_sql(log.uuid, log.types.key)} = '{target.digest}'")
         )
-        with tables.door(log.quarantine):
+        with tables.translate_errors(log.quarantine):
             if matches is None or matches.isEmpty():
                 break
         # Repeat until none is left: an append that started earlier may have updated a row concurrently.
-        quarantine.change(
+        quarantine.update_rows(
             log,
             matches,
             "WHEN MATCHED AND t.outcome IS NULL AND t.attempt <=> s.attempt THEN DELETE",
             attempt=F.col("attempt"),
         )
     else:
-        raise Conflict(f"{log.name}: the key is still in the quarantine after {MAX_ATTEMPTS} attempts. {AGAIN}")
-    quotes.remove(log, target.quoted)
+        raise Conflict(f"{log.name}: the key is still in the quarantine after {MAX_ATTEMPTS} attempts. {RETRY_ADVICE}")
+    quotes.redact(log, target.quoted)
 
 
-def unquote(log: TopicLog, target: Target) -> None:
-    """Redact verdicts and run reports for a key that has already been erased from the tables. See `quotes.remove`."""
-    quotes.remove(log, target.quoted)
+def redact_reports(log: TopicLog, target: KeyDigests) -> None:
+    """Redact verdicts and run reports for a key that has already been erased from the tables. See `quotes.redact`."""
+    quotes.redact(log, target.quoted)
 
 
-def stored_tables(log: TopicLog) -> dict[str, TableRef]:
+def list_data_tables(log: TopicLog) -> dict[str, TableRef]:
     """Return the tables that store the topic's keys: bronze, silver and, if it exists, the quarantine."""
     main_tables = {"log": log.table, "silver": log.silver}
     return {**main_tables, "quarantine": log.quarantine} if quarantine.exists(log) else main_tables
@@ -367,12 +379,14 @@ def stored_tables(log: TopicLog) -> dict[str, TableRef]:
 
 def vacuum(log: TopicLog, end: LogEnd) -> None:
     """Vacuum the topic's tables and the lake's verdicts and runs."""
-    for table in stored_tables(log).values():
+    for table in list_data_tables(log).values():
         past.vacuum(
             log.spark,
             table,
-            user_metadata=note("maintain", checked=end.version, ends=end.ends()) if table == log.table else None,
+            user_metadata=build_metadata("maintain", checked=end.version, ends=end.ends())
+            if table == log.table
+            else None,
         )
-    for table in (verdicts.table_of(log.root), quotes.runs_of(log.root)):
+    for table in (verdicts.locate_table(log.root), quotes.get_runs_table(log.root)):
         if table_properties.read(log.spark, table) is not None:
             past.vacuum(log.spark, table)

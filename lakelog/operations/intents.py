@@ -3,23 +3,23 @@
 from __future__ import annotations
 
 from lakelog.errors import Damaged, InvalidConfig, TopicNotFound
-from lakelog.log.tail import LogEnd, log_end, true_end
+from lakelog.log.tail import LogEnd, read_log_end, scan_log_end
 from lakelog.model.log_state import CONFIGURE, DELETE, ERASE, REPAIR, RESTORE, TRUNCATE
 from lakelog.model.topic_log import TopicLog
 from lakelog.operations import configure, delete, erase, repair, truncate
 from lakelog.snapshots import restore
 
 
-def given_up(log: TopicLog, *, now: int) -> str | None:
+def finish_before_repair(log: TopicLog, *, now: int) -> str | None:
     """Finish the pending operation before a repair. If it is a restore that cannot be finished, return the reason.
 
-    On a manually modified log, `repair.new_epoch` has already dealt with any other operation. Errors of `finish`
+    On a manually modified log, `repair.start_new_epoch` has already dealt with any other operation. Errors of `finish`
     propagate, except for damage that the repair will fix.
     """
     try:
-        finish(log, log_end(log, pin=True), now=now)
+        finish(log, read_log_end(log, pin=True), now=now)
     except Damaged as error:
-        intent = true_end(log).intent
+        intent = scan_log_end(log).intent
         if intent is None:
             return None
         if intent.operation != RESTORE:
@@ -40,15 +40,15 @@ def finish(log: TopicLog, end: LogEnd, *, now: int) -> None:
     if intent is None:
         return
     if intent.operation == CONFIGURE:
-        configure.carry_out(log, end, intent, now=now)
+        configure.complete_type_change(log, end, intent, now=now)
     elif intent.operation == REPAIR:
-        repair.carry_out(log, intent, now=now)
+        repair.finish(log, intent, now=now)
     elif intent.operation == TRUNCATE:
-        truncate.carry_out(log, end, intent, now=now)
+        truncate.finish(log, end, intent, now=now)
     elif intent.operation == RESTORE:
-        restore.carry_out(log, end, intent, now=now)
+        restore.finish(log, end, intent, now=now)
     elif intent.operation == ERASE:
-        erase.carry_out(log, end, intent, now=now)
+        erase.finish(log, end, intent, now=now)
     elif intent.operation == DELETE:
         delete.drop(log.spark, log.root, log.name, log.uuid)
         raise TopicNotFound(f"The topic {log.name} in {log.root} was being deleted. The deletion is now complete.")

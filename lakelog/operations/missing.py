@@ -9,25 +9,25 @@ from dataclasses import dataclass, field
 from lakelog.delta import tables
 from lakelog.errors import Damaged, NotFound
 from lakelog.latest import erased, merge, silver
-from lakelog.latest.progress import progress
+from lakelog.latest.progress import read_progress
 from lakelog.latest.verify import Snapshots
 from lakelog.log import batch_rows, bronze, inspection, withdrawn
-from lakelog.log.cut import MOST
+from lakelog.log.cut import MAX_LONG
 from lakelog.log.inspection import Problem, ProblemKind
 from lakelog.log.tail import LogEnd
 from lakelog.model import positions
 from lakelog.model.log_state import PartitionState
-from lakelog.model.records import looked_up
+from lakelog.model.records import build_lookup
 from lakelog.model.topic_log import TopicLog
-from lakelog.snapshots.plan import Target
+from lakelog.snapshots.plan import RestoreTarget
 
-Places = Mapping[int, tuple[int, int]]
+OffsetRanges = Mapping[int, tuple[int, int]]
 # The maximum number of tokens listed in a message.
-MOST_NAMED = 20
+MAX_LISTED_TOKENS = 20
 
 
 @dataclass(frozen=True)
-class Spans:
+class MissingRanges:
     """The offset range that encloses all missing records, for each partition.
 
     Attributes:
@@ -36,11 +36,11 @@ class Spans:
             clean never removes those.
     """
 
-    counted: Places = field(default_factory=dict)
-    unheld: Places = field(default_factory=dict)
+    counted: OffsetRanges = field(default_factory=dict)
+    unheld: OffsetRanges = field(default_factory=dict)
 
     @property
-    def all(self) -> Places:
+    def all(self) -> OffsetRanges:
         """The ranges that enclose both kinds."""
         combined = dict(self.counted)
         for index, (first, stop) in self.unheld.items():
@@ -49,7 +49,7 @@ class Spans:
         return combined
 
 
-def spans(log: TopicLog, end: LogEnd, problems: Sequence[Problem]) -> Spans:
+def find_missing_ranges(log: TopicLog, end: LogEnd, problems: Sequence[Problem]) -> MissingRanges:
     """Locate the records missing from a manually modified log.
 
     Args:
@@ -60,11 +60,11 @@ def spans(log: TopicLog, end: LogEnd, problems: Sequence[Problem]) -> Spans:
     Cost: scans the log's offsets if ``problems`` reports missing records, and silver's if the log was cleaned.
     """
     incomplete = any(problem.kind is ProblemKind.MISSING_RECORDS for problem in problems)
-    return Spans(inspection.missing(log) if incomplete else {}, _unheld(log, end))
+    return MissingRanges(inspection.find_missing_ranges(log) if incomplete else {}, _find_missing_winners(log, end))
 
 
-def _unheld(log: TopicLog, end: LogEnd) -> Places:
-    """Compute `Spans.unheld`. Return no ranges if the latest table is unreadable or was modified manually."""
+def _find_missing_winners(log: TopicLog, end: LogEnd) -> OffsetRanges:
+    """Compute `MissingRanges.unheld`. Return no ranges if the latest table is unreadable or was modified manually."""
     from pyspark.sql import functions as F
 
     cleaned = {
@@ -73,23 +73,26 @@ def _unheld(log: TopicLog, end: LogEnd) -> Places:
     if all(first >= stop for first, stop in cleaned.values()):
         return {}
     join_columns = ["partition", "offset"]
-    with contextlib.suppress(Damaged, NotFound), tables.door(log.silver):
-        merged = progress(log, from_rows=True)
+    with contextlib.suppress(Damaged, NotFound), tables.translate_errors(log.silver):
+        merged = read_progress(log, from_rows=True)
         if merged.by_hand:
             return {}
         first, stop = (
-            looked_up([cleaned[index][part] for index in range(log.partitions)], F.col("partition")) for part in (0, 1)
+            build_lookup([cleaned[index][part] for index in range(log.partitions)], F.col("partition"))
+            for part in (0, 1)
         )
-        rows = silver.rows(log).filter(~F.col("tombstone") & (F.col("offset") >= first) & (F.col("offset") < stop))
-        rows = erased.without(rows, log.uuid, erased.entries(log.spark, log.root, log.uuid)).select(join_columns)
-        lost = rows.join(bronze.records(log).select(join_columns), join_columns, "left_anti").groupBy("partition")
+        rows = silver.read_rows(log).filter(~F.col("tombstone") & (F.col("offset") >= first) & (F.col("offset") < stop))
+        rows = erased.exclude_erased(rows, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid)).select(
+            join_columns
+        )
+        lost = rows.join(bronze.read_records(log).select(join_columns), join_columns, "left_anti").groupBy("partition")
         ranges = lost.agg(F.min("offset").alias("first"), (F.max("offset") + 1).alias("below")).collect()
         return {row["partition"]: (row["first"], row["below"]) for row in ranges}
     return {}
 
 
 @dataclass(frozen=True)
-class Missing:
+class MissingRecords:
     """The records missing from a log, and the source from which its latest table will be rebuilt.
 
     Attributes:
@@ -98,8 +101,8 @@ class Missing:
         alone: without a snapshot, whether to rebuild from the log or to leave the latest table unchanged.
     """
 
-    spans: Spans
-    base: Target | None
+    spans: MissingRanges
+    base: RestoreTarget | None
     alone: bool = True
 
     @property
@@ -123,10 +126,10 @@ class Missing:
         """Return the lost batch rows to rewrite, including those at the end of ``base``, where merges resume."""
         last = {}
         if self.base is not None:
-            for index, mismatch in merge.other_appends(log, self.base.state, end).items():
+            for index, mismatch in merge.find_mismatched_batches(log, self.base.state, end).items():
                 offset = self.base.id.ends[index] - 1
                 last[index] = (offset, mismatch.merged, end.tails[index].state.epoch_at(offset))
-        return batch_rows.lost(log, last)
+        return batch_rows.rebuild_missing_rows(log, last)
 
     def describe(self, log: TopicLog, end: LogEnd, snapshots: Snapshots, *, now: int) -> list[str]:
         """Describe the missing records, the snapshots that contain them and the tokens that still claim them."""
@@ -146,7 +149,9 @@ class Missing:
             )
         for index, tail in sorted(end.tails.items()):
             names = [
-                str(snapshot.point) for snapshot in snapshots.live if _reached(tail.state, tail.end, snapshot, index)
+                str(snapshot.point)
+                for snapshot in snapshots.live
+                if _extends_past_end(tail.state, tail.end, snapshot, index)
             ]
             if names:
                 messages.append(
@@ -160,22 +165,22 @@ class Missing:
             for index, hole in holes.items()
             if index in self.spans.counted
         }
-        claimed = withdrawn.claimed(
-            log, {index: (firsts.get(index, at), MOST) for index, at in writable_ends.items()}, now=now
+        claimed = withdrawn.describe_orphaned_tokens(
+            log, {index: (firsts.get(index, at), MAX_LONG) for index, at in writable_ends.items()}, now=now
         )
         if claimed:
             messages.append(
-                f"records written under {_listed(claimed)} are missing, but repeating those appends would be skipped"
+                f"records written under {_format_names(claimed)} are missing, but repeating those appends would be skipped"
                 " as a duplicate. Append the missing records under a new token"
             )
         return messages
 
 
-def _reached(state: PartitionState, end: int, snapshot: positions.SnapshotPlace, index: int) -> bool:
+def _extends_past_end(state: PartitionState, end: int, snapshot: positions.SnapshotPosition, index: int) -> bool:
     """Return whether a snapshot contains records of this partition's history past the current log end."""
     stop = snapshot.ends.get(index, 0)
-    return stop > end and positions.diverged(state, stop, stop, snapshot.epoch) is None
+    return stop > end and positions.find_divergence(state, stop, stop, snapshot.epoch) is None
 
 
-def _listed(names: Sequence[str]) -> str:
-    return f"{', '.join(names[:MOST_NAMED])}{f' and {len(names) - MOST_NAMED} more' if len(names) > MOST_NAMED else ''}"
+def _format_names(names: Sequence[str]) -> str:
+    return f"{', '.join(names[:MAX_LISTED_TOKENS])}{f' and {len(names) - MAX_LISTED_TOKENS} more' if len(names) > MAX_LISTED_TOKENS else ''}"

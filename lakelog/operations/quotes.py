@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, table_properties, tables
-from lakelog.delta.statement import interpreted
-from lakelog.latest.erased import text_digest
+from lakelog.delta.statement import disable_codegen
+from lakelog.latest.erased import hash_key_text
 from lakelog.model.names import TableRef
 from lakelog.model.records import as_datetime
 from lakelog.model.topic_log import TopicLog
@@ -28,50 +28,52 @@ if TYPE_CHECKING:
 # Replaces an error message. Stored reports are compared with this text to detect that they are already redacted.
 REMOVED = "removed: it may have quoted a record of a key that was erased"
 # Observed texts that contain only counts, and the check type that observes a lakelog metric.
-COUNTS = re.compile(
+COUNTS_ONLY = re.compile(
     r"\d+ of \d+ (break it|are invalid|are none)(: [\d.]+% satisfy it, [\d.]+% must)?"
     r"|\d+ groups have several rows|the query gives \d+ rows"
 )
-OF_FIGURE = "expect_figure_to_be_between"
+METRIC_CHECK = "expect_figure_to_be_between"
 # Error fields that describe individual records.
-OF_RECORDS = ("problems", "key")
+RECORD_FIELDS = ("problems", "key")
 
 
 @dataclass(frozen=True)
-class Quotes:
+class Redactions:
     """Pending redactions: (run, rule, remaining keys) for verdicts, and (run, redacted report) for runs."""
 
     verdicts: Sequence[tuple[str, str, str]]
     runs: Sequence[tuple[str, str]]
 
 
-def runs_of(root: str) -> TableRef:
+def get_runs_table(root: str) -> TableRef:
     """Return the lake's runs table."""
     return TableRef.of(root, "_lakelog", "runs")
 
 
-def find(log: TopicLog, quoted: Sequence[str]) -> Quotes:
+def find(log: TopicLog, quoted: Sequence[str]) -> Redactions:
     """Find the verdicts and reports that may quote a key. ``quoted`` holds the digests of its text forms.
 
     Cost: at most two small Spark jobs over the topic's verdicts and runs.
     """
-    stored = verdicts.rows(log)
+    stored = verdicts.read_rows(log)
     verdict_rows, run_rows = [], []
     if stored is not None:
-        with tables.door(verdicts.table_of(log.root)), interpreted(log.spark):
-            verdict_rows = _telling(stored).collect()
-    if table_properties.read(log.spark, runs_of(log.root)) is not None:
-        with tables.door(runs_of(log.root)), interpreted(log.spark):
-            run_rows = _reports(tables.read(log.spark, runs_of(log.root)), log).collect()
-    redacted_keys = [(row["run"], row["rule"], _keys_without(log, row, quoted)) for row in verdict_rows]
-    redacted_reports = [(row["run_id"], without(row["report"], _is_quoted(log, quoted))) for row in run_rows]
-    return Quotes(
+        with tables.translate_errors(verdicts.locate_table(log.root)), disable_codegen(log.spark):
+            verdict_rows = _select_rule_results(stored).collect()
+    if table_properties.read(log.spark, get_runs_table(log.root)) is not None:
+        with tables.translate_errors(get_runs_table(log.root)), disable_codegen(log.spark):
+            run_rows = _select_reports(tables.read(log.spark, get_runs_table(log.root)), log).collect()
+    redacted_keys = [(row["run"], row["rule"], _redact_keys(log, row, quoted)) for row in verdict_rows]
+    redacted_reports = [
+        (row["run_id"], redact_report(row["report"], _build_key_matcher(log, quoted))) for row in run_rows
+    ]
+    return Redactions(
         [(run, rule, keys) for run, rule, keys in redacted_keys if keys is not None],
         [(run, text) for run, text in redacted_reports if text is not None],
     )
 
 
-def remove(log: TopicLog, quoted: Sequence[str]) -> None:
+def redact(log: TopicLog, quoted: Sequence[str]) -> None:
     """Redact the verdicts and reports that may quote a key. Idempotent.
 
     Raises:
@@ -81,21 +83,21 @@ def remove(log: TopicLog, quoted: Sequence[str]) -> None:
 
     redactions = find(log, quoted)
     if redactions.verdicts:
-        rows = frames.small_frame(
+        rows = frames.create_local_frame(
             log.spark, "run STRING, rule STRING, keys STRING", list(redactions.verdicts)
         ).withColumn("uuid", F.lit(log.uuid))
-        _changed(
+        _update_rows(
             rows,
-            verdicts.table_of(log.root),
+            verdicts.locate_table(log.root),
             "t.uuid = s.uuid AND t.run = s.run AND t.rule = s.rule",
             "t.keys = s.keys, t.observed = NULL",
         )
     if redactions.runs:
-        rows = frames.small_frame(log.spark, "run STRING, report STRING", list(redactions.runs))
-        _changed(rows, runs_of(log.root), "t.verb = 'run' AND t.run_id = s.run", "t.report = s.report")
+        rows = frames.create_local_frame(log.spark, "run STRING, report STRING", list(redactions.runs))
+        _update_rows(rows, get_runs_table(log.root), "t.verb = 'run' AND t.run_id = s.run", "t.report = s.report")
 
 
-def _changed(rows: DataFrame, table: TableRef, on: str, changes: str) -> None:
+def _update_rows(rows: DataFrame, table: TableRef, on: str, changes: str) -> None:
     retry_on_conflict(
         table,
         lambda: tables.merge(
@@ -104,7 +106,7 @@ def _changed(rows: DataFrame, table: TableRef, on: str, changes: str) -> None:
     )
 
 
-def files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]:
+def count_files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]:
     """Count the current and old data files of verdicts and runs that may quote a key. Catalog tables are skipped.
 
     Args:
@@ -118,10 +120,10 @@ def files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]:
 
     counts = {}
     for name, table, schema, time in (
-        ("verdicts", verdicts.table_of(log.root), verdicts.COLUMNS, "at"),
+        ("verdicts", verdicts.locate_table(log.root), verdicts.COLUMNS, "at"),
         (
             "runs",
-            runs_of(log.root),
+            get_runs_table(log.root),
             "ended_at TIMESTAMP, run_id STRING, verb STRING, topic STRING, report STRING",
             "ended_at",
         ),
@@ -135,17 +137,19 @@ def files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]:
         )
         all_rows = all_rows.filter(F.col(time) <= F.lit(as_datetime(at)))
         candidates = (
-            _telling(all_rows.filter(F.col("uuid") == log.uuid)) if name == "verdicts" else _reports(all_rows, log)
+            _select_rule_results(all_rows.filter(F.col("uuid") == log.uuid))
+            if name == "verdicts"
+            else _select_reports(all_rows, log)
         )
-        with tables.door(table):
+        with tables.translate_errors(table):
             rows = candidates.select("*", F.col("_metadata.file_path").alias("file")).collect()
         paths = {
             row["file"]
             for row in rows
             if (
-                _keys_without(log, row, quoted)
+                _redact_keys(log, row, quoted)
                 if name == "verdicts"
-                else without(row["report"], _is_quoted(log, quoted))
+                else redact_report(row["report"], _build_key_matcher(log, quoted))
             )
             is not None
         }
@@ -154,55 +158,59 @@ def files(log: TopicLog, quoted: Sequence[str], at: int) -> dict[str, int]:
     return counts
 
 
-def _telling(rows: DataFrame) -> DataFrame:
+def _select_rule_results(rows: DataFrame) -> DataFrame:
     """Filter verdicts to the rule results that have keys or an observed value."""
     return rows.filter("rule IS NOT NULL AND (coalesce(keys, '[]') != '[]' OR coalesce(observed, '') != '')")
 
 
-def _reports(rows: DataFrame, log: TopicLog) -> DataFrame:
+def _select_reports(rows: DataFrame, log: TopicLog) -> DataFrame:
     """Filter the runs table to the topic's run reports."""
     from pyspark.sql import functions as F
 
     return rows.filter((F.col("topic") == log.name) & (F.col("verb") == "run") & F.col("report").isNotNull())
 
 
-def _is_quoted(log: TopicLog, quoted: Sequence[str]) -> Callable[[str], bool]:
-    return lambda text: text_digest(log.uuid, text) in quoted
+def _build_key_matcher(log: TopicLog, quoted: Sequence[str]) -> Callable[[str], bool]:
+    return lambda text: hash_key_text(log.uuid, text) in quoted
 
 
-def _keys_without(log: TopicLog, row: Any, quoted: Sequence[str]) -> str | None:
+def _redact_keys(log: TopicLog, row: Any, quoted: Sequence[str]) -> str | None:
     """Return a rule result's key list without the erased key, or None if the row needs no redaction."""
     keys = json.loads(row["keys"] or "[]")
-    remaining = [key for key in keys if text_digest(log.uuid, key) not in quoted]
-    return json.dumps(remaining) if len(remaining) < len(keys) or shows_records(row["observed"], row["type"]) else None
+    remaining = [key for key in keys if hash_key_text(log.uuid, key) not in quoted]
+    return (
+        json.dumps(remaining)
+        if len(remaining) < len(keys) or may_contain_records(row["observed"], row["type"])
+        else None
+    )
 
 
-def shows_records(observed: str | None, check_type: str | None) -> bool:
+def may_contain_records(observed: str | None, check_type: str | None) -> bool:
     """Return whether a check's observed text may contain record data, as opposed to only counts."""
-    return bool(observed) and check_type != OF_FIGURE and COUNTS.fullmatch(str(observed)) is None
+    return bool(observed) and check_type != METRIC_CHECK and COUNTS_ONLY.fullmatch(str(observed)) is None
 
 
-def without(report: str, is_quoted: Callable[[str], bool]) -> str | None:
+def redact_report(report: str, is_quoted: Callable[[str], bool]) -> str | None:
     """Redact a JSON run report, or return None if it is unchanged. ``is_quoted`` recognizes the key in key lists."""
     try:
         parsed = json.loads(report)
     except ValueError:
         return None
-    redacted = _left(parsed, is_quoted)
+    redacted = _redact_node(parsed, is_quoted)
     return None if redacted == parsed else json.dumps(redacted)
 
 
-def _left(node: Any, is_quoted: Callable[[str], bool]) -> Any:
+def _redact_node(node: Any, is_quoted: Callable[[str], bool]) -> Any:
     if isinstance(node, list):
-        return [_left(item, is_quoted) for item in node]
+        return [_redact_node(item, is_quoted) for item in node]
     if not isinstance(node, dict):
         return node
-    redacted = {name: _left(value, is_quoted) for name, value in node.items()}
+    redacted = {name: _redact_node(value, is_quoted) for name, value in node.items()}
     if isinstance(redacted.get("keys"), list):
         redacted["keys"] = [key for key in redacted["keys"] if not (isinstance(key, str) and is_quoted(key))]
-    if isinstance(redacted.get("observed"), str) and shows_records(redacted["observed"], redacted.get("type")):
+    if isinstance(redacted.get("observed"), str) and may_contain_records(redacted["observed"], redacted.get("type")):
         redacted["observed"] = ""
     # Retryable errors mention only writers and tables.
     if "error" in redacted and isinstance(redacted.get("message"), str) and not redacted.get("retry"):
-        redacted |= {"message": REMOVED, **{name: None for name in OF_RECORDS if name in redacted}}
+        redacted |= {"message": REMOVED, **{name: None for name in RECORD_FIELDS if name in redacted}}
     return redacted

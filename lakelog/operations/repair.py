@@ -15,30 +15,30 @@ from dataclasses import replace
 from lakelog.delta import tables
 from lakelog.errors import Conflict, Damaged, NotFound
 from lakelog.latest import erased, evolution, merge, rebuild, recompute
-from lakelog.latest.progress import progress
-from lakelog.latest.verify import Chosen, Snapshots, View
+from lakelog.latest.progress import read_progress
+from lakelog.latest.verify import BaseSnapshot, Snapshots, TopicView
 from lakelog.log import inspection, state
 from lakelog.log.inspection import Problem, ProblemKind
-from lakelog.log.tail import LogEnd, log_end, newest_commit, true_end
+from lakelog.log.tail import LogEnd, check_latest_commit, read_log_end, scan_log_end
 from lakelog.model.hints import repair_hint
 from lakelog.model.log_state import REPAIR, RESTORE, Intent, PartitionState
 from lakelog.model.topic_log import TopicLog
 from lakelog.operations import missing, replay
-from lakelog.operations.missing import Missing, Spans
+from lakelog.operations.missing import MissingRanges, MissingRecords
 from lakelog.readers import positions
 from lakelog.results import Repaired
 from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import epochs, restore
-from lakelog.snapshots.plan import KEEP, Target
+from lakelog.snapshots.plan import KEEP, RestoreTarget
 from lakelog.text import format_count
 
-UNPROVED = (
+UNVERIFIED = (
     "the latest table could not be recomputed, because records were removed from the log and no snapshot covers them."
     " If the table is correct, take a snapshot so that later merges can be verified"
 )
 
 
-def new_epoch(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired | None:
+def start_new_epoch(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired | None:
     """Start a new epoch on a manually modified log, so that its pending operation can be finished.
 
     Return None without writing if the log is intact, nothing is pending, or the pending operation is a restore, which
@@ -50,22 +50,22 @@ def new_epoch(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired | No
     """
     for _ in attempts(log.name):
         try:
-            log_end(log)
+            read_log_end(log)
             return None
         except Damaged as error:
-            end, damage = true_end(log, error), str(error)
+            end, damage = scan_log_end(log, error), str(error)
         if end.intent is None or end.intent.operation == RESTORE:
             return None
         records, problems = inspection.classify_problems(log)
-        _refuse_foreign(log, problems)
-        spans = missing.spans(log, end, problems)
-        base = replay.target(log, end, snapshots.live, spans.all) if end.lacks else None
-        gaps = Missing(spans, base, alone=not end.lacks)
-        epoch, states = _next_epoch(log, end, gaps, uuid.uuid4().hex)
+        _reject_external_records(log, problems)
+        spans = missing.find_missing_ranges(log, end, problems)
+        base = replay.choose_snapshot(log, end, snapshots.live, spans.all) if end.lacks else None
+        gaps = MissingRecords(spans, base, alone=not end.lacks)
+        epoch, states = _plan_next_epoch(log, end, gaps, uuid.uuid4().hex)
         rows, notes = gaps.batch_rows(log, end), gaps.describe(log, end, snapshots, now=now)
         if state.change_state(log, end, states, "repair", now=now, more=rows):
             actions = [
-                *_begun(epoch, states, rows),
+                *_describe_log_changes(epoch, states, rows),
                 f"the pending operation {end.intent.operation} was finished",
             ]
             actions += notes
@@ -87,7 +87,7 @@ def repair(
         snapshots: the topic's live snapshots.
         now: the time in milliseconds.
         unfinished: the reason that a pending restore cannot be finished. It is abandoned and silver is rebuilt.
-        begun: the result of `new_epoch`, if it started one. The latest table may still be in the old epoch.
+        begun: the result of `start_new_epoch`, if it started one. The latest table may still be in the old epoch.
 
     Raises:
         Damaged: the log contains records from an external writer. Nothing was changed.
@@ -96,27 +96,27 @@ def repair(
 
     Cost: that of `Topic.verify`, plus a commit on bronze and either a rebuild or a restore and a merge.
     """
-    changed = _changed_by_hand(log, with_silver=unfinished is None and begun is None)
+    changed = _detect_manual_changes(log, with_silver=unfinished is None and begun is None)
     records, problems = inspection.classify_problems(log)
     changed += [problem.message for problem in problems]
     if not changed and unfinished is None:
-        return _after(begun, _silver_alone(log, snapshots, now=now))
-    _refuse_foreign(log, problems)
+        return _combine_results(begun, _repair_silver(log, snapshots, now=now))
+    _reject_external_records(log, problems)
     all_problems = [*changed, *([unfinished] if unfinished else [])]
     for _ in attempts(log.name):
-        end = true_end(log)
+        end = scan_log_end(log)
         if end.intent is not None and not (unfinished is not None and end.intent.operation == RESTORE):
             # Replacing its intent would abandon the operation, while its process would conclude that it had finished.
             raise Conflict(
                 f"{log.name}: another process started the operation {end.intent.operation} during the repair."
                 f" Nothing was changed. Run {repair_hint(log.name)} again."
             )
-        spans = missing.spans(log, end, problems) if changed else Spans()
-        base, loses_versions = _base(log, end, snapshots, spans)
-        gaps = Missing(spans, base)
-        intent = Intent(REPAIR, uuid.uuid4().hex, {}) if base is None else replay.intent_of(base)
+        spans = missing.find_missing_ranges(log, end, problems) if changed else MissingRanges()
+        base, loses_versions = _choose_base_snapshot(log, end, snapshots, spans)
+        gaps = MissingRecords(spans, base)
+        intent = Intent(REPAIR, uuid.uuid4().hex, {}) if base is None else replay.build_intent(base)
         if changed:
-            epoch, states = _next_epoch(log, end, gaps, intent.id, intent=intent)
+            epoch, states = _plan_next_epoch(log, end, gaps, intent.id, intent=intent)
         else:
             epoch, states = (
                 end.epoch,
@@ -124,18 +124,22 @@ def repair(
             )
         rows, notes = gaps.batch_rows(log, end), gaps.describe(log, end, snapshots, now=now) if changed else []
         if state.change_state(log, end, states, "repair", now=now, more=rows):
-            version = carry_out(log, intent, now=now) if base is None else replay.carry_out(log, intent, now=now)[1]
-            actions = _begun(epoch if changed else None, states, rows)
+            version = (
+                finish(log, intent, now=now) if base is None else replay.restore_and_replay(log, intent, now=now)[1]
+            )
+            actions = _describe_log_changes(epoch if changed else None, states, rows)
             actions += ["the pending restore was abandoned, and the log was left unchanged"] * (unfinished is not None)
-            actions += [*_told(base, end.ends(), loses_versions), *notes]
-            return _after(begun, Repaired(log.name, all_problems, actions, epoch, end.ends(), records, version))
+            actions += [*_describe_rebuild(base, end.ends(), loses_versions), *notes]
+            return _combine_results(
+                begun, Repaired(log.name, all_problems, actions, epoch, end.ends(), records, version)
+            )
     raise Conflict(
         f"{log.name}: could not start the repair after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
         " Try again later."
     )
 
 
-def _after(first: Repaired | None, second: Repaired) -> Repaired:
+def _combine_results(first: Repaired | None, second: Repaired) -> Repaired:
     """Combine the results of the two phases of a repair."""
     if first is None:
         return second
@@ -144,7 +148,7 @@ def _after(first: Repaired | None, second: Repaired) -> Repaired:
     )
 
 
-def _refuse_foreign(log: TopicLog, problems: Sequence[Problem]) -> None:
+def _reject_external_records(log: TopicLog, problems: Sequence[Problem]) -> None:
     """Raise `Damaged` if the log contains records that lakelog did not write."""
     foreign = [problem.message for problem in problems if problem.kind is ProblemKind.FOREIGN_RECORDS]
     if foreign:
@@ -155,8 +159,8 @@ def _refuse_foreign(log: TopicLog, problems: Sequence[Problem]) -> None:
         )
 
 
-def _next_epoch(
-    log: TopicLog, end: LogEnd, gaps: Missing, identity: str, **overrides: Intent
+def _plan_next_epoch(
+    log: TopicLog, end: LogEnd, gaps: MissingRecords, identity: str, **overrides: Intent
 ) -> tuple[int, dict[int, PartitionState]]:
     """Return a new epoch, higher than any in use, and the state of each partition in it.
 
@@ -164,7 +168,9 @@ def _next_epoch(
     have read them rewind to it. It never starts below the base snapshot's end; consumers below that must load a
     snapshot. A pending operation stays pending unless a new ``intent`` is passed.
     """
-    epoch = 1 + max([epochs.greatest(log, end), *(group.position.epoch for group in positions.registered(log))])
+    epoch = 1 + max(
+        [epochs.find_highest_epoch(log, end), *(group.position.epoch for group in positions.read_groups(log))]
+    )
     epoch_starts = {
         index: tail.end if (hole := gaps.find_first_gap(index)) is None else min(hole, tail.end)
         for index, tail in end.tails.items()
@@ -186,7 +192,7 @@ def _next_epoch(
     }
 
 
-def _begun(epoch: int | None, states: Mapping[int, PartitionState], rows: Sequence[object]) -> list[str]:
+def _describe_log_changes(epoch: int | None, states: Mapping[int, PartitionState], rows: Sequence[object]) -> list[str]:
     """Describe the changes to the log: the new epoch, if any, and the rewritten batch rows."""
     actions = [
         f"epoch {epoch} begins at offset {partition.epochs[-1][1]} of partition {index}"
@@ -196,24 +202,24 @@ def _begun(epoch: int | None, states: Mapping[int, PartitionState], rows: Sequen
     return actions + [f"restored the batch metadata of {format_count(len(rows), 'append')}"] * bool(rows)
 
 
-def carry_out(log: TopicLog, intent: Intent, *, now: int) -> int | None:
+def finish(log: TopicLog, intent: Intent, *, now: int) -> int | None:
     """Finish a repair, if still pending, by rebuilding silver in the new epoch. Return silver's version."""
     for _ in attempts(log.name):
-        known = rebuild.found(log)
-        end = log_end(log, pin=True)
+        known = rebuild.read_rebuild_baseline(log)
+        end = read_log_end(log, pin=True)
         if end.intent is None or end.intent.id != intent.id:
-            return tables.newest_version(log.spark, log.silver)
+            return tables.read_latest_version(log.spark, log.silver)
         version, _ = rebuild.rebuild(
             log,
             end.starts(),
-            merge.places(end),
+            merge.get_end_positions(end),
             known,
             bronze_version=end.version,
             now=now,
             remember=end.deletes_from(),
         )
         if version is not None:
-            state.close(log, intent, now=now)
+            state.complete_intent(log, intent, now=now)
             return version
     raise Conflict(
         f"{log.name}: could not rebuild the latest table after {MAX_ATTEMPTS} conflicts with merges. Try again; the next"
@@ -221,7 +227,9 @@ def carry_out(log: TopicLog, intent: Intent, *, now: int) -> int | None:
     )
 
 
-def _base(log: TopicLog, end: LogEnd, snapshots: Snapshots, spans: Spans) -> tuple[Target | None, bool]:
+def _choose_base_snapshot(
+    log: TopicLog, end: LogEnd, snapshots: Snapshots, spans: MissingRanges
+) -> tuple[RestoreTarget | None, bool]:
     """Choose the snapshot to rebuild from, preferring one that contains the records missing in ``spans``.
 
     Returns:
@@ -234,25 +242,25 @@ def _base(log: TopicLog, end: LogEnd, snapshots: Snapshots, spans: Spans) -> tup
     expired = (
         log.rule.versioned
         and any(partition.deletes_from > partition.origin for partition in states)
-        and not _remembers(log, end)
+        and not _has_deleted_versions(log, end)
     )
-    base = replay.target(log, end, snapshots.live, spans.all) if end.lacks or expired else None
-    replay.require_possible(log, end, base)
+    base = replay.choose_snapshot(log, end, snapshots.live, spans.all) if end.lacks or expired else None
+    replay.require_rebuildable(log, end, base)
     return base, expired and base is None
 
 
-def _remembers(log: TopicLog, end: LogEnd) -> bool:
+def _has_deleted_versions(log: TopicLog, end: LogEnd) -> bool:
     """Return whether silver has the versions of expired deletes: it is merged past them but not past the log end."""
     try:
-        merged = progress(log, from_rows=True)
+        merged = read_progress(log, from_rows=True)
     except Damaged:
         return False
     return all(tail.state.deletes_from <= merged.next[index] <= tail.end for index, tail in end.tails.items())
 
 
-def _told(base: Target | None, ends: Mapping[int, int], loses_versions: bool) -> list[str]:
+def _describe_rebuild(base: RestoreTarget | None, ends: Mapping[int, int], loses_versions: bool) -> list[str]:
     if base is not None:
-        return [replay.done(base, ends)]
+        return [replay.describe(base, ends)]
     warning = (
         "the versions of deleted keys with expired tombstones may have been lost, so a late record could bring such a"
         " key back"
@@ -260,45 +268,45 @@ def _told(base: Target | None, ends: Mapping[int, int], loses_versions: bool) ->
     return ["the latest table was rebuilt", *[warning] * loses_versions]
 
 
-def _changed_by_hand(log: TopicLog, *, with_silver: bool) -> list[str]:
+def _detect_manual_changes(log: TopicLog, *, with_silver: bool) -> list[str]:
     """Detect manual changes to the log from its commit history and, optionally, from silver's merge progress."""
     problems = []
     try:
-        newest_commit(log)
+        check_latest_commit(log)
     except Damaged as error:
         problems.append(str(error))
     if with_silver:
         with contextlib.suppress(Damaged):
-            merged = progress(log, from_rows=True)
+            merged = read_progress(log, from_rows=True)
             try:
-                merge.require_same_log(log, merged, true_end(log))
+                merge.require_same_log(log, merged, scan_log_end(log))
             except Damaged as error:
                 problems.append(str(error))
     return problems
 
 
-def _silver_alone(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired:
+def _repair_silver(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired:
     """Rebuild silver if it does not match the log, which is known to be intact."""
     for _ in attempts(log.name):
-        known = rebuild.found(log)
-        end = log_end(log, pin=True)
+        known = rebuild.read_rebuild_baseline(log)
+        end = read_log_end(log, pin=True)
         state.require_writable(log, end)
-        problems, unverified = _of_silver(log, end, snapshots)
+        problems, unverified = _check_silver(log, end, snapshots)
         if not problems:
-            return Repaired(log.name, [], [UNPROVED] if unverified else [], end.epoch, end.ends(), 0, None)
-        base, loses_versions = _base(log, end, snapshots, Spans())
-        actions = _told(base, end.ends(), loses_versions)
+            return Repaired(log.name, [], [UNVERIFIED] if unverified else [], end.epoch, end.ends(), 0, None)
+        base, loses_versions = _choose_base_snapshot(log, end, snapshots, MissingRanges())
+        actions = _describe_rebuild(base, end.ends(), loses_versions)
         if base is not None:
-            rows = Missing(Spans(), base).batch_rows(log, end)
+            rows = MissingRecords(MissingRanges(), base).batch_rows(log, end)
             intent = restore.begin(log, base, {}, end, mode=KEEP, now=now, more=rows)
             if intent is not None:
-                merged, version = replay.carry_out(log, intent, now=now)
+                merged, version = replay.restore_and_replay(log, intent, now=now)
                 return Repaired(log.name, problems, actions, end.epoch, merged.to_offsets, merged.records, version)
             continue
         version, step = rebuild.rebuild(
             log,
             end.starts(),
-            merge.places(end),
+            merge.get_end_positions(end),
             known,
             bronze_version=end.version,
             now=now,
@@ -309,7 +317,7 @@ def _silver_alone(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired:
     raise Conflict(f"{log.name}: could not rebuild the latest table after {MAX_ATTEMPTS} commit conflicts. Try again.")
 
 
-def _of_silver(log: TopicLog, end: LogEnd, snapshots: Snapshots) -> tuple[list[str], bool]:
+def _check_silver(log: TopicLog, end: LogEnd, snapshots: Snapshots) -> tuple[list[str], bool]:
     """Check silver against an intact log. Return the problems, and whether silver passed without being recomputed.
 
     If no snapshot covers the records removed from the log, only silver's internal consistency can be checked.
@@ -318,21 +326,21 @@ def _of_silver(log: TopicLog, end: LogEnd, snapshots: Snapshots) -> tuple[list[s
         LogIncomplete: the ordering rule has changed, but the log was cleaned and so cannot be used for a rebuild.
     """
     try:
-        merged = progress(log, from_rows=True)
+        merged = read_progress(log, from_rows=True)
         merge.require_same_log(log, merged, end)
-        merge.require_reached(log, merged, end)
+        merge.require_no_gap(log, merged, end)
         if merged.rule != log.rule:
-            state.require_whole(log, log.name, end, remedy=merge.not_whole(log, merged))
-        evolution.require_own(log, merged.version)
+            state.require_complete_log(log, log.name, end, remedy=merge.format_incomplete_log_advice(log, merged))
+        evolution.validate_schema(log, merged.version)
         chosen = (
-            snapshots.base(log, View(end, merged, erased.entries(log.spark, log.root, log.uuid)))
+            snapshots.base(log, TopicView(end, merged, erased.read_erasures(log.spark, log.root, log.uuid)))
             if end.lacks
-            else Chosen()
+            else BaseSnapshot()
         )
         if chosen.base is None and end.lacks:
-            problems = recompute.twice(log, merged)
+            problems = recompute.check_duplicate_keys(log, merged)
             return problems, not problems
-        with tables.door(log.silver):
-            return recompute.compared(log, merged, end, chosen.base).problems, False
+        with tables.translate_errors(log.silver):
+            return recompute.compare_with_log(log, merged, end, chosen.base).problems, False
     except (Damaged, NotFound) as error:
         return [str(error)], False

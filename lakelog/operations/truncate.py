@@ -12,42 +12,42 @@ from dataclasses import dataclass, replace
 
 from lakelog.delta import frames, past, tables
 from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, OffsetOutOfRange, Refused
-from lakelog.latest.progress import progress
+from lakelog.latest.progress import read_progress
 from lakelog.log import cut, state
-from lakelog.log.notes import note
-from lakelog.log.tail import LogEnd, log_end
+from lakelog.log.notes import build_metadata
+from lakelog.log.tail import LogEnd, read_log_end
 from lakelog.model import positions
 from lakelog.model.hints import verify_hint
 from lakelog.model.log_state import TRUNCATE, Intent, PartitionState
-from lakelog.model.positions import SnapshotPlace
+from lakelog.model.positions import SnapshotPosition
 from lakelog.model.topic_log import TopicLog
 from lakelog.reader_results import Truncated
 from lakelog.readers.positions import Registration
 from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.text import choose_hint
 
-Holders = Callable[[], "Held"]
+DependentsLoader = Callable[[], "LogDependents"]
 
 
 @dataclass(frozen=True)
-class Held:
+class LogDependents:
     """What depends on the log: the live snapshots, the named ones among them, and the active consumer groups."""
 
-    snapshots: Sequence[SnapshotPlace]
-    kept: Sequence[SnapshotPlace]
+    snapshots: Sequence[SnapshotPosition]
+    kept: Sequence[SnapshotPosition]
     readers: Sequence[Registration]
 
 
-def new_starts(states: Mapping[int, PartitionState], snapshot: SnapshotPlace) -> dict[int, int]:
+def compute_new_starts(states: Mapping[int, PartitionState], snapshot: SnapshotPosition) -> dict[int, int]:
     """Return the log start offsets after truncating to a snapshot. A start offset never moves back."""
     return {index: max(partition.start, snapshot.ends[index]) for index, partition in sorted(states.items())}
 
 
-def blockers(
+def find_blockers(
     states: Mapping[int, PartitionState],
     log_ends: Mapping[int, int],
     starts: Mapping[int, int],
-    dependents: Held,
+    dependents: LogDependents,
     *,
     versioned: bool,
 ) -> list[str]:
@@ -60,7 +60,7 @@ def blockers(
     for reader in dependents.readers:
         offsets = {index: reader.position.offsets.get(index, 0) for index in states}
         results = {
-            index: positions.stands(
+            index: positions.check_position(
                 partition, log_ends[index], offsets[index], reader.position.epoch, versioned=versioned
             )
             for index, partition in states.items()
@@ -78,14 +78,14 @@ def blockers(
             snapshot.ends[index] >= max(current.complete_from, current.deletes_from)
             for index, current in states.items()
         )
-        if affected and replayable and positions.on_history(states, log_ends, snapshot):
+        if affected and replayable and positions.is_on_history(states, log_ends, snapshot):
             messages.append(
                 f"{snapshot} needs the log from offset {snapshot.ends[affected[0]]} of partition {affected[0]}"
             )
     return messages
 
 
-def require_covered(log: TopicLog, end: LogEnd, dependents: Held) -> None:
+def require_covered(log: TopicLog, end: LogEnd, dependents: LogDependents) -> None:
     """Raise `Damaged` if the log already lacks records that no snapshot covers.
 
     As in Kafka, nothing more is deleted in that state. ``cleanup.policy=delete`` is exempt, since it removes records
@@ -96,7 +96,7 @@ def require_covered(log: TopicLog, end: LogEnd, dependents: Held) -> None:
     if (
         incomplete is not None
         and not log.config.policy("delete")
-        and not positions.covering(states, end.ends(), dependents.snapshots)
+        and not positions.find_covering_snapshots(states, end.ends(), dependents.snapshots)
     ):
         raise Damaged(
             f"{log.name}: {incomplete.missing_description}, and no snapshot holds them. Nothing was deleted. Check the latest"
@@ -106,7 +106,9 @@ def require_covered(log: TopicLog, end: LogEnd, dependents: Held) -> None:
         )
 
 
-def truncate(log: TopicLog, snapshot: SnapshotPlace, holders: Holders, *, dry_run: bool, now: int) -> Truncated:
+def truncate(
+    log: TopicLog, snapshot: SnapshotPosition, holders: DependentsLoader, *, dry_run: bool, now: int
+) -> Truncated:
     """Advance each partition's log start offset to a snapshot's end offset, and remove the records below it.
 
     Args:
@@ -126,15 +128,15 @@ def truncate(log: TopicLog, snapshot: SnapshotPlace, holders: Holders, *, dry_ru
     without being read; only files that span the new start are rewritten.
     """
     for _ in attempts(log.name):
-        end = log_end(log, pin=True)
+        end = read_log_end(log, pin=True)
         if not dry_run:
             state.require_writable(log, end)
-        planned = _planned(log, end, snapshot, holders())
+        planned = _plan(log, end, snapshot, holders())
         if dry_run or planned.from_offsets == planned.to_offsets:
             return planned if dry_run else replace(planned, dry_run=False)
-        _refuse(log, planned)
+        _raise_if_blocked(log, planned)
         starts = planned.to_offsets
-        merged = progress(log, from_rows=True).next
+        merged = read_progress(log, from_rows=True).next
         if any(merged[index] < start for index, start in starts.items()):
             raise Conflict(
                 f"{log.name}: another process rewound the latest table to before {snapshot}. Nothing was changed."
@@ -143,7 +145,7 @@ def truncate(log: TopicLog, snapshot: SnapshotPlace, holders: Holders, *, dry_ru
         intent = Intent(TRUNCATE, uuid.uuid4().hex, {"snapshot": str(snapshot)})
         states = {index: tail.state.truncate_below(starts[index], intent) for index, tail in end.tails.items()}
         if state.change_state(log, end, states, "intent", now=now):
-            carry_out(log, log_end(log, pin=True), intent, now=now)
+            finish(log, read_log_end(log, pin=True), intent, now=now)
             return replace(planned, dry_run=False)
     raise Conflict(
         f"{log.name}: could not start the truncation after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
@@ -151,10 +153,10 @@ def truncate(log: TopicLog, snapshot: SnapshotPlace, holders: Holders, *, dry_ru
     )
 
 
-def _require_sound(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, dependents: Held) -> None:
+def _require_consistent(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, dependents: LogDependents) -> None:
     """Check that earlier removals are covered by a snapshot, and that the log has not diverged from ``snapshot``."""
     require_covered(log, end, dependents)
-    if not positions.on_history({index: tail.state for index, tail in end.tails.items()}, end.ends(), snapshot):
+    if not positions.is_on_history({index: tail.state for index, tail in end.tails.items()}, end.ends(), snapshot):
         raise OffsetOutOfRange(
             f"{log.name}: {snapshot} contains records that a restore removed from the log. Nothing was changed."
             " Truncate to a snapshot of the current log.",
@@ -164,13 +166,13 @@ def _require_sound(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, dependen
         )
 
 
-def require_possible(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, dependents: Held) -> None:
+def require_truncatable(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, dependents: LogDependents) -> None:
     """Run the checks of `truncate` without any I/O."""
     states = {index: tail.state for index, tail in end.tails.items()}
-    _require_sound(log, end, snapshot, dependents)
-    starts = new_starts(states, snapshot)
-    blocking = blockers(states, end.ends(), starts, dependents, versioned=log.rule.versioned)
-    _refuse(
+    _require_consistent(log, end, snapshot, dependents)
+    starts = compute_new_starts(states, snapshot)
+    blocking = find_blockers(states, end.ends(), starts, dependents, versioned=log.rule.versioned)
+    _raise_if_blocked(
         log,
         Truncated(
             log.name,
@@ -182,12 +184,12 @@ def require_possible(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, depend
             0,
             blocking,
             True,
-            _refusal(log.name, snapshot, blocking),
+            _format_blocked_message(log.name, snapshot, blocking),
         ),
     )
 
 
-def _refusal(topic: str, snapshot: SnapshotPlace, blocking: Sequence[str]) -> str | None:
+def _format_blocked_message(topic: str, snapshot: SnapshotPosition, blocking: Sequence[str]) -> str | None:
     """Return the error message for a blocked truncation, or None if nothing blocks it."""
     if not blocking:
         return None
@@ -199,7 +201,7 @@ def _refusal(topic: str, snapshot: SnapshotPlace, blocking: Sequence[str]) -> st
     )
 
 
-def _refuse(log: TopicLog, planned: Truncated) -> None:
+def _raise_if_blocked(log: TopicLog, planned: Truncated) -> None:
     if planned.refusal is not None:
         raise Refused(
             f"{log.name}: {planned.refusal}",
@@ -210,13 +212,13 @@ def _refuse(log: TopicLog, planned: Truncated) -> None:
         )
 
 
-def _planned(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, dependents: Held) -> Truncated:
-    _require_sound(log, end, snapshot, dependents)
+def _plan(log: TopicLog, end: LogEnd, snapshot: SnapshotPosition, dependents: LogDependents) -> Truncated:
+    _require_consistent(log, end, snapshot, dependents)
     states = {index: tail.state for index, tail in end.tails.items()}
-    starts = new_starts(states, snapshot)
+    starts = compute_new_starts(states, snapshot)
     parts, blocking = (
-        _below(log, end, starts),
-        blockers(states, end.ends(), starts, dependents, versioned=log.rule.versioned),
+        _find_segments_below(log, end, starts),
+        find_blockers(states, end.ends(), starts, dependents, versioned=log.rule.versioned),
     )
     return Truncated(
         log.name,
@@ -228,12 +230,12 @@ def _planned(log: TopicLog, end: LogEnd, snapshot: SnapshotPlace, dependents: He
         sum(part.whole for part in parts),
         blocking,
         True,
-        _refusal(log.name, snapshot, blocking),
+        _format_blocked_message(log.name, snapshot, blocking),
     )
 
 
 @dataclass(frozen=True)
-class _Part:
+class _SegmentPart:
     """The part of a segment below the new log start offset. Its size in bytes is estimated from its share of rows."""
 
     partition: int
@@ -243,17 +245,17 @@ class _Part:
     whole: bool
 
 
-def _below(log: TopicLog, end: LogEnd, starts: Mapping[int, int]) -> list[_Part]:
+def _find_segments_below(log: TopicLog, end: LogEnd, starts: Mapping[int, int]) -> list[_SegmentPart]:
     """Find the segments with rows below ``starts``, with one Spark job over their offsets."""
     from pyspark.sql import functions as F
 
     moved = [index for index, tail in end.tails.items() if tail.end and starts[index] > tail.state.origin]
     if not moved:
         return []
-    limits = frames.small_frame(
+    limits = frames.create_local_frame(
         log.spark, "l_partition INT, l_start BIGINT", [(index, starts[index]) for index in moved]
     )
-    rows = past.pinned(log.spark, log.table, end.version).filter(
+    rows = past.read_pinned(log.spark, log.table, end.version).filter(
         F.col("partition").isin(moved) & (F.col("segment") >= 0)
     )
     rows = rows.filter(F.col("segment") < max(starts.values())).join(
@@ -273,11 +275,11 @@ def _below(log: TopicLog, end: LogEnd, starts: Mapping[int, int]) -> list[_Part]
         F.sum(share).cast("bigint").alias("octets"),
         F.max("last").alias("last"),
     )
-    with tables.door(log.table):
+    with tables.translate_errors(log.table):
         collected = parts.filter("below > 0").orderBy("partition", "segment").collect()
     # The batch row of a partition's last append must stay, because the log end is read from it.
     return [
-        _Part(
+        _SegmentPart(
             row["partition"],
             row["segment"],
             row["records"],
@@ -288,13 +290,13 @@ def _below(log: TopicLog, end: LogEnd, starts: Mapping[int, int]) -> list[_Part]
     ]
 
 
-def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> int:
+def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> int:
     """Finish a pending truncation and return the number of records removed. Idempotent.
 
     Retention and `delete_records` use the same intent; see `lakelog.cleaning.retention`.
     """
     removed = remove_below(log, end, intent.id)
-    state.close(log, intent, now=now)
+    state.complete_intent(log, intent, now=now)
     return removed
 
 
@@ -306,13 +308,13 @@ def remove_below(log: TopicLog, end: LogEnd, identity: str) -> int:
     """
     for attempt in attempts(log.name):
         if attempt:
-            end = log_end(log, pin=True)
+            end = read_log_end(log, pin=True)
         starts = end.starts()
-        parts = _below(log, end, starts)
-        metadata = note("truncate", id=identity, checked=end.version, ends=end.ends())
+        parts = _find_segments_below(log, end, starts)
+        metadata = build_metadata("truncate", id=identity, checked=end.version, ends=end.ends())
         try:
             full_segments = [(part.partition, part.segment) for part in parts if part.whole]
-            if full_segments and not cut.drop(log, end, full_segments, user_metadata=metadata):
+            if full_segments and not cut.drop_segments(log, end, full_segments, user_metadata=metadata):
                 continue
             partial = {
                 part.partition
@@ -320,7 +322,7 @@ def remove_below(log: TopicLog, end: LogEnd, identity: str) -> int:
                 if not part.whole and (part.records or starts[part.partition] < end.tails[part.partition].end)
             }
             if partial:
-                cut.remove(log, _rest(end, sorted(partial)), user_metadata=metadata)
+                cut.delete_rows(log, _build_remainder_condition(end, sorted(partial)), user_metadata=metadata)
         except Conflict as error:
             if error.name == TABLE_LOCKED:
                 raise Conflict(
@@ -336,7 +338,7 @@ def remove_below(log: TopicLog, end: LogEnd, identity: str) -> int:
     )
 
 
-def _rest(end: LogEnd, partitions: Sequence[int]) -> str:
+def _build_remainder_condition(end: LogEnd, partitions: Sequence[int]) -> str:
     """Return a SQL condition for the rows below the log start offsets, except each partition's last batch row.
 
     The epoch limit protects records appended after a concurrent restore restarted the log at a lower offset.

@@ -14,9 +14,9 @@ from lakelog.delta import table_properties
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION
 from lakelog.errors import Conflict
 from lakelog.latest import upsert, views
-from lakelog.latest.progress import Progress, progress
+from lakelog.latest.progress import Progress, read_progress
 from lakelog.log import bronze, state
-from lakelog.log.tail import log_end
+from lakelog.log.tail import read_log_end
 from lakelog.model.topic_log import TopicLog
 from lakelog.retry import MAX_ATTEMPTS, attempts
 
@@ -36,28 +36,28 @@ def upgrade(log: TopicLog, *, now: int) -> list[str]:
     Cost: two commits per table, a small file per partition, and one statement per catalog view.
     """
     changes = []
-    if _give_states(log, now=now):
+    if _write_state_rows(log, now=now):
         changes.append(f"{log.table}: a state row for each partition")
-    if _format(log, silver_too=False) < FORMAT_VERSION:
+    if _read_format(log, silver_too=False) < FORMAT_VERSION:
         table_properties.change(log.spark, log.table, {FORMAT: str(FORMAT_VERSION)})
         changes.append(f"{log.table}: format {FORMAT_VERSION}")
-    if _format(log, silver_too=True) < FORMAT_VERSION:
-        _give_batches(log, now=now)
+    if _read_format(log, silver_too=True) < FORMAT_VERSION:
+        _record_merged_batches(log, now=now)
         table_properties.change(log.spark, log.silver, {FORMAT: str(FORMAT_VERSION)})
         changes.append(f"{log.silver}: format {FORMAT_VERSION}")
     views.create(log.spark, log.name, log.root, log.silver, log.table, log.types)
     return changes
 
 
-def _format(log: TopicLog, *, silver_too: bool) -> int:
+def _read_format(log: TopicLog, *, silver_too: bool) -> int:
     tables = [log.table, log.silver] if silver_too else [log.table]
     return min(int((table_properties.read(log.spark, table) or {}).get(FORMAT, "1")) for table in tables)
 
 
-def _give_states(log: TopicLog, *, now: int) -> bool:
+def _write_state_rows(log: TopicLog, *, now: int) -> bool:
     """Write a state row for every partition that has none. Return whether any was written."""
     for _ in attempts(log.name):
-        end = log_end(log)
+        end = read_log_end(log)
         old = {index: tail.state for index, tail in end.tails.items() if not tail.state.sequence}
         if not old:
             return False
@@ -72,13 +72,13 @@ def _give_states(log: TopicLog, *, now: int) -> bool:
     )
 
 
-def _give_batches(log: TopicLog, *, now: int) -> None:
+def _record_merged_batches(log: TopicLog, *, now: int) -> None:
     """Record the last merged append of each partition in silver's control rows."""
     for _ in attempts(log.name):
-        before = progress(log, from_rows=True)
-        end = log_end(log, pin=True)
+        before = read_progress(log, from_rows=True)
+        end = read_log_end(log, pin=True)
         merged = {index: offset - 1 for index, offset in before.next.items() if offset > 0}
-        batches = bronze.batches_at(log, merged, end.version) if merged else {}
+        batches = bronze.find_batches_ending_at(log, merged, end.version) if merged else {}
         marks = {
             index: dataclasses.replace(
                 mark, control=json.dumps({**before.controls[index], "batch": batches.get(index)}, sort_keys=True)

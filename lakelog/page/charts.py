@@ -36,12 +36,12 @@ STYLE = {
     "axes.unicode_minus": False,
     "timezone": "UTC",
 }
-WIDTH, WIDER, HEIGHT, ROW = 5.6, 11.4, 2.1, 0.25
+WIDTH, FULL_WIDTH, HEIGHT, ROW_HEIGHT = 5.6, 11.4, 2.1, 0.25
 # The label for the time that a run spends outside its steps.
-AROUND = "overhead"
+OVERHEAD = "overhead"
 
 
-def require() -> None:
+def require_matplotlib() -> None:
     """Raise `NotReady` if Matplotlib is not installed."""
     try:
         import matplotlib.figure  # noqa: F401
@@ -51,22 +51,22 @@ def require() -> None:
         ) from error
 
 
-def octets(number: float) -> str:
+def format_bytes(number: float) -> str:
     """Format an axis tick as a size: ``1.2 MB``."""
     return format_size(round(number))
 
 
-def whole(number: float) -> str:
+def format_integer(number: float) -> str:
     """Format an axis tick as an integer: ``12,345``."""
     return f"{number:,.0f}"
 
 
-def share(number: float) -> str:
+def format_percent(number: float) -> str:
     """Format a fraction as a percentage: ``40%``."""
     return f"{number:.0%}"
 
 
-def lines(
+def draw_lines(
     series: Mapping[str, Series], *, alt_text: str, formatter: Callable[[float], str], y_max: float | None = None
 ) -> str:
     """Draw time series as step lines.
@@ -77,23 +77,23 @@ def lines(
         formatter: Formats the ticks of the y axis.
         y_max: The top of the y axis. By default it fits the values.
     """
-    with _drawing(alt_text) as (figure, axes, out):
+    with _create_figure(alt_text) as (figure, axes, out):
         for colour, (name, points) in zip(COLOURS, series.items(), strict=False):
-            times, values = [_days(at) for at, _ in points], [value for _, value in points]
+            times, values = [_to_days(at) for at, _ in points], [value for _, value in points]
             axes.step(times, values, where="post", color=colour, linewidth=1.4, label=name, clip_on=False)
             size = 2.4 if len(points) < 60 else 0
             axes.plot(times, values, linestyle="none", marker="o", markersize=size, color=colour, clip_on=False)
         highest = max((value for points in series.values() for _, value in points), default=0)
         axes.set_ylim(0, y_max or 1.12 * highest or 1)
-        _scale(axes, formatter, whole_numbers=formatter is whole)
-        _times(axes)
+        _format_y_axis(axes, formatter, whole_numbers=formatter is format_integer)
+        _format_time_axis(axes)
         if len(series) > 1:
-            _legend(axes, len(series))
-        _saved(figure, out, alt_text)
+            _add_legend(axes, len(series))
+        _save_svg(figure, out, alt_text)
     return out.getvalue()
 
 
-def bars(runs: Sequence[tuple[datetime.datetime, Mapping[str, float], bool]], *, alt_text: str) -> str:
+def draw_bars(runs: Sequence[tuple[datetime.datetime, Mapping[str, float], bool]], *, alt_text: str) -> str:
     """Draw a stacked bar of step durations for each run, with a cross above the unsuccessful runs.
 
     Args:
@@ -101,10 +101,10 @@ def bars(runs: Sequence[tuple[datetime.datetime, Mapping[str, float], bool]], *,
         alt_text: The description for screen readers.
     """
     steps = list(dict.fromkeys(step for _, seconds, _ in runs for step in seconds))
-    with _drawing(alt_text) as (figure, axes, out):
+    with _create_figure(alt_text) as (figure, axes, out):
         bottoms = [0.0] * len(runs)
         colours = [
-            GREY if step == AROUND else COLOURS[position % (len(COLOURS) - 1)] for position, step in enumerate(steps)
+            GREY if step == OVERHEAD else COLOURS[position % (len(COLOURS) - 1)] for position, step in enumerate(steps)
         ]
         for colour, step in zip(colours, steps, strict=True):
             heights = [seconds.get(step, 0.0) for _, seconds, _ in runs]
@@ -132,13 +132,13 @@ def bars(runs: Sequence[tuple[datetime.datetime, Mapping[str, float], bool]], *,
         one_day = len({at.date() for at, _, _ in runs}) == 1
         tick_format = "%H:%M" if one_day else "%m-%d\n%H:%M"
         axes.set_xticks(list(ticks), [runs[index][0].strftime(tick_format) for index in ticks])
-        _scale(axes, lambda seconds: f"{seconds:g} s")
-        _legend(axes, len(steps) + bool(failed))
-        _saved(figure, out, alt_text)
+        _format_y_axis(axes, lambda seconds: f"{seconds:g} s")
+        _add_legend(axes, len(steps) + bool(failed))
+        _save_svg(figure, out, alt_text)
     return out.getvalue()
 
 
-def lives(
+def draw_lifetimes(
     rows: Sequence[tuple[str, datetime.datetime, datetime.datetime | None, bool]],
     now: datetime.datetime,
     *,
@@ -156,31 +156,33 @@ def lives(
     # A snapshot may be kept for years. Limit the axis so that the shorter lifetimes stay visible.
     span = max(now - first, datetime.timedelta(minutes=10))
     edge = min(last, now + 3 * span) + span * 0.08
-    with _drawing(alt_text, width=WIDER, height=0.6 + ROW * max(len(rows), 2)) as (figure, axes, out):
+    with _create_figure(alt_text, width=FULL_WIDTH, height=0.6 + ROW_HEIGHT * max(len(rows), 2)) as (figure, axes, out):
         for index, (_, begin, end, kept) in enumerate(rows):
             continues = end is None or end > edge
             stop = edge if end is None or end > edge else end
             style: dict[str, Any] = (
                 {"color": COLOURS[0]} if kept else {"facecolor": "#cfe3f1", "edgecolor": COLOURS[0], "hatch": "////"}
             )
-            axes.barh(index, _days(stop) - _days(begin), left=_days(begin), height=0.55, linewidth=0.6, **style)
+            axes.barh(
+                index, _to_days(stop) - _to_days(begin), left=_to_days(begin), height=0.55, linewidth=0.6, **style
+            )
             if continues:
-                axes.plot([_days(edge)], [index], marker=">", markersize=5, color=COLOURS[0], clip_on=False)
-        axes.axvline(_days(now), color=FAILED, linewidth=1.2)
-        axes.annotate("now", (_days(now), -0.75), color=FAILED, ha="center", va="bottom", annotation_clip=False)
+                axes.plot([_to_days(edge)], [index], marker=">", markersize=5, color=COLOURS[0], clip_on=False)
+        axes.axvline(_to_days(now), color=FAILED, linewidth=1.2)
+        axes.annotate("now", (_to_days(now), -0.75), color=FAILED, ha="center", va="bottom", annotation_clip=False)
         axes.set_ylim(len(rows) - 0.4, -0.7)
         axes.set_yticks(range(len(rows)), [_shorten_label(name) for name, _, _, _ in rows])
-        axes.set_xlim(_days(first - span * 0.03), _days(edge))
+        axes.set_xlim(_to_days(first - span * 0.03), _to_days(edge))
         axes.tick_params(axis="y", length=0)
         axes.grid(axis="x", color=FAINT, linewidth=0.7)
         axes.spines["left"].set_visible(False)
-        _times(axes)
-        _saved(figure, out, alt_text)
+        _format_time_axis(axes)
+        _save_svg(figure, out, alt_text)
     return out.getvalue()
 
 
 @contextlib.contextmanager
-def _drawing(
+def _create_figure(
     alt_text: str, *, width: float = WIDTH, height: float = HEIGHT
 ) -> Iterator[tuple[Figure, Axes, io.StringIO]]:
     import matplotlib
@@ -200,12 +202,12 @@ def _shorten_label(label: str) -> str:
     return label if len(label) < 28 else f"{label[:26]}…"
 
 
-def _days(at: datetime.datetime) -> float:
+def _to_days(at: datetime.datetime) -> float:
     """Convert a time to Matplotlib's unit, days since the epoch."""
     return (at - EPOCH) / datetime.timedelta(days=1)
 
 
-def _scale(axes: Axes, formatter: Callable[[float], str], *, whole_numbers: bool = False) -> None:
+def _format_y_axis(axes: Axes, formatter: Callable[[float], str], *, whole_numbers: bool = False) -> None:
     from matplotlib.ticker import FuncFormatter, MaxNLocator
 
     axes.yaxis.set_major_locator(MaxNLocator(nbins=4, integer=whole_numbers))
@@ -213,7 +215,7 @@ def _scale(axes: Axes, formatter: Callable[[float], str], *, whole_numbers: bool
     axes.grid(axis="y", color=FAINT, linewidth=0.7)
 
 
-def _times(axes: Axes) -> None:
+def _format_time_axis(axes: Axes) -> None:
     from matplotlib.dates import AutoDateLocator, ConciseDateFormatter
 
     locator = AutoDateLocator(minticks=3, maxticks=6)
@@ -221,7 +223,7 @@ def _times(axes: Axes) -> None:
     axes.xaxis.set_major_formatter(ConciseDateFormatter(locator))
 
 
-def _legend(axes: Axes, entries: int) -> None:
+def _add_legend(axes: Axes, entries: int) -> None:
     axes.legend(
         loc="lower left",
         bbox_to_anchor=(0, 1.0),
@@ -233,7 +235,7 @@ def _legend(axes: Axes, entries: int) -> None:
     )
 
 
-def _saved(figure: Figure, out: io.StringIO, alt_text: str) -> None:
+def _save_svg(figure: Figure, out: io.StringIO, alt_text: str) -> None:
     """Write a figure as an inline SVG element with an ARIA label, and without a prolog or unreferenced ids."""
     import html
 

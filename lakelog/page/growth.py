@@ -12,11 +12,11 @@ from lakelog.model.json_values import EPOCH
 # (time, value) points, oldest first.
 Series = list[tuple[datetime.datetime, float]]
 # The Delta operation metrics for bytes added and removed. Their names differ by operation.
-CAME = ("numOutputBytes", "numTargetBytesAdded", "numAddedBytes", "restoredFilesSize")
-WENT = ("numTargetBytesRemoved", "numRemovedBytes", "removedFilesSize")
+ADDED_METRICS = ("numOutputBytes", "numTargetBytesAdded", "numAddedBytes", "restoredFilesSize")
+REMOVED_METRICS = ("numTargetBytesRemoved", "numRemovedBytes", "removedFilesSize")
 
 
-def moment(ms: int) -> datetime.datetime:
+def from_epoch_ms(ms: int) -> datetime.datetime:
     """Convert epoch milliseconds to a UTC datetime."""
     return EPOCH + datetime.timedelta(milliseconds=ms)
 
@@ -31,7 +31,7 @@ class Commit:
     metrics: dict[str, str]
 
 
-def sizes(commits: Sequence[Commit], current_size: int) -> Series:
+def build_size_series(commits: Sequence[Commit], current_size: int) -> Series:
     """Compute a table's size after each commit, working backwards until a commit does not report its size change.
 
     Args:
@@ -41,18 +41,20 @@ def sizes(commits: Sequence[Commit], current_size: int) -> Series:
     points: Series = []
     size = current_size
     for commit in commits:
-        points.append((moment(commit.at), float(size)))
-        change = _changed(commit)
+        points.append((from_epoch_ms(commit.at), float(size)))
+        change = _get_size_change(commit)
         if change is None or size - change < 0:
             break
         size -= change
     return points[::-1]
 
 
-def _changed(commit: Commit) -> int | None:
+def _get_size_change(commit: Commit) -> int | None:
     """Return the change in bytes that a commit made, or None if it is unknown."""
-    added = next((int(commit.metrics[name]) for name in CAME if _is_number(commit.metrics.get(name))), None)
-    removed = next((int(commit.metrics[name]) for name in WENT if _is_number(commit.metrics.get(name))), None)
+    added = next((int(commit.metrics[name]) for name in ADDED_METRICS if _is_number(commit.metrics.get(name))), None)
+    removed = next(
+        (int(commit.metrics[name]) for name in REMOVED_METRICS if _is_number(commit.metrics.get(name))), None
+    )
     if added is None and removed is None:
         # Metadata changes and VACUUM leave the live files unchanged.
         metadata_operations = ("SET ", "UNSET ", "VACUUM", "CHANGE ", "ADD ", "UPGRADE", "CREATE TABLE", "COMPUTE ")
@@ -64,51 +66,51 @@ def _is_number(text: object) -> bool:
     return isinstance(text, (str, int)) and str(text).isdecimal()
 
 
-def started(run: Mapping[str, Any]) -> datetime.datetime:
+def get_start_time(run: Mapping[str, Any]) -> datetime.datetime:
     """Return a run's start time."""
     return datetime.datetime.fromisoformat(str(run["started_at"]))
 
 
-def ended(run: Mapping[str, Any]) -> datetime.datetime:
+def get_end_time(run: Mapping[str, Any]) -> datetime.datetime:
     """Return a run's end time."""
     return datetime.datetime.fromisoformat(str(run["ended_at"]))
 
 
-def waiting(runs: Sequence[Mapping[str, Any]]) -> Series:
+def build_lag_series(runs: Sequence[Mapping[str, Any]]) -> Series:
     """Return the number of unmerged offsets before and after each run."""
     points: Series = []
     for run in runs:
-        for phase, at in (("before", started(run)), ("after", ended(run))):
-            lag = _behind(run.get(phase) or {})
+        for phase, at in (("before", get_start_time(run)), ("after", get_end_time(run))):
+            lag = _count_unmerged(run.get(phase) or {})
             if lag is not None:
                 points.append((at, lag))
     return points
 
 
-def _behind(state: Mapping[str, Any]) -> int | None:
+def _count_unmerged(state: Mapping[str, Any]) -> int | None:
     ends, merged = state.get("ends"), state.get("merged")
     if not isinstance(ends, dict) or not isinstance(merged, dict):
         return None
     return sum(int(end) - int(merged.get(index, 0)) for index, end in ends.items())
 
 
-def log_end(runs: Sequence[Mapping[str, Any]]) -> Series:
+def build_log_end_series(runs: Sequence[Mapping[str, Any]]) -> Series:
     """Return the sum of the log end offsets after each run. A restore can lower it."""
-    states = [(ended(run), (run.get("after") or {}).get("ends")) for run in runs]
+    states = [(get_end_time(run), (run.get("after") or {}).get("ends")) for run in runs]
     return [(at, float(sum(ends.values()))) for at, ends in states if isinstance(ends, dict)]
 
 
-def log_octets(runs: Sequence[Mapping[str, Any]]) -> Series:
+def build_log_size_series(runs: Sequence[Mapping[str, Any]]) -> Series:
     """Return the bytes of keys, values and headers in the log after each run's clean step."""
-    return [(ended(run), float(run["octets"]["log"])) for run in runs if "log" in (run.get("octets") or {})]
+    return [(get_end_time(run), float(run["octets"]["log"])) for run in runs if "log" in (run.get("octets") or {})]
 
 
-def dirty_ratio(runs: Sequence[Mapping[str, Any]]) -> Series:
+def build_dirty_ratio_series(runs: Sequence[Mapping[str, Any]]) -> Series:
     """Return the highest dirty ratio of any partition before each run's clean step."""
     points: Series = []
     for run in runs:
         for step in run.get("steps", []):
             partitions = (step.get("report") or {}).get("partitions") if step["step"] == "clean" else None
             if partitions:
-                points.append((started(run), max(float(partition["dirty_ratio"]) for partition in partitions)))
+                points.append((get_start_time(run), max(float(partition["dirty_ratio"]) for partition in partitions)))
     return points

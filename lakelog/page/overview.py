@@ -12,19 +12,19 @@ from typing import Any, TypeVar
 from lakelog.delta.reader import open_table, select_if_exists
 from lakelog.errors import LakelogError, NotFound
 from lakelog.lake.lake import Lake
-from lakelog.model.names import TableRef, literal
+from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.snapshot_id import FOREVER
 from lakelog.page import growth
 from lakelog.page.growth import Series
 from lakelog.status_results import TopicStatus
 
 # The maximum number of runs, commits and verdicts read per topic.
-RUNS, COMMITS, VERDICTS = 200, 500, 30
-Made = TypeVar("Made")
+MAX_RUNS, MAX_COMMITS, MAX_VERDICTS = 200, 500, 30
+T = TypeVar("Made")
 
 
 @dataclass(frozen=True)
-class SnapshotLife:
+class SnapshotLifetime:
     """A snapshot's lifetime. ``until`` is None for no expiry. Unless ``kept``, retention may remove it earlier."""
 
     name: str
@@ -39,7 +39,7 @@ class SnapshotLife:
 
 
 @dataclass(frozen=True)
-class Reader:
+class ConsumerGroup:
     """A consumer group: its lag in offsets, its last commit, and whether it still blocks truncation (``holds``)."""
 
     group: str
@@ -64,9 +64,9 @@ class TopicView:
     status: TopicStatus | None = None
     error: LakelogError | None = None
     runs: list[dict[str, Any]] = field(default_factory=list)
-    snapshots: list[SnapshotLife] = field(default_factory=list)
+    snapshots: list[SnapshotLifetime] = field(default_factory=list)
     verdicts: list[dict[str, Any]] = field(default_factory=list)
-    readers: list[Reader] = field(default_factory=list)
+    readers: list[ConsumerGroup] = field(default_factory=list)
     growth: dict[str, Series] = field(default_factory=dict)
     unread: list[str] = field(default_factory=list)
 
@@ -85,7 +85,7 @@ class Overview:
     topics: list[TopicView]
 
 
-def overview(lake: Lake, statuses: Mapping[str, TopicStatus | LakelogError]) -> Overview:
+def read_overview(lake: Lake, statuses: Mapping[str, TopicStatus | LakelogError]) -> Overview:
     """Read the page's data, given each topic's status or the error that reading it raised.
 
     Cost: per topic, four small queries on the lake's metadata tables and the history of two tables. No topic data is
@@ -93,21 +93,23 @@ def overview(lake: Lake, statuses: Mapping[str, TopicStatus | LakelogError]) -> 
     """
     now = lake.clock()
     return Overview(
-        lake.root, growth.moment(now), [_topic(lake, name, status, now) for name, status in statuses.items()]
+        lake.root,
+        growth.from_epoch_ms(now),
+        [_read_topic(lake, name, status, now) for name, status in statuses.items()],
     )
 
 
-def _topic(lake: Lake, name: str, status: TopicStatus | LakelogError, now: int) -> TopicView:
+def _read_topic(lake: Lake, name: str, status: TopicStatus | LakelogError, now: int) -> TopicView:
     view = TopicView(name)
 
-    def try_read(section: str, read: Callable[[], Made], default: Made) -> Made:
+    def try_read(section: str, read: Callable[[], T], default: T) -> T:
         try:
             return read()
         except LakelogError as error:
             view.unread.append(f"{section}: {error}")
             return default
 
-    view.runs = try_read("runs", lambda: _runs(lake, name), [])
+    view.runs = try_read("runs", lambda: _read_runs(lake, name), [])
     try:
         if isinstance(status, LakelogError):
             raise status
@@ -115,25 +117,33 @@ def _topic(lake: Lake, name: str, status: TopicStatus | LakelogError, now: int) 
     except LakelogError as error:
         view.error = error
         return view
-    view.status, predicate = status, f"uuid = {literal(topic.uuid)}"
+    view.status, predicate = status, f"uuid = {quote_literal(topic.uuid)}"
     retention = topic.config.number("snapshot.retention.ms")
-    view.snapshots = try_read("snapshots", lambda: _snapshots(lake, predicate, retention), [])
-    view.verdicts = try_read("verdicts", lambda: _verdicts(lake, predicate), [])
+    view.snapshots = try_read("snapshots", lambda: _read_snapshots(lake, predicate, retention), [])
+    view.verdicts = try_read("verdicts", lambda: _read_verdicts(lake, predicate), [])
     offsets_retention = topic.config.number("offsets.retention.ms")
-    view.readers = try_read("readers", lambda: _readers(lake, predicate, status, now, offsets_retention), [])
+    view.readers = try_read(
+        "readers", lambda: _read_consumer_groups(lake, predicate, status, now, offsets_retention), []
+    )
     for table in ("bronze", "silver"):
         ref = TableRef.of(lake.root, name, table)
-        view.growth[table] = try_read(f"the history of {table}", partial(_sizes, lake, ref), [])
+        view.growth[table] = try_read(f"the history of {table}", partial(_read_sizes, lake, ref), [])
     return view
 
 
-def _runs(lake: Lake, topic: str) -> list[dict[str, Any]]:
-    table, predicate = TableRef.of(lake.root, "_lakelog", "runs"), f"verb = 'run' AND topic = {literal(topic)}"
+def _read_runs(lake: Lake, topic: str) -> list[dict[str, Any]]:
+    table, predicate = TableRef.of(lake.root, "_lakelog", "runs"), f"verb = 'run' AND topic = {quote_literal(topic)}"
     reports = []
-    for row in _select(lake, table, "report", predicate, f"ORDER BY started_at DESC LIMIT {RUNS}"):
+    for row in _select(lake, table, "report", predicate, f"ORDER BY started_at DESC LIMIT {MAX_RUNS}"):
         try:
             report = json.loads(row["report"])
-            growth.started(report), growth.ended(report), report["steps"], report["outcome"], float(report["seconds"])
+            (
+                growth.get_start_time(report),
+                growth.get_end_time(report),
+                report["steps"],
+                report["outcome"],
+                float(report["seconds"]),
+            )
         except (ValueError, KeyError, TypeError):
             # Skip rows that are not lakelog run reports.
             continue
@@ -141,7 +151,7 @@ def _runs(lake: Lake, topic: str) -> list[dict[str, Any]]:
     return reports
 
 
-def _snapshots(lake: Lake, predicate: str, retention: int) -> list[SnapshotLife]:
+def _read_snapshots(lake: Lake, predicate: str, retention: int) -> list[SnapshotLifetime]:
     times = "unix_millis(created_at) AS created, unix_millis(kept_until) AS until"
     table = TableRef.of(lake.root, "_lakelog", "snapshots")
     rows = _select(lake, table, f"name, id, version, form, automatic, note, {times}", predicate, "ORDER BY created, id")
@@ -153,12 +163,12 @@ def _snapshots(lake: Lake, predicate: str, retention: int) -> list[SnapshotLife]
         created, kept = int(row["created"]), row["until"] is not None
         until = int(row["until"]) if kept else FOREVER if retention < 0 else created + retention
         snapshots.append(
-            SnapshotLife(
+            SnapshotLifetime(
                 row["name"] or row["id"],
                 row["id"],
                 row["version"],
-                growth.moment(created),
-                None if until >= FOREVER else growth.moment(until),
+                growth.from_epoch_ms(created),
+                None if until >= FOREVER else growth.from_epoch_ms(until),
                 kept,
                 row["form"],
                 bool(row["automatic"]),
@@ -168,9 +178,9 @@ def _snapshots(lake: Lake, predicate: str, retention: int) -> list[SnapshotLife]
     return snapshots
 
 
-def _verdicts(lake: Lake, predicate: str) -> list[dict[str, Any]]:
+def _read_verdicts(lake: Lake, predicate: str) -> list[dict[str, Any]]:
     table, ms = TableRef.of(lake.root, "_lakelog", "verdicts"), "unix_millis(`at`)"
-    newest = f"ORDER BY ms DESC LIMIT {VERDICTS}"
+    newest = f"ORDER BY ms DESC LIMIT {MAX_VERDICTS}"
     runs = _select(lake, table, f"run, door, outcome, version, {ms} AS ms", f"{predicate} AND rule IS NULL", newest)
     if not runs:
         return []
@@ -190,7 +200,9 @@ def _verdicts(lake: Lake, predicate: str) -> list[dict[str, Any]]:
     return runs
 
 
-def _readers(lake: Lake, predicate: str, status: TopicStatus, now: int, retention_ms: int) -> list[Reader]:
+def _read_consumer_groups(
+    lake: Lake, predicate: str, status: TopicStatus, now: int, retention_ms: int
+) -> list[ConsumerGroup]:
     table = TableRef.of(lake.root, "_lakelog", "positions")
     groups = []
     for row in _select(
@@ -202,15 +214,17 @@ def _readers(lake: Lake, predicate: str, status: TopicStatus, now: int, retentio
             for partition in status.partitions
         )
         groups.append(
-            Reader(row["group_id"], behind, growth.moment(int(row["ms"])), now < int(row["ms"]) + retention_ms)
+            ConsumerGroup(
+                row["group_id"], behind, growth.from_epoch_ms(int(row["ms"])), now < int(row["ms"]) + retention_ms
+            )
         )
     return groups
 
 
-def _sizes(lake: Lake, table: TableRef) -> Series:
+def _read_sizes(lake: Lake, table: TableRef) -> Series:
     try:
         opened = open_table(lake.spark if lake.has_session else None, table)
-        history = opened.history(COMMITS)
+        history = opened.history(MAX_COMMITS)
     except NotFound:
         return []
     commits = [
@@ -222,7 +236,7 @@ def _sizes(lake: Lake, table: TableRef) -> Series:
         )
         for row in history
     ]
-    return growth.sizes(commits, opened.size())
+    return growth.build_size_series(commits, opened.size())
 
 
 def _select(lake: Lake, table: TableRef, columns: str, predicate: str, suffix: str) -> list[dict[str, Any]]:

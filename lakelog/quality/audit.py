@@ -6,12 +6,12 @@ import uuid
 
 from lakelog.delta import tables
 from lakelog.latest import silver
-from lakelog.latest.progress import progress
+from lakelog.latest.progress import read_progress
 from lakelog.model.records import as_datetime
 from lakelog.model.row_rules import RowRule
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import conditions, engine, folder, judgement, verdicts
-from lakelog.quality.suites import FIGURE
+from lakelog.quality.suites import METRIC
 from lakelog.quality_results import Verdict
 
 
@@ -25,17 +25,17 @@ def audit(log: TopicLog, *, now: int) -> Verdict:
 
     Cost: one Spark job for all row rules, and one to three for each other rule. Each scans the table, uncached.
     """
-    suite = folder.auditing(log)
-    state = progress(log)
-    rows = silver.rows(log, state.version)
-    flat = conditions.flat_rows(log, rows, now)
-    gx_checks = [check for check in suite.checks if check.type != FIGURE]
-    engine.require_understood(gx_checks)
+    suite = folder.load_audit_suite(log)
+    state = read_progress(log)
+    rows = silver.read_rows(log, state.version)
+    flat = conditions.flatten_rows(log, rows, now)
+    gx_checks = [check for check in suite.checks if check.type != METRIC]
+    engine.validate_checks(gx_checks)
     rules = [RowRule(check.name, check.condition or "") for check in suite.row_checks]
-    errors = conditions.unsound(rules, flat) | conditions.missing_columns(gx_checks, flat)
+    errors = conditions.find_invalid_rules(rules, flat) | conditions.find_missing_columns(gx_checks, flat)
     metrics: dict[str, float | int] = {}
-    if any(check.type == FIGURE or "$PARAMETER" in str(check.kwargs) for check in suite.checks):
-        with tables.door(log.silver):
+    if any(check.type == METRIC or "$PARAMETER" in str(check.kwargs) for check in suite.checks):
+        with tables.translate_errors(log.silver):
             row_counts = {row["tombstone"]: int(row["count"]) for row in rows.groupBy("tombstone").count().collect()}
         metrics = {
             "keys": sum(row_counts.values()),
@@ -43,11 +43,15 @@ def audit(log: TopicLog, *, now: int) -> Verdict:
             "tombstones": row_counts.get(True, 0),
         }
     by_rule = {
-        check.name: judgement.broken(check, errors[check.name]) for check in suite.checks if check.name in errors
+        check.name: judgement.build_broken_finding(check, errors[check.name])
+        for check in suite.checks
+        if check.name in errors
     }
-    by_rule |= {check.name: judgement.of_figure(check, metrics) for check in suite.checks if check.type == FIGURE}
+    by_rule |= {
+        check.name: judgement.build_metric_finding(check, metrics) for check in suite.checks if check.type == METRIC
+    }
     remaining = [check for check in gx_checks if check.name not in by_rule]
-    with tables.door(log.silver):
+    with tables.translate_errors(log.silver):
         results = engine.run(remaining, flat, parameters={**metrics, "now": as_datetime(now)})
     by_rule |= {finding.rule: finding for finding in results}
     findings = [by_rule[check.name] for check in suite.checks]
@@ -55,7 +59,7 @@ def audit(log: TopicLog, *, now: int) -> Verdict:
         uuid.uuid4().hex,
         log.name,
         "table",
-        judgement.outcome(findings),
+        judgement.decide_outcome(findings),
         findings,
         suite.digest,
         as_datetime(now),

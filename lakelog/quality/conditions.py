@@ -7,9 +7,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
-from lakelog.model.names import quoted
-from lakelog.model.records import columns
-from lakelog.model.row_rules import RowRule, flat
+from lakelog.model.names import quote_identifier
+from lakelog.model.records import build_schema
+from lakelog.model.row_rules import RowRule, build_rule_columns
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality.suites import Check
 
@@ -19,14 +19,14 @@ if TYPE_CHECKING:
 
 HEADERS = "array<struct<key:string,value:binary>>"
 # A Spark error condition and its message.
-CONDITION = re.compile(r"\[[A-Z][A-Z0-9_.]+\] .+")
+ERROR_CONDITION = re.compile(r"\[[A-Z][A-Z0-9_.]+\] .+")
 # String literals, quoted identifiers and comments in SQL.
 QUOTED = re.compile(r"'(?:[^'\\]|\\.)*'|\"(?:[^\"\\]|\\.)*\"|`[^`]*`|--[^\n]*|/\*.*?\*/", re.DOTALL)
 # A window function would reorder the rows after they have been numbered.
 OVER = re.compile(r"\bover\s*\(", re.IGNORECASE)
 # Rules are evaluated separately to count, quarantine and write records, so a nondeterministic rule could lose or
 # duplicate a record.
-CHANGING = re.compile(
+NONDETERMINISTIC_CALL = re.compile(
     r"\b(?:(?:now|curdate|current_date|current_time|current_timestamp|localtimestamp"
     r"|rand|randn|random|randstr|uniform|uuid|shuffle"
     r"|monotonically_increasing_id|spark_partition_id|input_file_name|input_file_block_start|input_file_block_length"
@@ -34,31 +34,31 @@ CHANGING = re.compile(
     re.IGNORECASE,
 )
 # Functions that need no parentheses. A column of the same name takes precedence.
-BARE = re.compile(
+NONDETERMINISTIC_KEYWORD = re.compile(
     r"(?<!\.)\b(?:current_date|current_time|current_timestamp|localtimestamp)\b(?!\s*[.(])", re.IGNORECASE
 )
 # Metadata columns that are available at every validation stage.
-HELD = {"partition": "integer", "timestamp": "timestamp", "headers": HEADERS, "tombstone": "boolean"}
+METADATA_TYPES = {"partition": "integer", "timestamp": "timestamp", "headers": HEADERS, "tombstone": "boolean"}
 
 
-def flat_rows(log: TopicLog, rows: DataFrame, now: int) -> DataFrame:
+def flatten_rows(log: TopicLog, rows: DataFrame, now: int) -> DataFrame:
     """Project rows to the columns that rules can reference."""
-    return rows.select(*flat(log.types, rows.columns, now, "partition"))
+    return rows.select(*build_rule_columns(log.types, rows.columns, now, "partition"))
 
 
-def empty(log: TopicLog, *, placed: bool) -> DataFrame:
+def create_empty_rows(log: TopicLog, *, placed: bool) -> DataFrame:
     """Create an empty DataFrame with the columns that rules can reference. Starts no Spark job.
 
     ``placed`` adds the offset and version, which exist only at the merge and table stages.
     """
-    column_types: dict[str, str | DataType] = {**HELD, "key": log.types.key, "value": log.types.value}
+    column_types: dict[str, str | DataType] = {**METADATA_TYPES, "key": log.types.key, "value": log.types.value}
     if placed:
         column_types |= {"offset": "long", "version": log.rule.version_type(log.types.value)}
-    schema = columns(**column_types)
-    return flat_rows(log, log.spark.createDataFrame([], schema), 0)
+    schema = build_schema(**column_types)
+    return flatten_rows(log, log.spark.createDataFrame([], schema), 0)
 
 
-def unsound(rules: Sequence[RowRule], rows: DataFrame) -> dict[str, str]:
+def find_invalid_rules(rules: Sequence[RowRule], rows: DataFrame) -> dict[str, str]:
     """Return an error message for each invalid rule, by rule name. Starts no Spark job.
 
     A rule must be a deterministic boolean SQL expression over the columns of a single row. User-defined functions
@@ -72,8 +72,11 @@ def unsound(rules: Sequence[RowRule], rows: DataFrame) -> dict[str, str]:
         for text in (QUOTED.sub("''", rule.condition) for rule in subset):
             if OVER.search(text):
                 return "it depends on other rows: use expect_groups_to_be_unique or expect_query_to_return_no_rows"
-            bare = next((match for match in BARE.finditer(text) if match[0].lower() not in column_names), None)
-            if match := CHANGING.search(text) or bare:
+            bare = next(
+                (match for match in NONDETERMINISTIC_KEYWORD.finditer(text) if match[0].lower() not in column_names),
+                None,
+            )
+            if match := NONDETERMINISTIC_CALL.search(text) or bare:
                 name = match[0].split("(")[0].strip()
                 return f"{name} is nondeterministic: for the time of the append, merge or check, use _now"
         try:
@@ -83,7 +86,7 @@ def unsound(rules: Sequence[RowRule], rows: DataFrame) -> dict[str, str]:
                 *[F.expr(rule.condition).alias(f"c{index}") for index, rule in enumerate(subset)],
             ).schema
         except Exception as error:
-            return first_line(error)
+            return summarize_spark_error(error)
         result_types = [field.dataType.simpleString() for field in schema.fields]
         return next(
             (f"it returns {result_type}, not boolean" for result_type in result_types if result_type != "boolean"), None
@@ -94,7 +97,7 @@ def unsound(rules: Sequence[RowRule], rows: DataFrame) -> dict[str, str]:
     return {rule.name: message for rule in rules if (message := find_error([rule])) is not None}
 
 
-def missing_columns(checks: Sequence[Check], rows: DataFrame) -> dict[str, str]:
+def find_missing_columns(checks: Sequence[Check], rows: DataFrame) -> dict[str, str]:
     """Return an error message for each check that uses a missing column, except ``expect_column_to_exist``."""
     column_names = {name.lower() for name in rows.columns}
     errors = {}
@@ -113,12 +116,12 @@ def missing_columns(checks: Sequence[Check], rows: DataFrame) -> dict[str, str]:
         missing = [name for name in referenced if name.lower() not in column_names]
         if missing:
             errors[check.name] = (
-                f"there is no column {quoted(missing[0])}; available columns: {', '.join(rows.columns)}"
+                f"there is no column {quote_identifier(missing[0])}; available columns: {', '.join(rows.columns)}"
             )
     return errors
 
 
-def raising(rules: Sequence[RowRule], evaluate: Callable[[Sequence[RowRule]], object]) -> dict[str, str]:
+def find_raising_rules(rules: Sequence[RowRule], evaluate: Callable[[Sequence[RowRule]], object]) -> dict[str, str]:
     """Evaluate each rule separately, and return the error message of each one that raises."""
     errors: dict[str, str] = {}
     for rule in rules:
@@ -127,18 +130,18 @@ def raising(rules: Sequence[RowRule], evaluate: Callable[[Sequence[RowRule]], ob
         except LakelogError:
             raise
         except Exception as error:
-            errors[rule.name] = first_line(error)
+            errors[rule.name] = summarize_spark_error(error)
     return errors
 
 
-def first_line(error: Exception) -> str:
+def summarize_spark_error(error: Exception) -> str:
     """Summarize a Spark error without its plan and stack trace. For a wrapped Java error, use the original."""
-    if match := CONDITION.search(str(error)):
+    if match := ERROR_CONDITION.search(str(error)):
         return match[0][:300]
     lines = [line.strip() for line in str(error).splitlines() if line.strip()]
     return lines[0][:300] if lines else type(error).__name__
 
 
-def told(errors: Mapping[str, str]) -> str:
+def format_rule_errors(errors: Mapping[str, str]) -> str:
     """Format the errors of several rules as one line."""
     return "; ".join(f"{name}: {message}" for name, message in errors.items())

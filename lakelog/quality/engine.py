@@ -15,31 +15,31 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, NotReady
 from lakelog.model.config import did_you_mean
-from lakelog.model.names import key_text
+from lakelog.model.names import format_json_key
 from lakelog.quality import judgement
 from lakelog.quality.rowwise import ROW_WISE
-from lakelog.quality.suites import OWN, Check
+from lakelog.quality.suites import CUSTOM_EXPECTATIONS, Check
 from lakelog.quality_results import FAILED, PASSED, Finding
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 # Expectations that are incorrect or unsafe on Spark, and their replacements.
-AVOIDED = {
+UNSUPPORTED = {
     "unexpected_rows_expectation": "expect_query_to_return_no_rows",
     "expect_column_values_to_be_increasing": "expect_query_to_return_no_rows with lag() over an order",
     "expect_column_values_to_be_decreasing": "expect_query_to_return_no_rows with lag() over an order",
 }
 # These loggers print several kilobytes for each check that raises. The finding already contains the error.
-NOISY = (
+NOISY_LOGGERS = (
     "great_expectations.validator.metrics_calculator",
     "great_expectations.validator.validator",
     "great_expectations.expectations.expectation",
 )
-SHOWN = 20
+MAX_EXAMPLES = 20
 
 
-def require_understood(checks: Sequence[Check]) -> None:
+def validate_checks(checks: Sequence[Check]) -> None:
     """Validate the checks' types and arguments. Great Expectations would silently drop an unknown type.
 
     Raises:
@@ -49,8 +49,8 @@ def require_understood(checks: Sequence[Check]) -> None:
     Cost: unless ``checks`` is empty, imports Great Expectations (about two seconds, once per process).
     """
     if checks:
-        with _quiet():
-            _expectations(checks)
+        with _silence_logs():
+            _build_expectations(checks)
 
 
 def run(checks: Sequence[Check], rows: DataFrame, *, parameters: Mapping[str, Any]) -> list[Finding]:
@@ -69,16 +69,16 @@ def run(checks: Sequence[Check], rows: DataFrame, *, parameters: Mapping[str, An
     """
     if not checks:
         return []
-    with _quiet():
+    with _silence_logs():
         import great_expectations as gx
 
-        context = _context()
+        context = _create_context()
         batch = (
             context.data_sources.add_spark("lakelog", persist=False)
             .add_dataframe_asset("rows")
             .add_batch_definition_whole_dataframe("all")
         )
-        suite = context.suites.add(gx.ExpectationSuite(name="suite", expectations=_expectations(checks)))
+        suite = context.suites.add(gx.ExpectationSuite(name="suite", expectations=_build_expectations(checks)))
         definition = context.validation_definitions.add(gx.ValidationDefinition(name="run", data=batch, suite=suite))
         try:
             validation = definition.run(
@@ -87,36 +87,41 @@ def run(checks: Sequence[Check], rows: DataFrame, *, parameters: Mapping[str, An
                 result_format={"result_format": "BASIC"},
             )
         except Exception as error:
-            return [judgement.broken(check, f"{type(error).__name__}: {_first(str(error))}") for check in checks]
+            return [
+                judgement.build_broken_finding(check, f"{type(error).__name__}: {_get_first_line(str(error))}")
+                for check in checks
+            ]
     results: dict[int, Any] = {}
     for result in validation.results:
         results[int((result.expectation_config.meta or {}).get("lakelog", -1))] = result
-    return [_finding(check, results.get(index)) for index, check in enumerate(checks)]
+    return [_to_finding(check, results.get(index)) for index, check in enumerate(checks)]
 
 
-def _finding(check: Check, validation: Any) -> Finding:
+def _to_finding(check: Check, validation: Any) -> Finding:
     """Convert a Great Expectations validation result to a finding."""
     if validation is None:
-        return judgement.broken(check, "Great Expectations returned no result")
+        return judgement.build_broken_finding(check, "Great Expectations returned no result")
     result = dict(validation.result or {})
     errors = [
         item
-        for item in _raised(validation.exception_info)
+        for item in _list_exceptions(validation.exception_info)
         if item.get("raised_exception") or item.get("exception_message")
     ]
     if not result and (errors or validation.success is None):
         messages = [str(item.get("exception_message")) for item in errors if item.get("exception_message")]
-        return judgement.broken(check, _first(messages[0]) if messages else "it raised an error")
+        return judgement.build_broken_finding(check, _get_first_line(messages[0]) if messages else "it raised an error")
     failing, checked = result.get("unexpected_count"), result.get("element_count")
     observed = result.get("observed_value")
-    examples = [str(item) for item in result.get("partial_unexpected_list") or []][:SHOWN]
+    examples = [str(item) for item in result.get("partial_unexpected_list") or []][:MAX_EXAMPLES]
     text = "" if observed is None else str(observed)
     if result and observed is None and failing is None and not validation.success:
         text = "there are no values to check"
     if not validation.success and failing and check.condition is not None:
         text = f"{failing} of {checked} break it"
     text += f": {', '.join(examples[:3])}" if examples and not validation.success else ""
-    keys = [] if validation.success else [key_text(item) for item in (result.get("details") or {}).get("keys", [])]
+    keys = (
+        [] if validation.success else [format_json_key(item) for item in (result.get("details") or {}).get("keys", [])]
+    )
     return Finding(
         check.name,
         check.type,
@@ -130,14 +135,14 @@ def _finding(check: Check, validation: Any) -> Finding:
     )
 
 
-def _raised(info: Any) -> list[Mapping[str, Any]]:
+def _list_exceptions(info: Any) -> list[Mapping[str, Any]]:
     """Normalize ``exception_info``, which is either a single entry or one entry per metric."""
     if not isinstance(info, Mapping):
         return []
     return [info] if "exception_message" in info else [entry for entry in info.values() if isinstance(entry, Mapping)]
 
 
-def _first(text: str) -> str:
+def _get_first_line(text: str) -> str:
     lines = [
         line.strip()
         for line in text.splitlines()
@@ -146,7 +151,7 @@ def _first(text: str) -> str:
     return lines[0][:300] if lines else ""
 
 
-def _expectations(checks: Sequence[Check]) -> list[Any]:
+def _build_expectations(checks: Sequence[Check]) -> list[Any]:
     """Build fresh expectation objects. An expectation cannot be reused once it has been added to a suite."""
     try:
         import great_expectations as gx
@@ -161,12 +166,12 @@ def _expectations(checks: Sequence[Check]) -> list[Any]:
     registered = list_registered_expectation_implementations()
     built = []
     for index, check in enumerate(checks):
-        if check.type in AVOIDED:
+        if check.type in UNSUPPORTED:
             raise InvalidConfig(
-                f"{check.where}: {check.type} gives incorrect results with Spark. Use {AVOIDED[check.type]}."
+                f"{check.where}: {check.type} gives incorrect results with Spark. Use {UNSUPPORTED[check.type]}."
             )
         if check.type not in registered:
-            hint = did_you_mean(check.type, [*OWN, *ROW_WISE, *registered])
+            hint = did_you_mean(check.type, [*CUSTOM_EXPECTATIONS, *ROW_WISE, *registered])
             raise InvalidConfig(f"{check.where}: there is no expectation {check.type!r}.{hint}")
         document = {
             "type": check.type,
@@ -185,7 +190,7 @@ def _expectations(checks: Sequence[Check]) -> list[Any]:
     return built
 
 
-def _context() -> Any:
+def _create_context() -> Any:
     """Create an in-memory data context that persists nothing."""
     import great_expectations as gx
     from great_expectations.data_context.types.base import DataContextConfig
@@ -210,10 +215,10 @@ def _context() -> Any:
 
 
 @contextlib.contextmanager
-def _quiet() -> Iterator[None]:
+def _silence_logs() -> Iterator[None]:
     """Temporarily silence Python warnings and the noisy Great Expectations loggers."""
     os.environ.setdefault("GX_ANALYTICS_ENABLED", "false")
-    saved_levels = [(logging.getLogger(name), logging.getLogger(name).level) for name in NOISY]
+    saved_levels = [(logging.getLogger(name), logging.getLogger(name).level) for name in NOISY_LOGGERS]
     for logger, _ in saved_levels:
         logger.setLevel(logging.CRITICAL)
     try:

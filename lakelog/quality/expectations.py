@@ -18,9 +18,9 @@ from great_expectations.expectations.expectation import BatchExpectation
 from great_expectations.expectations.metrics.metric_provider import metric_partial, metric_value
 from great_expectations.expectations.metrics.table_metric_provider import TableMetricProvider
 
-from lakelog.model.names import quoted
+from lakelog.model.names import quote_identifier
 
-SHOWN = 5
+MAX_EXAMPLES = 5
 ROW_COUNT = "table.row_count"
 
 
@@ -40,7 +40,7 @@ class RowsViolating(TableMetricProvider):
         return F.count_if(violating), metric_domain_kwargs, {}
 
 
-def _key(frame: Any) -> Any:
+def _select_key(frame: Any) -> Any:
     """Select a row's key as JSON, or NULL if there is no ``_key`` column."""
     has_key = "_key" in frame.columns
     return F.to_json(F.struct(F.col("_key").alias("key"))) if has_key else F.lit(None).cast("string")
@@ -55,8 +55,8 @@ class GroupsRepeated(TableMetricProvider):
     @metric_value(engine=SparkDFExecutionEngine)
     def _spark(cls, execution_engine, metric_domain_kwargs, metric_value_kwargs, metrics, runtime_configuration):  # type: ignore[no-untyped-def]
         frame = execution_engine.get_domain_records(domain_kwargs=metric_domain_kwargs)
-        columns = [F.col(quoted(name)) for name in metric_value_kwargs["columns"]]
-        low, high = F.min(_key(frame)).alias("lakelog_low"), F.max(_key(frame)).alias("lakelog_high")
+        columns = [F.col(quote_identifier(name)) for name in metric_value_kwargs["columns"]]
+        low, high = F.min(_select_key(frame)).alias("lakelog_low"), F.max(_select_key(frame)).alias("lakelog_high")
         groups = (
             frame.groupBy(*columns).agg(F.count(F.lit(1)).alias("lakelog_rows"), low, high).filter("lakelog_rows > 1")
         )
@@ -86,9 +86,11 @@ class QueryRows(TableMetricProvider):
         name = f"lakelog_{uuid.uuid4().hex}"
         frame.createOrReplaceTempView(name)
         try:
-            rows = session.sql(metric_value_kwargs["query"].replace("{batch}", quoted(name)))
+            rows = session.sql(metric_value_kwargs["query"].replace("{batch}", quote_identifier(name)))
             count = rows.agg(F.count(F.lit(1))).collect()[0][0]
-            samples = rows.select(F.to_json(F.struct("*")), _key(rows)).limit(SHOWN).collect() if count else []
+            samples = (
+                rows.select(F.to_json(F.struct("*")), _select_key(rows)).limit(MAX_EXAMPLES).collect() if count else []
+            )
         finally:
             session.catalog.dropTempView(name)
         keys = sorted({row[1] for row in samples if row[1] is not None})

@@ -5,7 +5,7 @@ Malformed records and records that violate a critical rule either fail the batch
 
 The quarantine is committed before the log. If the process dies in between, a retry finds the quarantined records by
 the batch's token or content digest and adopts them, so none is lost or duplicated. To make such an interruption
-detectable, the log commits a `tokens.BatchMark` with every batch, even if all its records were quarantined.
+detectable, the log commits a `tokens.QuarantineMarker` with every batch, even if all its records were quarantined.
 
 A retry under the same token may contain different records, so it first fences the earlier attempt by committing that
 attempt's mark. The earlier attempt may only be slow, and must not commit after losing its quarantined records.
@@ -20,26 +20,32 @@ from typing import Any
 
 from lakelog.errors import LakelogError
 from lakelog.inputs import screening
-from lakelog.inputs.refusal import place
+from lakelog.inputs.refusal import format_location
 from lakelog.inputs.screening import Screening
 from lakelog.inputs.staging import Batch
 from lakelog.log import extent, tokens
-from lakelog.log.append import Stage, fence
+from lakelog.log.append import Stage, fence_batch
 from lakelog.log.tail import LogEnd
 from lakelog.model.records import as_datetime
 from lakelog.model.row_rules import RowRule, RowRules
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import conditions, engine, judgement, quarantine, verdicts
-from lakelog.quality.suites import FIGURE, Suite
+from lakelog.quality.suites import METRIC, Suite
 from lakelog.quality_results import BROKEN, FAILED, QUARANTINED, Finding, Verdict
 from lakelog.results import Appended
 
-REFUSED = "nothing of the batch was written"
+NOT_WRITTEN = "nothing of the batch was written"
 # Advice for a failed batch: row rules in a plain append, in a conditional append, batch-level rules, and a requeue.
-ASIDE = "Correct the records or the suite, or set quality.on.failure=quarantine to quarantine failing records."
-TOGETHER = "Correct the records or the suite. A batch with expected offsets is accepted or rejected as a whole."
-WHOLE = "The rule applies to the batch as a whole, so no record can be quarantined. Correct the batch or the suite."
-REQUEUED = "The records remain in quarantine. Requeue them with a fix or corrected records, or correct the suite."
+ROW_RULE_ADVICE = (
+    "Correct the records or the suite, or set quality.on.failure=quarantine to quarantine failing records."
+)
+CONDITIONAL_ADVICE = (
+    "Correct the records or the suite. A batch with expected offsets is accepted or rejected as a whole."
+)
+BATCH_RULE_ADVICE = (
+    "The rule applies to the batch as a whole, so no record can be quarantined. Correct the batch or the suite."
+)
+REQUEUE_ADVICE = "The records remain in quarantine. Requeue them with a fix or corrected records, or correct the suite."
 
 
 @dataclass
@@ -94,9 +100,11 @@ class AppendGate:
         assume = assume and len(self.suite.row_checks) == len(self.suite.checks)
         # Records quarantined by an earlier attempt are removed before the write, so the rules must pass first.
         assume = assume and not (self.named and quarantine.exists(self.log))
-        engine.require_understood(self.suite.set_checks)
-        rows = conditions.empty(self.log, placed=False)
-        errors = conditions.unsound(rules.rules, rows) | conditions.missing_columns(self.suite.set_checks, rows)
+        engine.validate_checks(self.suite.set_checks)
+        rows = conditions.create_empty_rows(self.log, placed=False)
+        errors = conditions.find_invalid_rules(rules.rules, rows) | conditions.find_missing_columns(
+            self.suite.set_checks, rows
+        )
         if errors:
             raise self._record_broken(errors)
         try:
@@ -110,7 +118,7 @@ class AppendGate:
             def stage_subset(subset: Sequence[RowRule]) -> object:
                 return stage(replace(rules, rules=tuple(subset)), False)
 
-            errors = conditions.raising(rules.rules, stage_subset)
+            errors = conditions.find_raising_rules(rules.rules, stage_subset)
             if errors:
                 raise self._record_broken(errors) from error
             return self._retry_staging(stage, rules, assume)
@@ -122,11 +130,17 @@ class AppendGate:
         except LakelogError:
             raise
         except Exception as error:
-            raise self._record_broken({rule.name: conditions.first_line(error) for rule in rules.rules}) from error
+            raise self._record_broken(
+                {rule.name: conditions.summarize_spark_error(error) for rule in rules.rules}
+            ) from error
 
     def _record_broken(self, errors: dict[str, str]) -> LakelogError:
         """Record a verdict for rules that could not be evaluated, and return the error to raise."""
-        findings = [judgement.broken(check, errors[check.name]) for check in self.suite.checks if check.name in errors]
+        findings = [
+            judgement.build_broken_finding(check, errors[check.name])
+            for check in self.suite.checks
+            if check.name in errors
+        ]
         return self._record_failure(self._build_verdict(findings, None))
 
     def validate(self, batch: Batch) -> None:
@@ -143,7 +157,7 @@ class AppendGate:
         findings = self._build_findings(screened, splits=splits)
         verdict = self._build_verdict(findings, screened, splits=splits)
         if verdict.ok and self.suite.set_checks:
-            rows = conditions.flat_rows(self.log, batch.rows, self.now)
+            rows = conditions.flatten_rows(self.log, batch.rows, self.now)
             findings += engine.run(
                 self.suite.set_checks, rows, parameters=self._compute_metrics(screened, splits=splits)
             )
@@ -171,23 +185,23 @@ class AppendGate:
         Raises:
             GateFailed: See `validate`.
 
-        Cost: `validate`. With failing records, also `quarantine.put_aside`, a lookup of earlier attempts and, without
-        a token, `screening.digest`. With a token the lookup always runs (one small Spark job), and one MERGE removes
+        Cost: `validate`. With failing records, also `quarantine.add_rejected`, a lookup of earlier attempts and, without
+        a token, `screening.compute_digest`. With a token the lookup always runs (one small Spark job), and one MERGE removes
         previously quarantined records that now pass.
         """
         self.validate(batch)
         screened = batch.screening
         assert screened is not None
         if not self._can_quarantine(batch) or not screened.aside:
-            return _let_in_whole(self.log, token, since, now=self.now)
-        digest = screening.digest(screened) if token is None else None
-        earlier_id = _earlier(self.log, token, digest, since, now=self.now)
+            return _clear_earlier_attempt(self.log, token, since, now=self.now)
+        digest = screening.compute_digest(screened) if token is None else None
+        earlier_id = _take_over_earlier_attempt(self.log, token, digest, since, now=self.now)
         batch_id, self._again = (
             earlier_id if earlier_id is not None and token is None else uuid.uuid4().hex,
             earlier_id is not None,
         )
         try:
-            quarantine.put_aside(
+            quarantine.add_rejected(
                 self.log,
                 screened,
                 batch=batch_id,
@@ -216,7 +230,7 @@ class AppendGate:
             and self.verdict.quarantined
             and (answered or not self._again)
             # The log commit may have succeeded despite the error.
-            and not tokens.marked(self.log, [batch_id])
+            and not tokens.find_marked_batches(self.log, [batch_id])
         ):
             quarantine.withdraw(self.log, batch_id, self._attempt)
 
@@ -237,7 +251,7 @@ class AppendGate:
         """Record the verdict of a batch committed at ``version``. Return the run ID, or None if recording failed."""
         assert self.verdict is not None
         self.verdict = replace(self.verdict, version=version)
-        return verdicts.record_written(self.log, self.verdict, "batch", now=self.now)
+        return verdicts.record_after_commit(self.log, self.verdict, "batch", now=self.now)
 
     # ---- findings ----
 
@@ -245,7 +259,7 @@ class AppendGate:
         """Build the findings for row rules, malformed records and metrics."""
         checked = screened.records - screened.invalid
         findings = [
-            judgement.of_rows(
+            judgement.build_row_finding(
                 check,
                 checked=checked - screened.broken.get(check.skipped_counter, 0),
                 failing=screened.broken.get(check.name, 0),
@@ -270,9 +284,9 @@ class AppendGate:
                 )
             )
         return findings + [
-            judgement.of_figure(check, self._compute_metrics(screened, splits=splits))
+            judgement.build_metric_finding(check, self._compute_metrics(screened, splits=splits))
             for check in self.suite.checks
-            if check.type == FIGURE
+            if check.type == METRIC
         ]
 
     def _compute_metrics(self, screened: Screening, *, splits: bool) -> dict[str, Any]:
@@ -288,7 +302,7 @@ class AppendGate:
 
     def _build_verdict(self, findings: list[Finding], screened: Screening | None, *, splits: bool = False) -> Verdict:
         quarantined = screened.aside if screened is not None and splits else 0
-        outcome = judgement.outcome(findings, quarantined=quarantined)
+        outcome = judgement.decide_outcome(findings, quarantined=quarantined)
         records = None if screened is None else screened.records
         return Verdict(
             uuid.uuid4().hex,
@@ -310,10 +324,10 @@ class AppendGate:
         count = 0 if screened is None else screened.aside
         example = ""
         if problems:
-            example = f" First: {place(problems[0])}: {problems[0]['reason']}."
-        return judgement.refusal(
+            example = f" First: {format_location(problems[0])}: {problems[0]['reason']}."
+        return judgement.build_gate_error(
             verdict,
-            what=REFUSED,
+            what=NOT_WRITTEN,
             remedy=example.strip() + (" " if example else "") + self._choose_advice(verdict),
             problems=problems,
             count=count,
@@ -323,16 +337,16 @@ class AppendGate:
     def _choose_advice(self, verdict: Verdict) -> str:
         """Choose the advice for a rejected batch."""
         if verdict.of(BROKEN):
-            return judgement.SUITE.format("append")
+            return judgement.BROKEN_RULE_ADVICE.format("append")
         if self.requeue:
-            return REQUEUED
+            return REQUEUE_ADVICE
         failed_rules = {finding.rule for finding in verdict.of(FAILED)}
         if (
             not any(check.splits and check.name in failed_rules for check in self.suite.checks)
             and "lakelog_record" not in failed_rules
         ):
-            return WHOLE
-        return TOGETHER if self.whole else ASIDE
+            return BATCH_RULE_ADVICE
+        return CONDITIONAL_ADVICE if self.whole else ROW_RULE_ADVICE
 
 
 @dataclass
@@ -355,7 +369,7 @@ class OpenGate:
 
         Cost: with a token, one metadata read. If a quarantine exists, one small Spark job and possibly one MERGE.
         """
-        return _let_in_whole(self.log, token, since, now=self.now)
+        return _clear_earlier_attempt(self.log, token, since, now=self.now)
 
     def withdraw(self, batch_id: str, *, answered: bool = False) -> None:
         """Do nothing, because this gate never quarantines records."""
@@ -365,27 +379,29 @@ class OpenGate:
         return answer
 
 
-def _let_in_whole(log: TopicLog, token: str | None, since: int | None, *, now: int) -> str | None:
+def _clear_earlier_attempt(log: TopicLog, token: str | None, since: int | None, *, now: int) -> str | None:
     """Remove what an earlier attempt quarantined of a batch that now passes. Return a new batch ID if there was one."""
-    earlier_id = None if token is None else _earlier(log, token, None, since, now=now)
+    earlier_id = None if token is None else _take_over_earlier_attempt(log, token, None, since, now=now)
     if earlier_id is None:
         return None
     batch = uuid.uuid4().hex
-    quarantine.let_in(log, batch=batch, earlier=earlier_id)
+    quarantine.clear_attempt(log, batch=batch, earlier=earlier_id)
     return batch
 
 
-def _earlier(log: TopicLog, token: str | None, digest: str | None, since: int | None, *, now: int) -> str | None:
+def _take_over_earlier_attempt(
+    log: TopicLog, token: str | None, digest: str | None, since: int | None, *, now: int
+) -> str | None:
     """Return the batch ID of an earlier attempt that quarantined records but is not in the log, or None.
 
     With a token, the returned attempt can no longer commit: it was fenced here, or a restore removed it and left its
     mark. If it has committed since the token lookup, return None. The append then finds the token when it commits.
     """
-    attempts = quarantine.tried(log, token=token, digest=digest, since=since)
-    marked = tokens.marked(log, attempts)
-    written = marked if token is None else {batch for batch, _ in extent.batch_starts(log, attempts)}
+    attempts = quarantine.find_attempts(log, token=token, digest=digest, since=since)
+    marked = tokens.find_marked_batches(log, attempts)
+    written = marked if token is None else {batch for batch, _ in extent.read_batch_starts(log, attempts)}
     candidate = next((batch for batch in attempts if batch not in written), None)
     if candidate is None or token is None:
         return candidate
-    abandoned = not tokens.named(log, candidate) if candidate in marked else fence(log, candidate, now=now)
+    abandoned = not tokens.has_token(log, candidate) if candidate in marked else fence_batch(log, candidate, now=now)
     return candidate if abandoned else None

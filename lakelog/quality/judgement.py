@@ -13,13 +13,13 @@ from lakelog.errors import GateFailed
 from lakelog.quality.suites import Check
 from lakelog.quality_results import BROKEN, FAILED, PASSED, QUARANTINED, Finding, Verdict
 
-SHOWN = 5
+MAX_LISTED_RULES = 5
 # Advice for a rule that could not be evaluated, and for a failed audit.
-SUITE = "Correct the suite, then {} again."
-RECORDS = "Correct the records and append them, or restore a snapshot."
+BROKEN_RULE_ADVICE = "Correct the suite, then {} again."
+FAILED_AUDIT_ADVICE = "Correct the records and append them, or restore a snapshot."
 
 
-def of_rows(check: Check, *, checked: int, failing: int, aside: bool) -> Finding:
+def build_row_finding(check: Check, *, checked: int, failing: int, aside: bool) -> Finding:
     """Build the finding for a row rule.
 
     Args:
@@ -38,11 +38,11 @@ def of_rows(check: Check, *, checked: int, failing: int, aside: bool) -> Finding
     return Finding(check.name, check.type, check.severity, outcome, check.description, observed, checked, failing)
 
 
-def of_figure(check: Check, metrics: Mapping[str, float | int | None]) -> Finding:
+def build_metric_finding(check: Check, metrics: Mapping[str, float | int | None]) -> Finding:
     """Build the finding for a metric rule. The rule is broken if the metric is unavailable."""
     name, value = str(check.kwargs["figure"]), metrics.get(str(check.kwargs["figure"]))
     if value is None:
-        return broken(check, f"the metric {name} is not available")
+        return build_broken_finding(check, f"the metric {name} is not available")
     minimum, maximum = check.kwargs.get("min_value"), check.kwargs.get("max_value")
     passed = (minimum is None or value >= minimum) and (maximum is None or value <= maximum)
     formatted = f"{value:.6g}" if isinstance(value, float) else str(value)
@@ -53,12 +53,12 @@ def of_figure(check: Check, metrics: Mapping[str, float | int | None]) -> Findin
     return Finding(check.name, check.type, check.severity, PASSED if passed else FAILED, check.description, observed)
 
 
-def broken(check: Check, reason: str) -> Finding:
+def build_broken_finding(check: Check, reason: str) -> Finding:
     """Build the finding for a rule that could not be evaluated."""
     return Finding(check.name, check.type, check.severity, BROKEN, check.description, " ".join(reason.split())[:500])
 
 
-def outcome(findings: Sequence[Finding], *, quarantined: int = 0) -> str:
+def decide_outcome(findings: Sequence[Finding], *, quarantined: int = 0) -> str:
     """Return the overall outcome of a run."""
     if any(finding.outcome == BROKEN for finding in findings):
         return BROKEN
@@ -67,7 +67,7 @@ def outcome(findings: Sequence[Finding], *, quarantined: int = 0) -> str:
     return QUARANTINED if quarantined else PASSED
 
 
-def refusal(verdict: Verdict, *, what: str, remedy: str, **details: Any) -> GateFailed:
+def build_gate_error(verdict: Verdict, *, what: str, remedy: str, **details: Any) -> GateFailed:
     """Build the error for a failed run: GATE_FAILED, or GATE_BROKEN if a rule could not be evaluated.
 
     Args:
@@ -77,8 +77,10 @@ def refusal(verdict: Verdict, *, what: str, remedy: str, **details: Any) -> Gate
         details: Additional fields for the error.
     """
     blocking = verdict.of(BROKEN) or [finding for finding in verdict.of(FAILED) if finding.severity == "critical"]
-    summaries = [f"{finding.rule} ({finding.observed or finding.description})" for finding in blocking[:SHOWN]]
-    more = f" and {len(blocking) - SHOWN} more" if len(blocking) > SHOWN else ""
+    summaries = [
+        f"{finding.rule} ({finding.observed or finding.description})" for finding in blocking[:MAX_LISTED_RULES]
+    ]
+    more = f" and {len(blocking) - MAX_LISTED_RULES} more" if len(blocking) > MAX_LISTED_RULES else ""
     status = "could not be evaluated" if verdict.outcome == BROKEN else "failed"
     keys = sorted({key for finding in blocking for key in finding.keys})
     key_list = f" Keys: {', '.join(keys[:20])}{', …' if len(keys) > 20 else ''}." if keys else ""
@@ -94,10 +96,10 @@ def refusal(verdict: Verdict, *, what: str, remedy: str, **details: Any) -> Gate
     )
 
 
-def of_audit(verdict: Verdict) -> GateFailed | None:
+def build_audit_error(verdict: Verdict) -> GateFailed | None:
     """Build the error for a failed audit, or return None. GATE_BROKEN lists broken rules of every severity."""
     if verdict.ok:
         return None
-    remedy = SUITE.format("check") if verdict.outcome == BROKEN else RECORDS
+    remedy = BROKEN_RULE_ADVICE.format("check") if verdict.outcome == BROKEN else FAILED_AUDIT_ADVICE
     what = f"version {verdict.version} of the latest table did not pass its audit"
-    return refusal(verdict, what=what, remedy=remedy)
+    return build_gate_error(verdict, what=what, remedy=remedy)

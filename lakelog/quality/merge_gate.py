@@ -17,14 +17,14 @@ from typing import TYPE_CHECKING, Any
 from lakelog.delta import tables
 from lakelog.errors import InvalidRequest, LakelogError, Refused
 from lakelog.latest import silver
-from lakelog.latest.merge import Span
-from lakelog.latest.upsert import Winners
-from lakelog.model.names import key_text
+from lakelog.latest.merge import MergeRange
+from lakelog.latest.upsert import PendingChanges
+from lakelog.model.names import format_json_key
 from lakelog.model.records import as_datetime
-from lakelog.model.row_rules import RowRules, bit, counted, judged
+from lakelog.model.row_rules import RowRules, evaluate_rules, parse_violation_counts, violates_rule
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import conditions, engine, judgement, verdicts
-from lakelog.quality.suites import FIGURE, Suite
+from lakelog.quality.suites import METRIC, Suite
 from lakelog.quality_results import ACCEPTED, FAILED, Finding, Verdict
 from lakelog.results import Merged
 from lakelog.text import choose_hint
@@ -32,8 +32,8 @@ from lakelog.text import choose_hint
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
-KEYS = 20
-OF_THE_TABLE = ("live_before", "live_after", "deleted_share", "drop_share")
+MAX_SAMPLE_KEYS = 20
+TABLE_METRICS = ("live_before", "live_after", "deleted_share", "drop_share")
 
 
 @dataclass(frozen=True)
@@ -54,7 +54,7 @@ class Acceptance:
         """
         if reason is None or not reason.strip():
             raise InvalidRequest(f"{log.name}: accepting a run requires a reason, which is recorded with the verdict.")
-        verdict = verdicts.run(log, run)
+        verdict = verdicts.find_verdict(log, run)
         if (verdict.door, verdict.outcome) != ("merge", FAILED):
             raise Refused(
                 f"{log.name}: run {verdict.run} ({verdict.door} stage) has the outcome {verdict.outcome}."
@@ -66,10 +66,10 @@ class Acceptance:
         return cls(verdict, reason.strip())
 
     @property
-    def span(self) -> Span:
+    def span(self) -> MergeRange:
         """The log range of the rejected merge."""
         verdict = self.verdict
-        return Span(verdict.from_offsets, verdict.to_offsets, verdict.to_epochs, verdict.to_batches)
+        return MergeRange(verdict.from_offsets, verdict.to_offsets, verdict.to_epochs, verdict.to_batches)
 
     def covers(self, findings: Sequence[Finding], suite: Suite) -> bool:
         """Return whether the suite is unchanged and every failing rule also failed in the accepted run."""
@@ -89,7 +89,7 @@ class MergeGate:
     acceptance: Acceptance | None = None
     verdict: Verdict | None = field(default=None, init=False)
 
-    def admit(self, winners: Winners) -> None:
+    def admit(self, winners: PendingChanges) -> None:
         """Validate the winning records and set `verdict`.
 
         Raises:
@@ -99,18 +99,24 @@ class MergeGate:
         Cost: one Spark job for all row rules, a count of live rows if a metric needs it, and one small job per failed
         rule for sample keys. For other checks, see `engine.run`.
         """
-        engine.require_understood(self.suite.set_checks)
+        engine.validate_checks(self.suite.set_checks)
         rules = self.suite.rules(quarantine=False)
-        rows = conditions.empty(self.log, placed=True)
-        errors = conditions.unsound(rules.rules, rows) | conditions.missing_columns(self.suite.set_checks, rows)
-        findings = [judgement.broken(check, errors[check.name]) for check in self.suite.checks if check.name in errors]
+        rows = conditions.create_empty_rows(self.log, placed=True)
+        errors = conditions.find_invalid_rules(rules.rules, rows) | conditions.find_missing_columns(
+            self.suite.set_checks, rows
+        )
+        findings = [
+            judgement.build_broken_finding(check, errors[check.name])
+            for check in self.suite.checks
+            if check.name in errors
+        ]
         if not findings:
             findings = self._evaluate(rules, winners)
-        outcome = judgement.outcome(findings)
+        outcome = judgement.decide_outcome(findings)
         if outcome == FAILED and self.acceptance is not None and self.acceptance.covers(findings, self.suite):
             outcome = ACCEPTED
         accepted = self.acceptance if outcome == ACCEPTED else None
-        span = Span.of(winners.step.start, winners.places)
+        span = MergeRange.of(winners.step.start, winners.places)
         self.verdict = Verdict(
             uuid.uuid4().hex,
             self.log.name,
@@ -131,7 +137,7 @@ class MergeGate:
         )
         if not self.verdict.ok:
             verdicts.record(self.log, self.verdict, now=self.now)
-            remedy = judgement.SUITE.format("merge")
+            remedy = judgement.BROKEN_RULE_ADVICE.format("merge")
             if outcome == FAILED:
                 accept = choose_hint(
                     f"merge(accept='{self.verdict.run}', reason=…)",
@@ -143,7 +149,7 @@ class MergeGate:
                         f"Accepting run {self.acceptance.verdict.run} does not cover this failure:"
                         f" other rules fail, or the suite was edited. {remedy}"
                     )
-            raise judgement.refusal(
+            raise judgement.build_gate_error(
                 self.verdict,
                 what="the latest table was not changed",
                 remedy=remedy,
@@ -155,66 +161,72 @@ class MergeGate:
         """Record the verdict of a committed merge in one small commit. A failure to record it is only logged."""
         if self.verdict is None or merged.version is None:
             return merged
-        run = verdicts.record_written(self.log, replace(self.verdict, version=merged.version), "merge", now=self.now)
+        run = verdicts.record_after_commit(
+            self.log, replace(self.verdict, version=merged.version), "merge", now=self.now
+        )
         return replace(merged, run=run)
 
     # ---- findings ----
 
-    def _evaluate(self, rules: RowRules, winners: Winners) -> list[Finding]:
+    def _evaluate(self, rules: RowRules, winners: PendingChanges) -> list[Finding]:
         """Evaluate all checks. A check that raises is reported as broken."""
         try:
             counts = self._count_winners(rules, winners)
         except LakelogError:
             raise
         except Exception as error:
-            errors = conditions.raising(
+            errors = conditions.find_raising_rules(
                 rules.rules, lambda subset: self._count_winners(RowRules(tuple(subset)), winners)
             )
-            errors = errors or {rule.name: conditions.first_line(error) for rule in rules.rules}
-            return [judgement.broken(check, errors[check.name]) for check in self.suite.checks if check.name in errors]
-        violations, row_count = counted(rules, counts), counts["winners"]
+            errors = errors or {rule.name: conditions.summarize_spark_error(error) for rule in rules.rules}
+            return [
+                judgement.build_broken_finding(check, errors[check.name])
+                for check in self.suite.checks
+                if check.name in errors
+            ]
+        violations, row_count = parse_violation_counts(rules, counts), counts["winners"]
         metrics = self._compute_metrics(winners, counts)
         findings = []
         for index, check in enumerate(self.suite.row_checks):
-            finding = judgement.of_rows(
+            finding = judgement.build_row_finding(
                 check,
                 checked=row_count - violations.get(check.skipped_counter, 0),
                 failing=violations[check.name],
                 aside=False,
             )
             if finding.outcome == FAILED:
-                failing = judged(winners.rows, self.log.types, rules, self.now).filter(bit(index))
-                finding = replace(finding, keys=_first(failing))
+                failing = evaluate_rules(winners.rows, self.log.types, rules, self.now).filter(violates_rule(index))
+                finding = replace(finding, keys=_sample_keys(failing))
             findings.append(finding)
         for check in self.suite.checks:
-            if check.type == FIGURE:
-                finding = judgement.of_figure(check, metrics)
+            if check.type == METRIC:
+                finding = judgement.build_metric_finding(check, metrics)
                 counts_deletes = any(word in str(check.kwargs["figure"]) for word in ("delete", "drop", "live_after"))
                 findings.append(
-                    replace(finding, keys=_first(self._select_deleted(winners)))
+                    replace(finding, keys=_sample_keys(self._select_deleted(winners)))
                     if finding.outcome == FAILED and counts_deletes
                     else finding
                 )
         if self.suite.set_checks:
-            flat = conditions.flat_rows(self.log, winners.rows, self.now)
+            flat = conditions.flatten_rows(self.log, winners.rows, self.now)
             findings += engine.run(self.suite.set_checks, flat, parameters={**metrics, "now": as_datetime(self.now)})
         return findings
 
-    def _count_winners(self, rules: RowRules, winners: Winners) -> dict[str, int]:
+    def _count_winners(self, rules: RowRules, winners: PendingChanges) -> dict[str, int]:
         """Count winners, live rows, deletions and each rule's violations in one aggregation."""
         from pyspark.sql import functions as F
 
-        rows = judged(winners.rows, self.log.types, rules, self.now)
+        rows = evaluate_rules(winners.rows, self.log.types, rules, self.now)
         aggregates = {
             "winners": F.count(F.lit(1)),
             "going": F.count_if(self._deletes_live_key(winners)),
             "live": F.count_if(~F.col("tombstone")),
         }
-        with tables.door(self.log.silver):
+        with tables.translate_errors(self.log.silver):
             row = rows.agg(*[column.alias(name) for name, column in aggregates.items()], *rules.counts()).collect()[0]
         return {name: int(count or 0) for name, count in row.asDict().items()}
 
-    def _deletes_live_key(self, winners: Winners) -> Column:
+    def _deletes_live_key(self, winners: PendingChanges) -> Column:
         """Test whether a winner deletes a live key."""
         from pyspark.sql import functions as F
 
@@ -222,15 +234,15 @@ class MergeGate:
             return F.lit(False)
         return F.col("tombstone") & F.col("old_offset").isNotNull() & ~F.col("old_tombstone")
 
-    def _compute_metrics(self, winners: Winners, counts: dict[str, int]) -> dict[str, Any]:
+    def _compute_metrics(self, winners: PendingChanges, counts: dict[str, int]) -> dict[str, Any]:
         """Compute the merge's metrics. Those that need a table scan are computed only if a check uses them."""
         step = winners.step
         metrics: dict[str, Any] = {name: step.total(name) for name in ("records", "inserted", "updated", "late")}
         metrics["deleted"] = counts["going"]
         arguments = " ".join(str(dict(check.kwargs)) for check in self.suite.checks)
-        if not any(name in arguments for name in (*OF_THE_TABLE, *["deleted"] * winners.anew)):
+        if not any(name in arguments for name in (*TABLE_METRICS, *["deleted"] * winners.anew)):
             return metrics
-        before = _live(self.log, lost=winners.anew)
+        before = _count_live_rows(self.log, lost=winners.anew)
         after = counts["live"] if winners.anew else before + metrics["inserted"] - counts["going"]
         deleted = max(0, before - after) if winners.anew else counts["going"]
         dropped = max(0, before - after)
@@ -240,12 +252,12 @@ class MergeGate:
         }
         return {**metrics, "deleted": deleted, "live_before": before, "live_after": after, **shares}
 
-    def _select_deleted(self, winners: Winners) -> DataFrame:
+    def _select_deleted(self, winners: PendingChanges) -> DataFrame:
         """Select the keys that the merge deletes. In a rebuild, these are live keys absent from the new table."""
         if not winners.anew:
             return winners.rows.filter(self._deletes_live_key(winners))
         try:
-            current = silver.rows(self.log)
+            current = silver.read_rows(self.log)
         except LakelogError:
             return winners.rows.limit(0)
         return current.filter("NOT tombstone").join(
@@ -253,22 +265,22 @@ class MergeGate:
         )
 
 
-def _first(rows: DataFrame) -> list[str]:
-    """Return the first `KEYS` keys, formatted for display. Cost: one small Spark job."""
+def _sample_keys(rows: DataFrame) -> list[str]:
+    """Return the first `MAX_SAMPLE_KEYS` keys, formatted for display. Cost: one small Spark job."""
     from pyspark.sql import functions as F
 
-    keys = rows.select(F.to_json(F.struct("key")).alias("key")).orderBy("key").limit(KEYS)
-    return [key_text(row["key"]) for row in keys.collect()]
+    keys = rows.select(F.to_json(F.struct("key")).alias("key")).orderBy("key").limit(MAX_SAMPLE_KEYS)
+    return [format_json_key(row["key"]) for row in keys.collect()]
 
 
-def _live(log: TopicLog, *, lost: bool) -> int:
+def _count_live_rows(log: TopicLog, *, lost: bool) -> int:
     """Count the latest table's live rows. With ``lost``, as in a rebuild, an unreadable table counts as empty.
 
     Cost: one small Spark job that reads the tombstone flags.
     """
     try:
-        with tables.door(log.silver):
-            return silver.rows(log).filter("NOT tombstone").count()
+        with tables.translate_errors(log.silver):
+            return silver.read_rows(log).filter("NOT tombstone").count()
     except LakelogError:
         if lost:
             return 0

@@ -11,12 +11,12 @@ from lakelog.quality_results import Finding, Verdict
 from lakelog.text import format_count
 
 # Content Security Policy: no network requests and no scripts, whatever user-supplied text contains.
-POLICY = "default-src 'none'; style-src 'unsafe-inline'"
+CONTENT_SECURITY_POLICY = "default-src 'none'; style-src 'unsafe-inline'"
 OUTCOME_ORDER = {"broken": 0, "failed": 1, "quarantined": 2, "accepted": 3, "passed": 4}
 SEVERITY_ORDER = {"critical": 0, "warning": 1, "info": 2}
 
 
-def page(topic: str, verdicts: Sequence[Verdict]) -> str:
+def render_page(topic: str, verdicts: Sequence[Verdict]) -> str:
     """Render a summary of a topic's validation runs, followed by the findings of each run."""
     import jinja2
 
@@ -33,7 +33,7 @@ def page(topic: str, verdicts: Sequence[Verdict]) -> str:
         topic=topic,
         verdicts=verdicts,
         run_count=format_count(len(verdicts), "run"),
-        policy=POLICY,
+        policy=CONTENT_SECURITY_POLICY,
         sort_findings=_sort_findings,
     )
 
@@ -53,6 +53,6 @@ def _sort_findings(findings: Sequence[Finding]) -> list[Finding]:
 def write(path: str, topic: str, verdicts: Sequence[Verdict]) -> None:
     """Write the page to a local file. Raise `InvalidRequest` if the file cannot be written."""
     try:
-        Path(path).write_text(page(topic, verdicts), encoding="utf-8")
+        Path(path).write_text(render_page(topic, verdicts), encoding="utf-8")
     except OSError as error:
         raise InvalidRequest(f"{path} cannot be written: {error.strerror}.") from error

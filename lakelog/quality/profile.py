@@ -13,16 +13,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import tables
-from lakelog.delta.frames import in_python
+from lakelog.delta.frames import prepare_for_collect
 from lakelog.errors import InvalidRequest
 from lakelog.latest import silver
-from lakelog.model.names import literal, local_path, quoted
-from lakelog.model.records import flat_columns
-from lakelog.model.row_rules import MOST
+from lakelog.model.names import quote_identifier, quote_literal, to_local_path
+from lakelog.model.records import list_flat_columns
+from lakelog.model.row_rules import MAX_ROW_RULES
 from lakelog.model.topic_log import TopicLog
-from lakelog.quality.conditions import flat_rows
-from lakelog.quality.folder import shipped
-from lakelog.quality.suites import DEFAULT, DOORS, FIGURE, ROWS, Suite, suite
+from lakelog.quality.conditions import flatten_rows
+from lakelog.quality.folder import read_builtin_suite
+from lakelog.quality.suites import DEFAULT, METRIC, ROWS, STAGES, Suite, parse_suite
 from lakelog.quality_results import Initialized
 
 if TYPE_CHECKING:
@@ -31,11 +31,11 @@ if TYPE_CHECKING:
 # Propose a value set for at most DISTINCT values, and only if the table has at least EACH rows per value.
 DISTINCT, EACH = 12, 5
 # Rule categories in priority order. Within a category, key columns come first.
-USEFUL = ("present", "known", "form", "not_negative", "not_empty")
-NUMBERS = ("tinyint", "smallint", "int", "bigint", "float", "double", "decimal")
+RULE_PRIORITY = ("present", "known", "form", "not_negative", "not_empty")
+NUMERIC_TYPES = ("tinyint", "smallint", "int", "bigint", "float", "double", "decimal")
 
 
-def write(log: TopicLog, folder: str, *, now: int) -> Initialized:
+def write_suites(log: TopicLog, folder: str, *, now: int) -> Initialized:
     """Write a topic's starter suites and the default suites to a local directory. Existing files are kept.
 
     The result is valid in combination with the default suites: rule names do not clash, and the lowest-priority
@@ -45,26 +45,30 @@ def write(log: TopicLog, folder: str, *, now: int) -> Initialized:
         InvalidRequest: The directory is not local or not writable.
         InvalidConfig: An existing default suite is invalid.
 
-    Cost: see `profile`.
+    Cost: see `profile_table`.
     """
-    requested, folder = folder, local_path(folder) or ""
+    requested, folder = folder, to_local_path(folder) or ""
     if not folder:
         raise InvalidRequest(
             f"{requested} is not a local folder. Write the suites locally, review them, and then copy them there."
         )
-    defaults = {stage: _common(log.name, folder, stage) for stage in DOORS}
-    stats = profile(log, now=now)
-    proposal = proposed(
-        log.name, columns_of(log), stats, {stage: suite(log.name, stage, [file]) for stage, file in defaults.items()}
+    defaults = {stage: _read_default_suite(log.name, folder, stage) for stage in STAGES}
+    stats = profile_table(log, now=now)
+    proposal = propose_suites(
+        log.name,
+        list_columns(log),
+        stats,
+        {stage: parse_suite(log.name, stage, [file]) for stage, file in defaults.items()},
     )
     documents = dict(proposal.documents)
-    texts = {f"{DEFAULT}/{stage}.json": defaults[stage][1] for stage in DOORS}
+    texts = {f"{DEFAULT}/{stage}.json": defaults[stage][1] for stage in STAGES}
     if log.name == DEFAULT:
         # A topic named "default" shares its files with the default suites.
         for stage, document in documents.items():
             document["expectations"] = [*json.loads(defaults[stage][1])["expectations"], *document["expectations"]]
     texts |= {
-        f"{log.name}/{stage}.json": json.dumps(documents[stage], indent=2, ensure_ascii=False) + "\n" for stage in DOORS
+        f"{log.name}/{stage}.json": json.dumps(documents[stage], indent=2, ensure_ascii=False) + "\n"
+        for stage in STAGES
     }
     written, kept = [], []
     for name, text in texts.items():
@@ -78,48 +82,52 @@ def write(log: TopicLog, folder: str, *, now: int) -> Initialized:
                 written.append(str(path))
         except OSError as error:
             raise InvalidRequest(f"{path} cannot be written: {error.strerror}.") from error
-    rule_count = sum(len(documents[stage]["expectations"]) for stage in DOORS)
+    rule_count = sum(len(documents[stage]["expectations"]) for stage in STAGES)
     return Initialized(log.name, folder, written, kept, rule_count, stats, proposal.left_out)
 
 
-def _common(topic: str, folder: str, stage: str) -> tuple[str, str]:
+def _read_default_suite(topic: str, folder: str, stage: str) -> tuple[str, str]:
     """Return the path and text of a stage's default suite: the directory's if it has one, else the built-in one."""
     path = Path(folder, DEFAULT, f"{stage}.json")
     try:
-        return (str(path), path.read_text(encoding="utf-8")) if path.is_file() and topic != DEFAULT else shipped(stage)
+        return (
+            (str(path), path.read_text(encoding="utf-8"))
+            if path.is_file() and topic != DEFAULT
+            else read_builtin_suite(stage)
+        )
     except (OSError, UnicodeDecodeError) as error:
         raise InvalidRequest(f"{path} cannot be read: {error}.") from error
 
 
-def columns_of(log: TopicLog) -> dict[str, tuple[str, str]]:
+def list_columns(log: TopicLog) -> dict[str, tuple[str, str]]:
     """Map each flattened column name to (``key`` or ``value``, SQL type)."""
     sides: dict[str, Any] = {"key": log.types.key, "value": log.types.value}
     return {
         name: (side, (sides[side][field].dataType if field else sides[side]).simpleString())
-        for name, side, field in flat_columns(log.types.key, log.types.value)
+        for name, side, field in list_flat_columns(log.types.key, log.types.value)
     }
 
 
-def profile(log: TopicLog, *, now: int) -> dict[str, Any]:
+def profile_table(log: TopicLog, *, now: int) -> dict[str, Any]:
     """Profile the live rows: their count, and each column's nulls, distinct values, lengths and minimum.
 
     Cost: one Spark job over the table, plus one per low-cardinality string column.
     """
     from pyspark.sql import functions as F
 
-    rows: DataFrame = flat_rows(log, silver.rows(log), now).filter(~F.col("_tombstone"))
+    rows: DataFrame = flatten_rows(log, silver.read_rows(log), now).filter(~F.col("_tombstone"))
     aggregates = {"rows": F.count(F.lit(1))}
-    columns = columns_of(log)
+    columns = list_columns(log)
     for index, (name, (_, sql_type)) in enumerate(columns.items()):
-        column = F.col(quoted(name))
+        column = F.col(quote_identifier(name))
         aggregates[f"nulls_{index}"] = F.count_if(column.isNull())
         if sql_type == "string":
             aggregates |= {f"short_{index}": F.min(F.length(column)), f"long_{index}": F.max(F.length(column))}
             aggregates[f"distinct_{index}"] = F.approx_count_distinct(column)
             aggregates[f"hex_{index}"] = F.count_if(~column.rlike("^[0-9a-f]+$"))
-        if sql_type.startswith(NUMBERS):
+        if sql_type.startswith(NUMERIC_TYPES):
             aggregates[f"least_{index}"] = F.min(column).cast("double")
-    with tables.door(log.silver):
+    with tables.translate_errors(log.silver):
         totals = rows.agg(*[column.alias(name) for name, column in aggregates.items()]).collect()[0].asDict()
         count, by_column = int(totals["rows"]), dict[str, Any]()
         for index, name in enumerate(columns):
@@ -130,9 +138,12 @@ def profile(log: TopicLog, *, now: int) -> dict[str, Any]:
             }
             if count and 0 < (stats.get("distinct") or 0) <= DISTINCT and count >= EACH * stats["distinct"]:
                 distinct = (
-                    rows.select(quoted(name)).filter(F.col(quoted(name)).isNotNull()).distinct().limit(DISTINCT + 1)
+                    rows.select(quote_identifier(name))
+                    .filter(F.col(quote_identifier(name)).isNotNull())
+                    .distinct()
+                    .limit(DISTINCT + 1)
                 )
-                values = in_python(distinct).collect()
+                values = prepare_for_collect(distinct).collect()
                 # Check again, because the distinct count was approximate.
                 stats |= {"texts": sorted(row[0] for row in values)} if len(values) <= DISTINCT else {}
             by_column[name] = stats
@@ -147,50 +158,62 @@ class Proposal:
     left_out: list[str]
 
 
-def proposed(
+def propose_suites(
     topic: str, columns: dict[str, tuple[str, str]], stats: dict[str, Any], defaults: Mapping[str, Suite]
 ) -> Proposal:
     """Propose a suite for each stage.
 
     Args:
         topic: The topic name.
-        columns: The result of `columns_of`.
-        stats: The result of `profile`.
+        columns: The result of `list_columns`.
+        stats: The result of `profile_table`.
         defaults: Each stage's default suite, which applies in addition to the topic's.
     """
     taken = {check.name for default in defaults.values() for check in default.checks}
-    rules = [rule for name, (side, sql_type) in columns.items() for rule in _of_column(name, side, sql_type, stats)]
+    rules = [
+        rule
+        for name, (side, sql_type) in columns.items()
+        for rule in _propose_column_rules(name, side, sql_type, stats)
+    ]
     key_columns = {name for name, (side, _) in columns.items() if side == "key"}
-    ranked = sorted(rules, key=lambda rule: (USEFUL.index(rule.what), rule.column not in key_columns))
+    ranked = sorted(rules, key=lambda rule: (RULE_PRIORITY.index(rule.what), rule.column not in key_columns))
     documents, left_out = {}, dict[str, None]()
     metric_rules = {
         "append": [
-            _figure("few_quarantined", "quarantined_share", 0.05, "at most 5% of the records are quarantined", taken)
+            _build_metric_expectation(
+                "few_quarantined", "quarantined_share", 0.05, "at most 5% of the records are quarantined", taken
+            )
         ],
         "merge": [
-            _figure("few_deletes", "deleted_share", 0.5, "a merge deletes at most half of the live rows", taken),
-            _figure("no_drop", "drop_share", 0.5, "the table does not lose more than half of its rows at once", taken),
+            _build_metric_expectation(
+                "few_deletes", "deleted_share", 0.5, "a merge deletes at most half of the live rows", taken
+            ),
+            _build_metric_expectation(
+                "no_drop", "drop_share", 0.5, "the table does not lose more than half of its rows at once", taken
+            ),
         ],
         "table": [],
     }
     for stage, stage_metric_rules in metric_rules.items():
         row_rules: list[dict[str, Any]] = []
         if stage != "merge":
-            capacity = MOST - len(defaults[stage].rules(quarantine=False).rules)
+            capacity = MAX_ROW_RULES - len(defaults[stage].rules(quarantine=False).rules)
             selected = set(ranked[: max(capacity, 0)])
-            row_rules = [_rows(rule, taken) for rule in rules if rule in selected]
-            left_out |= {_free(rule.name, taken): None for rule in rules if rule not in selected}
+            row_rules = [_build_row_expectation(rule, taken) for rule in rules if rule in selected]
+            left_out |= {_make_unique_name(rule.name, taken): None for rule in rules if rule not in selected}
             if not rules:
                 row_rules.append(
-                    _rows(Proposed("_key", "present", "_key IS NOT NULL", "the key is not null", "key_present"), taken)
+                    _build_row_expectation(
+                        ProposedRule("_key", "present", "_key IS NOT NULL", "the key is not null", "key_present"), taken
+                    )
                 )
         documents[stage] = {"name": f"{topic}.{stage}", "expectations": [*row_rules, *stage_metric_rules]}
     return Proposal(documents, list(left_out))
 
 
 @dataclass(frozen=True)
-class Proposed:
-    """A proposed row rule for one column. ``what`` is its category in `USEFUL`."""
+class ProposedRule:
+    """A proposed row rule for one column. ``what`` is its category in `RULE_PRIORITY`."""
 
     column: str
     what: str
@@ -199,37 +222,39 @@ class Proposed:
     name: str
 
 
-def _of_column(name: str, side: str, sql_type: str, table_stats: dict[str, Any]) -> list[Proposed]:
+def _propose_column_rules(name: str, side: str, sql_type: str, table_stats: dict[str, Any]) -> list[ProposedRule]:
     """Propose rules for one column from its profile."""
-    stats, column = table_stats.get("columns", {}).get(name, {}), quoted(name)
+    stats, column = table_stats.get("columns", {}).get(name, {}), quote_identifier(name)
     prefix = "" if side == "key" else "_tombstone OR "
-    rules: list[Proposed] = []
+    rules: list[ProposedRule] = []
     if not table_stats["rows"]:
         return rules
 
     def add(category: str, expression: str, description: str) -> None:
-        rules.append(Proposed(name, category, f"{prefix}{expression}", f"{name} {description}", f"{name}_{category}"))
+        rules.append(
+            ProposedRule(name, category, f"{prefix}{expression}", f"{name} {description}", f"{name}_{category}")
+        )
 
     if stats.get("nulls") == 0:
         add("present", f"{column} IS NOT NULL", "is not null")
     if stats.get("texts"):
-        values = ", ".join(literal(text) for text in stats["texts"])
+        values = ", ".join(quote_literal(text) for text in stats["texts"])
         add("known", f"{column} IS NULL OR {column} IN ({values})", "is one of the known values")
     elif sql_type == "string" and stats.get("short") is not None and stats["short"] == stats["long"]:
         length = stats["long"]
         if length and stats.get("hex") == 0:
-            pattern = literal(f"^[0-9a-f]{{{length}}}$")
+            pattern = quote_literal(f"^[0-9a-f]{{{length}}}$")
             add("form", f"{column} IS NULL OR {column} RLIKE {pattern}", f"has {length} hexadecimal digits")
         else:
             add("form", f"{column} IS NULL OR length({column}) = {length}", f"has {length} characters")
     elif sql_type == "string" and (stats.get("short") or 0) > 0:
         add("not_empty", f"{column} IS NULL OR length({column}) > 0", "is not an empty string")
-    if sql_type.startswith(NUMBERS) and stats.get("least") is not None and stats["least"] >= 0:
+    if sql_type.startswith(NUMERIC_TYPES) and stats.get("least") is not None and stats["least"] >= 0:
         add("not_negative", f"{column} IS NULL OR {column} >= 0", "is not negative")
     return rules
 
 
-def _free(name: str, taken: Collection[str]) -> str:
+def _make_unique_name(name: str, taken: Collection[str]) -> str:
     """Make a rule name unique by appending a number if needed."""
     number = 2
     candidate = name
@@ -238,11 +263,13 @@ def _free(name: str, taken: Collection[str]) -> str:
     return candidate
 
 
-def _rows(rule: Proposed, taken: Collection[str]) -> dict[str, Any]:
-    kwargs = {"name": _free(rule.name, taken), "expression": rule.expression}
+def _build_row_expectation(rule: ProposedRule, taken: Collection[str]) -> dict[str, Any]:
+    kwargs = {"name": _make_unique_name(rule.name, taken), "expression": rule.expression}
     return {"type": ROWS, "kwargs": kwargs, "severity": "critical", "description": rule.description}
 
 
-def _figure(name: str, metric: str, maximum: float, description: str, taken: Collection[str]) -> dict[str, Any]:
-    kwargs = {"name": _free(name, taken), "figure": metric, "max_value": maximum}
-    return {"type": FIGURE, "kwargs": kwargs, "severity": "critical", "description": description}
+def _build_metric_expectation(
+    name: str, metric: str, maximum: float, description: str, taken: Collection[str]
+) -> dict[str, Any]:
+    kwargs = {"name": _make_unique_name(name, taken), "figure": metric, "max_value": maximum}
+    return {"type": METRIC, "kwargs": kwargs, "severity": "critical", "description": description}

@@ -13,17 +13,17 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from lakelog.delta import past, table_properties, tables
-from lakelog.delta.statement import interpreted
+from lakelog.delta.statement import disable_codegen
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION, IDENTITY
 from lakelog.errors import Conflict
 from lakelog.inputs import screening
 from lakelog.inputs.screening import Screening
 from lakelog.latest import evolution
 from lakelog.log.rows import RECORD_COLUMNS
-from lakelog.model.names import literal
-from lakelog.model.records import instant, looked_up
+from lakelog.model.names import quote_literal
+from lakelog.model.records import build_lookup, build_timestamp
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.widening import Change, plan, shaped
+from lakelog.model.widening import Change, plan_type_changes, widen_column
 from lakelog.retry import retry_on_conflict
 
 if TYPE_CHECKING:
@@ -31,9 +31,9 @@ if TYPE_CHECKING:
 
 RESTORED, GATE_FAILED, REQUEUED, DROPPED = "RESTORED", "GATE_FAILED", "requeued", "dropped"
 # User-visible metadata columns. `record` is the record's index in its request.
-ABOUT = ("reason", "rules", "source", "token", "time", "raw", "batch", "record")
+METADATA_COLUMNS = ("reason", "rules", "source", "token", "time", "raw", "batch", "record")
 # Bookkeeping columns.
-KEPT = {
+BOOKKEEPING_COLUMNS = {
     "batch": "string",
     "record": "bigint",
     "identity": "string",  # Identifies the record within its batch.
@@ -47,25 +47,25 @@ KEPT = {
     "note": "string",
 }
 # The columns that identify a row: its former position in the log or in its batch.
-PLACE = ("source", "partition", "offset", "epoch", "batch", "identity")
-SAME = " AND ".join(f"t.{name} <=> s.{name}" for name in PLACE)
-CONTENT = ("key", "value", "headers", "raw")
+ID_COLUMNS = ("source", "partition", "offset", "epoch", "batch", "identity")
+SAME_ROW = " AND ".join(f"t.{name} <=> s.{name}" for name in ID_COLUMNS)
+CONTENT_COLUMNS = ("key", "value", "headers", "raw")
 # Columns that a retry does not overwrite.
-STAYING = ("time", "claim", "outcome", "closed_at", "note")
+PRESERVED_COLUMNS = ("time", "claim", "outcome", "closed_at", "note")
 # Keep record content out of the file statistics in the Delta log.
-SKIPPING = {"delta.dataSkippingStatsColumns": "partition,offset,timestamp,time"}
+STATS_PROPERTIES = {"delta.dataSkippingStatsColumns": "partition,offset,timestamp,time"}
 
 
-def broken_rules(log: TopicLog) -> list[str]:
+def list_violated_rules(log: TopicLog) -> list[str]:
     """List the rules violated by quarantined records, including closed ones. Cost: one small Spark job."""
     from pyspark.sql import functions as F
 
     rules = tables.read(log.spark, log.quarantine).select(F.explode("rules").alias("rule")).distinct()
-    with tables.door(log.quarantine):
+    with tables.translate_errors(log.quarantine):
         return sorted(row["rule"] for row in rules.collect())
 
 
-def put(log: TopicLog, leave: Mapping[int, int], *, before: int, source: str, now: int) -> None:
+def add_truncated(log: TopicLog, leave: Mapping[int, int], *, before: int, source: str, now: int) -> None:
     """Copy the log records that a restore will truncate into the quarantine. Idempotent for the same ``source``.
 
     Args:
@@ -82,20 +82,22 @@ def put(log: TopicLog, leave: Mapping[int, int], *, before: int, source: str, no
 
     if not leave:
         return
-    _ensure(log)
-    first = looked_up([leave.get(index, 0) for index in range(log.partitions)], F.col("partition"))
+    _ensure_table(log)
+    first = build_lookup([leave.get(index, 0) for index in range(log.partitions)], F.col("partition"))
     truncated = tables.read(log.spark, log.table).filter(
         F.col("partition").isin(sorted(leave)) & (F.col("segment") >= 0) & (F.col("offset") >= min(leave.values()))
     )
     truncated = truncated.filter(F.col("control").isNull() & (F.col("offset") >= first) & (F.col("epoch") < before))
-    value = shaped(F.col("value"), truncated.schema["value"].dataType, log.types.value).alias("value")
+    value = widen_column(F.col("value"), truncated.schema["value"].dataType, log.types.value).alias("value")
     record = [value if name == "value" else F.col(name) for name in RECORD_COLUMNS]
-    metadata = _about({"reason": F.lit(RESTORED), "source": F.lit(source), "time": instant(now, "partition")})
+    metadata = _build_metadata_columns(
+        {"reason": F.lit(RESTORED), "source": F.lit(source), "time": build_timestamp(now, "partition")}
+    )
     condition = " AND ".join(f"t.{name} = s.{name}" for name in ("source", "partition", "offset", "epoch"))
     _merge(log, truncated.select(*record, *metadata), on=condition, clauses="WHEN NOT MATCHED THEN INSERT *")
 
 
-def put_aside(
+def add_rejected(
     log: TopicLog,
     screened: Screening,
     *,
@@ -125,16 +127,16 @@ def put_aside(
         earlier: The batch ID of an earlier attempt. Under a token it is fenced, so it must differ from ``batch``.
         now: The current time in milliseconds.
 
-    Cost: `screening.aside` and one MERGE.
+    Cost: `screening.select_quarantined` and one MERGE.
     """
     from pyspark.sql import functions as F
 
-    _ensure(log)
+    _ensure_table(log)
     ordered = not log.rule.versioned
-    rows = screening.aside(screened, ordered=ordered, partitions=log.partitions)
+    rows = screening.select_quarantined(screened, ordered=ordered, partitions=log.partitions)
     reason = F.when(F.col("problem").isNull(), F.lit(GATE_FAILED)).otherwise(F.regexp_replace("problem", "\t", ": "))
     valid_partition = F.col("partition").between(0, log.partitions - 1)
-    end = looked_up(
+    end = build_lookup(
         [ends.get(index, 0) for index in range(log.partitions)],
         F.when(valid_partition, F.col("partition")).otherwise(0),
     )
@@ -155,30 +157,42 @@ def put_aside(
     }
     overrides = {"offset": F.lit(None).cast("bigint"), "epoch": F.lit(epoch)}
     record = [overrides.get(name, F.col(name)).alias(name) for name in RECORD_COLUMNS]
-    in_batch = f"t.batch IN ({literal(batch)}, {literal(earlier or batch)})"
+    in_batch = f"t.batch IN ({quote_literal(batch)}, {quote_literal(earlier or batch)})"
     clauses = "WHEN NOT MATCHED THEN INSERT *"
     if earlier is not None:
         assignments = ", ".join(
-            f"t.{name} = s.{name}" for name in (*RECORD_COLUMNS, *dict.fromkeys((*ABOUT, *KEPT))) if name not in STAYING
+            f"t.{name} = s.{name}"
+            for name in (*RECORD_COLUMNS, *dict.fromkeys((*METADATA_COLUMNS, *BOOKKEEPING_COLUMNS)))
+            if name not in PRESERVED_COLUMNS
         )
         update_open = f"WHEN MATCHED AND t.outcome IS NULL AND t.claim IS NULL THEN UPDATE SET {assignments}"
         clauses = f"{update_open} WHEN MATCHED THEN UPDATE SET t.batch = s.batch, t.attempt = s.attempt {clauses}"
     if earlier is not None and token is not None:
-        clauses += _let_go(in_batch, batch)
-    _merge(log, rows.select(*record, *_about(metadata)), on=f"{in_batch} AND t.identity = s.identity", clauses=clauses)
+        clauses += _build_cleanup_clauses(in_batch, batch)
+    _merge(
+        log,
+        rows.select(*record, *_build_metadata_columns(metadata)),
+        on=f"{in_batch} AND t.identity = s.identity",
+        clauses=clauses,
+    )
 
 
-def let_in(log: TopicLog, *, batch: str, earlier: str) -> None:
+def clear_attempt(log: TopicLog, *, batch: str, earlier: str) -> None:
     """Remove the records that an ``earlier`` attempt quarantined from a batch that now passes. Cost: one MERGE."""
-    _merge(log, _none(log).select(*PLACE), on=SAME, clauses=_let_go(f"t.batch = {literal(earlier)}", batch))
+    _merge(
+        log,
+        _create_empty_frame(log).select(*ID_COLUMNS),
+        on=SAME_ROW,
+        clauses=_build_cleanup_clauses(f"t.batch = {quote_literal(earlier)}", batch),
+    )
 
 
-def _let_go(in_batch: str, batch: str) -> str:
+def _build_cleanup_clauses(in_batch: str, batch: str) -> str:
     """Build MERGE clauses that delete an earlier attempt's obsolete rows, and adopt its claimed or closed ones."""
     unmatched = f" WHEN NOT MATCHED BY SOURCE AND {in_batch}"
     return (
         f"{unmatched} AND t.outcome IS NULL AND t.claim IS NULL THEN DELETE"
-        f"{unmatched} THEN UPDATE SET t.batch = {literal(batch)}"
+        f"{unmatched} THEN UPDATE SET t.batch = {quote_literal(batch)}"
     )
 
 
@@ -186,11 +200,11 @@ def withdraw(log: TopicLog, batch: str, attempt: str) -> None:
     """Delete the open rows that a failed attempt still owns. Cost: at most one small commit."""
     from pyspark.sql import functions as F
 
-    owned = rows(log).filter((F.col("batch") == batch) & (F.col("attempt") == attempt))
-    change(log, owned, f"WHEN MATCHED AND t.outcome IS NULL AND t.attempt = {literal(attempt)} THEN DELETE")
+    owned = read_rows(log).filter((F.col("batch") == batch) & (F.col("attempt") == attempt))
+    update_rows(log, owned, f"WHEN MATCHED AND t.outcome IS NULL AND t.attempt = {quote_literal(attempt)} THEN DELETE")
 
 
-def tried(log: TopicLog, *, token: str | None, digest: str | None, since: int | None = None) -> list[str]:
+def find_attempts(log: TopicLog, *, token: str | None, digest: str | None, since: int | None = None) -> list[str]:
     """Return the batch IDs of possible earlier attempts of an append, newest first.
 
     Args:
@@ -212,7 +226,7 @@ def tried(log: TopicLog, *, token: str | None, digest: str | None, since: int | 
         return []
     if since is not None:
         matches = matches & (F.unix_millis("time") > since)
-    with tables.door(log.quarantine), interpreted(log.spark):
+    with tables.translate_errors(log.quarantine), disable_codegen(log.spark):
         handled = F.max(F.col("outcome").isNotNull() | F.col("claim").isNotNull()) & F.lit(token is None)
         batches = (
             stored.filter(matches & F.col("batch").isNotNull())
@@ -223,8 +237,8 @@ def tried(log: TopicLog, *, token: str | None, digest: str | None, since: int | 
     return [row["batch"] for row in sorted(candidates, key=lambda row: row["time"], reverse=True)]
 
 
-def rows(log: TopicLog, *, closed: bool = False, at: int | None = None) -> DataFrame:
-    """Return the open records, with the `ABOUT` and `KEPT` columns and the topic's current types. Lazy.
+def read_rows(log: TopicLog, *, closed: bool = False, at: int | None = None) -> DataFrame:
+    """Return the open records, with the `METADATA_COLUMNS` and `BOOKKEEPING_COLUMNS` columns and the topic's current types. Lazy.
 
     Args:
         log: The topic.
@@ -234,15 +248,19 @@ def rows(log: TopicLog, *, closed: bool = False, at: int | None = None) -> DataF
     from pyspark.sql import functions as F
 
     if not exists(log):
-        return _none(log)
-    stored = past.pinned(log.spark, log.quarantine, at)
-    missing = [name for name in KEPT if name not in stored.columns]
-    stored = stored.withColumns({name: F.lit(None).cast(KEPT[name]) for name in missing}) if missing else stored
-    stored = stored.withColumn("value", shaped(F.col("value"), stored.schema["value"].dataType, log.types.value))
+        return _create_empty_frame(log)
+    stored = past.read_pinned(log.spark, log.quarantine, at)
+    missing = [name for name in BOOKKEEPING_COLUMNS if name not in stored.columns]
+    stored = (
+        stored.withColumns({name: F.lit(None).cast(BOOKKEEPING_COLUMNS[name]) for name in missing})
+        if missing
+        else stored
+    )
+    stored = stored.withColumn("value", widen_column(F.col("value"), stored.schema["value"].dataType, log.types.value))
     return stored.filter(F.col("outcome").isNotNull() if closed else F.col("outcome").isNull())
 
 
-def as_read(rows: DataFrame) -> DataFrame:
+def mask_unparsed(rows: DataFrame) -> DataFrame:
     """Hide the partially parsed value, headers and tombstone flag of malformed records."""
     from pyspark.sql import functions as F
 
@@ -257,7 +275,7 @@ def count(log: TopicLog, batch: str) -> int:
 
     if not exists(log):
         return 0
-    with tables.door(log.quarantine):
+    with tables.translate_errors(log.quarantine):
         return tables.read(log.spark, log.quarantine).filter(F.col("batch") == batch).count()
 
 
@@ -266,8 +284,8 @@ def exists(log: TopicLog) -> bool:
     return (table_properties.read(log.spark, log.quarantine) or {}).get(IDENTITY) == log.uuid
 
 
-def _none(log: TopicLog) -> DataFrame:
-    empty = tables.read(log.spark, log.table).select(*RECORD_COLUMNS, *_about({}))
+def _create_empty_frame(log: TopicLog) -> DataFrame:
+    empty = tables.read(log.spark, log.table).select(*RECORD_COLUMNS, *_build_metadata_columns({}))
     return empty.limit(0)
 
 
@@ -279,20 +297,20 @@ def claim(log: TopicLog, selected: DataFrame, token: str) -> int:
     """
     from pyspark.sql import functions as F
 
-    change(
+    update_rows(
         log,
         selected,
         "WHEN MATCHED AND t.outcome IS NULL AND t.claim IS NULL THEN UPDATE SET t.claim = s.token",
         token=F.lit(token),
     )
-    return rows(log).filter(F.col("claim") == token).count()
+    return read_rows(log).filter(F.col("claim") == token).count()
 
 
-def claims(log: TopicLog, selected: DataFrame) -> list[str]:
+def list_claims(log: TopicLog, selected: DataFrame) -> list[str]:
     """Return the tokens of the requeues that have claimed any selected record. Cost: one small Spark job."""
     from pyspark.sql import functions as F
 
-    with tables.door(log.quarantine), interpreted(log.spark):
+    with tables.translate_errors(log.quarantine), disable_codegen(log.spark):
         return sorted(
             row["claim"] for row in selected.filter(F.col("claim").isNotNull()).select("claim").distinct().collect()
         )
@@ -302,8 +320,8 @@ def release(log: TopicLog, token: str) -> None:
     """Release a requeue's claim. Call this only if its records are not in the log and can no longer be appended."""
     from pyspark.sql import functions as F
 
-    claimed = rows(log).filter(F.col("claim") == token)
-    change(
+    claimed = read_rows(log).filter(F.col("claim") == token)
+    update_rows(
         log,
         claimed,
         "WHEN MATCHED AND t.claim = s.token AND t.outcome IS NULL THEN UPDATE SET t.claim = NULL",
@@ -316,8 +334,8 @@ def close(log: TopicLog, selected: DataFrame, outcome: str, *, note: str | None,
     from pyspark.sql import functions as F
 
     claim_condition = "t.claim IS NULL" if outcome == DROPPED else "t.claim = s.token"
-    clear_content = ", ".join(f"t.{name} = NULL" for name in CONTENT)
-    change(
+    clear_content = ", ".join(f"t.{name} = NULL" for name in CONTENT_COLUMNS)
+    update_rows(
         log,
         selected,
         f"WHEN MATCHED AND t.outcome IS NULL AND {claim_condition}"
@@ -330,11 +348,14 @@ def close(log: TopicLog, selected: DataFrame, outcome: str, *, note: str | None,
     )
 
 
-def change(log: TopicLog, selected: DataFrame, clause: str, **columns: Column) -> None:
+def update_rows(log: TopicLog, selected: DataFrame, clause: str, **columns: Column) -> None:
     """Apply a MERGE clause to the selected rows. ``columns`` are added to the MERGE source."""
-    _ensure(log)
+    _ensure_table(log)
     _merge(
-        log, selected.select(*PLACE, *[column.alias(name) for name, column in columns.items()]), on=SAME, clauses=clause
+        log,
+        selected.select(*ID_COLUMNS, *[column.alias(name) for name, column in columns.items()]),
+        on=SAME_ROW,
+        clauses=clause,
     )
 
 
@@ -345,23 +366,34 @@ def _merge(log: TopicLog, source: DataFrame, *, on: str, clauses: str) -> None:
     )
 
 
-def _about(values: Mapping[str, Column]) -> list[Column]:
+def _build_metadata_columns(values: Mapping[str, Column]) -> list[Column]:
     from pyspark.sql import functions as F
 
-    types: dict[str, str] = {**dict.fromkeys(ABOUT, "string"), "rules": "array<string>", "time": "timestamp", **KEPT}
+    types: dict[str, str] = {
+        **dict.fromkeys(METADATA_COLUMNS, "string"),
+        "rules": "array<string>",
+        "time": "timestamp",
+        **BOOKKEEPING_COLUMNS,
+    }
     return [values.get(name, F.lit(None)).cast(sql_type).alias(name) for name, sql_type in types.items()]
 
 
-def _ensure(log: TopicLog) -> None:
+def _ensure_table(log: TopicLog) -> None:
     """Create the table, or evolve its schema to the current columns and types."""
     stored = table_properties.read(log.spark, log.quarantine)
     if stored is not None and stored.get(IDENTITY) == log.uuid:
         schema = tables.read(log.spark, log.quarantine).schema
-        added = [Change((name,), sql_type, True) for name, sql_type in KEPT.items() if name not in schema.names]
-        evolution.apply(log.spark, log.quarantine, [*added, *plan(schema["value"].dataType, log.types.value)])
+        added = [
+            Change((name,), sql_type, True)
+            for name, sql_type in BOOKKEEPING_COLUMNS.items()
+            if name not in schema.names
+        ]
+        evolution.apply(
+            log.spark, log.quarantine, [*added, *plan_type_changes(schema["value"].dataType, log.types.value)]
+        )
         return
     try:
-        properties = {FORMAT: str(FORMAT_VERSION), IDENTITY: log.uuid, **SKIPPING}
-        tables.create(_none(log), log.quarantine, properties=properties, replace=stored is not None)
+        properties = {FORMAT: str(FORMAT_VERSION), IDENTITY: log.uuid, **STATS_PROPERTIES}
+        tables.create(_create_empty_frame(log), log.quarantine, properties=properties, replace=stored is not None)
     except Conflict:
         table_properties.wait_for(log.spark, log.quarantine, IDENTITY, log.uuid)

@@ -17,18 +17,18 @@ from typing import TYPE_CHECKING, Any
 from lakelog.delta import frames, tables
 from lakelog.errors import Conflict, FencedEpoch, GateFailed, InvalidRecords, InvalidRequest, LakelogError, Refused
 from lakelog.inputs import staging
-from lakelog.inputs.sources import FileOptions, requested
+from lakelog.inputs.sources import FileOptions, parse_request
 from lakelog.latest import erased
 from lakelog.log import tokens
 from lakelog.log.append import AppendOptions
-from lakelog.log.tail import LogEnd, log_end
+from lakelog.log.tail import LogEnd, read_log_end
 from lakelog.log.terms import LOG_MOVED
 from lakelog.log.tokens import Token
-from lakelog.model.records import flat_columns
+from lakelog.model.records import list_flat_columns
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine, rivals
-from lakelog.quality.conditions import first_line
-from lakelog.quality.selection import RECORD, Fix, order
+from lakelog.quality.conditions import summarize_spark_error
+from lakelog.quality.selection import RECORD, Fix, build_sort_order
 from lakelog.results import Appended
 from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.text import choose_hint, format_count
@@ -42,7 +42,7 @@ INVALID, INVALID_TIME = "INVALID_RECORD", "INVALID_TIMESTAMP"
 
 
 @dataclass(frozen=True)
-class Mending:
+class Correction:
     """How to correct records: with a SQL ``fix``, or with one ``corrected`` replacement each, in listing order."""
 
     fix: Fix = Fix()
@@ -59,7 +59,7 @@ class Mending:
         from pyspark.sql import functions as F
 
         assigned = set(self.fix.expressions)
-        required = {name for name, _, _ in flat_columns(log.types.key, log.types.value)} | {"_tombstone"}
+        required = {name for name, _, _ in list_flat_columns(log.types.key, log.types.value)} | {"_tombstone"}
         unfixed_rules = [INVALID] * (not required <= assigned) + [INVALID_TIME] * ("_timestamp" not in assigned)
         if not unfixed_rules:
             return
@@ -94,9 +94,9 @@ class Mending:
             self._require_readable(log, rows)
             return self.fix.apply(log, rows, now)
         count = rows.count()
-        request = requested(log.spark, self.corrected, FileOptions(), log.types)
-        with tables.door(log.name), tables.source_door():
-            batch = staging.staged(log, request, now)
+        request = parse_request(log.spark, self.corrected, FileOptions(), log.types)
+        with tables.translate_errors(log.name), tables.translate_input_errors():
+            batch = staging.stage_request(log, request, now)
         if batch.conditional and log.config.flag("check.expected.offsets"):
             raise InvalidRequest(
                 f"{log.name}: {batch.conditional} of the corrected records expect an offset, but requeued records get"
@@ -108,15 +108,15 @@ class Mending:
                 f" {format_count(count, 'selected record')}. Nothing was written."
                 " Supply one for each, in listing order."
             )
-        index = (F.row_number().over(frames.whole(*order())) - 1).cast("bigint")
+        index = (F.row_number().over(frames.build_global_window(*build_sort_order())) - 1).cast("bigint")
         numbered = rows.withColumn("n", index).drop(*RECORD)
         replacements = batch.with_positions().select(*RECORD, "record").withColumnRenamed("record", "corrected_record")
         return numbered.join(replacements, F.col("n") == F.col("corrected_record")).drop("n", "corrected_record")
 
 
-def resolve(log: TopicLog, token: str, append: Append, *, now: int) -> int:
+def resolve_claim(log: TopicLog, token: str, append: Append, *, now: int) -> int:
     """Close or release the claim of an interrupted or slow requeue. Return the number of records it appended."""
-    committed = tokens.found(log, Token(token))
+    committed = tokens.find_token_row(log, Token(token))
     records = committed.records if committed is not None else append([], AppendOptions(token=token)).records
     if records:
         _close(log, token, now=now)
@@ -134,8 +134,8 @@ def close_appended(log: TopicLog, *, now: int) -> None:
     """
     if not quarantine.exists(log):
         return
-    for token in quarantine.claims(log, quarantine.rows(log)):
-        committed = tokens.found(log, Token(token))
+    for token in quarantine.list_claims(log, quarantine.read_rows(log)):
+        committed = tokens.find_token_row(log, Token(token))
         if committed is not None and committed.records:
             _close(log, token, now=now)
 
@@ -145,14 +145,19 @@ def _close(log: TopicLog, token: str, *, now: int) -> None:
     from pyspark.sql import functions as F
 
     quarantine.close(
-        log, quarantine.rows(log).filter(F.col("claim") == token), quarantine.REQUEUED, note=None, token=token, now=now
+        log,
+        quarantine.read_rows(log).filter(F.col("claim") == token),
+        quarantine.REQUEUED,
+        note=None,
+        token=token,
+        now=now,
     )
 
 
 def requeue(
     log: TopicLog,
     select: Callable[[], DataFrame],
-    correction: Mending,
+    correction: Correction,
     append: Append,
     *,
     overwrite: bool,
@@ -167,7 +172,7 @@ def requeue(
         select: Reads the current state of the selected records.
         correction: How to correct them.
         append: The topic's append function. It must skip the gate for an empty batch.
-        overwrite: Allow overwriting newer records of the same keys. See `rivals.newer`.
+        overwrite: Allow overwriting newer records of the same keys. See `rivals.find_conflicting_keys`.
         now: The clock.
 
     Returns:
@@ -179,16 +184,16 @@ def requeue(
     """
     from pyspark.sql import functions as F
 
-    erasures = erased.entries(log.spark, log.root, log.uuid)
-    select_all, select = select, lambda: erased.without(select_all(), log.uuid, erasures)
-    recovered = settled(log, select, append, now=now)
+    erasures = erased.read_erasures(log.spark, log.root, log.uuid)
+    select_all, select = select, lambda: erased.exclude_erased(select_all(), log.uuid, erasures)
+    recovered = resolve_claims(log, select, append, now=now)
     token = f"requeue-{uuid.uuid4().hex}"
     if not quarantine.claim(log, select(), token):
         return recovered, {}, []
-    claimed = quarantine.rows(log).filter(F.col("claim") == token)
+    claimed = quarantine.read_rows(log).filter(F.col("claim") == token)
     overwritten: list[str] = []
     try:
-        written = _appended(log, claimed, correction, append, token, overwritten, overwrite=overwrite, now=now)
+        written = _append_claimed(log, claimed, correction, append, token, overwritten, overwrite=overwrite, now=now)
     except Exception as error:
         if (
             isinstance(error, (Refused, InvalidRequest, InvalidRecords, GateFailed))
@@ -203,7 +208,7 @@ def requeue(
             quarantine.release(log, token)
             if isinstance(error, LakelogError):
                 raise
-            raise _unmendable(log, error) from error
+            raise _build_fix_error(log, error) from error
     if written.repeated and not written.records:
         raise Conflict(
             f"{log.name}: a concurrent command treated this requeue as interrupted and canceled it."
@@ -213,48 +218,52 @@ def requeue(
     return written.records + recovered, written.offsets, overwritten
 
 
-def would_overwrite(log: TopicLog, rows: DataFrame, correction: Mending, end: LogEnd, *, now: int) -> list[str]:
+def find_overwritten_keys(
+    log: TopicLog, rows: DataFrame, correction: Correction, end: LogEnd, *, now: int
+) -> list[str]:
     """Return the keys whose newer records a requeue of these rows would overwrite.
 
     Raises:
         InvalidRequest: The correction cannot be applied.
     """
     try:
-        return rivals.newer(log, correction.apply(log, rows, now), end)
+        return rivals.find_conflicting_keys(log, correction.apply(log, rows, now), end)
     except LakelogError:
         raise
     except Exception as error:
-        raise _unmendable(log, error) from error
+        raise _build_fix_error(log, error) from error
 
 
-def _unmendable(log: TopicLog, error: Exception) -> InvalidRequest:
+def _build_fix_error(log: TopicLog, error: Exception) -> InvalidRequest:
     """Build the error for a fix that failed at run time."""
-    return InvalidRequest(f"{log.name}: the records could not be corrected: {first_line(error)} Nothing was written.")
+    return InvalidRequest(
+        f"{log.name}: the records could not be corrected: {summarize_spark_error(error)} Nothing was written."
+    )
 
 
-def settled(log: TopicLog, select: Callable[[], DataFrame], append: Append, *, now: Callable[[], int]) -> int:
-    """`resolve` all open claims on the selected records. Return how many records those requeues had appended."""
+def resolve_claims(log: TopicLog, select: Callable[[], DataFrame], append: Append, *, now: Callable[[], int]) -> int:
+    """`resolve_claim` all open claims on the selected records. Return how many records those requeues had appended."""
     if not quarantine.exists(log):
         return 0
-    return sum(resolve(log, token, append, now=now()) for token in quarantine.claims(log, select()))
+    return sum(resolve_claim(log, token, append, now=now()) for token in quarantine.list_claims(log, select()))
 
 
 def drop(log: TopicLog, select: Callable[[], DataFrame], reason: str, append: Append, *, now: Callable[[], int]) -> int:
     """Drop the selected records, except those that a concurrent requeue claims. Return the number dropped."""
     from pyspark.sql import functions as F
 
-    settled(log, select, append, now=now)
+    resolve_claims(log, select, append, now=now)
     if not select().count():
         return 0
     token = f"drop-{uuid.uuid4().hex}"
     quarantine.close(log, select(), quarantine.DROPPED, note=reason, token=token, now=now())
-    return quarantine.rows(log, closed=True).filter(F.col("claim") == token).count()
+    return quarantine.read_rows(log, closed=True).filter(F.col("claim") == token).count()
 
 
-def _appended(
+def _append_claimed(
     log: TopicLog,
     claimed: DataFrame,
-    correction: Mending,
+    correction: Correction,
     append: Append,
     token: str,
     overwritten: list[str],
@@ -268,10 +277,10 @@ def _appended(
     """
     for attempt in attempts(log.name, reason="the log changed during the requeue"):
         # Read the log end first. An erasure that finishes later changes the log state, which the append detects.
-        end = log_end(log, pin=True)
-        remaining = erased.without(claimed, log.uuid, erased.entries(log.spark, log.root, log.uuid))
+        end = read_log_end(log, pin=True)
+        remaining = erased.exclude_erased(claimed, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid))
         corrected = correction.apply(log, remaining, now())
-        keys = rivals.newer(log, corrected, end)
+        keys = rivals.find_conflicting_keys(log, corrected, end)
         if keys and not overwrite:
             sample = f"{', '.join(keys[:20])}{', …' if len(keys) > 20 else ''}"
             option = choose_hint("overwrite=True", "--overwrite")
@@ -283,7 +292,7 @@ def _appended(
                 actual=None,
                 keys=keys,
             )
-        records = corrected.orderBy(*order("old_partition")).select(*RECORD)
+        records = corrected.orderBy(*build_sort_order("old_partition")).select(*RECORD)
         overwritten[:] = keys
         try:
             return append(records, AppendOptions(token=token, as_of=end))

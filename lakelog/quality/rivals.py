@@ -10,20 +10,20 @@ from typing import TYPE_CHECKING
 
 from lakelog.delta import past, tables
 from lakelog.latest import silver
-from lakelog.latest.progress import progress
+from lakelog.latest.progress import read_progress
 from lakelog.log import bronze, extent
 from lakelog.log.tail import LogEnd
-from lakelog.model.names import key_text
+from lakelog.model.names import format_json_key
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
 # The maximum number of keys to report.
-NAMED = 10_000
+MAX_REPORTED_KEYS = 10_000
 
 
-def newer(log: TopicLog, corrected: DataFrame, end: LogEnd) -> list[str]:
+def find_conflicting_keys(log: TopicLog, corrected: DataFrame, end: LogEnd) -> list[str]:
     """Return the keys that have a newer record that would lose to a requeued one.
 
     A record is newer if it follows the position that the quarantined record had, or would have had:
@@ -36,7 +36,7 @@ def newer(log: TopicLog, corrected: DataFrame, end: LogEnd) -> list[str]:
 
     Args:
         log: The topic.
-        corrected: Quarantine rows with ``old_partition``, as produced by `requeue.Mending`.
+        corrected: Quarantine rows with ``old_partition``, as produced by `requeue.Correction`.
         end: The log end.
 
     Cost: one small Spark job for the batches, and one scan of the latest table's keys and the unmerged log. With
@@ -44,28 +44,32 @@ def newer(log: TopicLog, corrected: DataFrame, end: LogEnd) -> list[str]:
     """
     from pyspark.sql import functions as F
 
-    requeued = _placed(log, corrected)
-    existing = _held(log, end)
+    requeued = _locate_records(log, corrected)
+    existing = _read_existing(log, end)
     if log.rule.versioned:
         existing = existing.join(requeued.select("partition", "key").distinct(), ["partition", "key"], "left_semi")
-    conflicts = requeued.join(_newest(log, existing), ["partition", "key"]).filter(
-        F.coalesce(_overwrites(log), F.lit(False))
+    conflicts = requeued.join(_summarize_keys(log, existing), ["partition", "key"]).filter(
+        F.coalesce(_would_overwrite(log), F.lit(False))
     )
-    with tables.door(log.silver):
+    with tables.translate_errors(log.silver):
         rows = (
-            conflicts.select(F.to_json(F.struct("key")).alias("key")).distinct().orderBy("key").limit(NAMED).collect()
+            conflicts.select(F.to_json(F.struct("key")).alias("key"))
+            .distinct()
+            .orderBy("key")
+            .limit(MAX_REPORTED_KEYS)
+            .collect()
         )
-    return [key_text(row["key"]) for row in rows]
+    return [format_json_key(row["key"]) for row in rows]
 
 
-def _placed(log: TopicLog, corrected: DataFrame) -> DataFrame:
+def _locate_records(log: TopicLog, corrected: DataFrame) -> DataFrame:
     """Select each record's key, version and original position. ``start`` is the offset it would have had."""
     from pyspark.sql import functions as F
 
     batches = [
         row["batch"] for row in corrected.filter(F.col("batch").isNotNull()).select("batch").distinct().collect()
     ]
-    starts = extent.batch_starts(log, batches)
+    starts = extent.read_batch_starts(log, batches)
     text = "\u0001".join(f"{batch}/{partition}\u0002{start}" for (batch, partition), start in starts.items())
     start = F.lit(None).cast("bigint")
     if starts:
@@ -88,7 +92,7 @@ def _placed(log: TopicLog, corrected: DataFrame) -> DataFrame:
     )
 
 
-def _held(log: TopicLog, end: LogEnd) -> DataFrame:
+def _read_existing(log: TopicLog, end: LogEnd) -> DataFrame:
     """Select the key, position, version and barrier flag of the records in the latest table and the log."""
     from pyspark.sql import functions as F
 
@@ -100,19 +104,19 @@ def _held(log: TopicLog, end: LogEnd) -> DataFrame:
             "partition", "key", "offset", "epoch", version.cast(version_type).alias("version"), barrier.alias("barrier")
         )
 
-    state, ends = progress(log), end.ends()
-    stored = silver.with_remembered(log, past.pinned(log.spark, log.silver, state.version))
+    state, ends = read_progress(log), end.ends()
+    stored = silver.drop_control_rows(log, past.read_pinned(log.spark, log.silver, state.version))
     existing = project(
         stored, F.col("version") if state.rule == log.rule and log.rule.versioned else log.rule.version()
     )
     # The latest table keeps neither superseded barriers nor records that lost before a barrier, so read the full log.
     starts = end.starts() if log.rule.barriers else state.next
     if any(stop > starts[partition] for partition, stop in ends.items()):
-        existing = existing.unionAll(project(bronze.between(log, starts, ends, end.version), log.rule.version()))
+        existing = existing.unionAll(project(bronze.read_range(log, starts, ends, end.version), log.rule.version()))
     return existing
 
 
-def _newest(log: TopicLog, existing: DataFrame) -> DataFrame:
+def _summarize_keys(log: TopicLog, existing: DataFrame) -> DataFrame:
     """Compute each key's ``last`` record, last barrier (``wall``), and ``best`` record from that barrier on."""
     from pyspark.sql import Window
     from pyspark.sql import functions as F
@@ -131,7 +135,7 @@ def _newest(log: TopicLog, existing: DataFrame) -> DataFrame:
     )
 
 
-def _overwrites(log: TopicLog) -> Column:
+def _would_overwrite(log: TopicLog) -> Column:
     """Test whether a requeued record would beat a newer record of its key."""
     from pyspark.sql import functions as F
 

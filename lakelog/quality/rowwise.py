@@ -1,7 +1,7 @@
 """Translate Great Expectations' row-level expectations to SQL, so that they can quarantine individual records.
 
 The semantics match Great Expectations: NULL passes unless the expectation tests for NULL, a pair that cannot be
-compared passes, and ``mostly`` is a fraction of the applicable rows (see `applies`). This module does not import
+compared passes, and ``mostly`` is a fraction of the applicable rows (see `build_applicability`). This module does not import
 Great Expectations. The tests compare each condition with its results.
 """
 
@@ -11,14 +11,14 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from lakelog.errors import InvalidConfig
-from lakelog.model.names import literal, quoted
+from lakelog.model.names import quote_identifier, quote_literal
 
 Arguments = Mapping[str, Any]
 COLUMN = "expect_column_values_to_"
 PAIR = "expect_column_pair_values_"
-ABOUT_NULL = (f"{COLUMN}not_be_null", f"{COLUMN}be_null")
+NULL_EXPECTATIONS = (f"{COLUMN}not_be_null", f"{COLUMN}be_null")
 # Arguments that every expectation accepts. Some affect only reporting.
-COMMON = {
+COMMON_ARGUMENTS = {
     "column",
     "mostly",
     "row_condition",
@@ -29,7 +29,7 @@ COMMON = {
     "meta",
 }
 # For each argument, a description of its valid values and a predicate that tests them.
-KINDS: dict[str, tuple[str, Callable[[Any], bool]]] = {
+ARGUMENT_TYPES: dict[str, tuple[str, Callable[[Any], bool]]] = {
     **dict.fromkeys(
         ("column", "column_A", "column_B", "ignore_row_if", "regex", "like_pattern"),
         ("a string", lambda value: isinstance(value, str)),
@@ -45,7 +45,7 @@ KINDS: dict[str, tuple[str, Callable[[Any], bool]]] = {
 }
 
 
-def _value(value: Any) -> str:
+def _format_literal(value: Any) -> str:
     """Format a JSON value as a SQL literal."""
     if value is None:
         return "NULL"
@@ -54,21 +54,25 @@ def _value(value: Any) -> str:
     if isinstance(value, (int, float)):
         return repr(value)
     if isinstance(value, str):
-        return literal(value)
+        return quote_literal(value)
     raise InvalidConfig(f"{value!r} cannot be used in a row rule. Use a string, number or boolean.")
 
 
-def _column(arguments: Arguments, name: str = "column") -> str:
-    return quoted(str(arguments[name]))
+def _quote_column(arguments: Arguments, name: str = "column") -> str:
+    return quote_identifier(str(arguments[name]))
 
 
-def _range(column: str, arguments: Arguments, low: str = "min_value", high: str = "max_value") -> str:
+def _build_range(column: str, arguments: Arguments, low: str = "min_value", high: str = "max_value") -> str:
     minimum, maximum = arguments.get(low), arguments.get(high)
     if minimum is None and maximum is None:
         raise InvalidConfig(f"{low} and {high} are both missing.")
     require_order(minimum, maximum)
-    parts = [f"{column} {'>' if arguments.get('strict_min') else '>='} {_value(minimum)}"] * (minimum is not None)
-    parts += [f"{column} {'<' if arguments.get('strict_max') else '<='} {_value(maximum)}"] * (maximum is not None)
+    parts = [f"{column} {'>' if arguments.get('strict_min') else '>='} {_format_literal(minimum)}"] * (
+        minimum is not None
+    )
+    parts += [f"{column} {'<' if arguments.get('strict_max') else '<='} {_format_literal(maximum)}"] * (
+        maximum is not None
+    )
     return " AND ".join(parts)
 
 
@@ -78,29 +82,29 @@ def require_order(minimum: Any, maximum: Any) -> None:
         raise InvalidConfig(f"min_value={minimum} is greater than max_value={maximum}, so no value can match.")
 
 
-def _in_set(arguments: Arguments) -> str:
+def _build_in_set(arguments: Arguments) -> str:
     """Build the set membership condition. NULL in the set is ignored, because it equals no value."""
-    values = ", ".join(_value(value) for value in arguments["value_set"] if value is not None)
-    return f"{_column(arguments)} IN ({values})" if values else "FALSE"
+    values = ", ".join(_format_literal(value) for value in arguments["value_set"] if value is not None)
+    return f"{_quote_column(arguments)} IN ({values})" if values else "FALSE"
 
 
-def _regex(column: str, pattern: str) -> str:
-    return f"{column} RLIKE {literal(pattern)}"
+def _build_regex(column: str, pattern: str) -> str:
+    return f"{column} RLIKE {quote_literal(pattern)}"
 
 
-def _regexes(arguments: Arguments) -> str:
+def _build_regex_list(arguments: Arguments) -> str:
     return (" AND " if arguments.get("match_on") == "all" else " OR ").join(
-        _regex(_column(arguments), pattern) for pattern in arguments["regex_list"]
+        _build_regex(_quote_column(arguments), pattern) for pattern in arguments["regex_list"]
     )
 
 
-def _unless_null(arguments: Arguments, condition: str) -> str:
-    return f"{_column(arguments)} IS NULL OR ({condition})"
+def _allow_null(arguments: Arguments, condition: str) -> str:
+    return f"{_quote_column(arguments)} IS NULL OR ({condition})"
 
 
-def _ignored(arguments: Arguments) -> str:
+def _build_skip_condition(arguments: Arguments) -> str:
     """Build the condition under which a column-pair expectation skips a row."""
-    left, right = _column(arguments, "column_A"), _column(arguments, "column_B")
+    left, right = _quote_column(arguments, "column_A"), _quote_column(arguments, "column_B")
     ignored = {
         "both_values_are_missing": f"{left} IS NULL AND {right} IS NULL",
         "either_value_is_missing": f"{left} IS NULL OR {right} IS NULL",
@@ -112,92 +116,100 @@ def _ignored(arguments: Arguments) -> str:
     return ignored[mode]
 
 
-def _pair(arguments: Arguments, operator: str) -> str:
-    left, right = _column(arguments, "column_A"), _column(arguments, "column_B")
-    return f"({_ignored(arguments)}) OR coalesce({left} {operator} {right}, TRUE)"
+def _compare_pair(arguments: Arguments, operator: str) -> str:
+    left, right = _quote_column(arguments, "column_A"), _quote_column(arguments, "column_B")
+    return f"({_build_skip_condition(arguments)}) OR coalesce({left} {operator} {right}, TRUE)"
 
 
 # For each expectation type, its specific arguments and the function that builds its condition.
 ROW_WISE: dict[str, tuple[set[str], Callable[[Arguments], str]]] = {
-    f"{COLUMN}not_be_null": (set(), lambda kwargs: f"{_column(kwargs)} IS NOT NULL"),
-    f"{COLUMN}be_null": (set(), lambda kwargs: f"{_column(kwargs)} IS NULL"),
-    f"{COLUMN}be_in_set": ({"value_set"}, lambda kwargs: _unless_null(kwargs, _in_set(kwargs))),
-    f"{COLUMN}not_be_in_set": ({"value_set"}, lambda kwargs: _unless_null(kwargs, f"NOT {_in_set(kwargs)}")),
+    f"{COLUMN}not_be_null": (set(), lambda kwargs: f"{_quote_column(kwargs)} IS NOT NULL"),
+    f"{COLUMN}be_null": (set(), lambda kwargs: f"{_quote_column(kwargs)} IS NULL"),
+    f"{COLUMN}be_in_set": ({"value_set"}, lambda kwargs: _allow_null(kwargs, _build_in_set(kwargs))),
+    f"{COLUMN}not_be_in_set": ({"value_set"}, lambda kwargs: _allow_null(kwargs, f"NOT {_build_in_set(kwargs)}")),
     f"{COLUMN}be_between": (
         {"min_value", "max_value", "strict_min", "strict_max"},
-        lambda kwargs: _unless_null(kwargs, _range(_column(kwargs), kwargs)),
+        lambda kwargs: _allow_null(kwargs, _build_range(_quote_column(kwargs), kwargs)),
     ),
-    f"{COLUMN}match_regex": ({"regex"}, lambda kwargs: _unless_null(kwargs, _regex(_column(kwargs), kwargs["regex"]))),
+    f"{COLUMN}match_regex": (
+        {"regex"},
+        lambda kwargs: _allow_null(kwargs, _build_regex(_quote_column(kwargs), kwargs["regex"])),
+    ),
     f"{COLUMN}not_match_regex": (
         {"regex"},
-        lambda kwargs: _unless_null(kwargs, f"NOT {_regex(_column(kwargs), kwargs['regex'])}"),
+        lambda kwargs: _allow_null(kwargs, f"NOT {_build_regex(_quote_column(kwargs), kwargs['regex'])}"),
     ),
-    f"{COLUMN}match_regex_list": ({"regex_list", "match_on"}, lambda kwargs: _unless_null(kwargs, _regexes(kwargs))),
+    f"{COLUMN}match_regex_list": (
+        {"regex_list", "match_on"},
+        lambda kwargs: _allow_null(kwargs, _build_regex_list(kwargs)),
+    ),
     f"{COLUMN}not_match_regex_list": (
         {"regex_list"},
-        lambda kwargs: _unless_null(kwargs, f"NOT ({_regexes({**kwargs, 'match_on': 'any'})})"),
+        lambda kwargs: _allow_null(kwargs, f"NOT ({_build_regex_list({**kwargs, 'match_on': 'any'})})"),
     ),
     f"{COLUMN}match_like_pattern": (
         {"like_pattern"},
-        lambda kwargs: _unless_null(kwargs, f"{_column(kwargs)} LIKE {literal(kwargs['like_pattern'])}"),
+        lambda kwargs: _allow_null(kwargs, f"{_quote_column(kwargs)} LIKE {quote_literal(kwargs['like_pattern'])}"),
     ),
     f"{COLUMN}be_json_parseable": (
         set(),
-        lambda kwargs: _unless_null(kwargs, f"try_parse_json({_column(kwargs)}) IS NOT NULL"),
+        lambda kwargs: _allow_null(kwargs, f"try_parse_json({_quote_column(kwargs)}) IS NOT NULL"),
     ),
     "expect_column_value_lengths_to_equal": (
         {"value"},
-        lambda kwargs: _unless_null(kwargs, f"length({_column(kwargs)}) = {_value(kwargs['value'])}"),
+        lambda kwargs: _allow_null(kwargs, f"length({_quote_column(kwargs)}) = {_format_literal(kwargs['value'])}"),
     ),
     "expect_column_value_lengths_to_be_between": (
         {"min_value", "max_value", "strict_min", "strict_max"},
-        lambda kwargs: _unless_null(kwargs, _range(f"length({_column(kwargs)})", kwargs)),
+        lambda kwargs: _allow_null(kwargs, _build_range(f"length({_quote_column(kwargs)})", kwargs)),
     ),
-    f"{PAIR}to_be_equal": ({"column_A", "column_B", "ignore_row_if"}, lambda kwargs: _pair(kwargs, "<=>")),
+    f"{PAIR}to_be_equal": ({"column_A", "column_B", "ignore_row_if"}, lambda kwargs: _compare_pair(kwargs, "<=>")),
     f"{PAIR}a_to_be_greater_than_b": (
         {"column_A", "column_B", "ignore_row_if", "or_equal"},
-        lambda kwargs: _pair(kwargs, ">=" if kwargs.get("or_equal") else ">"),
+        lambda kwargs: _compare_pair(kwargs, ">=" if kwargs.get("or_equal") else ">"),
     ),
 }
 
 
-def condition(type_name: str, arguments: Arguments) -> str:
+def build_condition(type_name: str, arguments: Arguments) -> str:
     """Translate an expectation of a `ROW_WISE` type, with its ``kwargs``, to a SQL condition.
 
     Raises:
         InvalidConfig: An argument is unknown, missing or not supported in a row rule.
     """
     specific, build = ROW_WISE[type_name]
-    unknown = sorted(set(arguments) - specific - (COMMON if "column_A" not in specific else COMMON - {"column"}))
+    unknown = sorted(
+        set(arguments) - specific - (COMMON_ARGUMENTS if "column_A" not in specific else COMMON_ARGUMENTS - {"column"})
+    )
     if unknown:
         raise InvalidConfig(
             f"There is no argument {unknown[0]!r};"
             f" known: {', '.join(sorted(specific | {'column', 'mostly', 'row_condition'}))}."
         )
-    for name in sorted(set(arguments) & set(KINDS)):
-        expected, is_valid = KINDS[name]
+    for name in sorted(set(arguments) & set(ARGUMENT_TYPES)):
+        expected, is_valid = ARGUMENT_TYPES[name]
         if not is_valid(arguments[name]):
             raise InvalidConfig(f"{name} must be {expected}, not {arguments[name]!r}.")
     try:
         sql = build(arguments)
     except KeyError as error:
         raise InvalidConfig(f"The argument {error.args[0]!r} is missing.") from error
-    row_filter = _only(arguments)
+    row_filter = _get_row_condition(arguments)
     return sql if row_filter is None else f"NOT coalesce({row_filter}, FALSE) OR ({sql})"
 
 
-def applies(type_name: str, arguments: Arguments) -> str | None:
+def build_applicability(type_name: str, arguments: Arguments) -> str | None:
     """Build the SQL condition for the rows that an expectation evaluates. Return None if it evaluates all rows."""
-    row_filter = _only(arguments)
+    row_filter = _get_row_condition(arguments)
     parts = [] if row_filter is None else [f"coalesce({row_filter}, FALSE)"]
     if type_name.startswith(PAIR):
-        parts.append(f"NOT ({_ignored(arguments)})")
-    elif type_name not in ABOUT_NULL:
-        parts.append(f"{_column(arguments)} IS NOT NULL")
+        parts.append(f"NOT ({_build_skip_condition(arguments)})")
+    elif type_name not in NULL_EXPECTATIONS:
+        parts.append(f"{_quote_column(arguments)} IS NOT NULL")
     return " AND ".join(parts) or None
 
 
-def _only(arguments: Arguments) -> str | None:
+def _get_row_condition(arguments: Arguments) -> str | None:
     """Validate and return the ``row_condition`` argument."""
     row_filter = arguments.get("row_condition")
     if row_filter is None:

@@ -8,28 +8,33 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest
-from lakelog.formats.fitting import fitted
-from lakelog.inputs.keys import named
-from lakelog.inputs.staging import partition_of
+from lakelog.formats.fitting import convert_column
+from lakelog.inputs.keys import parse_key
+from lakelog.inputs.staging import assign_partition
 from lakelog.model.config import did_you_mean
-from lakelog.model.names import quoted
-from lakelog.model.point_in_time import moment
-from lakelog.model.records import HEADERS, flat_columns
-from lakelog.model.row_rules import flat
+from lakelog.model.names import quote_identifier
+from lakelog.model.point_in_time import parse_version_or_time
+from lakelog.model.records import HEADERS, list_flat_columns
+from lakelog.model.row_rules import build_rule_columns
 from lakelog.model.topic_log import TopicLog
-from lakelog.quality.conditions import first_line
+from lakelog.quality.conditions import summarize_spark_error
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
     from pyspark.sql.types import DataType
 
 # Metadata columns that a fix can set, in addition to key and value fields.
-MORE = {"_timestamp": "timestamp", "_headers": "headers", "_tombstone": "tombstone", "_partition": "partition"}
-KINDS = {"_timestamp": "timestamp", "_headers": HEADERS, "_tombstone": "boolean", "_partition": "int"}
+METADATA_COLUMNS = {
+    "_timestamp": "timestamp",
+    "_headers": "headers",
+    "_tombstone": "tombstone",
+    "_partition": "partition",
+}
+METADATA_TYPES = {"_timestamp": "timestamp", "_headers": HEADERS, "_tombstone": "boolean", "_partition": "int"}
 RECORD = ("key", "value", "headers", "timestamp", "tombstone", "partition")
 
 
-def order(partition: str = "partition") -> list[Column]:
+def build_sort_order(partition: str = "partition") -> list[Column]:
     """Return the sort order for listing and requeuing: log order, or request order for records excluded by a gate.
 
     Args:
@@ -75,11 +80,14 @@ class Selection:
                 | (F.col("reason") == self.rule)
             )
         if self.key is not None:
-            filters.append(named(rows.sparkSession, self.key, key).test())
+            filters.append(parse_key(rows.sparkSession, self.key, key).test())
         for name, value in (("partition", self.partition), ("source", self.source), ("token", self.token)):
             if value is not None:
                 filters.append(F.col(name) == F.lit(value))
-        for name, lower, upper in (("offset", self.first, self.end), ("time", moment(self.since), moment(self.until))):
+        for name, lower, upper in (
+            ("offset", self.first, self.end),
+            ("time", parse_version_or_time(self.since), parse_version_or_time(self.until)),
+        ):
             filters += [F.col(name) >= F.lit(lower)] * (lower is not None) + [F.col(name) < F.lit(upper)] * (
                 upper is not None
             )
@@ -107,10 +115,12 @@ class Fix:
 
         if not self.expressions:
             return rows
-        targets = {name: (side, field_name) for name, side, field_name in flat_columns(log.types.key, log.types.value)}
-        unknown = [name for name in self.expressions if name not in targets and name not in MORE]
+        targets = {
+            name: (side, field_name) for name, side, field_name in list_flat_columns(log.types.key, log.types.value)
+        }
+        unknown = [name for name in self.expressions if name not in targets and name not in METADATA_COLUMNS]
         if unknown:
-            valid_names = [*targets, *MORE]
+            valid_names = [*targets, *METADATA_COLUMNS]
             raise InvalidRequest(
                 f"fix: there is no column {unknown[0]!r}.{did_you_mean(unknown[0], valid_names)}"
                 f" Columns: {', '.join(valid_names)}."
@@ -119,10 +129,12 @@ class Fix:
         metadata = [
             F.col(name).alias(f"_{name}") for name in ("raw", "rules", "reason", "source") if f"_{name}" not in taken
         ]
-        originals = [F.col(quoted(name)).alias(f"__lakelog_kept_{name}") for name in rows.columns]
-        rule_columns = flat(log.types, ["timestamp", "headers", "tombstone", "partition"], now, "__fix_row")
+        originals = [F.col(quote_identifier(name)).alias(f"__lakelog_kept_{name}") for name in rows.columns]
+        rule_columns = build_rule_columns(
+            log.types, ["timestamp", "headers", "tombstone", "partition"], now, "__fix_row"
+        )
         wide = rows.withColumn("__fix_row", F.lit(0)).select(*originals, *metadata, *rule_columns)
-        types = {name: _kind(log, name, targets) for name in self.expressions}
+        types = {name: _get_target_type(log, name, targets) for name in self.expressions}
         try:
             wide = wide.select(
                 "*", *[F.expr(text).alias(f"__lakelog_said_{name}") for name, text in self.expressions.items()]
@@ -130,17 +142,17 @@ class Fix:
             wide = wide.select(
                 "*",
                 *[
-                    F.col(quoted(f"__lakelog_said_{name}")).cast(data_type).alias(f"__lakelog_set_{name}")
+                    F.col(quote_identifier(f"__lakelog_said_{name}")).cast(data_type).alias(f"__lakelog_set_{name}")
                     for name, data_type in types.items()
                 ],
             )
-            _require_whole(wide, types)
+            _require_lossless(wide, types)
         except InvalidRequest:
             raise
         except Exception as error:
-            raise InvalidRequest(f"fix: {first_line(error)}") from error
-        columns = {name: F.col(quoted(f"__lakelog_kept_{name}")) for name in rows.columns}
-        for name, source in MORE.items():
+            raise InvalidRequest(f"fix: {summarize_spark_error(error)}") from error
+        columns = {name: F.col(quote_identifier(f"__lakelog_kept_{name}")) for name in rows.columns}
+        for name, source in METADATA_COLUMNS.items():
             if name in self.expressions:
                 columns[source] = F.col(f"__lakelog_set_{name}")
         for side, data_type in (("key", log.types.key), ("value", log.types.value)):
@@ -150,12 +162,12 @@ class Fix:
                 if target_side == side and name in self.expressions
             }
             if assigned:
-                columns[side] = _packed(columns[side], data_type, assigned, stays=side == "value")
+                columns[side] = _replace_fields(columns[side], data_type, assigned, stays=side == "value")
                 if side == "key" and "_partition" not in self.expressions:
                     # A record that was partitioned by its key moves to the new key's partition.
-                    old, partition = F.col(quoted("__lakelog_kept_key")), columns["partition"]
+                    old, partition = F.col(quote_identifier("__lakelog_kept_key")), columns["partition"]
                     columns["partition"] = F.when(
-                        partition == partition_of(log, old), partition_of(log, columns["key"])
+                        partition == assign_partition(log, old), assign_partition(log, columns["key"])
                     ).otherwise(partition)
         return wide.select(*[column.alias(name) for name, column in columns.items()])
 
@@ -164,24 +176,24 @@ class Fix:
         return "; ".join(f"{name} = {expression}" for name, expression in self.expressions.items()) or None
 
 
-def _kind(log: TopicLog, name: str, targets: Mapping[str, tuple[str, str]]) -> DataType | str:
+def _get_target_type(log: TopicLog, name: str, targets: Mapping[str, tuple[str, str]]) -> DataType | str:
     """Return the type of a target column."""
-    if name in KINDS:
-        return KINDS[name]
+    if name in METADATA_TYPES:
+        return METADATA_TYPES[name]
     side, field_name = targets[name]
     parent: Any = log.types.key if side == "key" else log.types.value
     data_type: DataType = parent[field_name].dataType if field_name else parent
     return data_type
 
 
-def _require_whole(wide: DataFrame, types: Mapping[str, DataType | str]) -> None:
+def _require_lossless(wide: DataFrame, types: Mapping[str, DataType | str]) -> None:
     """Reject results that the cast to the target column's type would round or truncate."""
     from pyspark.sql import functions as F
 
     examples = {}
     for name, data_type in types.items():
-        result = F.col(quoted(f"__lakelog_said_{name}"))
-        is_lossy = _lost(result, wide.schema[f"__lakelog_said_{name}"].dataType, data_type)
+        result = F.col(quote_identifier(f"__lakelog_said_{name}"))
+        is_lossy = _is_lossy_cast(result, wide.schema[f"__lakelog_said_{name}"].dataType, data_type)
         if is_lossy is not None:
             examples[name] = F.min(F.when(is_lossy, result.cast("string"))).alias(name)
     row = wide.agg(*examples.values()).collect()[0] if examples else None
@@ -195,7 +207,7 @@ def _require_whole(wide: DataFrame, types: Mapping[str, DataType | str]) -> None
             )
 
 
-def _lost(value: Column, source_type: DataType, target_type: DataType | str) -> Column | None:
+def _is_lossy_cast(value: Column, source_type: DataType, target_type: DataType | str) -> Column | None:
     """Test whether a cast changes a value. Return None if it cannot. Rounding to FLOAT or DOUBLE is allowed."""
     from pyspark.sql import functions as F
     from pyspark.sql.types import (
@@ -211,12 +223,12 @@ def _lost(value: Column, source_type: DataType, target_type: DataType | str) -> 
     )
 
     if isinstance(target_type, str):
-        target_type = IntegerType() if target_type == KINDS["_partition"] else StringType()
+        target_type = IntegerType() if target_type == METADATA_TYPES["_partition"] else StringType()
     exact_types = (ByteType, ShortType, IntegerType, LongType, DecimalType)
     if source_type == target_type or not isinstance(target_type, (*exact_types, DateType)):
         return None
     if isinstance(source_type, StringType):
-        problem = fitted(value, source_type, target_type, "", text=True)[1]
+        problem = convert_column(value, source_type, target_type, "", text=True)[1]
         return None if problem is None else problem.isNotNull()
     if isinstance(target_type, exact_types) != isinstance(source_type, NumericType) or not isinstance(
         source_type, (NumericType, TimestampType)
@@ -225,7 +237,7 @@ def _lost(value: Column, source_type: DataType, target_type: DataType | str) -> 
     return value.isNotNull() & ~F.coalesce(value.cast(target_type).try_cast(source_type) == value, F.lit(False))
 
 
-def _packed(old: Column, data_type: DataType, assigned: Mapping[str, str], *, stays: bool) -> Column:
+def _replace_fields(old: Column, data_type: DataType, assigned: Mapping[str, str], *, stays: bool) -> Column:
     """Rebuild a key or value with some fields replaced.
 
     A struct whose fields are all NULL becomes NULL. With ``stays``, a struct that was not NULL remains so, because
@@ -237,7 +249,7 @@ def _packed(old: Column, data_type: DataType, assigned: Mapping[str, str], *, st
     if not isinstance(data_type, StructType):
         return F.col(f"__lakelog_set_{assigned['']}")
     fields = {
-        member.name: F.col(quoted(f"__lakelog_set_{assigned[member.name]}"))
+        member.name: F.col(quote_identifier(f"__lakelog_set_{assigned[member.name]}"))
         if member.name in assigned
         else old[member.name]
         for member in data_type.fields

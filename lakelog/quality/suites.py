@@ -19,27 +19,27 @@ from typing import Any
 
 from lakelog.errors import InvalidConfig
 from lakelog.model.config import did_you_mean
-from lakelog.model.row_rules import MOST, RowRule, RowRules
+from lakelog.model.row_rules import MAX_ROW_RULES, RowRule, RowRules
 from lakelog.quality import rowwise
 
-DOORS = ("append", "merge", "table")
+STAGES = ("append", "merge", "table")
 SEVERITIES = ("critical", "warning", "info")
 DEFAULT = "default"
-ROWS, UNIQUE, QUERY, FIGURE = (
+ROWS, UNIQUE, QUERY, METRIC = (
     "expect_rows_to_satisfy",
     "expect_groups_to_be_unique",
     "expect_query_to_return_no_rows",
     "expect_figure_to_be_between",
 )
 # lakelog's custom expectation types: (required arguments, optional arguments).
-OWN: dict[str, tuple[set[str], set[str]]] = {
+CUSTOM_EXPECTATIONS: dict[str, tuple[set[str], set[str]]] = {
     ROWS: ({"name", "expression"}, {"mostly"}),
     UNIQUE: ({"columns"}, {"name"}),
     QUERY: ({"name", "query"}, set()),
-    FIGURE: ({"name", "figure"}, {"min_value", "max_value"}),
+    METRIC: ({"name", "figure"}, {"min_value", "max_value"}),
 }
 # The metrics available at each stage.
-FIGURES = {
+METRICS = {
     "append": ("records", "quarantined", "quarantined_share"),
     "merge": (
         "records",
@@ -91,7 +91,7 @@ class Check:
     @property
     def is_builtin(self) -> bool:
         """Whether a gate evaluates the rule without Great Expectations."""
-        return self.condition is not None or self.type == FIGURE
+        return self.condition is not None or self.type == METRIC
 
 
 @dataclass(frozen=True)
@@ -124,12 +124,12 @@ class Suite:
         return RowRules((*rules, *counters), quarantine)
 
 
-def suite(topic: str, stage: str, files: Sequence[tuple[str, str]]) -> Suite:
+def parse_suite(topic: str, stage: str, files: Sequence[tuple[str, str]]) -> Suite:
     """Parse suite files into one suite.
 
     Args:
         topic: The topic name.
-        stage: One of `DOORS`.
+        stage: One of `STAGES`.
         files: (path, text) pairs, with the default suite first.
 
     Raises:
@@ -137,9 +137,9 @@ def suite(topic: str, stage: str, files: Sequence[tuple[str, str]]) -> Suite:
     """
     checks: list[Check] = []
     for path, text in files:
-        for number, entry in enumerate(_expectations(path, _document(path, text)), start=1):
+        for number, entry in enumerate(_get_expectations(path, _parse_json(path, text)), start=1):
             try:
-                checks.append(replace(_check(entry, stage), where=f"{path}, expectation {number}"))
+                checks.append(replace(_parse_check(entry, stage), where=f"{path}, expectation {number}"))
             except InvalidConfig as error:
                 raise InvalidConfig(f"{path}, expectation {number}: {error}", file=path, expectation=number) from error
     # Counts are keyed by name, so the counters for non-applicable rows must be unique too.
@@ -155,26 +155,28 @@ def suite(topic: str, stage: str, files: Sequence[tuple[str, str]]) -> Suite:
         topic, stage, tuple(checks), hashlib.sha256("\n".join(text for _, text in files).encode()).hexdigest()
     )
     count = len(parsed.rules(quarantine=False).rules)
-    if count > MOST:
+    if count > MAX_ROW_RULES:
         note = " A rule that sets mostly may count twice." if count > len(parsed.row_checks) else ""
         raise InvalidConfig(
-            f"{topic}: the {stage} suites have {count} row rules, but at most {MOST} are allowed."
+            f"{topic}: the {stage} suites have {count} row rules, but at most {MAX_ROW_RULES} are allowed."
             f" Combine some with AND.{note}"
         )
     return parsed
 
 
-def _document(path: str, text: str) -> Any:
+def _parse_json(path: str, text: str) -> Any:
     """Parse JSON, rejecting duplicate keys and non-finite numbers."""
     try:
-        return json.loads(text, object_pairs_hook=_object, parse_float=_number, parse_constant=_number)
+        return json.loads(
+            text, object_pairs_hook=_parse_object, parse_float=_parse_number, parse_constant=_parse_number
+        )
     except ValueError as error:
         raise InvalidConfig(f"{path} is not JSON: {error}.", file=path) from error
     except RecursionError as error:
         raise InvalidConfig(f"{path} is nested too deeply.", file=path) from error
 
 
-def _object(members: list[tuple[str, Any]]) -> dict[str, Any]:
+def _parse_object(members: list[tuple[str, Any]]) -> dict[str, Any]:
     parsed = dict(members)
     if len(parsed) < len(members):
         names = [name for name, _ in members]
@@ -183,14 +185,14 @@ def _object(members: list[tuple[str, Any]]) -> dict[str, Any]:
     return parsed
 
 
-def _number(text: str) -> float:
+def _parse_number(text: str) -> float:
     number = float(text)
     if not math.isfinite(number):
         raise ValueError(f"{text} is not a finite number")
     return number
 
 
-def _expectations(path: str, document: Any) -> list[Any]:
+def _get_expectations(path: str, document: Any) -> list[Any]:
     """Validate a suite's top-level structure and return its expectations."""
     if (
         not isinstance(document, dict)
@@ -198,11 +200,11 @@ def _expectations(path: str, document: Any) -> list[Any]:
         or not isinstance(document.get("name"), str)
     ):
         raise InvalidConfig(f'{path}: a suite must have the form {{"name": …, "expectations": […]}}.', file=path)
-    _known(path, document, ("name", "expectations", "meta", "notes"))
+    _require_known_fields(path, document, ("name", "expectations", "meta", "notes"))
     return list(document["expectations"])
 
 
-def _known(context: str, fields: Mapping[str, Any], allowed: Sequence[str]) -> None:
+def _require_known_fields(context: str, fields: Mapping[str, Any], allowed: Sequence[str]) -> None:
     for name in fields:
         if name == "id":
             raise InvalidConfig(f"{context}: a suite file must not contain an id. Remove it.")
@@ -212,7 +214,7 @@ def _known(context: str, fields: Mapping[str, Any], allowed: Sequence[str]) -> N
             )
 
 
-def _check(entry: Any, stage: str) -> Check:
+def _parse_check(entry: Any, stage: str) -> Check:
     """Parse and validate one expectation."""
     if (
         not isinstance(entry, dict)
@@ -221,7 +223,7 @@ def _check(entry: Any, stage: str) -> Check:
     ):
         raise InvalidConfig('an expectation must have the form {"type": …, "kwargs": {…}, "description": …}.')
     type_name, kwargs, meta = entry["type"], entry.get("kwargs", {}), {} if entry.get("meta") is None else entry["meta"]
-    _known(type_name, entry, ("type", "kwargs", "severity", "description", "meta", "notes"))
+    _require_known_fields(type_name, entry, ("type", "kwargs", "severity", "description", "meta", "notes"))
     if not isinstance(meta, dict):
         raise InvalidConfig(f"{type_name}: meta must be an object.")
     severity = entry.get("severity", "critical")
@@ -234,22 +236,22 @@ def _check(entry: Any, stage: str) -> Check:
     if isinstance(mostly, bool) or not isinstance(mostly, (int, float)) or not 0 <= mostly <= 1:
         raise InvalidConfig(f"{type_name}: mostly={mostly!r} must be a number from 0 to 1.")
     condition = None
-    if type_name in OWN:
-        _require_own(type_name, kwargs, stage)
+    if type_name in CUSTOM_EXPECTATIONS:
+        _validate_custom_arguments(type_name, kwargs, stage)
         condition = kwargs["expression"] if type_name == ROWS else None
     elif type_name in rowwise.ROW_WISE:
-        condition = rowwise.condition(type_name, kwargs)
-    name = kwargs.get("name") or meta.get("name") or _made_name(type_name, kwargs)
+        condition = rowwise.build_condition(type_name, kwargs)
+    name = kwargs.get("name") or meta.get("name") or _generate_name(type_name, kwargs)
     if not isinstance(name, str):
         raise InvalidConfig(f"{type_name}: the name must be a string, not {name!r}.")
-    applies = rowwise.applies(type_name, kwargs) if type_name in rowwise.ROW_WISE and mostly < 1 else None
+    applies = rowwise.build_applicability(type_name, kwargs) if type_name in rowwise.ROW_WISE and mostly < 1 else None
     return Check(name, type_name, kwargs, severity, description.strip(), condition, float(mostly), applies)
 
 
-def _require_own(type_name: str, kwargs: Mapping[str, Any], stage: str) -> None:
+def _validate_custom_arguments(type_name: str, kwargs: Mapping[str, Any], stage: str) -> None:
     """Validate the arguments of one of lakelog's custom expectations."""
-    required, optional = OWN[type_name]
-    _known(type_name, kwargs, sorted(required | optional))
+    required, optional = CUSTOM_EXPECTATIONS[type_name]
+    _require_known_fields(type_name, kwargs, sorted(required | optional))
     missing = sorted(required - set(kwargs))
     if missing:
         raise InvalidConfig(f"{type_name}: the argument {missing[0]!r} is missing.")
@@ -260,12 +262,12 @@ def _require_own(type_name: str, kwargs: Mapping[str, Any], stage: str) -> None:
         isinstance(kwargs["columns"], list) and kwargs["columns"] and all(isinstance(c, str) for c in kwargs["columns"])
     ):
         raise InvalidConfig(f"{type_name}: columns must be a non-empty list of names.")
-    if type_name == FIGURE:
-        if kwargs["figure"] not in FIGURES[stage]:
-            hint = did_you_mean(kwargs["figure"], FIGURES[stage])
+    if type_name == METRIC:
+        if kwargs["figure"] not in METRICS[stage]:
+            hint = did_you_mean(kwargs["figure"], METRICS[stage])
             raise InvalidConfig(
                 f"{type_name}: there is no figure {kwargs['figure']!r} at the {stage} stage.{hint}"
-                f" Known: {', '.join(FIGURES[stage])}."
+                f" Known: {', '.join(METRICS[stage])}."
             )
         bounds = [kwargs.get(name) for name in ("min_value", "max_value")]
         if bounds == [None, None] or any(
@@ -275,7 +277,7 @@ def _require_own(type_name: str, kwargs: Mapping[str, Any], stage: str) -> None:
         rowwise.require_order(bounds[0], bounds[1])
 
 
-def _made_name(type_name: str, kwargs: Mapping[str, Any]) -> str:
+def _generate_name(type_name: str, kwargs: Mapping[str, Any]) -> str:
     """Generate a name for an unnamed expectation from its type and columns."""
     columns = [str(kwargs[name]) for name in ("column", "column_A", "column_B") if name in kwargs]
     columns += [

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, table_properties, tables
 from lakelog.delta.reader import select_if_exists
-from lakelog.delta.statement import interpreted
+from lakelog.delta.statement import disable_codegen
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION
 from lakelog.errors import Conflict, NotFound
 from lakelog.model.names import TableRef
@@ -32,26 +32,26 @@ COLUMNS = (
 
 LOGGER = logging.getLogger("lakelog")
 # Keep record content out of the file statistics in the Delta log.
-SKIPPING = {"delta.dataSkippingStatsColumns": "uuid,version,at"}
+STATS_PROPERTIES = {"delta.dataSkippingStatsColumns": "uuid,version,at"}
 
 
-def table_of(root: str) -> TableRef:
+def locate_table(root: str) -> TableRef:
     """Return the location of a lake's verdicts table."""
     return TableRef.of(root, "_lakelog", "verdicts")
 
 
 def record(log: TopicLog, verdict: Verdict, *, now: int) -> None:
     """Store a verdict in one small commit, creating the table if needed."""
-    time, table = as_datetime(now), table_of(log.root)
+    time, table = as_datetime(now), locate_table(log.root)
     details = {
         "records": verdict.records,
         "quarantined": verdict.quarantined,
-        "from": _keyed(verdict.from_offsets),
-        "to": _keyed(verdict.to_offsets),
+        "from": _stringify_keys(verdict.from_offsets),
+        "to": _stringify_keys(verdict.to_offsets),
         "reason": verdict.reason,
         "accepts": verdict.accepts,
-        "epochs": _keyed(verdict.to_epochs),
-        "batches": _keyed(verdict.to_batches),
+        "epochs": _stringify_keys(verdict.to_epochs),
+        "batches": _stringify_keys(verdict.to_batches),
     }
     common = (verdict.run, log.uuid, verdict.topic, verdict.door, verdict.version)
     rows: list[tuple[Any, ...]] = [
@@ -89,18 +89,18 @@ def record(log: TopicLog, verdict: Verdict, *, now: int) -> None:
         )
         for finding in verdict.findings
     ]
-    frame = frames.small_frame(log.spark, COLUMNS, rows).coalesce(1)
-    with interpreted(log.spark):
+    frame = frames.create_local_frame(log.spark, COLUMNS, rows).coalesce(1)
+    with disable_codegen(log.spark):
         if table_properties.read(log.spark, table) is None:
             try:
-                tables.create(frame, table, properties={FORMAT: str(FORMAT_VERSION), **SKIPPING})
+                tables.create(frame, table, properties={FORMAT: str(FORMAT_VERSION), **STATS_PROPERTIES})
                 return
             except Conflict:
                 table_properties.wait_for(log.spark, table, FORMAT)
         tables.append(frame, table)
 
 
-def record_written(log: TopicLog, verdict: Verdict, operation: str, *, now: int) -> str | None:
+def record_after_commit(log: TopicLog, verdict: Verdict, operation: str, *, now: int) -> str | None:
     """Store the verdict of a committed batch or merge, and return its run ID.
 
     On failure, log a warning and return None, because the operation itself has succeeded.
@@ -113,44 +113,44 @@ def record_written(log: TopicLog, verdict: Verdict, operation: str, *, now: int)
     return verdict.run
 
 
-def _keyed(by_partition: Mapping[int, Any]) -> dict[str, Any]:
+def _stringify_keys(by_partition: Mapping[int, Any]) -> dict[str, Any]:
     return {str(partition): value for partition, value in sorted(by_partition.items())}
 
 
-def rows(log: TopicLog) -> DataFrame | None:
+def read_rows(log: TopicLog) -> DataFrame | None:
     """Return a topic's verdict rows as a lazy DataFrame, or None if the table does not exist."""
     from pyspark.sql import functions as F
 
-    properties = table_properties.read(log.spark, table_of(log.root))
+    properties = table_properties.read(log.spark, locate_table(log.root))
     if properties is None:
         return None
-    table_properties.require_readable(str(table_of(log.root)), properties)
-    return tables.read(log.spark, table_of(log.root)).filter(F.col("uuid") == log.uuid)
+    table_properties.require_readable(str(locate_table(log.root)), properties)
+    return tables.read(log.spark, locate_table(log.root)).filter(F.col("uuid") == log.uuid)
 
 
-def runs(log: TopicLog, *, door: str | None = None, limit: int = 100) -> list[Verdict]:
+def read_verdicts(log: TopicLog, *, door: str | None = None, limit: int = 100) -> list[Verdict]:
     """Read a topic's latest verdicts with their findings, newest first. Cost: at most one small Spark job."""
     from pyspark.sql import functions as F
 
-    stored = rows(log)
+    stored = read_rows(log)
     if stored is None:
         return []
     if door is not None:
         stored = stored.filter(F.col("door") == door)
-    rank = F.dense_rank().over(frames.whole(F.col("at").desc(), "run"))
+    rank = F.dense_rank().over(frames.build_global_window(F.col("at").desc(), "run"))
     newest = stored.withColumn("n", rank).filter(F.col("n") <= limit).withColumn("ms", F.unix_millis("at"))
-    with tables.door(table_of(log.root)), interpreted(log.spark):
+    with tables.translate_errors(locate_table(log.root)), disable_codegen(log.spark):
         collected = newest.orderBy("n", F.col("rule").asc_nulls_first()).collect()
-    return _verdicts(collected)
+    return _parse_verdicts(collected)
 
 
-def run(log: TopicLog, run_id: str) -> Verdict:
+def find_verdict(log: TopicLog, run_id: str) -> Verdict:
     """Find a verdict among the latest 1,000 by its run ID or a unique prefix of it.
 
     Raises:
         NotFound: No run or several runs match (RUN_NOT_FOUND). The message lists the newest runs.
     """
-    recent = runs(log, limit=1000)
+    recent = read_verdicts(log, limit=1000)
     matches = [verdict for verdict in recent if verdict.run.startswith(run_id)] if run_id else []
     if len(matches) != 1:
         newest = [verdict.run for verdict in recent[:5]]
@@ -170,14 +170,14 @@ def read_summary(log: TopicLog) -> tuple[dict[str, Any] | None, int | None]:
                max(CASE WHEN door = 'table' AND outcome = '{PASSED}' THEN version END) OVER (PARTITION BY uuid) AS good
         FROM t WHERE rule IS NULL AND uuid = :uuid ORDER BY ms DESC LIMIT 1
     """
-    rows = select_if_exists(log.spark, table_of(log.root), query, uuid=log.uuid)
+    rows = select_if_exists(log.spark, locate_table(log.root), query, uuid=log.uuid)
     if not rows:
         return None, None
     verdict = {name: rows[0][name] for name in ("run", "door", "outcome", "version")}
     return {**verdict, "at": as_datetime(rows[0]["ms"])}, rows[0]["good"]
 
 
-def _verdicts(table_rows: Sequence[Row]) -> list[Verdict]:
+def _parse_verdicts(table_rows: Sequence[Row]) -> list[Verdict]:
     """Assemble verdicts from table rows, preserving their order."""
     findings: dict[str, list[Finding]] = {}
     for row in table_rows:

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 from lakelog.delta import tables
 from lakelog.errors import Conflict, OffsetOutOfRange, Refused
 from lakelog.latest import merge, views
-from lakelog.latest.progress import Progress, progress, stored
+from lakelog.latest.progress import Progress, read_progress, read_stored_progress
 from lakelog.log.tail import LogEnd
 from lakelog.model.log_state import CONFIGURE, TRUNCATE
 from lakelog.model.ordering import OrderingRule
-from lakelog.model.positions import SnapshotPlace, usable
+from lakelog.model.positions import SnapshotPosition, find_usable_snapshots
 from lakelog.model.topic_log import TopicLog
 from lakelog.reader_results import Position
 
@@ -46,7 +46,7 @@ class Bootstrap:
 
 
 def bootstrap(
-    log: TopicLog, end: LogEnd, merged: Progress, place: SnapshotPlace, rows: Callable[[SnapshotPlace], DataFrame]
+    log: TopicLog, end: LogEnd, merged: Progress, place: SnapshotPosition, rows: Callable[[SnapshotPosition], DataFrame]
 ) -> Bootstrap:
     """Return the rows and log position of a snapshot or of the current latest table.
 
@@ -70,20 +70,20 @@ def bootstrap(
             " If it was interrupted, the next write will finish it."
         )
     merge.require_same_log(log, merged, end)
-    merge.require_reached(log, merged, end)
+    merge.require_no_gap(log, merged, end)
     _require_usable(log, end, merged, place)
     stored_rows = rows(place)
     position = Position(dict(sorted(place.ends.items())), place.epoch, log.uuid)
-    return Bootstrap(place.version or 0, position, stored_rows, views.live(stored_rows, log.types), place.name)
+    return Bootstrap(place.version or 0, position, stored_rows, views.select_live(stored_rows, log.types), place.name)
 
 
-def _require_usable(log: TopicLog, end: LogEnd, merged: Progress, place: SnapshotPlace) -> None:
+def _require_usable(log: TopicLog, end: LogEnd, merged: Progress, place: SnapshotPosition) -> None:
     """Raise `OffsetOutOfRange` unless the log contains all changes after the snapshot."""
     states = {index: tail.state for index, tail in end.tails.items()}
-    if usable(states, end.ends(), [place]):
+    if find_usable_snapshots(states, end.ends(), [place]):
         return
     remedy = "Bootstrap from the current latest table instead."
-    if not usable(states, end.ends(), [place_of(merged)]):
+    if not find_usable_snapshots(states, end.ends(), [describe_progress(merged)]):
         remedy = "A key was erased from unmerged records. Merge, then bootstrap from the latest table."
     raise OffsetOutOfRange(
         f"{log.name}: cannot bootstrap from {place}: the log no longer contains all later changes. {remedy}",
@@ -92,20 +92,20 @@ def _require_usable(log: TopicLog, end: LogEnd, merged: Progress, place: Snapsho
     )
 
 
-def at_version(log: TopicLog, version: int) -> SnapshotPlace:
+def describe_version(log: TopicLog, version: int) -> SnapshotPosition:
     """Describe a silver version as a snapshot, using its control rows.
 
     Raises:
         NotFound: the version cannot be read.
         Refused: it was built with a different ordering rule (RULE_CHANGED).
     """
-    merged = stored(log.spark, log.silver, version)
+    merged = read_stored_progress(log.spark, log.silver, version)
     if not merged.empty:
         require_rule(log, merged.rule, f"version {version} of the latest table")
-    return place_of(merged, version)
+    return describe_progress(merged, version)
 
 
-def latest(log: TopicLog, merged: Progress) -> SnapshotPlace:
+def describe_latest(log: TopicLog, merged: Progress) -> SnapshotPosition:
     """Describe the current latest table as a snapshot.
 
     Raises:
@@ -113,7 +113,7 @@ def latest(log: TopicLog, merged: Progress) -> SnapshotPlace:
     """
     if not merged.empty:
         merge.require_rule(log, merged)
-    return place_of(merged)
+    return describe_progress(merged)
 
 
 def require_rule(log: TopicLog, rule: OrderingRule, description: str) -> None:
@@ -128,16 +128,16 @@ def require_rule(log: TopicLog, rule: OrderingRule, description: str) -> None:
         )
 
 
-def place_of(merged: Progress, version: int | None = None) -> SnapshotPlace:
+def describe_progress(merged: Progress, version: int | None = None) -> SnapshotPosition:
     """Describe the silver state with the given merge progress as a snapshot."""
-    return SnapshotPlace(
+    return SnapshotPosition(
         max(mark.epoch for mark in merged.marks.values()),
         merged.next,
         version=merged.version if version is None else version,
     )
 
 
-def current(log: TopicLog) -> Progress:
+def read_current_progress(log: TopicLog) -> Progress:
     """Read the merge progress. Call this before reading the log end, so that it is never ahead of that."""
-    with tables.door(log.silver):
-        return progress(log)
+    with tables.translate_errors(log.silver):
+        return read_progress(log)

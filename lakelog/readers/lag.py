@@ -15,23 +15,27 @@ from lakelog.reader_results import GroupLag, Lag, Position
 from lakelog.readers.positions import Registration
 
 
-def lag(log: TopicLog, end: LogEnd, groups: Sequence[Registration], *, now: int) -> Lag:
+def compute_lag(log: TopicLog, end: LogEnd, groups: Sequence[Registration], *, now: int) -> Lag:
     """Compute the lag of every group, largest first.
 
     Cost: if any group is behind, one Spark job over the offsets and append times after the lowest position.
     """
-    ranges = unread(end, groups)
+    ranges = list_unread_ranges(end, groups)
     if len(ranges) > 100_000:
         raise InvalidRequest(
             f"{log.name}: {len(groups)} consumer groups are too many to report at once. Forget the unused ones."
         )
     backlog = count_in_ranges(open_log(log, end.version), ranges) if ranges else {}
-    lags = [_lag_of(end, group, *backlog.get(group.group, (0, None)), now, log.rule.versioned) for group in groups]
+    lags = [
+        _build_group_lag(end, group, *backlog.get(group.group, (0, None)), now, log.rule.versioned) for group in groups
+    ]
     lags.sort(key=lambda entry: (-sum(entry.offsets.values()), entry.group))
     return Lag(log.name, end.ends(), end.epoch, lags)
 
 
-def _lag_of(end: LogEnd, group: Registration, records: int, first: int | None, now: int, versioned: bool) -> GroupLag:
+def _build_group_lag(
+    end: LogEnd, group: Registration, records: int, first: int | None, now: int, versioned: bool
+) -> GroupLag:
     distance = {
         index: max(tail.end - group.position.offsets.get(index, 0), 0) for index, tail in sorted(end.tails.items())
     }
@@ -45,13 +49,13 @@ def _lag_of(end: LogEnd, group: Registration, records: int, first: int | None, n
         group.committed_ms,
         group.expires_ms,
         not group.is_active(now),
-        _answer(end, group.position, versioned),
+        _classify_position(end, group.position, versioned),
     )
 
 
-def _answer(end: LogEnd, position: Position, versioned: bool) -> str:
+def _classify_position(end: LogEnd, position: Position, versioned: bool) -> str:
     answers = {
-        positions.stands(
+        positions.check_position(
             tail.state, tail.end, position.offsets.get(index, 0), position.epoch, versioned=versioned
         ).answer
         for index, tail in end.tails.items()
@@ -59,7 +63,7 @@ def _answer(end: LogEnd, position: Position, versioned: bool) -> str:
     return next(answer for answer in (SNAPSHOT, DIVERGING, VALID) if answer in answers)
 
 
-def unread(end: LogEnd, groups: Sequence[Registration]) -> list[tuple[str, int, int, int]]:
+def list_unread_ranges(end: LogEnd, groups: Sequence[Registration]) -> list[tuple[str, int, int, int]]:
     """Return the unread ranges as (group, partition, start offset, end offset)."""
     return [
         (group.group, index, group.position.offsets.get(index, 0), tail.end)

@@ -16,13 +16,13 @@ from lakelog.delta.reader import select_if_exists
 from lakelog.delta.small_table import SmallTable
 from lakelog.errors import InvalidRequest
 from lakelog.model.config import TopicConfig
-from lakelog.model.names import TableRef, literal
+from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.records import as_datetime
 from lakelog.model.topic_log import TopicLog
 from lakelog.reader_results import Position
 
 COLUMNS = "topic STRING, uuid STRING, group_id STRING, offsets STRING, epoch INT, committed_at TIMESTAMP"
-GROUP_MOST = 255
+MAX_GROUP_LENGTH = 255
 
 
 @dataclass(frozen=True)
@@ -47,24 +47,24 @@ class Registration:
         return now < self.expires_ms
 
 
-def table_of(root: str) -> TableRef:
+def get_table(root: str) -> TableRef:
     """Return the lake's positions table."""
     return TableRef.of(root, "_lakelog", "positions")
 
 
-def require_group(group: str) -> None:
+def validate_group_name(group: str) -> None:
     """Raise `InvalidRequest` if a group name is empty, too long or not printable."""
-    if not group or len(group) > GROUP_MOST or not group.isprintable():
-        raise InvalidRequest(f"{group!r} is not a valid group name. Use 1 to {GROUP_MOST} printable characters.")
+    if not group or len(group) > MAX_GROUP_LENGTH or not group.isprintable():
+        raise InvalidRequest(f"{group!r} is not a valid group name. Use 1 to {MAX_GROUP_LENGTH} printable characters.")
 
 
-def registered(log: TopicLog) -> list[Registration]:
+def read_groups(log: TopicLog) -> list[Registration]:
     """Return the topic's consumer groups, sorted by name."""
     query = """
         SELECT group_id, offsets, epoch, uuid, unix_millis(committed_at) AS ms
         FROM t WHERE topic = :topic AND uuid = :uuid
     """
-    rows = select_if_exists(log.spark, table_of(log.root), query, topic=log.name, uuid=log.uuid)
+    rows = select_if_exists(log.spark, get_table(log.root), query, topic=log.name, uuid=log.uuid)
     return [Registration.from_row(row, log.config) for row in sorted(rows, key=lambda row: row["group_id"])]
 
 
@@ -78,26 +78,34 @@ def commit(log: TopicLog, group: str, position: Position, *, now: int) -> Regist
     """
     offsets = json.dumps({str(index): offset for index, offset in sorted(position.offsets.items())})
     clauses = "WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED THEN INSERT *"
-    _stored(log).merge(log.spark, [_row(log, group, offsets, position.epoch, now)], on=_is_group(log), clauses=clauses)
+    _open_table(log).merge(
+        log.spark,
+        [_build_row(log, group, offsets, position.epoch, now)],
+        on=_build_match_condition(log),
+        clauses=clauses,
+    )
     return Registration(group, position, now, now + log.config.number("offsets.retention.ms"))
 
 
-def _stored(log: TopicLog) -> SmallTable:
-    return SmallTable(table_of(log.root), COLUMNS, ("topic",))
+def _open_table(log: TopicLog) -> SmallTable:
+    return SmallTable(get_table(log.root), COLUMNS, ("topic",))
 
 
-def _is_group(log: TopicLog) -> str:
-    return f"t.topic = {literal(log.name)} AND t.topic = s.topic AND t.group_id = s.group_id"
+def _build_match_condition(log: TopicLog) -> str:
+    return f"t.topic = {quote_literal(log.name)} AND t.topic = s.topic AND t.group_id = s.group_id"
 
 
-def _row(log: TopicLog, group: str, offsets: str, epoch: int, now: int) -> tuple[Any, ...]:
+def _build_row(log: TopicLog, group: str, offsets: str, epoch: int, now: int) -> tuple[Any, ...]:
     return (log.name, log.uuid, group, offsets, epoch, as_datetime(now))
 
 
-def forget(log: TopicLog, group: str) -> bool:
+def unregister(log: TopicLog, group: str) -> bool:
     """Unregister a group with one small MERGE. Return whether it was registered."""
-    if _stored(log).read(log.spark) is None:
+    if _open_table(log).read(log.spark) is None:
         return False
-    return _stored(log).merge(
-        log.spark, [_row(log, group, "", 0, 0)], on=_is_group(log), clauses="WHEN MATCHED THEN DELETE"
+    return _open_table(log).merge(
+        log.spark,
+        [_build_row(log, group, "", 0, 0)],
+        on=_build_match_condition(log),
+        clauses="WHEN MATCHED THEN DELETE",
     )

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 from lakelog.delta import tables
 from lakelog.log import bronze
-from lakelog.log.rows import RECORD_COLUMNS, schema
+from lakelog.log.rows import RECORD_COLUMNS, build_log_schema
 from lakelog.log.tail import LogEnd
-from lakelog.model.positions import next_ends
+from lakelog.model.positions import plan_batch_ends
 from lakelog.model.topic_log import TopicLog
 from lakelog.reader_results import Position
 
@@ -40,7 +40,7 @@ class Fetched:
         return self.position.offsets != self.next.offsets
 
 
-def fetched(log: TopicLog, end: LogEnd, position: Position, max_records: int | None) -> Fetched:
+def fetch_records(log: TopicLog, end: LogEnd, position: Position, max_records: int | None) -> Fetched:
     """Return the records from ``position`` up to ``end`` as a lazy DataFrame.
 
     Args:
@@ -49,19 +49,19 @@ def fetched(log: TopicLog, end: LogEnd, position: Position, max_records: int | N
         position: a position that is valid for this log.
         max_records: the maximum number of records, divided evenly among the partitions with unread records.
     """
-    ends = next_ends(position.offsets, end.ends(), max_records)
+    ends = plan_batch_ends(position.offsets, end.ends(), max_records)
     following = Position(dict(sorted(ends.items())), end.epoch, log.uuid)
     if ends == position.offsets:
-        return Fetched(_none(log), position, following)
-    rows = bronze.between(log, position.offsets, ends, end.version)
+        return Fetched(_build_empty_records(log), position, following)
+    rows = bronze.read_range(log, position.offsets, ends, end.version)
     return Fetched(rows.orderBy("partition", "offset"), position, following)
 
 
-def _none(log: TopicLog) -> DataFrame:
+def _build_empty_records(log: TopicLog) -> DataFrame:
     """Return an empty DataFrame of records that can be collected without a Spark job."""
     from pyspark.sql import functions as F
 
-    column_types = {field.name: field.dataType for field in schema(log.types)}
+    column_types = {field.name: field.dataType for field in build_log_schema(log.types)}
     return (
         log.spark.range(1)
         .filter(F.lit(False))
@@ -88,15 +88,15 @@ def follow(read: Callable[[Position], Fetched], position: Position, wait: float 
         position = batch.next
 
 
-def offset_for(log: TopicLog, end: LogEnd, ms: int) -> dict[int, int]:
+def find_offsets_for_time(log: TopicLog, end: LogEnd, ms: int) -> dict[int, int]:
     """Return each partition's first offset with a timestamp at or after ``ms``, or its end offset if there is none.
 
     Cost: one Spark job over offsets and timestamps. Older files are skipped by their statistics.
     """
     from pyspark.sql import functions as F
 
-    rows = bronze.records(log, at=end.version).filter(F.col("timestamp") >= F.timestamp_millis(F.lit(ms)))
-    with tables.door(log.table):
+    rows = bronze.read_records(log, at=end.version).filter(F.col("timestamp") >= F.timestamp_millis(F.lit(ms)))
+    with tables.translate_errors(log.table):
         first_offsets = {
             row["partition"]: row["first"]
             for row in rows.groupBy("partition").agg(F.min("offset").alias("first")).collect()

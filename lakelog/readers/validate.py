@@ -8,14 +8,16 @@ from typing import Any
 from lakelog.errors import FencedEpoch, InvalidRequest, OffsetOutOfRange
 from lakelog.log.tail import LogEnd
 from lakelog.model import positions
-from lakelog.model.positions import DIVERGING, SNAPSHOT, VALID, Answer, SnapshotPlace
+from lakelog.model.positions import DIVERGING, SNAPSHOT, VALID, PositionCheck, SnapshotPosition
 from lakelog.model.topic_log import TopicLog
 from lakelog.reader_results import Position, Validated
 
-Snapshots = Callable[[], Sequence[SnapshotPlace]]
+SnapshotLoader = Callable[[], Sequence[SnapshotPosition]]
 
 
-def fetch(log: TopicLog, end: LogEnd, partition: int, offset: int, epoch: int, snapshots: Snapshots) -> Validated:
+def validate_fetch(
+    log: TopicLog, end: LogEnd, partition: int, offset: int, epoch: int, snapshots: SnapshotLoader
+) -> Validated:
     """Validate a replica's offset and epoch in one partition, like a Fetch request under KIP-630.
 
     Args:
@@ -33,15 +35,17 @@ def fetch(log: TopicLog, end: LogEnd, partition: int, offset: int, epoch: int, s
     _require_partition(log, partition)
     _require_epoch(log, end, epoch)
     if offset < 0:
-        raise _out_of_range(log, end, partition, offset, None)
+        raise _build_range_error(log, end, partition, offset, None)
     tail = end.tails[partition]
-    result = positions.fetch(tail.state, tail.end, offset, epoch, lambda: usable(end, snapshots))
+    result = positions.check_fetch_position(
+        tail.state, tail.end, offset, epoch, lambda: list_usable_snapshots(end, snapshots)
+    )
     if result.answer == SNAPSHOT and result.snapshot is None:
-        raise _out_of_range(log, end, partition, offset, None)
-    return _said(log, result)
+        raise _build_range_error(log, end, partition, offset, None)
+    return _build_result(log, result)
 
 
-def validate(log: TopicLog, end: LogEnd, position: Position, snapshots: Snapshots) -> Validated:
+def validate(log: TopicLog, end: LogEnd, position: Position, snapshots: SnapshotLoader) -> Validated:
     """Validate a position across all partitions. SNAPSHOT takes precedence over DIVERGING, and that over VALID.
 
     ``snapshots`` is called only if the result is SNAPSHOT.
@@ -50,10 +54,12 @@ def validate(log: TopicLog, end: LogEnd, position: Position, snapshots: Snapshot
         InvalidRequest: the position belongs to another topic, lacks partitions, or has a future epoch.
         OffsetOutOfRange: an offset is negative.
     """
-    _require_fitting(log, end, position)
-    results = {index: _stands(log, position, index, end) for index in end.tails}
+    _require_compatible(log, end, position)
+    results = {index: _classify_partition(log, position, index, end) for index in end.tails}
     if any(result.answer == SNAPSHOT for result in results.values()):
-        return _said(log, Answer(SNAPSHOT, snapshot=next(reversed(usable(end, snapshots)), None)))
+        return _build_result(
+            log, PositionCheck(SNAPSHOT, snapshot=next(reversed(list_usable_snapshots(end, snapshots)), None))
+        )
     if any(result.answer == DIVERGING for result in results.values()):
         rewind_to = {
             index: position.offsets[index] if result.offset is None else result.offset
@@ -63,7 +69,7 @@ def validate(log: TopicLog, end: LogEnd, position: Position, snapshots: Snapshot
     return Validated(log.name, VALID)
 
 
-def require_valid(log: TopicLog, end: LogEnd, position: Position, snapshots: Snapshots) -> None:
+def require_valid(log: TopicLog, end: LogEnd, position: Position, snapshots: SnapshotLoader) -> None:
     """Check that reading from ``position`` would miss no changes.
 
     Raises:
@@ -76,9 +82,9 @@ def require_valid(log: TopicLog, end: LogEnd, position: Position, snapshots: Sna
         for index, offset in position.offsets.items()
         if index in end.tails and position.epoch == end.tails[index].epoch and offset > end.tails[index].end
     ]
-    _require_fitting(log, end, position)
+    _require_compatible(log, end, position)
     if beyond:
-        raise _out_of_range(log, end, *beyond[0], None)
+        raise _build_range_error(log, end, *beyond[0], None)
     result = validate(log, end, position, snapshots)
     if result.position is not None:
         rewind_to = result.position.offsets
@@ -97,17 +103,19 @@ def require_valid(log: TopicLog, end: LogEnd, position: Position, snapshots: Sna
         )
     if result.answer == SNAPSHOT:
         index = next(
-            index for index, tail in sorted(end.tails.items()) if _stands(log, position, index, end).answer == SNAPSHOT
+            index
+            for index, tail in sorted(end.tails.items())
+            if _classify_partition(log, position, index, end).answer == SNAPSHOT
         )
         place = (
             None
             if result.ends is None
-            else SnapshotPlace(result.epoch or 0, result.ends, version=result.version, id=result.snapshot)
+            else SnapshotPosition(result.epoch or 0, result.ends, version=result.version, id=result.snapshot)
         )
-        raise _out_of_range(log, end, index, position.offsets[index], place)
+        raise _build_range_error(log, end, index, position.offsets[index], place)
 
 
-def require_within(log: TopicLog, end: LogEnd, partition: int | None, offset: int, snapshots: Snapshots) -> None:
+def require_within(log: TopicLog, end: LogEnd, partition: int | None, offset: int, snapshots: SnapshotLoader) -> None:
     """Check that ``offset`` is within the partition's log, or within the overall range if ``partition`` is None.
 
     Raises:
@@ -119,22 +127,26 @@ def require_within(log: TopicLog, end: LogEnd, partition: int | None, offset: in
         max(partitions, key=lambda index: end.tails[index].end),
     )
     if offset > end.tails[last].end:
-        raise _out_of_range(log, end, last, offset, None)
+        raise _build_range_error(log, end, last, offset, None)
     if offset < end.tails[first].state.start:
-        raise _out_of_range(log, end, first, offset, next(reversed(usable(end, snapshots)), None))
+        raise _build_range_error(log, end, first, offset, next(reversed(list_usable_snapshots(end, snapshots)), None))
 
 
-def usable(end: LogEnd, snapshots: Snapshots) -> list[SnapshotPlace]:
+def list_usable_snapshots(end: LogEnd, snapshots: SnapshotLoader) -> list[SnapshotPosition]:
     """Return the snapshots after which the log contains every change, oldest first."""
-    return positions.usable({index: tail.state for index, tail in end.tails.items()}, end.ends(), snapshots())
+    return positions.find_usable_snapshots(
+        {index: tail.state for index, tail in end.tails.items()}, end.ends(), snapshots()
+    )
 
 
-def _stands(log: TopicLog, position: Position, index: int, end: LogEnd) -> Answer:
+def _classify_partition(log: TopicLog, position: Position, index: int, end: LogEnd) -> PositionCheck:
     tail = end.tails[index]
-    return positions.stands(tail.state, tail.end, position.offsets[index], position.epoch, versioned=log.rule.versioned)
+    return positions.check_position(
+        tail.state, tail.end, position.offsets[index], position.epoch, versioned=log.rule.versioned
+    )
 
 
-def _said(log: TopicLog, result: Answer) -> Validated:
+def _build_result(log: TopicLog, result: PositionCheck) -> Validated:
     snapshot = result.snapshot
     if snapshot is None:
         return Validated(log.name, result.answer, result.offset, result.epoch)
@@ -148,7 +160,7 @@ def _said(log: TopicLog, result: Answer) -> Validated:
     )
 
 
-def _require_fitting(log: TopicLog, end: LogEnd, position: Position) -> None:
+def _require_compatible(log: TopicLog, end: LogEnd, position: Position) -> None:
     if position.uuid is not None and position.uuid != log.uuid:
         raise InvalidRequest(
             f"{log.name}: the position belongs to another topic (UUID {position.uuid}). If this topic was recreated,"
@@ -162,7 +174,7 @@ def _require_fitting(log: TopicLog, end: LogEnd, position: Position) -> None:
     _require_epoch(log, end, position.epoch)
     for index, offset in sorted(position.offsets.items()):
         if offset < 0:
-            raise _out_of_range(log, end, index, offset, None)
+            raise _build_range_error(log, end, index, offset, None)
 
 
 def _require_partition(log: TopicLog, partition: int) -> None:
@@ -177,8 +189,8 @@ def _require_epoch(log: TopicLog, end: LogEnd, epoch: int) -> None:
         raise InvalidRequest(f"{log.name}: epoch {epoch} does not exist: the topic is in epoch {end.epoch}.")
 
 
-def _out_of_range(
-    log: TopicLog, end: LogEnd, partition: int, offset: int, snapshot: SnapshotPlace | None
+def _build_range_error(
+    log: TopicLog, end: LogEnd, partition: int, offset: int, snapshot: SnapshotPosition | None
 ) -> OffsetOutOfRange:
     """Build the error for an out-of-range read, including how to recover."""
     tail = end.tails[partition]

@@ -14,7 +14,7 @@ PROC = Path("/proc")
 
 
 @dataclass(frozen=True)
-class Holder:
+class LeaseHolder:
     """A process. ``host`` and ``pid`` are for display; the other fields make it unique, and are empty if unavailable.
 
     Attributes:
@@ -28,12 +28,12 @@ class Holder:
     started: str = ""
 
     @classmethod
-    def here(cls) -> Holder:
+    def here(cls) -> LeaseHolder:
         """Return the current process."""
-        return cls(socket.gethostname(), os.getpid(), _machine(), _started(os.getpid()) or "")
+        return cls(socket.gethostname(), os.getpid(), _read_machine_id(), _read_start_time(os.getpid()) or "")
 
     @classmethod
-    def of(cls, fields: Mapping[str, Any]) -> Holder:
+    def of(cls, fields: Mapping[str, Any]) -> LeaseHolder:
         """Build a holder from the output of `to_dict`."""
         return cls(
             str(fields["host"]), int(fields["pid"]), str(fields.get("machine", "")), str(fields.get("started", ""))
@@ -45,22 +45,22 @@ class Holder:
 
     def is_gone(self) -> bool:
         """Return whether the process is known to have exited. That can only be known on the same machine."""
-        if not (self.machine and self.started) or self.machine != _machine():
+        if not (self.machine and self.started) or self.machine != _read_machine_id():
             return False
-        started = _started(self.pid)
-        return not _is_there(self.pid) if started is None else started != self.started
+        started = _read_start_time(self.pid)
+        return not _pid_exists(self.pid) if started is None else started != self.started
 
     def is_beside(self) -> bool:
         """Return whether it is another process on this machine that is known to be running."""
-        if not (self.machine and self.started) or self.machine != _machine() or self.pid == os.getpid():
+        if not (self.machine and self.started) or self.machine != _read_machine_id() or self.pid == os.getpid():
             return False
-        return _started(self.pid) == self.started
+        return _read_start_time(self.pid) == self.started
 
     def __str__(self) -> str:
         return f"process {self.pid} on {self.host}"
 
 
-def _machine() -> str:
+def _read_machine_id() -> str:
     try:
         boot = (PROC / "sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
         return f"{boot} {os.readlink(PROC / 'self/ns/pid')}"
@@ -68,7 +68,7 @@ def _machine() -> str:
         return ""
 
 
-def _is_there(pid: int) -> bool:
+def _pid_exists(pid: int) -> bool:
     """Return whether a PID exists, even if /proc hides other users' processes."""
     try:
         with contextlib.suppress(PermissionError):
@@ -78,7 +78,7 @@ def _is_there(pid: int) -> bool:
     return True
 
 
-def _started(pid: int) -> str | None:
+def _read_start_time(pid: int) -> str | None:
     """Return a local process's start time, an empty string if it is a zombie, or None if it is absent or hidden."""
     try:
         text = (PROC / str(pid) / "stat").read_text(encoding="utf-8", errors="replace")

@@ -18,10 +18,10 @@ from lakelog.errors import LakelogError
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-NAMES = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM"}
-PATIENCE = 15.0
+SIGNAL_NAMES = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM"}
+SHUTDOWN_TIMEOUT_SECONDS = 15.0
 # Seconds until a command that keeps running is interrupted again: an exception raised in a finalizer is swallowed.
-AGAIN = 30.0
+REPEAT_SECONDS = 30.0
 
 
 class Interrupted(LakelogError):
@@ -30,14 +30,14 @@ class Interrupted(LakelogError):
     name = "INTERRUPTED"
 
     def __init__(self, number: int) -> None:
-        cause = NAMES.get(signal.Signals(number), "a signal")
+        cause = SIGNAL_NAMES.get(signal.Signals(number), "a signal")
         super().__init__(
             f"Stopped by {cause}. A write in progress was committed completely or not at all. Check `lakelog status`."
         )
         self.exit_code = 128 + number
 
 
-def as_lakelogs(error: BaseException) -> LakelogError:
+def to_lakelog_error(error: BaseException) -> LakelogError:
     """Convert any exception to a `LakelogError`: UNEXPECTED for a foreign error, INTERRUPTED for an interrupt."""
     if isinstance(error, LakelogError):
         return error
@@ -72,7 +72,7 @@ class Signals:
 
     def as_error(self, error: BaseException) -> LakelogError:
         """Convert an exception to a `LakelogError`. After a signal, any exception counts as the interruption."""
-        return as_lakelogs(error) if self.received is None else Interrupted(self.received)
+        return to_lakelog_error(error) if self.received is None else Interrupted(self.received)
 
     @contextlib.contextmanager
     def handle_signals(self) -> Iterator[None]:
@@ -83,7 +83,7 @@ class Signals:
         if threading.current_thread() is not threading.main_thread():
             yield
             return
-        previous = {number: signal.getsignal(number) for number in NAMES}
+        previous = {number: signal.getsignal(number) for number in SIGNAL_NAMES}
         previous_hook = sys.unraisablehook
 
         def report_unraisable(unraisable: sys.UnraisableHookArgs) -> None:
@@ -117,14 +117,14 @@ class Signals:
             signal.setitimer(signal.ITIMER_REAL, 0)
 
     def _listen(self) -> None:
-        for number in NAMES:
+        for number in SIGNAL_NAMES:
             signal.signal(number, self._end)
 
     def _stop(self, number: int, _: FrameType | None) -> None:
         raise _Stop
 
     def _end(self, number: int, _: FrameType | None) -> None:
-        for signum in NAMES:
+        for signum in SIGNAL_NAMES:
             # A repeated Ctrl-C must not kill the shell.
             ignore = signum == signal.SIGINT and not self.ends_session
             signal.signal(signum, signal.SIG_IGN if ignore else signal.SIG_DFL)
@@ -133,17 +133,17 @@ class Signals:
             return
         self.received = number
         if self._session is not None:
-            from lakelog.delta.stopping import cancel, end
+            from lakelog.delta.stopping import cancel, stop_session
 
             if not self.ends_session and number == signal.SIGINT:
                 cancel(self._session)
             else:
-                end(self._session, patience=PATIENCE)
+                stop_session(self._session, patience=SHUTDOWN_TIMEOUT_SECONDS)
         elif not self.ends_session and number == signal.SIGINT:
-            from lakelog.delta.stopping import give_up_start
+            from lakelog.delta.stopping import abort_startup
 
-            give_up_start()
+            abort_startup()
         # Start the timer only now, so that it cannot interrupt the shutdown above, which kills a hung JVM.
         signal.signal(signal.SIGALRM, self._stop)
-        signal.setitimer(signal.ITIMER_REAL, AGAIN, AGAIN)
+        signal.setitimer(signal.ITIMER_REAL, REPEAT_SECONDS, REPEAT_SECONDS)
         raise _Stop

@@ -1,7 +1,7 @@
 """A heartbeat thread that renews a run's lease during a long or blocked step.
 
 It writes with delta-rs, because Spark takes commit options from the session settings, which the step is using. Where
-delta-rs must not write (`stores.why_not_written`), there is no thread and the lease is renewed only between steps.
+delta-rs must not write (`stores.explain_unwritable`), there is no thread and the lease is renewed only between steps.
 """
 
 from __future__ import annotations
@@ -13,32 +13,32 @@ import threading
 from collections.abc import Iterator
 from dataclasses import replace
 
-from lakelog.delta.location import on_this_disk
-from lakelog.delta.lock import held
+from lakelog.delta.location import resolve_local_path
+from lakelog.delta.lock import table_lock
 from lakelog.lake.lake import Lake
-from lakelog.model.names import local_path
+from lakelog.model.names import to_local_path
 from lakelog.native import table as native
-from lakelog.native.stores import why_not_written
-from lakelog.running.lease import THERE_MS, VERB, Lease, table_of
-from lakelog.running.runs import arrow
+from lakelog.native.stores import explain_unwritable
+from lakelog.running.lease import HUNG_AFTER_MS, ROW_TYPE, Lease, get_lease_table
+from lakelog.running.runs import to_arrow
 
 # The maximum interval between heartbeats, in seconds.
-EVERY = 30.0
+MAX_INTERVAL_SECONDS = 30.0
 
 
 @contextlib.contextmanager
-def kept(lake: Lake, lease: Lease, *, lease_ms: int) -> Iterator[None]:
-    """Renew a lease whenever half of it has elapsed, for at most `THERE_MS` or until another run takes over.
+def keep_alive(lake: Lake, lease: Lease, *, lease_ms: int) -> Iterator[None]:
+    """Renew a lease whenever half of it has elapsed, for at most `HUNG_AFTER_MS` or until another run takes over.
 
     Cost: one thread, plus a delta-rs query and a small commit per renewal.
     """
     # Spark may resolve a path that looks local on another machine, or on its default file system.
-    remote = local_path(lake.root) is not None and on_this_disk(lake.spark, lake.root) is None
-    if remote or why_not_written(lake.root):
+    remote = to_local_path(lake.root) is not None and resolve_local_path(lake.spark, lake.root) is None
+    if remote or explain_unwritable(lake.root):
         yield
         return
     ended = threading.Event()
-    thread = threading.Thread(target=_keep, args=(lake, lease, lease_ms, ended), daemon=True)
+    thread = threading.Thread(target=_renew_until_stopped, args=(lake, lease, lease_ms, ended), daemon=True)
     thread.start()
     try:
         yield
@@ -47,30 +47,32 @@ def kept(lake: Lake, lease: Lease, *, lease_ms: int) -> Iterator[None]:
         thread.join(2)
 
 
-def _keep(lake: Lake, lease: Lease, lease_ms: int, ended: threading.Event) -> None:
+def _renew_until_stopped(lake: Lake, lease: Lease, lease_ms: int, ended: threading.Event) -> None:
     started = lake.clock()
-    while not ended.wait(min(EVERY, lease_ms / 8000)):
+    while not ended.wait(min(MAX_INTERVAL_SECONDS, lease_ms / 8000)):
         now = lake.clock()
-        if now > started + THERE_MS:
+        if now > started + HUNG_AFTER_MS:
             return
         if now < lease.until - lease_ms // 2:
             continue
         try:
-            if _newest_number(lake.root, lease.topic) > lease.number:
+            if _read_latest_number(lake.root, lease.topic) > lease.number:
                 # The run notices at its next step.
                 return
             renewed = replace(lease, until=now + lease_ms)
-            with held(None, table_of(lake.root)):
+            with table_lock(None, get_lease_table(lake.root)):
                 if not ended.is_set():
-                    native.append(table_of(lake.root), arrow(renewed.row()))
+                    native.append(get_lease_table(lake.root), to_arrow(renewed.row()))
             lease = renewed
         except BaseException as error:
             # Leases are advisory, so retry at the next heartbeat. A delta-rs panic is not an Exception.
             logging.getLogger("lakelog").info("%s: could not renew lease %d: %s", lease.topic, lease.number, error)
 
 
-def _newest_number(root: str, topic: str) -> int:
+def _read_latest_number(root: str, topic: str) -> int:
     """Return the topic's highest lease number, or 0 if it has none."""
     quoted = topic.replace("'", "''")
-    rows = native.Table(table_of(root)).query_rows(f"SELECT report FROM t WHERE verb = '{VERB}' AND topic = '{quoted}'")  # noqa: S608
+    rows = native.Table(get_lease_table(root)).query_rows(
+        f"SELECT report FROM t WHERE verb = '{ROW_TYPE}' AND topic = '{quoted}'"  # noqa: S608
+    )
     return max((int(json.loads(row["report"])["number"]) for row in rows), default=0)

@@ -21,27 +21,27 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, tables
-from lakelog.delta.statement import interpreted
+from lakelog.delta.statement import disable_codegen
 from lakelog.errors import TABLE_LOCKED, Conflict
 from lakelog.lake.lake import Lake
-from lakelog.lake.lake_table import RUNS
+from lakelog.lake.lake_table import RUNS_SCHEMA
 from lakelog.model.names import TableRef
 from lakelog.model.records import as_datetime
 from lakelog.retry import MAX_ATTEMPTS, attempts
-from lakelog.running.holder import Holder
+from lakelog.running.holder import LeaseHolder
 from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-VERB = "lease"
+ROW_TYPE = "lease"
 # The duration of a lease. It is renewed when half of this has elapsed.
 LEASE_MS = 30 * 60_000
 # How long a live process keeps an expired lease, and how long one step may renew it, before it is considered hung.
-THERE_MS = 6 * 60 * 60_000
+HUNG_AFTER_MS = 6 * 60 * 60_000
 # The polling interval of a waiting run, in seconds.
-PAUSE = 5.0
-NAME, LOST = "RUN_IN_PROGRESS", "LEASE_LOST"
+POLL_SECONDS = 5.0
+RUN_IN_PROGRESS, LEASE_LOST = "RUN_IN_PROGRESS", "LEASE_LOST"
 
 
 @dataclass(frozen=True)
@@ -51,7 +51,7 @@ class Lease:
     topic: str
     number: int
     run: str
-    holder: Holder
+    holder: LeaseHolder
     since: int
     until: int
     ended: bool = False
@@ -60,7 +60,7 @@ class Lease:
         """Return whether other runs must wait. A lease that starts far in the future has a bad clock and is ignored."""
         if self.ended or self.since > now + LEASE_MS or self.holder.is_gone():
             return False
-        return self.until > now or (self.until + THERE_MS > now and self.holder.is_beside())
+        return self.until > now or (self.until + HUNG_AFTER_MS > now and self.holder.is_beside())
 
     def to_error_details(self) -> dict[str, Any]:
         """Return the lease as error details."""
@@ -76,7 +76,7 @@ class Lease:
     def row(self) -> tuple[Any, ...]:
         """Return the lease as a row of the runs table."""
         report = json.dumps({"number": self.number, **self.holder.to_dict()})
-        return (as_datetime(self.since), as_datetime(self.until), self.run, VERB, self.topic, None, report)
+        return (as_datetime(self.since), as_datetime(self.until), self.run, ROW_TYPE, self.topic, None, report)
 
 
 def acquire(
@@ -106,37 +106,39 @@ def acquire(
     """
     deadline, waiting = time.monotonic() + wait_ms / 1000, False
     for _ in attempts(topic):
-        while (last := newest(lake.spark, table_of(lake.root), topic)) is not None and last.is_live(lake.clock()):
+        while (last := read_latest(lake.spark, get_lease_table(lake.root), topic)) is not None and last.is_live(
+            lake.clock()
+        ):
             if time.monotonic() >= deadline:
-                raise under_way(last, lake.clock(), waited=wait_ms > 0)
+                raise build_in_progress_error(last, lake.clock(), waited=wait_ms > 0)
             if not waiting:
                 tell(
                     f"{topic}: waiting for {last.holder}, running since {as_datetime(last.since):%Y-%m-%d %H:%M:%S} UTC"
                 )
             waiting = True
-            time.sleep(min(PAUSE, max(deadline - time.monotonic(), 0.1)))
+            time.sleep(min(POLL_SECONDS, max(deadline - time.monotonic(), 0.1)))
         now = lake.clock()
-        lease = Lease(topic, 1 if last is None else last.number + 1, run, Holder.here(), now, now + lease_ms)
+        lease = Lease(topic, 1 if last is None else last.number + 1, run, LeaseHolder.here(), now, now + lease_ms)
         if last is not None and not last.ended:
             logging.getLogger("lakelog").warning(
                 "%s: lease %d of %s was not released; this run takes over", topic, last.number, last.holder
             )
-        if _written(lake, lease):
+        if _try_insert(lake, lease):
             return lease
     raise Conflict(
-        f"{topic}: could not acquire the run lease after {MAX_ATTEMPTS} commit conflicts on {table_of(lake.root)}."
+        f"{topic}: could not acquire the run lease after {MAX_ATTEMPTS} commit conflicts on {get_lease_table(lake.root)}."
         " No step was run. Retry later."
     )
 
 
-def _written(lake: Lake, lease: Lease) -> bool:
+def _try_insert(lake: Lake, lease: Lease) -> bool:
     """Insert a lease unless its number is taken. Return whether it was inserted."""
     number = "get_json_object({}.report, '$.number')"
     try:
         result = tables.merge(
-            frames.small_frame(lake.spark, RUNS, [lease.row()]).coalesce(1),
-            table_of(lake.root),
-            on=f"t.verb = '{VERB}' AND t.topic = s.topic AND {number.format('t')} = {number.format('s')}",
+            frames.create_local_frame(lake.spark, RUNS_SCHEMA, [lease.row()]).coalesce(1),
+            get_lease_table(lake.root),
+            on=f"t.verb = '{ROW_TYPE}' AND t.topic = s.topic AND {number.format('t')} = {number.format('s')}",
             clauses="WHEN NOT MATCHED THEN INSERT *",
             scatter=False,
         )
@@ -147,7 +149,7 @@ def _written(lake: Lake, lease: Lease) -> bool:
     return result is not None
 
 
-def prolonged(lake: Lake, lease: Lease, *, lease_ms: int = LEASE_MS) -> Lease:
+def renew_if_due(lake: Lake, lease: Lease, *, lease_ms: int = LEASE_MS) -> Lease:
     """Renew a lease if half of it has elapsed. After a commit conflict, return it unchanged.
 
     Raises:
@@ -158,17 +160,19 @@ def prolonged(lake: Lake, lease: Lease, *, lease_ms: int = LEASE_MS) -> Lease:
     now = lake.clock()
     if now < lease.until - lease_ms // 2:
         return lease
-    last = newest(lake.spark, table_of(lake.root), lease.topic)
+    last = read_latest(lake.spark, get_lease_table(lake.root), lease.topic)
     if last is not None and last.number > lease.number:
         raise Conflict(
             f"{lease.topic}: this run's lease expired and {last.holder} has taken over. Completed steps remain in"
             " effect, and the other run does the rest.",
-            name=LOST,
+            name=LEASE_LOST,
             **last.to_error_details(),
         )
     renewed = replace(lease, until=now + lease_ms)
     try:
-        tables.append(frames.small_frame(lake.spark, RUNS, [renewed.row()]).coalesce(1), table_of(lake.root))
+        tables.append(
+            frames.create_local_frame(lake.spark, RUNS_SCHEMA, [renewed.row()]).coalesce(1), get_lease_table(lake.root)
+        )
     except Conflict as error:
         if error.name == TABLE_LOCKED:
             raise
@@ -180,18 +184,18 @@ def prolonged(lake: Lake, lease: Lease, *, lease_ms: int = LEASE_MS) -> Lease:
     return renewed
 
 
-def newest(spark: SparkSession, table: TableRef, topic: str) -> Lease | None:
+def read_latest(spark: SparkSession, table: TableRef, topic: str) -> Lease | None:
     """Return the topic's lease with the highest number, or None. Cost: one small Spark query."""
     from pyspark.sql import functions as F
 
     rows = tables.read(spark, table).filter(F.col("topic") == topic)
     number = F.get_json_object("report", "$.number").cast("bigint").alias("number")
-    leases = rows.filter(F.col("verb") == VERB).select(
+    leases = rows.filter(F.col("verb") == ROW_TYPE).select(
         number, "run_id", "report", F.unix_millis("started_at").alias("since"), F.unix_millis("ended_at").alias("until")
     )
     last = leases.orderBy(F.col("number").desc(), F.col("until").desc()).limit(1)
     ended = rows.filter(F.col("verb") == "run").select("run_id", F.lit(True).alias("ended"))
-    with tables.door(table), interpreted(spark):
+    with tables.translate_errors(table), disable_codegen(spark):
         matches = last.join(ended, "run_id", "left").collect()
     if not matches:
         return None
@@ -200,19 +204,19 @@ def newest(spark: SparkSession, table: TableRef, topic: str) -> Lease | None:
         topic,
         row["number"],
         row["run_id"],
-        Holder.of(json.loads(row["report"])),
+        LeaseHolder.of(json.loads(row["report"])),
         row["since"],
         row["until"],
         bool(row["ended"]),
     )
 
 
-def table_of(root: str) -> TableRef:
+def get_lease_table(root: str) -> TableRef:
     """Return the table that stores leases, which is the lake's runs table."""
     return TableRef.of(root, "_lakelog", "runs")
 
 
-def under_way(last: Lease, now: int, *, waited: bool) -> Conflict:
+def build_in_progress_error(last: Lease, now: int, *, waited: bool) -> Conflict:
     """Build the RUN_IN_PROGRESS error for a lease that another run holds."""
     since, until = (f"{as_datetime(ms):%Y-%m-%d %H:%M:%S} UTC" for ms in (last.since, last.until))
     if last.until > now:
@@ -227,6 +231,6 @@ def under_way(last: Lease, now: int, *, waited: bool) -> Conflict:
     return Conflict(
         f"{last.topic}: another run is in progress: {last.holder} has held lease {last.number} since {since}. {expiry}."
         f" No step was run. {advice}{remedy}",
-        name=NAME,
+        name=RUN_IN_PROGRESS,
         **last.to_error_details(),
     )

@@ -12,17 +12,17 @@ from collections.abc import Sequence
 from typing import Any
 
 from lakelog.lake.lake import Lake
-from lakelog.latest.progress import progress
-from lakelog.log.tail import log_end
+from lakelog.latest.progress import read_progress
+from lakelog.log.tail import read_log_end
 from lakelog.sources.configured import Source
 from lakelog.topic import Topic
 
 
-def place(topic: Topic) -> dict[str, Any]:
+def read_topic_state(topic: Topic) -> dict[str, Any]:
     """Return a topic's table versions, epoch and offsets, or an empty dict if they cannot be read."""
     try:
-        end = log_end(topic.log)
-        latest = progress(topic.log)
+        end = read_log_end(topic.log)
+        latest = read_progress(topic.log)
     except Exception:
         return {}
     return {
@@ -34,7 +34,7 @@ def place(topic: Topic) -> dict[str, Any]:
     }
 
 
-def configuration(topic: Topic, sources: Sequence[Source]) -> str:
+def hash_configuration(topic: Topic, sources: Sequence[Source]) -> str:
     """Return the SHA-256 of what determines a run's behaviour: the topic's types, effective settings and sources."""
     described = topic.describe()
     settings = {item["name"]: item["value"] for item in described.config}
@@ -49,7 +49,7 @@ def configuration(topic: Topic, sources: Sequence[Source]) -> str:
     return hashlib.sha256(json.dumps(content, sort_keys=True, default=str).encode()).hexdigest()
 
 
-def versions(lake: Lake | None) -> dict[str, str]:
+def get_versions(lake: Lake | None) -> dict[str, str]:
     """Return the versions of lakelog, Python, Spark and Delta. Spark's comes from the session, if there is one."""
     from lakelog import __version__
 

@@ -60,7 +60,7 @@ def write(file: str | os.PathLike[str], text: str) -> None:
         raise
 
 
-def metrics(run: Run, previous: str = "") -> str:
+def format_metrics(run: Run, previous: str = "") -> str:
     """Format a run's metrics in the Prometheus text format.
 
     A failed run carries over the time of the last success from ``previous``, the file's old content. If it does not
@@ -118,4 +118,4 @@ def write_metrics(file: str | os.PathLike[str], run: Run) -> None:
         previous = Path(file).read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError):
         previous = ""
-    write(file, metrics(run, previous))
+    write(file, format_metrics(run, previous))

@@ -23,8 +23,8 @@ from lakelog.model.records import as_datetime
 from lakelog.running import keeper, lease, report_files, runs
 from lakelog.running.interrupt import Signals
 from lakelog.running.lease import LEASE_MS, Lease
-from lakelog.running.provenance import configuration, place, versions
-from lakelog.running.steps import NOWHERE, STEPS, Outcome, Tell, Work
+from lakelog.running.provenance import get_versions, hash_configuration, read_topic_state
+from lakelog.running.steps import NO_LOOKUP, STEPS, ProgressCallback, RunContext, StepResult
 from lakelog.running_results import DONE, FAILED, INTERRUPTED, Run, Step
 from lakelog.sources.configured import Lookup, Source
 from lakelog.text import choose_hint
@@ -43,21 +43,21 @@ class Watcher:
         waits: Called with a message when the run has to wait for the lease.
     """
 
-    during: Callable[[str], AbstractContextManager[Tell]]
+    during: Callable[[str], AbstractContextManager[ProgressCallback]]
     after: Callable[[Step], None]
     waits: Callable[[str], None] = lambda text: None
 
 
 @contextlib.contextmanager
-def _quiet(step: str) -> Iterator[Tell]:
+def _ignore_progress(step: str) -> Iterator[ProgressCallback]:
     yield lambda done, total: None
 
 
-QUIET = Watcher(_quiet, lambda step: None)
+QUIET = Watcher(_ignore_progress, lambda step: None)
 
 
 @dataclass
-class _Course:
+class _RunState:
     """The state collected during a run, from which its report is built."""
 
     topic: Topic | None = None
@@ -83,7 +83,7 @@ def run(
     metrics: str | PathLike[str] | None = None,
     wait_ms: int = 0,
     lease_ms: int = LEASE_MS,
-    lookup: Lookup = NOWHERE,
+    lookup: Lookup = NO_LOOKUP,
 ) -> Run:
     """Run the steps that are due for a topic.
 
@@ -111,19 +111,21 @@ def run(
     """
     report_files.require_writable(choose_hint("The report file", "--report"), report)
     report_files.require_writable(choose_hint("The metrics file", "--metrics-file"), metrics)
-    state, run_id, started, start_time = _Course(), uuid.uuid4().hex, lake.clock(), time.monotonic()
+    state, run_id, started, start_time = _RunState(), uuid.uuid4().hex, lake.clock(), time.monotonic()
     signals = signals or Signals()
     error: LakelogError | None = None
     try:
         try:
-            with _retries(state):
-                _steps(lake, name, sources, state, watcher, signals, run_id, lookup, wait_ms=wait_ms, lease_ms=lease_ms)
+            with _collect_retries(state):
+                _run_steps(
+                    lake, name, sources, state, watcher, signals, run_id, lookup, wait_ms=wait_ms, lease_ms=lease_ms
+                )
         finally:
             # Only reporting is left.
             signals.defer()
     except BaseException as caught:
         error = (as_error or signals.as_error)(caught)
-    after = {} if signals.session_ended() or state.topic is None else place(state.topic)
+    after = {} if signals.session_ended() or state.topic is None else read_topic_state(state.topic)
     outcome = DONE if error is None else INTERRUPTED if error.name == "INTERRUPTED" else FAILED
     result = Run(
         run_id,
@@ -135,7 +137,7 @@ def run(
         as_datetime(lake.clock()),
         round(time.monotonic() - start_time, 3),
         state.configuration,
-        versions(None if signals.session_ended() else lake),
+        get_versions(None if signals.session_ended() else lake),
         state.before,
         after,
         state.steps,
@@ -157,7 +159,7 @@ def run(
     return result
 
 
-def not_begun(
+def report_failed_start(
     root: str,
     name: str,
     error: LakelogError,
@@ -190,7 +192,7 @@ def not_begun(
         now,
         0.0,
         None,
-        versions(None),
+        get_versions(None),
         {},
         {},
         [],
@@ -205,11 +207,11 @@ def not_begun(
     return result
 
 
-def _steps(
+def _run_steps(
     lake: Lake,
     name: str,
     sources: Sequence[Source],
-    state: _Course,
+    state: _RunState,
     watcher: Watcher,
     signals: Signals,
     run: str,
@@ -221,19 +223,19 @@ def _steps(
     """Run the steps in order, and raise the error of the first one that fails."""
     topic = state.topic = lake.topic(name)
     state.lease = lease.acquire(lake, name, run, lease_ms=lease_ms, wait_ms=wait_ms, tell=watcher.waits)
-    state.configuration = configuration(topic, sources)
-    state.before = place(topic)
-    work = Work(topic, sources, lookup)
+    state.configuration = hash_configuration(topic, sources)
+    state.before = read_topic_state(topic)
+    work = RunContext(topic, sources, lookup)
     for step, run_step in STEPS.items():
         state.step, start_time = step, time.monotonic()
-        result = Outcome(FAILED)
+        result = StepResult(FAILED)
         try:
-            state.lease = lease.prolonged(lake, state.lease, lease_ms=lease_ms)
-            with keeper.kept(lake, state.lease, lease_ms=lease_ms), watcher.during(step) as progress:
-                result = run_step(work, _prolonging(lake, state, progress, lease_ms))
+            state.lease = lease.renew_if_due(lake, state.lease, lease_ms=lease_ms)
+            with keeper.keep_alive(lake, state.lease, lease_ms=lease_ms), watcher.during(step) as progress:
+                result = run_step(work, _add_lease_renewal(lake, state, progress, lease_ms))
         except BaseException as error:
             if signals.session_ended() or not isinstance(error, Exception):
-                result = Outcome(INTERRUPTED)
+                result = StepResult(INTERRUPTED)
             raise
         finally:
             state.counts.update({kind: number for kind, number in result.counts.items() if number})
@@ -246,19 +248,19 @@ def _steps(
             raise result.error
 
 
-def _prolonging(lake: Lake, state: _Course, progress: Tell, lease_ms: int) -> Tell:
+def _add_lease_renewal(lake: Lake, state: _RunState, progress: ProgressCallback, lease_ms: int) -> ProgressCallback:
     """Wrap a progress callback so that it also renews the lease during a long step."""
 
     def report_and_renew(done: int, total: int) -> None:
         progress(done, total)
         if state.lease is not None:
-            state.lease = lease.prolonged(lake, state.lease, lease_ms=lease_ms)
+            state.lease = lease.renew_if_due(lake, state.lease, lease_ms=lease_ms)
 
     return report_and_renew
 
 
 @contextlib.contextmanager
-def _retries(state: _Course) -> Iterator[None]:
+def _collect_retries(state: _RunState) -> Iterator[None]:
     """Collect the retry warnings that operations log while the block runs."""
 
     class RetryHandler(logging.Handler):

@@ -12,12 +12,12 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, tables
-from lakelog.delta.lock import held
+from lakelog.delta.lock import table_lock
 from lakelog.errors import NotReady
-from lakelog.lake.lake_table import RUNS
+from lakelog.lake.lake_table import RUNS_SCHEMA
 from lakelog.model.names import TableRef
 from lakelog.native import table as native
-from lakelog.native.stores import why_not_written
+from lakelog.native.stores import explain_unwritable
 from lakelog.retry import retry_on_conflict
 from lakelog.running_results import Run
 
@@ -25,12 +25,12 @@ if TYPE_CHECKING:
     import pyarrow
     from pyspark.sql import SparkSession
 
-VERB = "run"
+ROW_TYPE = "run"
 # The timeout for a delta-rs write, in seconds.
-PATIENCE = 20.0
+WRITE_TIMEOUT_SECONDS = 20.0
 
 
-def table_of(root: str) -> TableRef:
+def get_runs_table(root: str) -> TableRef:
     """Return a lake's runs table."""
     return TableRef.of(root, "_lakelog", "runs")
 
@@ -38,17 +38,17 @@ def table_of(root: str) -> TableRef:
 def record(root: str, run: Run, spark: SparkSession | None) -> bool | str:
     """Append a run's row. Return True, or the reason it was not written. Never raises.
 
-    Without a session, as after a signal, delta-rs writes the row if that is safe (`stores.why_not_written`).
+    Without a session, as after a signal, delta-rs writes the row if that is safe (`stores.explain_unwritable`).
 
     Cost: one small commit.
     """
     try:
         if spark is not None:
-            _by_spark(spark, table_of(root), run)
-        elif reason := why_not_written(root):
+            _append_with_spark(spark, get_runs_table(root), run)
+        elif reason := explain_unwritable(root):
             return f"Spark is not running, and {reason}"
         else:
-            _in_time(lambda: _by_delta_rs(table_of(root), run))
+            _call_with_timeout(lambda: _append_with_delta_rs(get_runs_table(root), run))
     except Exception as error:
         reason = f"{type(error).__name__}: {' '.join(str(error).split())[:300]}"
         logging.getLogger("lakelog").warning("%s: run %s was not recorded: %s", run.topic, run.run, reason)
@@ -56,23 +56,23 @@ def record(root: str, run: Run, spark: SparkSession | None) -> bool | str:
     return True
 
 
-def _by_spark(spark: SparkSession, table: TableRef, run: Run) -> None:
-    rows = frames.small_frame(spark, RUNS, [_row(run)]).coalesce(1)
+def _append_with_spark(spark: SparkSession, table: TableRef, run: Run) -> None:
+    rows = frames.create_local_frame(spark, RUNS_SCHEMA, [_build_row(run)]).coalesce(1)
     # The append conflicts with concurrent changes to the topic list or a lake default.
     retry_on_conflict(table, lambda: tables.append(rows, table))
 
 
-def _by_delta_rs(table: TableRef, run: Run) -> None:
+def _append_with_delta_rs(table: TableRef, run: Run) -> None:
     """Append the row with delta-rs, unless Spark wrote it before it stopped."""
-    with held(None, table):
+    with table_lock(None, table):
         existing = native.Table(table).query_rows(
-            f"SELECT count(*) AS n FROM t WHERE verb = '{VERB}' AND run_id = '{run.run}'"  # noqa: S608
+            f"SELECT count(*) AS n FROM t WHERE verb = '{ROW_TYPE}' AND run_id = '{run.run}'"  # noqa: S608
         )
         if not existing[0]["n"]:
-            native.append(table, arrow(_row(run)))
+            native.append(table, to_arrow(_build_row(run)))
 
 
-def _in_time(write: Callable[[], None]) -> None:
+def _call_with_timeout(write: Callable[[], None]) -> None:
     """Call ``write`` with a timeout, so that an interrupted command does not hang on an unresponsive store."""
     errors: list[BaseException] = []
 
@@ -85,24 +85,24 @@ def _in_time(write: Callable[[], None]) -> None:
 
     thread = threading.Thread(target=attempt, daemon=True)
     thread.start()
-    thread.join(PATIENCE)
+    thread.join(WRITE_TIMEOUT_SECONDS)
     if errors:
         raise errors[0] if isinstance(errors[0], Exception) else NotReady(f"{type(errors[0]).__name__}: {errors[0]}")
     if thread.is_alive():
-        raise NotReady(f"the write timed out after {PATIENCE:.0f} seconds")
+        raise NotReady(f"the write timed out after {WRITE_TIMEOUT_SECONDS:.0f} seconds")
 
 
-def _row(run: Run) -> tuple[Any, ...]:
+def _build_row(run: Run) -> tuple[Any, ...]:
     error = None if run.error is None else str(run.error.get("error"))
-    return (run.started_at, run.ended_at, run.run, VERB, run.topic, error, run.to_json())
+    return (run.started_at, run.ended_at, run.run, ROW_TYPE, run.topic, error, run.to_json())
 
 
-def arrow(row: tuple[Any, ...]) -> pyarrow.Table:
+def to_arrow(row: tuple[Any, ...]) -> pyarrow.Table:
     """Convert a row of the runs table to an Arrow table for delta-rs."""
     import pyarrow
 
     types = {"TIMESTAMP": pyarrow.timestamp("us", "UTC"), "STRING": pyarrow.string()}
-    columns = [column.strip().split(" ") for column in RUNS.split(",")]
+    columns = [column.strip().split(" ") for column in RUNS_SCHEMA.split(",")]
     return pyarrow.table(
         [[value] for value in row], schema=pyarrow.schema([(name, types[type_name]) for name, type_name in columns])
     )

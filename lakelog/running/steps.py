@@ -18,12 +18,12 @@ from lakelog.sources.unconfigured import require_configured
 from lakelog.topic import Topic
 
 # The lookup for Python callers, who pass their sources directly.
-NOWHERE = Lookup()
-Tell = Callable[[int, int], None]
+NO_LOOKUP = Lookup()
+ProgressCallback = Callable[[int, int], None]
 
 
 @dataclass(frozen=True)
-class Outcome:
+class StepResult:
     """The result of a step: its report, why it did nothing, its error, and counts and byte sizes for the run report."""
 
     outcome: str
@@ -35,20 +35,20 @@ class Outcome:
 
 
 @dataclass
-class Work:
+class RunContext:
     """The inputs of a run, and the state that its steps share."""
 
     topic: Topic
     sources: Sequence[Source]
-    lookup: Lookup = NOWHERE
+    lookup: Lookup = NO_LOOKUP
     merged: Merged | None = None
 
 
-def append(work: Work, tell: Tell) -> Outcome:
+def append(work: RunContext, tell: ProgressCallback) -> StepResult:
     """Append new data from the sources."""
     if not work.sources:
         require_configured(work.topic, work.lookup)
-        return Outcome(SKIPPED, why="the topic has no sources")
+        return StepResult(SKIPPED, why="the topic has no sources")
     error: LakelogError | None = None
     try:
         reports = [source.to_dict() for source in append_from(work.topic, work.sources, tell=tell)]
@@ -64,7 +64,7 @@ def append(work: Work, tell: Tell) -> Outcome:
         "quarantined": sum(batch["quarantined"] for source in reports for batch in source["batches"]),
     }
     outcome = FAILED if error is not None else DONE if files else NOTHING
-    return Outcome(
+    return StepResult(
         outcome,
         {"sources": reports},
         None if files or error else "nothing new",
@@ -74,12 +74,12 @@ def append(work: Work, tell: Tell) -> Outcome:
     )
 
 
-def merge(work: Work, tell: Tell) -> Outcome:
+def merge(work: RunContext, tell: ProgressCallback) -> StepResult:
     """Merge all unmerged records, including those that others appended."""
     merged = work.topic.merge()
     work.merged = merged
     if merged.version is None:
-        return Outcome(NOTHING, merged.to_dict(), "nothing to merge")
+        return StepResult(NOTHING, merged.to_dict(), "nothing to merge")
     kinds = (
         "inserted",
         "updated",
@@ -93,46 +93,48 @@ def merge(work: Work, tell: Tell) -> Outcome:
     )
     # Run reports are stored. Keep keys out of them, so that erasure does not have to search them.
     report = {name: value for name, value in merged.to_dict().items() if name != "late_after_delete_examples"}
-    return Outcome(DONE, report, counts={"merged": merged.records, **{kind: getattr(merged, kind) for kind in kinds}})
+    return StepResult(
+        DONE, report, counts={"merged": merged.records, **{kind: getattr(merged, kind) for kind in kinds}}
+    )
 
 
-def snapshot(work: Work, tell: Tell) -> Outcome:
+def snapshot(work: RunContext, tell: ProgressCallback) -> StepResult:
     """Report the automatic snapshot that the merge took, and fail the run if taking it failed.
 
     If there was nothing to merge, take any snapshot that an earlier run missed.
     """
-    if not take.takes_any(work.topic.log):
-        return Outcome(SKIPPED, why="max.snapshot.interval.ms and max.record.bytes.between.snapshots are 0")
+    if not take.has_automatic_snapshots(work.topic.log):
+        return StepResult(SKIPPED, why="max.snapshot.interval.ms and max.record.bytes.between.snapshots are 0")
     merged = work.merged
     if merged is None or merged.version is None:
-        taken = take.overdue(work.topic.log, now=work.topic.clock())
+        taken = take.take_missed_snapshot(work.topic.log, now=work.topic.clock())
         if taken is None:
-            return Outcome(NOTHING, why="nothing was merged, and none was due")
-        return Outcome(DONE, {"id": taken.id}, counts={"snapshots": int(taken.created)})
+            return StepResult(NOTHING, why="nothing was merged, and none was due")
+        return StepResult(DONE, {"id": taken.id}, counts={"snapshots": int(taken.created)})
     if merged.snapshot_error is not None:
         failure = merged.snapshot_error
         error = LakelogError(
             f"{merged.topic}: the automatic snapshot failed: {failure['message']}", name=failure["error"]
         )
         error.exit_code, error.retryable = failure["exit_code"], failure["exit_code"] == Conflict.exit_code
-        return Outcome(FAILED, failure, failure["message"], error)
+        return StepResult(FAILED, failure, failure["message"], error)
     if merged.snapshot is None:
-        return Outcome(NOTHING, why="none was due")
-    return Outcome(DONE, {"id": merged.snapshot}, counts={"snapshots": 1})
+        return StepResult(NOTHING, why="none was due")
+    return StepResult(DONE, {"id": merged.snapshot}, counts={"snapshots": 1})
 
 
-def clean(work: Work, tell: Tell) -> Outcome:
+def clean(work: RunContext, tell: ProgressCallback) -> StepResult:
     """Clean the log if the cleaning plan has work to do."""
     plan = work.topic.plan_cleaning(roll_idle=True)
     if not is_due(plan):
         reasons = ", ".join(f"{partition.partition}: {partition.reason}" for partition in plan.partitions)
-        return Outcome(
+        return StepResult(
             NOTHING, plan.to_dict(), f"nothing is due (partition {reasons})", octets={"log": plan.octets_before}
         )
     result = work.topic.clean(roll_idle=True)
     counts = {"removed": result.records, "expired": result.expired, "forgotten": result.forgotten}
     sizes = {"log_before": result.octets_before, "log": result.octets_after}
-    return Outcome(DONE if result.failure is None else FAILED, result.to_dict(), None, result.failure, counts, sizes)
+    return StepResult(DONE if result.failure is None else FAILED, result.to_dict(), None, result.failure, counts, sizes)
 
 
 def is_due(plan: Cleaned) -> bool:
@@ -143,17 +145,17 @@ def is_due(plan: Cleaned) -> bool:
     ) or bool(plan.expired or plan.forgotten)
 
 
-def check(work: Work, tell: Tell) -> Outcome:
+def check(work: RunContext, tell: ProgressCallback) -> StepResult:
     """Audit the latest table if the topic has a table suite."""
-    if folder.gating(work.topic.log, "table") is None:
-        return Outcome(SKIPPED, why="the topic has no table suite (quality.suites)")
+    if folder.load_gate_suite(work.topic.log, "table") is None:
+        return StepResult(SKIPPED, why="the topic has no table suite (quality.suites)")
     verdict = work.topic.check()
-    error = judgement.of_audit(verdict)
-    return Outcome(DONE if error is None else FAILED, verdict.to_dict(), error=error)
+    error = judgement.build_audit_error(verdict)
+    return StepResult(DONE if error is None else FAILED, verdict.to_dict(), error=error)
 
 
 # The steps in execution order.
-STEPS: dict[str, Callable[[Work, Tell], Outcome]] = {
+STEPS: dict[str, Callable[[RunContext, ProgressCallback], StepResult]] = {
     "append": append,
     "merge": merge,
     "snapshot": snapshot,

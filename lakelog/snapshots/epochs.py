@@ -7,22 +7,22 @@ import contextlib
 from lakelog.delta.reader import open_table
 from lakelog.errors import Damaged, NotFound
 from lakelog.latest import erased
-from lakelog.latest.progress import stored
-from lakelog.log.notes import WHOLE_HISTORY, noted_epoch
+from lakelog.latest.progress import read_stored_progress
+from lakelog.log.notes import FULL_HISTORY_LIMIT, find_max_epoch
 from lakelog.log.tail import LogEnd
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import registry
 
 
-def greatest(log: TopicLog, end: LogEnd) -> int:
+def find_highest_epoch(log: TopicLog, end: LogEnd) -> int:
     """Return the highest epoch in the log, its commit history, the latest table, the snapshots and the erasures.
 
     Cost: lists the log's full history and runs three small Spark jobs.
     """
-    epochs = [end.epoch, noted_epoch(open_table(log.spark, log.table).history(WHOLE_HISTORY))]
-    epochs += [entry.id.epoch for entry in registry.entries(log.spark, log.root, log.uuid)]
-    epochs += [entry.epoch for entry in erased.entries(log.spark, log.root, log.uuid)]
+    epochs = [end.epoch, find_max_epoch(open_table(log.spark, log.table).history(FULL_HISTORY_LIMIT))]
+    epochs += [entry.id.epoch for entry in registry.read_entries(log.spark, log.root, log.uuid)]
+    epochs += [entry.epoch for entry in erased.read_erasures(log.spark, log.root, log.uuid)]
     # An unreadable latest table contributes no epochs.
     with contextlib.suppress(Damaged, NotFound):
-        epochs += [mark.epoch for mark in stored(log.spark, log.silver).marks.values()]
+        epochs += [mark.epoch for mark in read_stored_progress(log.spark, log.silver).marks.values()]
     return max(epochs)

@@ -13,79 +13,83 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.delta import filesystem, past, table_properties, tables
-from lakelog.delta.lock import held, lock_file
+from lakelog.delta.lock import get_lock_path, table_lock
 from lakelog.delta.reader import read_commit_ages
 from lakelog.delta.table_properties import IDENTITY
 from lakelog.errors import Conflict, Damaged, NotFound
 from lakelog.latest import erased, silver
-from lakelog.log.notes import note
+from lakelog.log.notes import build_metadata
 from lakelog.log.tail import LogEnd
 from lakelog.model.names import TableRef
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Maintained
 from lakelog.retry import MAX_ATTEMPTS
 from lakelog.snapshots import keeping, point, registry
-from lakelog.snapshots.registry import Entry
+from lakelog.snapshots.registry import SnapshotEntry
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-COPY, COPY_NAME = "snapshot_", re.compile("snapshot_[0-9a-f]{12}")
+COPY_PREFIX, COPY_NAME = "snapshot_", re.compile("snapshot_[0-9a-f]{12}")
 # The lake's system tables. Every run, verdict and offset commit adds a small file to one of them.
-OF_LAKE = ("runs", "snapshots", "verdicts", "positions", "erased", "exports")
-MANY_FILES = 32
+SYSTEM_TABLES = ("runs", "snapshots", "verdicts", "positions", "erased", "exports")
+MIN_FILES_TO_COMPACT = 32
 # Grace period for an unregistered copy on storage without locks.
-FRESH_MS = 3_600_000
+COPY_GRACE_MS = 3_600_000
 
 
 def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int) -> Maintained:
     """Run the steps of `Topic.maintain` that follow snapshot expiry. Each step is idempotent."""
-    compacted = {"bronze": _optimized_log(log, end), "silver": _optimized_silver(log)}
+    compacted = {"bronze": _optimize_log(log, end), "silver": _optimize_silver(log)}
     promoted = promote(log, now=now)
-    keeping.follow(log, log.config, now=now)
-    dropped = drop_unneeded(log)
+    keeping.apply_retention(log, log.config, now=now)
+    dropped = drop_unused_copies(log)
     vacuumed = [log.table, log.silver]
     if (table_properties.read(log.spark, log.quarantine) or {}).get(IDENTITY) == log.uuid:
         vacuumed.append(log.quarantine)
     for table in vacuumed:
-        past.vacuum(log.spark, table, user_metadata=_note(end) if table == log.table else None)
-    compacted |= _compacted_lake(log)
+        past.vacuum(log.spark, table, user_metadata=_build_commit_metadata(end) if table == log.table else None)
+    compacted |= _compact_system_tables(log)
     files = {name: (removed, added) for name, (removed, added) in compacted.items() if removed}
     return Maintained(log.name, files, list(expired), promoted, dropped, [str(table) for table in vacuumed])
 
 
-def _note(end: LogEnd) -> str:
+def _build_commit_metadata(end: LogEnd) -> str:
     """Build the metadata for a bronze commit that changes no records."""
-    return note("maintain", checked=end.version, ends=end.ends())
+    return build_metadata("maintain", checked=end.version, ends=end.ends())
 
 
-def _optimized_log(log: TopicLog, end: LogEnd) -> tuple[int, int]:
+def _optimize_log(log: TopicLog, end: LogEnd) -> tuple[int, int]:
     """Compact the files of bronze's closed segments, which receive no appends."""
     closed = [
         f"(partition = {index} AND segment >= 0 AND segment < {tail.active})"
         for index, tail in sorted(end.tails.items())
         if tail.active
     ]
-    return past.optimize(log.spark, log.table, " OR ".join(closed), user_metadata=_note(end)) if closed else (0, 0)
+    return (
+        past.optimize(log.spark, log.table, " OR ".join(closed), user_metadata=_build_commit_metadata(end))
+        if closed
+        else (0, 0)
+    )
 
 
-def _optimized_silver(log: TopicLog) -> tuple[int, int]:
+def _optimize_silver(log: TopicLog) -> tuple[int, int]:
     """Compact silver's files, except for the control rows, which every merge rewrites.
 
     If an external overwrite removed the partitioning, compact the entire table.
     """
-    is_partitioned = tables.partition_columns(log.spark, log.silver) == ("bucket",)
+    is_partitioned = tables.read_partition_columns(log.spark, log.silver) == ("bucket",)
     return past.optimize(log.spark, log.silver, "bucket >= 0" if is_partitioned else None)
 
 
-def _compacted_lake(log: TopicLog) -> dict[str, tuple[int, int]]:
+def _compact_system_tables(log: TopicLog) -> dict[str, tuple[int, int]]:
     """Compact and vacuum the system tables that have many files. Skip a table after a commit conflict."""
     compacted = {}
-    for name in OF_LAKE:
+    for name in SYSTEM_TABLES:
         table = TableRef.of(log.root, "_lakelog", name)
         if (
             table_properties.read(log.spark, table) is None
-            or len(past.files(tables.read(log.spark, table))) < MANY_FILES
+            or len(past.list_input_files(tables.read(log.spark, table))) < MIN_FILES_TO_COMPACT
         ):
             continue
         try:
@@ -100,46 +104,48 @@ def _compacted_lake(log: TopicLog) -> dict[str, tuple[int, int]]:
 
 def promote(log: TopicLog, *, now: int) -> list[str]:
     """Copy snapshots older than ``snapshot.retention.ms`` to separate tables. Return their names or ids."""
-    entries = [entry for entry in registry.entries(log.spark, log.root, log.uuid) if entry.copy is None]
+    entries = [entry for entry in registry.read_entries(log.spark, log.root, log.uuid) if entry.copy is None]
     if not entries:
         return []
-    ages, retention, promoted = read_commit_ages(log.spark, log.silver), silver.retention(log.config), []
+    ages, retention, promoted = read_commit_ages(log.spark, log.silver), silver.compute_retention(log.config), []
     for entry in entries:
         if ages.get(entry.version, 0) <= retention:
             continue
         # The name depends on the number of erasures, so a leftover copy from before an erasure is never reused.
-        erasure_count = len(erased.entries(log.spark, log.root, log.uuid))
+        erasure_count = len(erased.read_erasures(log.spark, log.root, log.uuid))
         identity = f"{entry.uuid} {entry.id.text} {entry.version} {erasure_count or ''}".rstrip()
         try:
-            if own_table(log, entry, copy_name(identity)):
+            if materialize_snapshot(log, entry, derive_copy_name(identity)):
                 promoted.append(entry.name or entry.id.text)
         except NotFound as error:
             logging.getLogger("lakelog").warning("%s", error)
     return promoted
 
 
-def leave_out_erased(log: TopicLog, name: str | None) -> None:
+def exclude_erased_keys(log: TopicLog, name: str | None) -> None:
     """If a newly named snapshot contains erased keys, copy it to a separate table without them.
 
     Cost: scans the snapshot's keys only if the topic has erasures.
     """
-    erasures = erased.entries(log.spark, log.root, log.uuid)
+    erasures = erased.read_erasures(log.spark, log.root, log.uuid)
     if name is None or not erasures:
         return
-    for entry in registry.entries(log.spark, log.root, log.uuid):
+    for entry in registry.read_entries(log.spark, log.root, log.uuid):
         if entry.name == name and entry.copy is None:
-            rows = past.pinned(log.spark, log.silver, entry.version).filter("bucket >= 0")
-            with tables.door(log.silver):
-                if rows.count() > erased.without(rows, log.uuid, erasures).count():
-                    own_table(log, entry, copy_name(f"{entry.uuid} {entry.id.text} {entry.version} {len(erasures)}"))
+            rows = past.read_pinned(log.spark, log.silver, entry.version).filter("bucket >= 0")
+            with tables.translate_errors(log.silver):
+                if rows.count() > erased.exclude_erased(rows, log.uuid, erasures).count():
+                    materialize_snapshot(
+                        log, entry, derive_copy_name(f"{entry.uuid} {entry.id.text} {entry.version} {len(erasures)}")
+                    )
 
 
-def copy_name(text: str) -> str:
+def derive_copy_name(text: str) -> str:
     """Derive the table name of a snapshot copy from text that uniquely identifies it."""
-    return f"{COPY}{hashlib.sha256(text.encode()).hexdigest()[:12]}"
+    return f"{COPY_PREFIX}{hashlib.sha256(text.encode()).hexdigest()[:12]}"
 
 
-def own_table(log: TopicLog, entry: Entry, name: str) -> bool:
+def materialize_snapshot(log: TopicLog, entry: SnapshotEntry, name: str) -> bool:
     """Copy a snapshot to a separate table and register it. Return False if it was changed or deleted concurrently.
 
     A concurrent `drop_copy` that read the registry earlier may still remove the table. After registering, check under
@@ -151,11 +157,11 @@ def own_table(log: TopicLog, entry: Entry, name: str) -> bool:
     """
     table = TableRef.of(log.root, log.name, name)
     _copy(log, entry, table)
-    if not registry.copied(log.spark, log.root, entry, name):
+    if not registry.register_copy(log.spark, log.root, entry, name):
         return False
     for _ in range(MAX_ATTEMPTS):
-        with held(log.spark, table):
-            if _is_there(log, table):
+        with table_lock(log.spark, table):
+            if _copy_exists(log, table):
                 return True
         _copy(log, entry, table)
     raise Conflict(
@@ -164,48 +170,48 @@ def own_table(log: TopicLog, entry: Entry, name: str) -> bool:
     )
 
 
-def _is_there(log: TopicLog, table: TableRef) -> bool:
+def _copy_exists(log: TopicLog, table: TableRef) -> bool:
     return (table_properties.read(log.spark, table) or {}).get(IDENTITY) == log.uuid
 
 
-def _copy(log: TopicLog, entry: Entry, table: TableRef) -> None:
+def _copy(log: TopicLog, entry: SnapshotEntry, table: TableRef) -> None:
     """Copy a snapshot without its erased keys. This takes one commit, so an existing copy is complete."""
-    if _is_there(log, table):
+    if _copy_exists(log, table):
         return
-    rows = point.stored(log, point.of(log, entry))
-    rows = erased.without(rows, log.uuid, erased.entries(log.spark, log.root, log.uuid))
+    rows = point.read_stored(log, point.locate(log, entry))
+    rows = erased.exclude_erased(rows, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid))
     try:
-        tables.create(rows, table, partitioned_by=("bucket",), properties=silver.table_settings(log))
+        tables.create(rows, table, partitioned_by=("bucket",), properties=silver.build_table_properties(log))
     except Conflict:
         table_properties.wait_for(log.spark, table, IDENTITY, log.uuid)
 
 
-def copies(spark: SparkSession, root: str, topic: str, uuid: str) -> dict[str, TableRef]:
+def list_copies(spark: SparkSession, root: str, topic: str, uuid: str) -> dict[str, TableRef]:
     """List a topic's snapshot copies (``snapshot_…``) by name, whether or not they are registered.
 
     In a catalog, an unrelated table or another topic's view can have a matching name. There, only tables that carry
     the topic's identity or cannot be read are included, at the cost of one properties read per matching table.
     """
     if "/" in root:
-        names = [name for name in filesystem.names_in(spark, f"{root}/{topic}") if name.startswith(COPY)]
+        names = [name for name in filesystem.list_directory(spark, f"{root}/{topic}") if name.startswith(COPY_PREFIX)]
         return {name: TableRef.of(root, topic, name) for name in names}
-    names = [name.removeprefix(f"{topic}_") for name in tables.names(spark, root, f"{topic}_{COPY}")]
+    names = [name.removeprefix(f"{topic}_") for name in tables.list_tables(spark, root, f"{topic}_{COPY_PREFIX}")]
     candidates = {name: TableRef.of(root, topic, name) for name in names if COPY_NAME.fullmatch(name)}
-    return {name: table for name, table in candidates.items() if _may_be_of(spark, table, uuid)}
+    return {name: table for name, table in candidates.items() if _may_belong_to(spark, table, uuid)}
 
 
-def _may_be_of(spark: SparkSession, table: TableRef, uuid: str) -> bool:
+def _may_belong_to(spark: SparkSession, table: TableRef, uuid: str) -> bool:
     try:
         return (table_properties.read(spark, table) or {}).get(IDENTITY) == uuid
     except Damaged:
         return True
 
 
-def drop_unneeded(log: TopicLog) -> list[str]:
+def drop_unused_copies(log: TopicLog) -> list[str]:
     """Drop unused snapshot copies and return their names. Warn about and keep a copy whose age cannot be read."""
     # List the copies first, so that the registry read includes any that are registered in between.
-    existing = copies(log.spark, log.root, log.name, log.uuid)
-    needed = {entry.copy for entry in registry.entries(log.spark, log.root, log.uuid)}
+    existing = list_copies(log.spark, log.root, log.name, log.uuid)
+    needed = {entry.copy for entry in registry.read_entries(log.spark, log.root, log.uuid)}
     dropped = []
     for name in existing:
         try:
@@ -220,14 +226,17 @@ def drop_copy(log: TopicLog, name: str) -> bool:
     """Drop a copy and its files unless a snapshot uses it. Return whether it was dropped.
 
     Catalogs and object stores have no lock. There, keep a copy that is incomplete or less than an hour old, because
-    `own_table` may be about to register it.
+    `materialize_snapshot` may be about to register it.
     """
     table = TableRef.of(log.root, log.name, name)
     try:
-        with held(log.spark, table), tables.door(table):
-            if name in {entry.copy for entry in registry.entries(log.spark, log.root, log.uuid)}:
+        with table_lock(log.spark, table), tables.translate_errors(table):
+            if name in {entry.copy for entry in registry.read_entries(log.spark, log.root, log.uuid)}:
                 return False
-            if lock_file(log.spark, table) is None and min(read_commit_ages(log.spark, table).values()) < FRESH_MS:
+            if (
+                get_lock_path(log.spark, table) is None
+                and min(read_commit_ages(log.spark, table).values()) < COPY_GRACE_MS
+            ):
                 return False
             if table.path is None:
                 tables.drop(log.spark, table)

@@ -11,29 +11,28 @@ from lakelog.delta.reader import open_table
 from lakelog.delta.statement import plan_once
 from lakelog.errors import Damaged, InvalidRequest, LogIncomplete, NotFound, OffsetOutOfRange, Refused
 from lakelog.latest import erased, silver
-from lakelog.latest.control_rows import control_rows_of
-from lakelog.latest.progress import Progress, from_control_rows, progress
-from lakelog.latest.progress import stored as stored_progress
+from lakelog.latest.control_rows import collect_control_rows
+from lakelog.latest.progress import Progress, parse_control_rows, read_progress, read_stored_progress
 from lakelog.log import bronze
-from lakelog.log.cut import Cut
+from lakelog.log.cut import Truncation
 from lakelog.log.tail import LogEnd
 from lakelog.model.names import TableRef
-from lakelog.model.records import looked_up
-from lakelog.model.snapshot_id import SnapshotId, common_end
+from lakelog.model.records import build_lookup
+from lakelog.model.snapshot_id import SnapshotId, find_common_end
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Restored
 from lakelog.snapshots import point, registry
-from lakelog.snapshots.point import Place, Point
+from lakelog.snapshots.point import Point, StateLocation
 from lakelog.text import choose_hint
 
 TRUNCATE, KEEP = "truncate", "keep"
 
 
 @dataclass(frozen=True)
-class Target:
+class RestoreTarget:
     """The state to restore: its location and its merge progress."""
 
-    place: Place
+    place: StateLocation
     version: int
     state: Progress
 
@@ -49,7 +48,7 @@ class Target:
         return entry.name if entry is not None and entry.name is not None else self.id.text
 
 
-def target_of(log: TopicLog, to: Point) -> Target:
+def resolve_target(log: TopicLog, to: Point) -> RestoreTarget:
     """Resolve the target of a restore and check that it is readable.
 
     Raises:
@@ -59,16 +58,16 @@ def target_of(log: TopicLog, to: Point) -> Target:
 
     Cost: two small Spark jobs over silver's control rows.
     """
-    place = point.find(log, to)
+    place = point.resolve(log, to)
     if place.version is None:
         raise InvalidRequest("Restore needs a target. Specify a snapshot, a version of the latest table, or a time.")
     try:
         if place.copy is not None:
-            state = stored_progress(log.spark, place.copy)
+            state = read_stored_progress(log.spark, place.copy)
         else:
-            point.stored(log, place)  # Raises if the version has expired or no longer holds the snapshot.
+            point.read_stored(log, place)  # Raises if the version has expired or no longer holds the snapshot.
             point.require_files(log, place.version)
-            state = control_of(log, place)
+            state = read_progress_from(log, place)
     except NotFound as error:
         raise NotFound(f"{log.name}: {to} cannot be restored: {error}", name="SNAPSHOT_NOT_FOUND") from error
     if state.uuid != log.uuid:
@@ -85,16 +84,16 @@ def target_of(log: TopicLog, to: Point) -> Target:
             expected=str(log.rule),
             actual=str(state.rule),
         )
-    return Target(place, place.version, state)
+    return RestoreTarget(place, place.version, state)
 
 
-def control_of(log: TopicLog, place: Place) -> Progress:
+def read_progress_from(log: TopicLog, place: StateLocation) -> Progress:
     """Read the merge progress of a silver version or a snapshot copy."""
     table = open_table(log.spark, place.copy) if place.copy else open_table(log.spark, log.silver, place.version)
-    return from_control_rows(log.silver, control_rows_of(table), remedy="Choose another version.")
+    return parse_control_rows(log.silver, collect_control_rows(table), remedy="Choose another version.")
 
 
-def cuts(log: TopicLog, target: Target, end: LogEnd, *, damaged: bool) -> dict[int, Cut]:
+def plan_truncations(log: TopicLog, target: RestoreTarget, end: LogEnd, *, damaged: bool) -> dict[int, Truncation]:
     """Plan how a truncating restore changes each partition.
 
     The log is truncated at the snapshot's end offset. A partition that does not contain the snapshot's records is
@@ -111,31 +110,35 @@ def cuts(log: TopicLog, target: Target, end: LogEnd, *, damaged: bool) -> dict[i
     truncations, to_check = {}, []
     for index, mark in sorted(target.state.marks.items()):
         stop, tail = mark.offset + 1, end.tails[index]
-        shared = common_end(tail.state.epochs, mark.epoch, stop, forgotten=tail.state.forgotten)
+        shared = find_common_end(tail.state.epochs, mark.epoch, stop, forgotten=tail.state.forgotten)
         restart = shared < stop or stop < tail.state.start or stop > tail.end
         truncations[index] = (
-            Cut(min(shared, stop), 0, stop, stop) if restart else Cut(stop, stop, min(tail.state.start, stop), stop)
+            Truncation(min(shared, stop), 0, stop, stop)
+            if restart
+            else Truncation(stop, stop, min(tail.state.start, stop), stop)
         )
         if not restart and stop > tail.state.start and (damaged or tail.state.cleaned > tail.state.start):
             to_check.append(index)
-    for index in lacking(log, target, end, to_check):
-        truncations[index] = Cut(truncations[index].leave, 0, truncations[index].end, truncations[index].end)
+    for index in find_incomplete_partitions(log, target, end, to_check):
+        truncations[index] = Truncation(truncations[index].leave, 0, truncations[index].end, truncations[index].end)
     return truncations
 
 
-def lacking(log: TopicLog, target: Target, end: LogEnd, partitions: Sequence[int]) -> list[int]:
+def find_incomplete_partitions(
+    log: TopicLog, target: RestoreTarget, end: LogEnd, partitions: Sequence[int]
+) -> list[int]:
     """Return the ``partitions`` whose log is missing a record of the snapshot at or above the log start offset."""
     from pyspark.sql import functions as F
 
     if not partitions:
         return []
-    start = looked_up([end.tails[index].state.start for index in range(log.partitions)], F.col("partition"))
-    snapshot_rows = silver.without_control(log, point.stored(log, target.place)).filter(
+    start = build_lookup([end.tails[index].state.start for index in range(log.partitions)], F.col("partition"))
+    snapshot_rows = silver.select_visible_rows(log, point.read_stored(log, target.place)).filter(
         F.col("partition").isin(list(partitions)) & (F.col("offset") >= start)
     )
-    snapshot_rows = erased.without(snapshot_rows, log.uuid, erased.entries(log.spark, log.root, log.uuid))
-    log_offsets = bronze.records(log).select("partition", "offset")
-    with tables.door(log.table), plan_once(log.spark):
+    snapshot_rows = erased.exclude_erased(snapshot_rows, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid))
+    log_offsets = bronze.read_records(log).select("partition", "offset")
+    with tables.translate_errors(log.table), plan_once(log.spark):
         rows = (
             snapshot_rows.select("partition", "offset")
             .join(log_offsets, ["partition", "offset"], "left_anti")
@@ -146,7 +149,7 @@ def lacking(log: TopicLog, target: Target, end: LogEnd, partitions: Sequence[int
     return sorted(row["partition"] for row in rows)
 
 
-def require_replay(log: TopicLog, target: Target, end: LogEnd) -> None:
+def require_replayable(log: TopicLog, target: RestoreTarget, end: LogEnd) -> None:
     """Check that the log can be replayed on top of the snapshot, as ``log="keep"`` requires.
 
     Raises:
@@ -182,7 +185,7 @@ def require_replay(log: TopicLog, target: Target, end: LogEnd) -> None:
                 actual=tail.state.deletes_from,
                 partition=index,
             )
-        shared = min(common_end(tail.state.epochs, mark.epoch, stop, forgotten=tail.state.forgotten), tail.end)
+        shared = min(find_common_end(tail.state.epochs, mark.epoch, stop, forgotten=tail.state.forgotten), tail.end)
         if shared < stop:
             raise LogIncomplete(
                 f"{log.name}: the log of partition {index} diverges from the snapshot at offset {shared} because of"
@@ -193,10 +196,10 @@ def require_replay(log: TopicLog, target: Target, end: LogEnd) -> None:
             )
 
 
-def is_there_already(log: TopicLog, target: Target, end: LogEnd) -> bool:
+def is_already_restored(log: TopicLog, target: RestoreTarget, end: LogEnd) -> bool:
     """Return whether the topic was already restored to ``target`` and nothing has been appended since."""
     try:
-        state = progress(log)
+        state = read_progress(log)
     except Damaged:
         return False
     positions = [
@@ -206,16 +209,16 @@ def is_there_already(log: TopicLog, target: Target, end: LogEnd) -> bool:
     return state.restore is not None and positions[0] == positions[1] and state.next == end.ends()
 
 
-def report(
+def build_result(
     log: TopicLog,
-    target: Target,
-    truncations: Mapping[int, Cut],
+    target: RestoreTarget,
+    truncations: Mapping[int, Truncation],
     end: LogEnd,
     group_offsets: Mapping[str, Mapping[int, int]],
     *,
     mode: str,
 ) -> Restored:
-    """Build the result of a restore, without the row counts that `counted` adds.
+    """Build the result of a restore, without the row counts that `add_dry_run_counts` adds.
 
     Args:
         log: the topic's log.
@@ -228,7 +231,7 @@ def report(
     target_id = target.id
     later = [
         entry.name or entry.id.text
-        for entry in registry.listed(registry.entries(log.spark, log.root, log.uuid))
+        for entry in registry.filter_visible(registry.read_entries(log.spark, log.root, log.uuid))
         if entry.id.epoch > target_id.epoch
         or any(entry.id.ends[index] > stop for index, stop in target_id.ends.items())
     ]
@@ -248,14 +251,14 @@ def report(
         mode,
         epoch,
         ends,
-        spans(truncations, end),
+        get_truncated_ranges(truncations, end),
         restarted,
         later,
         fenced,
     )
 
 
-def with_replay(log: TopicLog, target: Target, end: LogEnd, result: Restored) -> Restored:
+def add_replay_counts(log: TopicLog, target: RestoreTarget, end: LogEnd, result: Restored) -> Restored:
     """Add the offset ranges and the number of records that the next merge will replay.
 
     Cost: one small Spark job, if the log has records after the snapshot.
@@ -264,43 +267,47 @@ def with_replay(log: TopicLog, target: Target, end: LogEnd, result: Restored) ->
     replay = {index: (first, ends[index]) for index, first in sorted(starts.items()) if ends[index] > first}
     if not replay:
         return result
-    with tables.door(log.table):
-        records = bronze.between(log, starts, ends, end.version).count()
+    with tables.translate_errors(log.table):
+        records = bronze.read_range(log, starts, ends, end.version).count()
     return dataclasses.replace(result, replay=replay, replay_records=records)
 
 
-def counted(log: TopicLog, target: Target, truncations: Mapping[int, Cut], result: Restored) -> Restored:
+def add_dry_run_counts(
+    log: TopicLog, target: RestoreTarget, truncations: Mapping[int, Truncation], result: Restored
+) -> Restored:
     """Add the key and record counts of a dry run.
 
     Cost: two reads of silver, a join by key, and a count of the records to truncate.
     """
     from pyspark.sql import functions as F
 
-    changes = point.compared(log, target.place, Place(None))
+    changes = point.diff_locations(log, target.place, StateLocation(None))
     counts = [F.count_if(F.col("change") == name).alias(name) for name in ("added", "changed", "removed")]
-    with tables.door(log.silver):
+    with tables.translate_errors(log.silver):
         # A restore reverses the diff: keys added since the snapshot will be removed.
         keys = changes.agg(*counts).collect()[0]
         truncate_from = {index: cut.leave for index, cut in truncations.items()}
-        first = looked_up([truncate_from.get(index, 0) for index in range(log.partitions)], F.col("partition"))
-        rows = bronze.records(log).filter(F.col("partition").isin(sorted(truncate_from)) & (F.col("offset") >= first))
+        first = build_lookup([truncate_from.get(index, 0) for index in range(log.partitions)], F.col("partition"))
+        rows = bronze.read_records(log).filter(
+            F.col("partition").isin(sorted(truncate_from)) & (F.col("offset") >= first)
+        )
         records = rows.count() if result.leaving else 0
     return dataclasses.replace(
         result, dry_run=True, records=records, added=keys["removed"], changed=keys["changed"], removed=keys["added"]
     )
 
 
-def copy_name(place: Place) -> str | None:
+def get_copy_name(place: StateLocation) -> str | None:
     """Return the name of the snapshot copy, or None for a version of silver."""
     return place.entry.copy if place.entry is not None else None
 
 
-def copy_table(log: TopicLog, name: str | None) -> TableRef | None:
+def get_copy_table(log: TopicLog, name: str | None) -> TableRef | None:
     """Return the table of the named snapshot copy, if any."""
     return None if name is None else TableRef.of(log.root, log.name, name)
 
 
-def spans(truncations: Mapping[int, Cut], end: LogEnd) -> dict[int, tuple[int, int]]:
+def get_truncated_ranges(truncations: Mapping[int, Truncation], end: LogEnd) -> dict[int, tuple[int, int]]:
     """Return the [first, end) offset range to truncate for each partition that loses records."""
     return {
         index: (cut.leave, end.tails[index].end)

@@ -12,20 +12,20 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
 from lakelog.delta import past, tables
-from lakelog.delta.errors import files_removed, lost_file
-from lakelog.delta.location import on_this_disk
+from lakelog.delta.errors import build_vacuumed_version_error, find_missing_file
+from lakelog.delta.location import resolve_local_path
 from lakelog.delta.reader import open_table
 from lakelog.errors import Damaged, LakelogError, NotFound
 from lakelog.latest import erased, silver
-from lakelog.latest.control_rows import control_rows_of
-from lakelog.model.names import TableRef, shown
-from lakelog.model.point_in_time import At, is_name, moment
-from lakelog.model.positions import SnapshotPlace
+from lakelog.latest.control_rows import collect_control_rows
+from lakelog.model.names import TableRef, strip_file_scheme
+from lakelog.model.point_in_time import At, is_snapshot_reference, parse_version_or_time
+from lakelog.model.positions import SnapshotPosition
 from lakelog.model.records import as_datetime
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Snapshot
 from lakelog.snapshots import registry
-from lakelog.snapshots.registry import Entry
+from lakelog.snapshots.registry import SnapshotEntry
 from lakelog.text import choose_hint
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ Point = Snapshot | At
 
 
 @dataclass(frozen=True)
-class Place:
+class StateLocation:
     """The location of a silver state: a version (None for the current one) or a snapshot copy.
 
     ``entry`` is set if the state was looked up as a registered snapshot.
@@ -43,10 +43,10 @@ class Place:
 
     version: int | None
     copy: TableRef | None = None
-    entry: Entry | None = None
+    entry: SnapshotEntry | None = None
 
 
-def find(log: TopicLog, point: Point) -> Place:
+def resolve(log: TopicLog, point: Point) -> StateLocation:
     """Resolve a point to the location of its state.
 
     Raises:
@@ -59,33 +59,35 @@ def find(log: TopicLog, point: Point) -> Place:
         point = point.name or point.id
     if isinstance(point, str) and point.lower() == "now":
         point = None
-    if is_name(point):
-        entry = named(log, str(point), any_point=True)
-        return of(log, entry)
-    at = moment(point)
+    if is_snapshot_reference(point):
+        entry = find_snapshot(log, str(point), any_point=True)
+        return locate(log, entry)
+    at = parse_version_or_time(point)
     if isinstance(at, datetime.datetime):
-        at = tables.version_at(log.spark, log.silver, at)
-    return Place(at)
+        at = tables.find_version_at(log.spark, log.silver, at)
+    return StateLocation(at)
 
 
-def place_of(entry: Entry) -> SnapshotPlace:
+def to_snapshot_position(entry: SnapshotEntry) -> SnapshotPosition:
     """Convert a registry entry to the form used to validate reader positions."""
-    return SnapshotPlace(entry.id.epoch, entry.id.ends, entry.name, entry.version, entry.id.text)
+    return SnapshotPosition(entry.id.epoch, entry.id.ends, entry.name, entry.version, entry.id.text)
 
 
-def named(log: TopicLog, text: str, *, any_point: bool = False) -> Entry:
-    """Read the registry and look up a snapshot. See `registry.named`."""
-    return registry.named(log.name, registry.entries(log.spark, log.root, log.uuid), text, any_point=any_point)
+def find_snapshot(log: TopicLog, text: str, *, any_point: bool = False) -> SnapshotEntry:
+    """Read the registry and look up a snapshot. See `registry.find_entry`."""
+    return registry.find_entry(
+        log.name, registry.read_entries(log.spark, log.root, log.uuid), text, any_point=any_point
+    )
 
 
-def same(log: TopicLog, snapshot: Snapshot) -> Entry:
+def find_exact_snapshot(log: TopicLog, snapshot: Snapshot) -> SnapshotEntry:
     """Return the registry entry of exactly this snapshot, ignoring a newer one with the same name.
 
     Raises:
         NotFound: it has been deleted (SNAPSHOT_NOT_FOUND).
     """
     wanted = (snapshot.name, snapshot.id, snapshot.created_at)
-    for entry in registry.entries(log.spark, log.root, log.uuid):
+    for entry in registry.read_entries(log.spark, log.root, log.uuid):
         if (entry.name, entry.id.text, as_datetime(entry.created)) == wanted:
             return entry
     raise NotFound(
@@ -94,21 +96,23 @@ def same(log: TopicLog, snapshot: Snapshot) -> Entry:
     )
 
 
-def stored(log: TopicLog, place: Place) -> DataFrame:
+def read_stored(log: TopicLog, place: StateLocation) -> DataFrame:
     """Read a silver state as stored, including control rows and internal columns."""
     if place.copy is not None:
         return tables.read(log.spark, place.copy)
     if place.entry is not None and place.version is not None:
-        rows = past.pinned(log.spark, log.silver, place.version)
+        rows = past.read_pinned(log.spark, log.silver, place.version)
         # A recreated table numbers its versions from 0 again.
-        require_same(log.name, place.entry, control_rows_of(open_table(log.spark, log.silver, place.version)))
+        require_matching_progress(
+            log.name, place.entry, collect_control_rows(open_table(log.spark, log.silver, place.version))
+        )
         return rows
     return tables.read(log.spark, log.silver, place.version)
 
 
-def of(log: TopicLog, entry: Entry) -> Place:
+def locate(log: TopicLog, entry: SnapshotEntry) -> StateLocation:
     """Return the location of a registered snapshot."""
-    return Place(entry.version, entry.table(log.root), entry)
+    return StateLocation(entry.version, entry.table(log.root), entry)
 
 
 def require_files(log: TopicLog, version: int) -> None:
@@ -119,17 +123,19 @@ def require_files(log: TopicLog, version: int) -> None:
 
     Cost: lists the version's files and checks each one.
     """
-    if log.silver.path is None or on_this_disk(log.spark, log.silver.path) is None:
+    if log.silver.path is None or resolve_local_path(log.spark, log.silver.path) is None:
         return
     for address in open_table(log.spark, log.silver, version).files():
         path = re.sub(r"^file:(//)?(?=/)", "", address)
         if path.startswith("/") and not os.path.exists(unquote(path)):
-            raise files_removed(log.silver, version)
+            raise build_vacuumed_version_error(log.silver, version)
 
 
 @contextlib.contextmanager
-def reading(logs: Callable[[str], Iterable[TopicLog]], points: Sequence[Point], table: object) -> Iterator[None]:
-    """Translate read errors like `tables.door`, but do not treat a vacuumed old version as damage.
+def translate_read_errors(
+    logs: Callable[[str], Iterable[TopicLog]], points: Sequence[Point], table: object
+) -> Iterator[None]:
+    """Translate read errors like `tables.translate_errors`, but do not treat a vacuumed old version as damage.
 
     Args:
         logs: given the path of a missing file, opens the topics it may belong to.
@@ -142,56 +148,56 @@ def reading(logs: Callable[[str], Iterable[TopicLog]], points: Sequence[Point], 
     Cost: only after an error, lists the versions' files and reads the affected one if the current version has it too.
     """
     try:
-        with tables.door(table):
+        with tables.translate_errors(table):
             yield
     except Damaged as error:
-        missing_path = lost_file(error.__cause__)
+        missing_path = find_missing_file(error.__cause__)
         if missing_path is None:
             raise
         for log in logs(missing_path):
             version = None
             # If the topic cannot be inspected, assume that the file belongs to another one.
             with contextlib.suppress(LakelogError):
-                version = _older_with(log, points, missing_path)
+                version = _find_vacuumed_version(log, points, missing_path)
             if version is not None:
-                raise files_removed(log.silver, version) from error
+                raise build_vacuumed_version_error(log.silver, version) from error
         raise
 
 
-def _older_with(log: TopicLog, points: Sequence[Point], missing_path: str) -> int | None:
+def _find_vacuumed_version(log: TopicLog, points: Sequence[Point], missing_path: str) -> int | None:
     """Return the old version among ``points`` that needs a missing file or deletion vector.
 
     Return None if there is none, or if the current version is affected too.
     """
-    newest = tables.newest_version(log.spark, log.silver)
+    newest = tables.read_latest_version(log.spark, log.silver)
     for point in points:
         try:
-            place = find(log, point)
+            place = resolve(log, point)
         except NotFound:
             continue
         if place.copy is not None or place.version is None or place.version >= newest:
             continue
-        with tables.door(log.silver):
-            uses_file = missing_path in _files(past.pinned(log.spark, log.silver, place.version))
+        with tables.translate_errors(log.silver):
+            uses_file = missing_path in _list_files(past.read_pinned(log.spark, log.silver, place.version))
         if uses_file:
-            return place.version if _is_read_without(log, missing_path) else None
+            return place.version if _is_readable_without(log, missing_path) else None
     return None
 
 
-def _files(rows: DataFrame) -> set[str]:
-    """Return the paths of a version's files, in the format of `lost_file`."""
-    return {unquote(shown(address)) for address in past.files(rows)}
+def _list_files(rows: DataFrame) -> set[str]:
+    """Return the paths of a version's files, in the format of `find_missing_file`."""
+    return {unquote(strip_file_scheme(address)) for address in past.list_input_files(rows)}
 
 
-def _is_read_without(log: TopicLog, missing_path: str) -> bool:
+def _is_readable_without(log: TopicLog, missing_path: str) -> bool:
     """Return whether the current version is unaffected: it does not use the file, or uses another deletion vector."""
     from pyspark.sql import functions as F
 
-    with tables.door(log.silver):
+    with tables.translate_errors(log.silver):
         rows = tables.read(log.spark, log.silver)
-        if missing_path not in _files(rows):
+        if missing_path not in _list_files(rows):
             return True
-    with contextlib.suppress(Damaged), tables.door(log.silver):
+    with contextlib.suppress(Damaged), tables.translate_errors(log.silver):
         rows.filter(F.col("_metadata.file_name") == os.path.basename(missing_path)).agg(
             F.max(F.xxhash64("key"))
         ).collect()
@@ -199,7 +205,7 @@ def _is_read_without(log: TopicLog, missing_path: str) -> bool:
     return False
 
 
-def holds(log: TopicLog, entry: Entry, condition: str) -> bool:
+def has_matching_rows(log: TopicLog, entry: SnapshotEntry, condition: str) -> bool:
     """Return whether any row of a snapshot matches a SQL condition.
 
     A lost snapshot (its version expired, or the latest table was recreated) has no readable rows, so none match.
@@ -208,24 +214,24 @@ def holds(log: TopicLog, entry: Entry, condition: str) -> bool:
         Damaged: one of the snapshot's files is missing or corrupt.
     """
     try:
-        snapshot_rows = stored(log, of(log, entry))
+        snapshot_rows = read_stored(log, locate(log, entry))
     except NotFound:
         return False
-    with naming(log, entry):
+    with translate_snapshot_errors(log, entry):
         return not snapshot_rows.filter(condition).isEmpty()
 
 
-def require_whole(log: TopicLog, entry: Entry) -> None:
+def require_readable(log: TopicLog, entry: SnapshotEntry) -> None:
     """Scan the entire snapshot, and raise `Damaged` if one of its files is missing or corrupt."""
-    with naming(log, entry):
-        stored(log, of(log, entry)).write.format("noop").mode("overwrite").save()
+    with translate_snapshot_errors(log, entry):
+        read_stored(log, locate(log, entry)).write.format("noop").mode("overwrite").save()
 
 
 @contextlib.contextmanager
-def naming(log: TopicLog, entry: Entry) -> Iterator[None]:
+def translate_snapshot_errors(log: TopicLog, entry: SnapshotEntry) -> Iterator[None]:
     """Re-raise read errors as `Damaged`, adding the snapshot's name and the fix."""
     try:
-        with tables.door(log.silver):
+        with tables.translate_errors(log.silver):
             yield
     except (Damaged, NotFound) as error:
         name = entry.name or entry.id.text
@@ -237,7 +243,7 @@ def naming(log: TopicLog, entry: Entry) -> Iterator[None]:
         ) from error
 
 
-def require_same(topic: str, entry: Entry, control_rows: Sequence[Mapping[str, Any]]) -> None:
+def require_matching_progress(topic: str, entry: SnapshotEntry, control_rows: Sequence[Mapping[str, Any]]) -> None:
     """Raise `NotFound` unless the control rows match the snapshot's end offsets and epoch."""
     ends = {row["partition"]: row["offset"] + 1 for row in control_rows}
     if ends != dict(entry.id.ends) or max((row["epoch"] for row in control_rows), default=None) != entry.id.epoch:
@@ -250,32 +256,32 @@ def require_same(topic: str, entry: Entry, control_rows: Sequence[Mapping[str, A
         )
 
 
-def rows(log: TopicLog, point: Point) -> DataFrame:
+def read_rows(log: TopicLog, point: Point) -> DataFrame:
     """Read silver as of ``point``, without control rows and with values in the topic's current types."""
-    return silver.without_control(log, stored(log, find(log, point)))
+    return silver.select_visible_rows(log, read_stored(log, resolve(log, point)))
 
 
-def rows_to_read_on(log: TopicLog, point: Point) -> DataFrame:
+def read_bootstrap_rows(log: TopicLog, point: Point) -> DataFrame:
     """Read silver as of ``point`` for a reader that will continue from the log.
 
     Deleted keys whose tombstones have expired appear as tombstones without value or headers, so that a late record
     cannot bring them back.
     """
-    return silver.with_remembered(log, stored(log, find(log, point))).drop("control")
+    return silver.drop_control_rows(log, read_stored(log, resolve(log, point))).drop("control")
 
 
 def diff(log: TopicLog, before: Point, after: Point) -> DataFrame:
     """Return one row per key that was added, changed or removed between two points. See `Topic.diff`."""
-    return compared(log, find(log, before), find(log, after))
+    return diff_locations(log, resolve(log, before), resolve(log, after))
 
 
-def compared(log: TopicLog, before: Place, after: Place) -> DataFrame:
+def diff_locations(log: TopicLog, before: StateLocation, after: StateLocation) -> DataFrame:
     """Compute `diff` for two resolved locations."""
     from pyspark.sql import functions as F
 
-    def read_side(place: Place, name: str) -> DataFrame:
-        live = silver.without_control(log, stored(log, place)).filter(~F.col("tombstone"))
-        text = F.to_json(F.struct("value"), erased.JSON).alias(f"{name}_text")
+    def read_side(place: StateLocation, name: str) -> DataFrame:
+        live = silver.select_visible_rows(log, read_stored(log, place)).filter(~F.col("tombstone"))
+        text = F.to_json(F.struct("value"), erased.HASH_JSON_OPTIONS).alias(f"{name}_text")
         value_columns = [F.col("value").alias(name), F.col("offset").alias(f"{name}_offset"), text]
         return live.select(
             F.col("partition").alias(f"{name}_partition"), F.col("key").alias(f"{name}_key"), *value_columns

@@ -11,15 +11,15 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.arguments import check_text
+from lakelog.arguments import validate_text
 from lakelog.delta.reader import select_if_exists
 from lakelog.delta.small_table import SmallTable
 from lakelog.errors import NotFound
 from lakelog.model.config import did_you_mean
-from lakelog.model.names import TableRef, literal
-from lakelog.model.point_in_time import TIME
+from lakelog.model.names import TableRef, quote_literal
+from lakelog.model.point_in_time import EXAMPLE_TIMESTAMP
 from lakelog.model.records import as_datetime
-from lakelog.model.snapshot_id import Kept, SnapshotId
+from lakelog.model.snapshot_id import RetainedSnapshot, SnapshotId
 from lakelog.results import Snapshot
 
 if TYPE_CHECKING:
@@ -31,15 +31,15 @@ COLUMNS = (
     " copy STRING, automatic BOOLEAN"
 )
 # The columns of an entry, except for its timestamps.
-READ = ("topic", "uuid", "name", "epoch", "ends", "version", "generation", "rule", "note", "copy", "automatic")
+ENTRY_COLUMNS = ("topic", "uuid", "name", "epoch", "ends", "version", "generation", "rule", "note", "copy", "automatic")
 # The columns that locate a snapshot's data.
-STATE = ("version", "generation", "rule", "form", "copy")
+LOCATION_COLUMNS = ("version", "generation", "rule", "form", "copy")
 # Distinguishes a snapshot from one that was created under the same name after a delete.
-SAME = "t.created_at = s.created_at"
+SAME_SNAPSHOT = "t.created_at = s.created_at"
 
 
 @dataclass(frozen=True)
-class Entry:
+class SnapshotEntry:
     """A registry row: one snapshot of a topic, with or without a name.
 
     ``version`` and ``generation`` (`Progress.generation`) refer to silver. ``copy`` names the separate table that
@@ -65,9 +65,9 @@ class Entry:
         return f"name {self.name}" if self.name is not None else f"id {self.id.text}"
 
     @property
-    def kept(self) -> Kept:
+    def kept(self) -> RetainedSnapshot:
         """The fields that snapshot expiry needs."""
-        return Kept(self.key, self.id, self.created, self.kept_until)
+        return RetainedSnapshot(self.key, self.id, self.created, self.kept_until)
 
     def table(self, root: str) -> TableRef | None:
         """Return the snapshot's separate table, or None if it is a version of silver."""
@@ -96,10 +96,10 @@ class Entry:
         )
 
     @classmethod
-    def from_row(cls, row: Mapping[str, Any]) -> Entry:
-        """Build an entry from the `READ` columns plus ``created`` and ``kept_until`` in milliseconds."""
+    def from_row(cls, row: Mapping[str, Any]) -> SnapshotEntry:
+        """Build an entry from the `ENTRY_COLUMNS` columns plus ``created`` and ``kept_until`` in milliseconds."""
         ends = {int(index): end for index, end in json.loads(row["ends"]).items()}
-        values = {name: row[name] for name in READ if name not in ("epoch", "ends")}
+        values = {name: row[name] for name in ENTRY_COLUMNS if name not in ("epoch", "ends")}
         return cls(id=SnapshotId(row["epoch"], ends), created=row["created"], kept_until=row["kept_until"], **values)
 
     def to_row(self) -> tuple[Any, ...]:
@@ -125,32 +125,32 @@ class Entry:
         )
 
 
-def table_of(root: str) -> TableRef:
+def get_table(root: str) -> TableRef:
     """Return the lake's registry table."""
     return TableRef.of(root, "_lakelog", "snapshots")
 
 
-def entries(spark: SparkSession | None, root: str, uuid: str | None = None) -> list[Entry]:
+def read_entries(spark: SparkSession | None, root: str, uuid: str | None = None) -> list[SnapshotEntry]:
     """List the snapshots of one topic or of all topics, sorted by epoch and end offsets."""
     query = f"""
-        SELECT {", ".join(READ)}, unix_millis(created_at) AS created, unix_millis(kept_until) AS kept_until
+        SELECT {", ".join(ENTRY_COLUMNS)}, unix_millis(created_at) AS created, unix_millis(kept_until) AS kept_until
         FROM t WHERE :uuid IN (uuid, '')
     """
-    return in_order(map(Entry.from_row, select_if_exists(spark, table_of(root), query, uuid=uuid or "")))
+    return sort_entries(map(SnapshotEntry.from_row, select_if_exists(spark, get_table(root), query, uuid=uuid or "")))
 
 
-def in_order(unsorted: Iterable[Entry]) -> list[Entry]:
+def sort_entries(unsorted: Iterable[SnapshotEntry]) -> list[SnapshotEntry]:
     """Sort entries by topic, epoch and end offsets."""
     return sorted(unsorted, key=lambda entry: (entry.topic, entry.id.order, entry.name or ""))
 
 
-def listed(candidates: Sequence[Entry]) -> list[Entry]:
+def filter_visible(candidates: Sequence[SnapshotEntry]) -> list[SnapshotEntry]:
     """Drop the unnamed entries of snapshots that also have a name."""
     named_ids = {(entry.uuid, entry.id.text) for entry in candidates if entry.name is not None}
     return [entry for entry in candidates if entry.name is not None or (entry.uuid, entry.id.text) not in named_ids]
 
 
-def named(topic: str, candidates: Sequence[Entry], text: str, *, any_point: bool = False) -> Entry:
+def find_entry(topic: str, candidates: Sequence[SnapshotEntry], text: str, *, any_point: bool = False) -> SnapshotEntry:
     """Find an entry by name or id, or the ``latest`` or ``earliest`` one.
 
     Args:
@@ -162,14 +162,16 @@ def named(topic: str, candidates: Sequence[Entry], text: str, *, any_point: bool
     Raises:
         NotFound: there is no such snapshot.
     """
-    check_text("snapshot", text)
-    visible = listed(candidates)
+    validate_text("snapshot", text)
+    visible = filter_visible(candidates)
     by_alias = {"latest": visible[-1:], "earliest": visible[:1]}.get(text.lower())
     matches = [entry for entry in visible if text in (entry.name, entry.id.text)] if by_alias is None else by_alias
     if matches:
         return matches[0]
     names = [entry.name or entry.id.text for entry in visible]
-    hint = f" You can also specify a version of the latest table, or a time like {TIME}." if any_point else ""
+    hint = (
+        f" You can also specify a version of the latest table, or a time like {EXAMPLE_TIMESTAMP}." if any_point else ""
+    )
     raise NotFound(
         f"{topic}: there is no snapshot {text}.{did_you_mean(text, names)}"
         f" Snapshots: {', '.join(names) or 'none'}.{hint}",
@@ -178,7 +180,7 @@ def named(topic: str, candidates: Sequence[Entry], text: str, *, any_point: bool
     )
 
 
-def add(spark: SparkSession, root: str, entry: Entry) -> bool:
+def add(spark: SparkSession, root: str, entry: SnapshotEntry) -> bool:
     """Insert an entry unless its key exists. Return whether this call inserted it.
 
     Raises:
@@ -186,10 +188,10 @@ def add(spark: SparkSession, root: str, entry: Entry) -> bool:
 
     Cost: one small MERGE. The first call creates the table.
     """
-    return _merged(spark, root, [entry], "WHEN NOT MATCHED THEN INSERT *")
+    return _merge_entries(spark, root, [entry], "WHEN NOT MATCHED THEN INSERT *")
 
 
-def change(spark: SparkSession, root: str, *changed: Entry, when: str, columns: Sequence[str] = ()) -> bool:
+def update(spark: SparkSession, root: str, *changed: SnapshotEntry, when: str, columns: Sequence[str] = ()) -> bool:
     """Update existing entries, preserving concurrent changes to other columns. ``kept_until`` can only increase.
 
     Args:
@@ -207,57 +209,57 @@ def change(spark: SparkSession, root: str, *changed: Entry, when: str, columns: 
     values = ", ".join(
         [f"t.{name} = s.{name}" for name in columns] + ["t.kept_until = greatest(t.kept_until, s.kept_until)"]
     )
-    return _merged(spark, root, changed, f"WHEN MATCHED AND {SAME} AND {when} THEN UPDATE SET {values}")
+    return _merge_entries(spark, root, changed, f"WHEN MATCHED AND {SAME_SNAPSHOT} AND {when} THEN UPDATE SET {values}")
 
 
-def keep_longer(spark: SparkSession, root: str, entry: Entry) -> bool:
+def extend_expiry(spark: SparkSession, root: str, entry: SnapshotEntry) -> bool:
     """Extend an entry's ``kept_until``. Return False if it was deleted, or extended as far, concurrently."""
-    return change(spark, root, entry, when="t.kept_until < s.kept_until")
+    return update(spark, root, entry, when="t.kept_until < s.kept_until")
 
 
-def put_in_place(spark: SparkSession, root: str, *changed: Entry) -> bool:
+def repoint(spark: SparkSession, root: str, *changed: SnapshotEntry) -> bool:
     """Point entries at a rebuilt or restored silver state. Return False if none referred to an older state."""
     differs, older = (
         "(t.generation <> s.generation OR t.rule <> s.rule)",
         "(t.generation < s.generation OR t.version < s.version)",
     )
-    return change(spark, root, *changed, when=f"{differs} AND {older}", columns=STATE)
+    return update(spark, root, *changed, when=f"{differs} AND {older}", columns=LOCATION_COLUMNS)
 
 
-def copied(spark: SparkSession, root: str, before: Entry, name: str) -> bool:
+def register_copy(spark: SparkSession, root: str, before: SnapshotEntry, name: str) -> bool:
     """Record that a snapshot was copied to the table ``name``. Return False if it has moved since ``before``."""
-    previous_copy = "NULL" if before.copy is None else literal(before.copy)
+    previous_copy = "NULL" if before.copy is None else quote_literal(before.copy)
     unchanged = f"t.version = s.version AND t.generation = s.generation AND t.copy <=> {previous_copy}"
-    return change(spark, root, replace(before, copy=name), when=unchanged, columns=("form", "copy"))
+    return update(spark, root, replace(before, copy=name), when=unchanged, columns=("form", "copy"))
 
 
-def remove(spark: SparkSession, root: str, to_delete: Sequence[Entry], *, as_known: bool = False) -> None:
+def remove(spark: SparkSession, root: str, to_delete: Sequence[SnapshotEntry], *, as_known: bool = False) -> None:
     """Delete entries if they exist. With ``as_known``, skip those whose ``kept_until`` has changed."""
     if to_delete:
-        _merged(
+        _merge_entries(
             spark,
             root,
             to_delete,
-            f"WHEN MATCHED AND {SAME}{' AND t.kept_until <=> s.kept_until' if as_known else ''} THEN DELETE",
+            f"WHEN MATCHED AND {SAME_SNAPSHOT}{' AND t.kept_until <=> s.kept_until' if as_known else ''} THEN DELETE",
         )
 
 
-def forget(spark: SparkSession, root: str, uuid: str) -> None:
+def remove_topic(spark: SparkSession, root: str, uuid: str) -> None:
     """Delete all entries of a topic."""
-    remove(spark, root, entries(spark, root, uuid))
+    remove(spark, root, read_entries(spark, root, uuid))
 
 
-def kept_longer(entry: Entry, kept_until: int | None) -> Entry:
+def with_later_expiry(entry: SnapshotEntry, kept_until: int | None) -> SnapshotEntry:
     """Return the entry with the later of the two expiry times."""
     later = max(entry.kept_until or 0, kept_until or 0)
     return replace(entry, kept_until=later if entry.name is not None else None)
 
 
-def _merged(spark: SparkSession, root: str, changed: Sequence[Entry], clauses: str) -> bool:
-    return _stored(root).merge(
+def _merge_entries(spark: SparkSession, root: str, changed: Sequence[SnapshotEntry], clauses: str) -> bool:
+    return _open_table(root).merge(
         spark, [entry.to_row() for entry in changed], on="t.uuid = s.uuid AND t.key = s.key", clauses=clauses
     )
 
 
-def _stored(root: str) -> SmallTable:
-    return SmallTable(table_of(root), COLUMNS)
+def _open_table(root: str) -> SmallTable:
+    return SmallTable(get_table(root), COLUMNS)

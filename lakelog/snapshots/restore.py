@@ -10,7 +10,7 @@ finishes an interrupted restore. The remaining steps are idempotent:
 
 Silver is normally restored with Delta RESTORE, which copies no rows. The rows are rewritten in one commit instead if
 the snapshot is a separate table, or if the target version's shorter retention would expire commits that a snapshot
-needs (`keeping.loses_nothing`).
+needs (`keeping.is_delta_restore_safe`).
 """
 
 from __future__ import annotations
@@ -23,23 +23,23 @@ from typing import Any
 from lakelog.delta import past, table_properties, tables
 from lakelog.errors import Conflict, Damaged, NotFound
 from lakelog.latest import erased, evolution, silver, upsert
-from lakelog.latest.progress import Progress, progress
+from lakelog.latest.progress import Progress, read_progress
 from lakelog.log import batch_rows, inspection, state
-from lakelog.log.batch_rows import Lost
-from lakelog.log.cut import Cut, cut
-from lakelog.log.tail import LogEnd, log_end
+from lakelog.log.batch_rows import BatchRows
+from lakelog.log.cut import Truncation, truncate_tail
+from lakelog.log.tail import LogEnd, read_log_end
 from lakelog.model.log_state import RESTORE, Intent
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine, requeue
 from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import epochs, keeping
-from lakelog.snapshots.plan import KEEP, Target, control_of, copy_name, copy_table
-from lakelog.snapshots.point import Place
+from lakelog.snapshots.plan import KEEP, RestoreTarget, get_copy_name, get_copy_table, read_progress_from
+from lakelog.snapshots.point import StateLocation
 from lakelog.text import choose_hint
 
 
 @dataclass(frozen=True)
-class Order:
+class RestorePlan:
     """The plan stored in a restore's intent: the target's location, each partition's truncation and the new epoch.
 
     ``epoch`` is None if the log is kept. ``last`` maps each partition to the epoch of the target's last record.
@@ -48,17 +48,17 @@ class Order:
 
     version: int
     copy: str | None
-    cuts: Mapping[int, Cut]
+    cuts: Mapping[int, Truncation]
     batches: Mapping[int, str]
     epoch: int | None
     last: Mapping[int, int]
     taken: int
 
     @classmethod
-    def from_intent(cls, intent: Intent) -> Order:
+    def from_intent(cls, intent: Intent) -> RestorePlan:
         """Parse the plan from an intent."""
         arguments = intent.arguments
-        cuts = {int(index): Cut(*numbers) for index, numbers in arguments["cuts"].items()}
+        cuts = {int(index): Truncation(*numbers) for index, numbers in arguments["cuts"].items()}
         batches = {int(index): batch for index, batch in arguments["batches"].items()}
         last = {int(index): epoch for index, epoch in arguments.get("last", {}).items()}
         return cls(
@@ -84,22 +84,24 @@ class Order:
         }
 
 
-def order_of(target: Target, cuts: Mapping[int, Cut], epoch: int | None) -> Order:
+def build_plan(target: RestoreTarget, cuts: Mapping[int, Truncation], epoch: int | None) -> RestorePlan:
     """Build a restore plan. To keep the log, pass no ``cuts`` and no ``epoch``."""
     last = {index: mark.epoch for index, mark in target.state.marks.items()}
-    return Order(target.version, copy_name(target.place), cuts, target.state.batches, epoch, last, target.id.epoch)
+    return RestorePlan(
+        target.version, get_copy_name(target.place), cuts, target.state.batches, epoch, last, target.id.epoch
+    )
 
 
 def begin(
     log: TopicLog,
-    target: Target,
-    cuts: Mapping[int, Cut],
+    target: RestoreTarget,
+    cuts: Mapping[int, Truncation],
     end: LogEnd,
     *,
     mode: str,
     damaged: bool = False,
     now: int,
-    more: Lost = (),
+    more: BatchRows = (),
 ) -> Intent | None:
     """Commit the intent to every partition. If the log changed concurrently, write nothing and return None.
 
@@ -115,11 +117,11 @@ def begin(
 
     Cost: one small file per partition, plus two scans of the log's offsets if ``damaged``.
     """
-    epoch = None if mode == KEEP else 1 + (epochs.greatest(log, end) if damaged else end.epoch)
-    intent = Intent(RESTORE, uuid.uuid4().hex, order_of(target, cuts, epoch).to_arguments())
+    epoch = None if mode == KEEP else 1 + (epochs.find_highest_epoch(log, end) if damaged else end.epoch)
+    intent = Intent(RESTORE, uuid.uuid4().hex, build_plan(target, cuts, epoch).to_arguments())
     states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
     if damaged:
-        missing, more = inspection.missing(log), batch_rows.lost(log, {})
+        missing, more = inspection.find_missing_ranges(log), batch_rows.rebuild_missing_rows(log, {})
         for index, tail in end.tails.items():
             # After a manual RESTORE, readers may have seen different records at any of these offsets.
             states[index] = replace(states[index], forgotten=tail.end)
@@ -129,14 +131,14 @@ def begin(
     return intent if written else None
 
 
-def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
+def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
     """Finish a pending restore. Several processes can run this concurrently.
 
     Raises:
         Damaged: the snapshot's files were removed.
         Conflict: every attempt hit a commit conflict.
     """
-    plan = Order.from_intent(intent)
+    plan = RestorePlan.from_intent(intent)
     if plan.epoch is not None and end.epoch < plan.epoch:
         # The requeued records are about to be quarantined as RESTORED. Their originals must not be requeued again.
         requeue.close_appended(log, now=now)
@@ -145,16 +147,16 @@ def carry_out(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
             for index, truncation in plan.cuts.items()
             if truncation.leave < end.tails[index].end
         }
-        quarantine.put(log, truncate_from, before=plan.epoch, source=f"restore {intent.id}", now=now)
-        _cut(log, plan, intent, end, now=now)
-    state.close(log, intent, now=now, known=_bring_back(log, plan, intent, end, now=now))
+        quarantine.add_truncated(log, truncate_from, before=plan.epoch, source=f"restore {intent.id}", now=now)
+        _truncate_log(log, plan, intent, end, now=now)
+    state.complete_intent(log, intent, now=now, known=_restore_silver(log, plan, intent, end, now=now))
 
 
-def _cut(log: TopicLog, plan: Order, intent: Intent, known: LogEnd, *, now: int) -> None:
+def _truncate_log(log: TopicLog, plan: RestorePlan, intent: Intent, known: LogEnd, *, now: int) -> None:
     """Truncate bronze and start the new epoch in a new segment."""
     assert plan.epoch is not None
     for _ in attempts(log.name):
-        end = log_end(log, known=known)
+        end = read_log_end(log, known=known)
         if end.intent is None or end.intent.id != intent.id or end.epoch >= plan.epoch:
             return
         identity, states, ends = uuid.uuid4().hex, {}, []
@@ -182,11 +184,11 @@ def _cut(log: TopicLog, plan: Order, intent: Intent, known: LogEnd, *, now: int)
             if truncation.end > truncation.start:
                 batch = plan.batches.get(index, intent.id)
                 ends.append(
-                    batch_rows.row(
+                    batch_rows.build_batch_row(
                         index, truncation.end, truncation.end - 1, before.epoch_at(truncation.end - 1), 0, batch
                     )
                 )
-        if cut(log, end, states, plan.cuts, ends, plan.last, now=now):
+        if truncate_tail(log, end, states, plan.cuts, ends, plan.last, now=now):
             return
     raise Conflict(
         f"{log.name}: restore could not truncate the log after {MAX_ATTEMPTS} commit conflicts. Try again; the next"
@@ -194,27 +196,27 @@ def _cut(log: TopicLog, plan: Order, intent: Intent, known: LogEnd, *, now: int)
     )
 
 
-def _bring_back(log: TopicLog, plan: Order, intent: Intent, known: LogEnd, *, now: int) -> LogEnd:
+def _restore_silver(log: TopicLog, plan: RestorePlan, intent: Intent, known: LogEnd, *, now: int) -> LogEnd:
     """Restore and fence silver, keeping the current properties and columns. Return the last log end that was read."""
     for _ in attempts(log.name, reason="the latest table changed during the restore"):
         # Read silver's version before the intent. If the intent is still open, every write that follows the
         # finished restore has a later version.
-        version = _version(log)
-        end = log_end(log, known=known)
-        if _restored(log) == intent.id or end.intent is None or end.intent.id != intent.id:
+        version = _read_silver_version(log)
+        end = read_log_end(log, known=known)
+        if _read_restore_id(log) == intent.id or end.intent is None or end.intent.id != intent.id:
             return end
         try:
-            target_progress = _wanted(log, plan)
-            rewrite = plan.copy is None and not keeping.loses_nothing(log, plan.version, now=now)
+            target_progress = _read_target_progress(log, plan)
+            rewrite = plan.copy is None and not keeping.is_delta_restore_safe(log, plan.version, now=now)
             # A rewrite keeps silver's current retention, which an interrupted RESTORE may have shortened.
-            if rewrite and keeping.raise_for(log, now=now):
+            if rewrite and keeping.extend_retention(log, now=now):
                 continue
-            if not stands(log, version, _overwrite(log, plan, anew=rewrite), now=now):
+            if not confirm_or_roll_back(log, version, _overwrite(log, plan, anew=rewrite), now=now):
                 continue
-            erased.sweep(log.spark, log.silver, log.uuid, erased.entries(log.spark, log.root, log.uuid))
+            erased.delete_erased(log.spark, log.silver, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid))
             properties = {
-                **silver.table_settings(log),
-                **silver.delta_properties(log.config, keeping.kept_ms(log, now=now)),
+                **silver.build_table_properties(log),
+                **silver.build_delta_properties(log.config, keeping.read_required_retention_ms(log, now=now)),
             }
             current = table_properties.read(log.spark, log.silver) or {}
             if any(current.get(name) != text for name, text in properties.items()):
@@ -239,15 +241,15 @@ def _bring_back(log: TopicLog, plan: Order, intent: Intent, known: LogEnd, *, no
     )
 
 
-def _version(log: TopicLog) -> int:
+def _read_silver_version(log: TopicLog) -> int:
     """Return silver's current version, or -1 if the table is missing."""
     try:
-        return tables.newest_version(log.spark, log.silver)
+        return tables.read_latest_version(log.spark, log.silver)
     except NotFound:
         return -1
 
 
-def stands(log: TopicLog, before: int, committed: int | None, *, now: int) -> bool:
+def confirm_or_roll_back(log: TopicLog, before: int, committed: int | None, *, now: int) -> bool:
     """Return True if the restore commit directly follows version ``before``. Otherwise roll it back and return False.
 
     Delta has no conditional RESTORE, so the commit may have overwritten a merge made after another process finished
@@ -258,48 +260,50 @@ def stands(log: TopicLog, before: int, committed: int | None, *, now: int) -> bo
         own_versions.append(committed)
         before, committed = (
             committed,
-            _back_to(log, committed - 1, anew=not keeping.loses_nothing(log, committed - 1, now=now)),
+            _revert_to(log, committed - 1, anew=not keeping.is_delta_restore_safe(log, committed - 1, now=now)),
         )
     if not own_versions:
         return True
-    settle(log, [*own_versions, committed], now=now)
+    mark_own_restores(log, [*own_versions, committed], now=now)
     return False
 
 
-def settle(log: TopicLog, restores: Sequence[int | None], *, now: int) -> None:
+def mark_own_restores(log: TopicLog, restores: Sequence[int | None], *, now: int) -> None:
     """Rewrite silver's control rows unchanged, so that lakelog's ``restores`` are not mistaken for manual ones.
 
     A state that itself came from a manual RESTORE stays marked as such.
     """
-    current = progress(log, from_rows=True, passing_over=[version for version in restores if version is not None])
+    current = read_progress(log, from_rows=True, passing_over=[version for version in restores if version is not None])
     upsert.write_progress(log, current, current, now=now)
 
 
-def _restored(log: TopicLog) -> str | None:
+def _read_restore_id(log: TopicLog) -> str | None:
     try:
-        return progress(log, from_rows=True).restore
+        return read_progress(log, from_rows=True).restore
     except Damaged:
         return None
 
 
-def _wanted(log: TopicLog, plan: Order) -> Progress:
+def _read_target_progress(log: TopicLog, plan: RestorePlan) -> Progress:
     """Read the merge progress of the restore target."""
-    return control_of(log, Place(plan.version, copy_table(log, plan.copy)))
+    return read_progress_from(log, StateLocation(plan.version, get_copy_table(log, plan.copy)))
 
 
-def _overwrite(log: TopicLog, plan: Order, *, anew: bool) -> int | None:
+def _overwrite(log: TopicLog, plan: RestorePlan, *, anew: bool) -> int | None:
     """Replace silver's contents with the target version or snapshot copy. Return the commit version."""
-    copy = copy_table(log, plan.copy)
+    copy = get_copy_table(log, plan.copy)
     if copy is None:
-        return _back_to(log, plan.version, anew=anew)
+        return _revert_to(log, plan.version, anew=anew)
     rows = tables.read(log.spark, copy)
     try:
         return tables.overwrite(rows, log.silver, partitioned_by=("bucket",))
     except NotFound:
-        return tables.create(rows, log.silver, partitioned_by=("bucket",), properties=silver.table_settings(log))
+        return tables.create(
+            rows, log.silver, partitioned_by=("bucket",), properties=silver.build_table_properties(log)
+        )
 
 
-def _back_to(log: TopicLog, version: int, *, anew: bool) -> int | None:
+def _revert_to(log: TopicLog, version: int, *, anew: bool) -> int | None:
     """Revert silver to ``version`` with RESTORE, or by rewriting its rows. Return the commit version."""
     if anew:
         return past.rewrite(log.spark, log.silver, version, partitioned_by=("bucket",))

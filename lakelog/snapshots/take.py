@@ -8,27 +8,27 @@ from typing import TYPE_CHECKING
 
 from lakelog.delta import tables
 from lakelog.errors import Conflict, LakelogError, Refused
-from lakelog.latest.control_rows import last_merged
-from lakelog.latest.merge import places
-from lakelog.latest.progress import Progress, progress, stored
+from lakelog.latest.control_rows import read_last_merge_time
+from lakelog.latest.merge import get_end_positions
+from lakelog.latest.progress import Progress, read_progress, read_stored_progress
 from lakelog.log import extent
-from lakelog.log.tail import LogEnd, log_end
+from lakelog.log.tail import LogEnd, read_log_end
 from lakelog.model.records import as_datetime
-from lakelog.model.snapshot_id import FOREVER, SnapshotId, check_name, is_due, is_on, until
+from lakelog.model.snapshot_id import FOREVER, SnapshotId, check_name, compute_expiry, is_due, is_on_epoch_history
 from lakelog.model.topic_log import TopicLog
 from lakelog.results import Merged, Snapshot
 from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import keeping, point, registry
-from lakelog.snapshots.registry import Entry
+from lakelog.snapshots.registry import SnapshotEntry
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 # No topic is rebuilt this often. A larger jump means that silver was lost and its generation was set to a timestamp.
-MANY_GENERATIONS = 1_000_000
+MAX_REBUILD_COUNT = 1_000_000
 
 
-def take(
+def take_snapshot(
     log: TopicLog,
     state: Progress,
     version: int,
@@ -40,7 +40,7 @@ def take(
     now: int,
     automatic: bool = False,
     earlier: bool = False,
-    entries: Sequence[Entry] | None = None,
+    entries: Sequence[SnapshotEntry] | None = None,
 ) -> Snapshot:
     """Register a silver state as a snapshot.
 
@@ -72,13 +72,13 @@ def take(
     """
     if name is not None:
         check_name(name)
-    entry = _entry(log, state, version, name=name, keep=keep, note=note, now=now, automatic=automatic)
+    entry = _build_entry(log, state, version, name=name, keep=keep, note=note, now=now, automatic=automatic)
     below = [index for index, start in end.starts().items() if entry.id.ends[index] < start]
     if below:
-        return _below(log, entry, end, below[0])
+        return _handle_below_log_start(log, entry, end, below[0])
     for attempt in attempts(log.name):
         if attempt or entries is None:
-            entries = registry.entries(log.spark, log.root, log.uuid)
+            entries = registry.read_entries(log.spark, log.root, log.uuid)
         same_id = [other for other in entries if other.id.text == entry.id.text]
         existing = (
             next((other for other in entries if other.name == name), None)
@@ -86,19 +86,19 @@ def take(
             else next(iter(same_id), None)
         )
         if existing is not None and existing.id.text != entry.id.text:
-            raise _exists(existing, entry.id)
+            raise _build_name_error(existing, entry.id)
         if existing is not None:
-            snapshot = _again(log, entries, existing, entry, now=now, earlier=earlier)
+            snapshot = _reuse_existing(log, entries, existing, entry, now=now, earlier=earlier)
             if snapshot is not None:
                 return snapshot
             continue
         if earlier:
             point.require_files(log, version)
         if name is not None:
-            keeping.raise_for(log, [*entries, entry], now=now)
+            keeping.extend_retention(log, [*entries, entry], now=now)
         if registry.add(log.spark, log.root, entry):
             older = [other for other in same_id if _is_older(other, entry, earlier=earlier)]
-            registry.put_in_place(log.spark, log.root, *[_replaced(other, entry) for other in older])
+            registry.repoint(log.spark, log.root, *[_repoint(other, entry) for other in older])
             return entry.to_result(log.root, created=not same_id or bool(older))
     raise Conflict(
         f"{log.name}: could not register the snapshot after {MAX_ATTEMPTS} commit conflicts. Nothing was created."
@@ -106,7 +106,9 @@ def take(
     )
 
 
-def require_free(log: TopicLog, name: str, entries: Sequence[Entry], end: Callable[[], LogEnd]) -> None:
+def require_name_available(
+    log: TopicLog, name: str, entries: Sequence[SnapshotEntry], end: Callable[[], LogEnd]
+) -> None:
     """Check before merging that ``name`` is unused, or already names the state that the merge will produce.
 
     Args:
@@ -124,12 +126,12 @@ def require_free(log: TopicLog, name: str, entries: Sequence[Entry], end: Callab
     existing = next((entry for entry in entries if entry.name == name), None)
     if existing is None:
         return
-    requested = progress(log).after(places(end()), {}).snapshot_id
+    requested = read_progress(log).after(get_end_positions(end()), {}).snapshot_id
     if existing.id.text != requested.text:
-        raise _exists(existing, requested)
+        raise _build_name_error(existing, requested)
 
 
-def _exists(existing: Entry, requested: SnapshotId) -> Refused:
+def _build_name_error(existing: SnapshotEntry, requested: SnapshotId) -> Refused:
     return Refused(
         f"{existing.topic}: the name {existing.name} is taken by the snapshot {existing.id.text}, created at"
         f" {as_datetime(existing.created).isoformat()}. Nothing was created. Choose another name, or delete that"
@@ -140,7 +142,7 @@ def _exists(existing: Entry, requested: SnapshotId) -> Refused:
     )
 
 
-def _entry(
+def _build_entry(
     log: TopicLog,
     state: Progress,
     version: int,
@@ -150,12 +152,12 @@ def _entry(
     note: str | None,
     now: int,
     automatic: bool,
-) -> Entry:
+) -> SnapshotEntry:
     kept_until = None
     if name is not None:
         retention = log.config.number("snapshot.retention.ms")
-        kept_until = until(now, (FOREVER if retention < 0 else retention) if keep is None else keep)
-    return Entry(
+        kept_until = compute_expiry(now, (FOREVER if retention < 0 else retention) if keep is None else keep)
+    return SnapshotEntry(
         log.name,
         log.uuid,
         name,
@@ -170,7 +172,7 @@ def _entry(
     )
 
 
-def _below(log: TopicLog, entry: Entry, end: LogEnd, partition: int) -> Snapshot:
+def _handle_below_log_start(log: TopicLog, entry: SnapshotEntry, end: LogEnd, partition: int) -> Snapshot:
     """Handle a state below the log start offset: create nothing, as Kafka does, but raise if a name was requested."""
     if entry.name is not None:
         raise Refused(
@@ -184,7 +186,7 @@ def _below(log: TopicLog, entry: Entry, end: LogEnd, partition: int) -> Snapshot
     return entry.to_result(log.root)
 
 
-def _is_older(existing: Entry, new: Entry, *, earlier: bool) -> bool:
+def _is_older(existing: SnapshotEntry, new: SnapshotEntry, *, earlier: bool) -> bool:
     """Return whether an entry with the same end offsets predates a rebuild of silver, or a restore that undid one.
 
     The versions decide, unless silver was recreated and they restarted at 0. A restore also rewinds the generation,
@@ -192,42 +194,50 @@ def _is_older(existing: Entry, new: Entry, *, earlier: bool) -> bool:
     """
     if (new.generation, new.rule) == (existing.generation, existing.rule):
         return False
-    return new.version > existing.version or new.generation - existing.generation > (MANY_GENERATIONS if earlier else 0)
+    return new.version > existing.version or new.generation - existing.generation > (
+        MAX_REBUILD_COUNT if earlier else 0
+    )
 
 
-def _replaced(existing: Entry, new: Entry) -> Entry:
+def _repoint(existing: SnapshotEntry, new: SnapshotEntry) -> SnapshotEntry:
     """Point an entry at the rebuilt state, keeping its name, expiry time and note."""
     return replace(existing, version=new.version, generation=new.generation, rule=new.rule, copy=None)
 
 
-def _again(
-    log: TopicLog, entries: Sequence[Entry], existing: Entry, requested: Entry, *, now: int, earlier: bool
+def _reuse_existing(
+    log: TopicLog,
+    entries: Sequence[SnapshotEntry],
+    existing: SnapshotEntry,
+    requested: SnapshotEntry,
+    *,
+    now: int,
+    earlier: bool,
 ) -> Snapshot | None:
     """Reuse an existing snapshot: keep the later expiry time, and repoint it if silver was rebuilt.
 
     Return None if the entry was changed or deleted concurrently.
     """
     older = _is_older(existing, requested, earlier=earlier)
-    updated = registry.kept_longer(_replaced(existing, requested) if older else existing, requested.kept_until)
+    updated = registry.with_later_expiry(_repoint(existing, requested) if older else existing, requested.kept_until)
     if updated != existing:
-        keeping.raise_for(log, [*entries, updated], now=now)
-        write = registry.put_in_place if older else registry.keep_longer
+        keeping.extend_retention(log, [*entries, updated], now=now)
+        write = registry.repoint if older else registry.extend_expiry
         if not write(log.spark, log.root, updated):
             return None
     return updated.to_result(log.root, created=older)
 
 
-def automatically(log: TopicLog, merged: Merged, end: LogEnd, *, now: int) -> Merged:
+def snapshot_if_due(log: TopicLog, merged: Merged, end: LogEnd, *, now: int) -> Merged:
     """Take a snapshot after a merge if enough time or log bytes have accumulated, and add its id to the result.
 
     A failure is logged and reported in ``snapshot_error``. It does not fail the merge.
 
     Cost: none if automatic snapshots are off. Otherwise reads the registry and the log's recent control rows.
     """
-    if merged.version is None or not takes_any(log):
+    if merged.version is None or not has_automatic_snapshots(log):
         return merged
     try:
-        snapshot = _where_due(log, merged.version, end, merged_at=now, now=now)
+        snapshot = _take_if_due(log, merged.version, end, merged_at=now, now=now)
         return merged if snapshot is None else replace(merged, snapshot=snapshot.id)
     except LakelogError as error:
         logging.getLogger("lakelog").warning("%s: no snapshot was taken after the merge: %s", log.name, error)
@@ -236,30 +246,32 @@ def automatically(log: TopicLog, merged: Merged, end: LogEnd, *, now: int) -> Me
         )
 
 
-def overdue(log: TopicLog, *, now: int) -> Snapshot | None:
+def take_missed_snapshot(log: TopicLog, *, now: int) -> Snapshot | None:
     """Take the snapshot that was due at the last merge, if it failed, was interrupted or has been deleted.
 
-    Return None if none was due at the time of that merge, however long ago it was. Errors of `take` propagate.
+    Return None if none was due at the time of that merge, however long ago it was. Errors of `take_snapshot` propagate.
 
-    Cost: that of `automatically`, plus a read of silver's version and control rows.
+    Cost: that of `snapshot_if_due`, plus a read of silver's version and control rows.
     """
-    if not takes_any(log):
+    if not has_automatic_snapshots(log):
         return None
-    version = tables.newest_version(log.spark, log.silver)
-    merged_at = last_merged(log.spark, log.silver, version)
+    version = tables.read_latest_version(log.spark, log.silver)
+    merged_at = read_last_merge_time(log.spark, log.silver, version)
     return (
-        None if merged_at is None else _where_due(log, version, log_end(log), merged_at=merged_at, now=now, moved=False)
+        None
+        if merged_at is None
+        else _take_if_due(log, version, read_log_end(log), merged_at=merged_at, now=now, moved=False)
     )
 
 
-def takes_any(log: TopicLog) -> bool:
+def has_automatic_snapshots(log: TopicLog) -> bool:
     """Return whether automatic snapshots are enabled."""
     return bool(
         log.config.number("max.snapshot.interval.ms") or log.config.number("max.record.bytes.between.snapshots")
     )
 
 
-def _where_due(
+def _take_if_due(
     log: TopicLog, version: int, end: LogEnd, *, merged_at: int, now: int, moved: bool = True
 ) -> Snapshot | None:
     """Snapshot ``version`` if one was due at ``merged_at``. Unless ``moved``, skip it if no offset has advanced."""
@@ -267,33 +279,33 @@ def _where_due(
         log.config.number("max.snapshot.interval.ms"),
         log.config.number("max.record.bytes.between.snapshots"),
     )
-    state = stored(log.spark, log.silver, version)
-    last = newest(registry.entries(log.spark, log.root, log.uuid), end)
+    state = read_stored_progress(log.spark, log.silver, version)
+    last = find_newest(registry.read_entries(log.spark, log.root, log.uuid), end)
     before = last.id.ends if last is not None else {index: tail.state.origin for index, tail in end.tails.items()}
     if not moved and state.next == before:
         return None
-    since = last.created if last is not None else extent.created_at(log)
-    new_bytes = extent.octets_between(log, before, state.next) if max_bytes else 0
+    since = last.created if last is not None else extent.read_creation_time(log)
+    new_bytes = extent.count_bytes_between(log, before, state.next) if max_bytes else 0
     if not is_due(since_ms=merged_at - since, octets=new_bytes, interval_ms=interval, most_octets=max_bytes):
         return None
-    return take(log, state, version, end, name=None, keep=None, note=None, now=now, automatic=True)
+    return take_snapshot(log, state, version, end, name=None, keep=None, note=None, now=now, automatic=True)
 
 
-def newest(entries: Sequence[Entry], end: LogEnd) -> Entry | None:
+def find_newest(entries: Sequence[SnapshotEntry], end: LogEnd) -> SnapshotEntry | None:
     """Return the snapshot with the highest id among those that the log has not diverged from."""
     states = {index: tail.state for index, tail in end.tails.items()}
     candidates = [
         entry
         for entry in entries
         if all(
-            is_on(states[index].epochs, entry.id.epoch, stop, forgotten=states[index].forgotten)
+            is_on_epoch_history(states[index].epochs, entry.id.epoch, stop, forgotten=states[index].forgotten)
             for index, stop in entry.id.ends.items()
         )
     ]
     return max(candidates, key=lambda entry: (entry.id.order, entry.created), default=None)
 
 
-def at_version(log: TopicLog, version: int) -> Progress:
+def read_progress_at(log: TopicLog, version: int) -> Progress:
     """Read the merge progress at a silver version, in two small Spark jobs."""
-    with tables.door(log.silver):
-        return stored(log.spark, log.silver, version)
+    with tables.translate_errors(log.silver):
+        return read_stored_progress(log.spark, log.silver, version)

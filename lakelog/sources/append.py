@@ -37,29 +37,29 @@ def append_from(
             f' [topics.{topic.name}] sources = ["./in"].'
         )
     for source in sources[1:]:
-        _look(topic, source)
+        _check_source(topic, source)
     results: list[Taken] = []
     try:
         for source in sources:
-            results.append(_take(topic, source, tell))
+            results.append(_append_source(topic, source, tell))
     except LakelogError as error:
         error.details = {**error.details, "sources": [result.to_dict() for result in results]}
         raise
     return results
 
 
-def _look(topic: Topic, source: Source) -> None:
+def _check_source(topic: Topic, source: Source) -> None:
     if isinstance(source, DirectorySource):
-        directory.look(topic, source)
+        directory.find_new_files(topic, source)
     elif isinstance(source, KafkaSource):
-        kafka.look(topic, source)
+        kafka.find_position(topic, source)
     else:
-        table.look(topic, source)
+        table.find_position(topic, source)
 
 
-def _take(topic: Topic, source: Source, tell: Callable[[int, int], None]) -> Taken:
+def _append_source(topic: Topic, source: Source, tell: Callable[[int, int], None]) -> Taken:
     if isinstance(source, DirectorySource):
-        return directory.take(topic, source, tell=tell)
+        return directory.append_new_files(topic, source, tell=tell)
     if isinstance(source, KafkaSource):
-        return kafka.take(topic, source, tell=tell)
-    return table.take(topic, source, tell=tell)
+        return kafka.ingest(topic, source, tell=tell)
+    return table.ingest(topic, source, tell=tell)

@@ -12,12 +12,12 @@ from lakelog.errors import InvalidConfig
 from lakelog.formats.decoding import normalize_decode
 from lakelog.model.config import did_you_mean
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping
-from lakelog.model.names import TableRef, absolute_folder, absolute_root, local_path
-from lakelog.sources.kafka_source import KafkaSource, is_uri, of_settings, of_uri
+from lakelog.model.names import TableRef, resolve_folder, resolve_root, to_local_path
+from lakelog.sources.kafka_source import KafkaSource, is_uri, parse_settings, parse_uri
 
 # Names of files that are still being written. Hadoop uses ._COPYING_; suffixes are compared in lower case.
 UNFINISHED_STARTS, UNFINISHED_ENDS = ("_", "."), (".tmp", ".part", "._copying_")
-KINDS = {
+SETTING_TYPES = {
     "directory": str,
     "table": str,
     "name": str,
@@ -38,12 +38,12 @@ KINDS = {
     "max_offsets": int,
 }
 # The settings specific to each type of source.
-OF: dict[str, tuple[str, ...]] = {
+SOURCE_SETTINGS: dict[str, tuple[str, ...]] = {
     "directory": ("pattern", "recursive", "format", "delimiter", "encoding", "null", "decode"),
     "table": ("starting_version", "reload_without_feed"),
     "kafka": ("bootstrap_servers", "mirror", "decode", "options", "starting_offsets", "max_offsets"),
 }
-WORDS = {str: "a non-empty string", bool: "true or false", int: "an integer", dict: "a table of settings"}
+TYPE_DESCRIPTIONS = {str: "a non-empty string", bool: "true or false", int: "an integer", dict: "a table of settings"}
 
 
 @dataclass(frozen=True)
@@ -72,12 +72,12 @@ class DirectorySource:
     @property
     def identity(self) -> str:
         """The source's key in the ledger."""
-        return f"directory {self.name or place(self.directory)}"
+        return f"directory {self.name or normalize_location(self.directory)}"
 
     @property
     def identities(self) -> tuple[str, ...]:
         """All keys the ledger may have for it. Earlier releases did not normalize the path."""
-        return (self.identity,) if self.name else tuple(f"directory {path}" for path in spellings(self.directory))
+        return (self.identity,) if self.name else tuple(f"directory {path}" for path in list_spellings(self.directory))
 
     def __str__(self) -> str:
         return self.directory
@@ -113,12 +113,12 @@ class TableSource:
     @property
     def identity(self) -> str:
         """The source's key in the ledger."""
-        return f"table {self.name or place(self.table)}"
+        return f"table {self.name or normalize_location(self.table)}"
 
     @property
     def identities(self) -> tuple[str, ...]:
         """All keys the ledger may have for it. Earlier releases did not normalize the path."""
-        return (self.identity,) if self.name else tuple(f"table {path}" for path in spellings(self.table))
+        return (self.identity,) if self.name else tuple(f"table {path}" for path in list_spellings(self.table))
 
     @property
     def ref(self) -> TableRef:
@@ -145,7 +145,7 @@ class Lookup:
     missing: str | None = None
 
 
-def parsed(entries: Any, *, where: str, folder: Any) -> tuple[Source, ...]:
+def parse_sources(entries: Any, *, where: str, folder: Any) -> tuple[Source, ...]:
     """Parse a topic's ``sources`` list. Each entry is a directory path or a table of settings.
 
     Args:
@@ -162,7 +162,7 @@ def parsed(entries: Any, *, where: str, folder: Any) -> tuple[Source, ...]:
             setting=where,
         )
     sources = tuple(
-        _one({"directory": item} if isinstance(item, str) else item, f"{where}[{index}]", folder)
+        _parse_source({"directory": item} if isinstance(item, str) else item, f"{where}[{index}]", folder)
         for index, item in enumerate(entries)
     )
     require_distinct(sources, where)
@@ -178,7 +178,7 @@ def require_distinct(sources: Sequence[Source], where: str) -> None:
         known[source.identity] = source
 
 
-def _one(settings: Any, where: str, folder: Any) -> Source:
+def _parse_source(settings: Any, where: str, folder: Any) -> Source:
     if not isinstance(settings, Mapping):
         raise InvalidConfig(f"{where} must be a directory, or a table of settings.", setting=where)
     mapping = RowMapping.of(*(settings.get(name) for name in MAPPING_OPTIONS), prefix=f"{where}.")
@@ -188,64 +188,72 @@ def _one(settings: Any, where: str, folder: Any) -> Source:
 
 def _parse_unmapped(settings: Mapping[str, Any], where: str, folder: Any) -> Source:
     for name, value in settings.items():
-        if name not in KINDS:
-            known = (*KINDS, *MAPPING_OPTIONS)
+        if name not in SETTING_TYPES:
+            known = (*SETTING_TYPES, *MAPPING_OPTIONS)
             hint = did_you_mean(name, known) or f" Known: {', '.join(known)}."
             raise InvalidConfig(f"{where}: there is no setting {name}.{hint}", setting=f"{where}.{name}")
         if name == "decode" and isinstance(value, str):
             continue
-        if type(value) is not KINDS[name] or (value == "" and name != "null"):
-            raise InvalidConfig(f"{where}.{name} must be {WORDS[KINDS[name]]}.", setting=f"{where}.{name}")
-    source_types = [source_type for source_type in OF if source_type in settings]
+        if type(value) is not SETTING_TYPES[name] or (value == "" and name != "null"):
+            raise InvalidConfig(
+                f"{where}.{name} must be {TYPE_DESCRIPTIONS[SETTING_TYPES[name]]}.", setting=f"{where}.{name}"
+            )
+    source_types = [source_type for source_type in SOURCE_SETTINGS if source_type in settings]
     if len(source_types) != 1:
         raise InvalidConfig(f"{where} needs exactly one of directory, table and kafka.", setting=where)
     source_type = source_types[0]
     misplaced = next(
-        (name for names in OF.values() for name in names if name in settings and name not in OF[source_type]), None
+        (
+            name
+            for names in SOURCE_SETTINGS.values()
+            for name in names
+            if name in settings and name not in SOURCE_SETTINGS[source_type]
+        ),
+        None,
     )
     if misplaced is not None:
         raise InvalidConfig(
             f"{where}.{misplaced} does not apply to a {source_type} source.", setting=f"{where}.{misplaced}"
         )
     if source_type == "kafka":
-        return of_settings(settings, where, folder)
+        return parse_settings(settings, where, folder)
     if source_type == "table":
-        return TableSource(**{**settings, "table": absolute_root(settings["table"], folder)})
+        return TableSource(**{**settings, "table": resolve_root(settings["table"], folder)})
     if "decode" in settings:
         settings = {**settings, "decode": normalize_decode(settings["decode"], f"{where}.decode", folder)}
-    return DirectorySource(**{**settings, "directory": directory_path(settings["directory"], folder)})
+    return DirectorySource(**{**settings, "directory": resolve_directory(settings["directory"], folder)})
 
 
-def directory_path(text: str, folder: Any) -> str:
+def resolve_directory(text: str, folder: Any) -> str:
     """Return a directory as a URI or an absolute path without a trailing slash."""
-    return absolute_folder(text, folder).rstrip("/") or "/"
+    return resolve_folder(text, folder).rstrip("/") or "/"
 
 
-def place(location: str) -> str:
+def normalize_location(location: str) -> str:
     """Normalize a local path (``/x/in``, ``file:/x/in``, ``file:///x/in``). Other locations are unchanged."""
-    path = local_path(location)
+    path = to_local_path(location)
     return location if path is None or path == location else os.path.normpath(path)
 
 
-def spellings(location: str) -> tuple[str, ...]:
+def list_spellings(location: str) -> tuple[str, ...]:
     """List the spellings of a location, the normalized one first."""
-    path = place(location)
+    path = normalize_location(location)
     return tuple(dict.fromkeys((path, *([f"file:{path}", f"file://{path}"] if path.startswith("/") else []), location)))
 
 
-def of_name(directory: str, configured: Sequence[Source], folder: Any) -> tuple[Source, ...]:
+def resolve_sources(directory: str, configured: Sequence[Source], folder: Any) -> tuple[Source, ...]:
     """Resolve a directory or ``kafka://`` URI. Configured sources are preferred, to keep their ledger keys."""
     matches: tuple[Source, ...]
     if is_uri(directory):
-        named = of_uri(directory)
+        named = parse_uri(directory)
         matches = tuple(
             source for source in configured if isinstance(source, KafkaSource) and str(source) == str(named)
         )
         return matches or (named,)
-    path = directory_path(directory, folder)
+    path = resolve_directory(directory, folder)
     matches = tuple(
         source
         for source in configured
-        if isinstance(source, DirectorySource) and place(source.directory) == place(path)
+        if isinstance(source, DirectorySource) and normalize_location(source.directory) == normalize_location(path)
     )
     return matches or (DirectorySource(path),)

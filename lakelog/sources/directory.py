@@ -8,11 +8,11 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from lakelog.errors import FencedEpoch, LakelogError, Refused
-from lakelog.inputs.directory import Content, File, content_of, is_still, listed
-from lakelog.inputs.sources import file_format
+from lakelog.inputs.directory import File, Fingerprint, fingerprint_file, is_unchanged, list_files
+from lakelog.inputs.sources import detect_format
 from lakelog.log import ledger
-from lakelog.log.ledger import Entry, SourceToken
-from lakelog.log.tail import log_end
+from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.tail import read_log_end
 from lakelog.results import Appended
 from lakelog.running_results import Taken, TakenBatch
 from lakelog.sources.configured import DirectorySource
@@ -20,11 +20,11 @@ from lakelog.text import format_count
 from lakelog.topic import Topic
 
 # The maximum number of files and bytes in one append.
-BATCH_FILES, BATCH_OCTETS = 200, 256 << 20
+BATCH_FILES, BATCH_BYTES = 200, 256 << 20
 # Some file systems have coarse modification times. Trust one only if the file was appended at least this much later.
-SURELY_LATER_MS = 3000
+MTIME_TOLERANCE_MS = 3000
 # Names that sort the same way as their URIs, which determine the order of files within one append.
-PLAIN = re.compile(r"[A-Za-z0-9._/-]+")
+PLAIN_NAME = re.compile(r"[A-Za-z0-9._/-]+")
 LATE_LOAD = (
     "A LOAD file arrived after change files, so its rows replace those changes. If the changes are newer, set"
     " compaction.strategy=column on the DMS timestamp column and rebuild the latest table."
@@ -46,7 +46,7 @@ class Listing:
     has_changes: bool = False
 
 
-def look(topic: Topic, source: DirectorySource) -> Listing:
+def find_new_files(topic: Topic, source: DirectorySource) -> Listing:
     """Find the files that have not been appended yet.
 
     Costs a directory listing and one small Spark query. Appended files whose size or mtime changed are read again.
@@ -55,14 +55,14 @@ def look(topic: Topic, source: DirectorySource) -> Listing:
         NotFound: The directory does not exist.
         Refused: An appended file now has different content (SOURCE_FILE_CHANGED).
     """
-    epoch = log_end(topic.log).epoch
-    entries = ledger.entries(topic.log, *source.identities)
+    epoch = read_log_end(topic.log).epoch
+    entries = ledger.read_entries(topic.log, *source.identities)
     new, known, skipped = [], 0, []
-    for file in listed(source.directory, recursive=source.recursive):
+    for file in list_files(source.directory, recursive=source.recursive):
         if not source.takes(file.name):
             continue
         if file.name in entries:
-            require_same(topic.name, source, file, entries[file.name])
+            require_unchanged(topic.name, source, file, entries[file.name])
             known += 1
         elif source.is_unfinished(file.name) or not file.size:
             skipped.append(file.name)
@@ -72,15 +72,15 @@ def look(topic: Topic, source: DirectorySource) -> Listing:
     return Listing(new, known, skipped, epoch, not all(map(source.mapping.is_full_load, entries)))
 
 
-def require_same(topic: str, source: DirectorySource, file: File, entry: Entry) -> None:
+def require_unchanged(topic: str, source: DirectorySource, file: File, entry: LedgerEntry) -> None:
     """Reject a file that changed after it was appended. It is read only if its size and mtime leave doubt."""
     if (
         file.size == entry.size
         and file.modified == entry.modified
-        and file.modified // 1_000_000 < entry.taken_ms - SURELY_LATER_MS
+        and file.modified // 1_000_000 < entry.taken_ms - MTIME_TOLERANCE_MS
     ):
         return
-    content = content_of(file).digest
+    content = fingerprint_file(file).digest
     if content == entry.content:
         return
     raise Refused(
@@ -95,7 +95,7 @@ def require_same(topic: str, source: DirectorySource, file: File, entry: Entry) 
     )
 
 
-def take(
+def append_new_files(
     topic: Topic, source: DirectorySource, *, tell: Callable[[int, int], None] = lambda done, total: None
 ) -> Taken:
     """Append the files of a directory that are not yet in the log.
@@ -109,29 +109,29 @@ def take(
         tell: Called with (files done, total files) after each append.
 
     Raises:
-        LakelogError: As `look` and `Topic.append`. Earlier files stay in the log; ``details["taken"]`` lists them.
+        LakelogError: As `find_new_files` and `Topic.append`. Earlier files stay in the log; ``details["taken"]`` lists them.
     """
     done: list[TakenBatch] = []
-    listing = look(topic, source)
+    listing = find_new_files(topic, source)
     try:
         # This terminates: each race lost to another process leaves fewer files to append.
         while True:
             total, count = len(listing.new), 0
-            for batch in _batches(topic, source, listing.new):
+            for batch in _group_files(topic, source, listing.new):
                 result = _append(topic, source, batch, listing.epoch)
                 if result is None:
-                    listing = look(topic, source)
+                    listing = find_new_files(topic, source)
                     break
                 is_late_load = listing.has_changes and any(map(source.mapping.is_full_load, batch))
                 if is_late_load and topic.rule.strategy == "offset":
                     result = replace(result, warnings={**result.warnings, LATE_LOAD: 0})
-                done.append(_batch(result, batch))
+                done.append(_build_batch_result(result, batch))
                 count += len(batch)
                 tell(count, total)
             else:
-                return _taken(topic.name, source, done, listing)
+                return _build_result(topic.name, source, done, listing)
     except LakelogError as error:
-        taken = _taken(topic.name, source, done, listing)
+        taken = _build_result(topic.name, source, done, listing)
         error.details = {**error.details, "taken": taken.to_dict()}
         if done:
             error.args = (f"{error} Already appended from {source}: {format_count(taken.files, 'file')}.",)
@@ -139,13 +139,13 @@ def take(
 
 
 def _append(
-    topic: Topic, source: DirectorySource, batch: Mapping[str, tuple[File, Content]], epoch: int
+    topic: Topic, source: DirectorySource, batch: Mapping[str, tuple[File, Fingerprint]], epoch: int
 ) -> Appended | None:
     """Append a batch of files. Return None if the directory has to be listed again."""
 
     def unchanged() -> None:
         for file, _ in batch.values():
-            if not is_still(file):
+            if not is_unchanged(file):
                 raise Refused(
                     f"{topic.name}: {file.path} changed while it was being read. The file was not appended. Write"
                     " files under a name that starts with _ or ends in .tmp, rename them when complete, and run again.",
@@ -154,8 +154,8 @@ def _append(
                     file=file.name,
                 )
 
-    entries = [Entry(name, file.size, content.digest, file.modified) for name, (file, content) in batch.items()]
-    return appended(
+    entries = [LedgerEntry(name, file.size, content.digest, file.modified) for name, (file, content) in batch.items()]
+    return try_append(
         topic,
         [file.path for file, _ in batch.values()],
         SourceToken.of(source.identity, entries, unchanged),
@@ -169,7 +169,7 @@ def _append(
     )
 
 
-def appended(topic: Topic, records: Any, token: SourceToken | None, epoch: int, **options: Any) -> Appended | None:
+def try_append(topic: Topic, records: Any, token: SourceToken | None, epoch: int, **options: Any) -> Appended | None:
     """Append records that the ledger did not list in ``epoch``.
 
     Returns:
@@ -182,19 +182,21 @@ def appended(topic: Topic, records: Any, token: SourceToken | None, epoch: int, 
     return None if result.repeated else result
 
 
-def _batches(topic: Topic, source: DirectorySource, files: list[File]) -> Iterator[dict[str, tuple[File, Content]]]:
+def _group_files(
+    topic: Topic, source: DirectorySource, files: list[File]
+) -> Iterator[dict[str, tuple[File, Fingerprint]]]:
     """Group consecutive files into batches, fingerprinting each file as its batch is built."""
     alone = (
         bool(topic.config.text("quality.suites").strip()) and topic.config.text("quality.on.failure") == "quarantine"
     )
-    batch: dict[str, tuple[File, Content]] = {}
+    batch: dict[str, tuple[File, Fingerprint]] = {}
     batch_key: object = None
     size = 0
     for file in files:
-        content = content_of(file)
-        file_key = None if alone or not PLAIN.fullmatch(file.name) else _kind(source, file, content)
+        content = fingerprint_file(file)
+        file_key = None if alone or not PLAIN_NAME.fullmatch(file.name) else _get_batch_key(source, file, content)
         if batch and (
-            file_key is None or file_key != batch_key or len(batch) >= BATCH_FILES or size + file.size > BATCH_OCTETS
+            file_key is None or file_key != batch_key or len(batch) >= BATCH_FILES or size + file.size > BATCH_BYTES
         ):
             yield batch
             batch, size = {}, 0
@@ -204,9 +206,9 @@ def _batches(topic: Topic, source: DirectorySource, files: list[File]) -> Iterat
         yield batch
 
 
-def _kind(source: DirectorySource, file: File, content: Content) -> object:
+def _get_batch_key(source: DirectorySource, file: File, content: Fingerprint) -> object:
     """Return a key that is equal for files that can share an append, or None if the file must go alone."""
-    form = file_format([file.path], source.format, messages=bool(source.decode))
+    form = detect_format([file.path], source.format, messages=bool(source.decode))
     if form == "ndjson":
         return form
     plain = form == "csv" and source.encoding == "utf-8" and not file.name.endswith(".gz")
@@ -215,7 +217,7 @@ def _kind(source: DirectorySource, file: File, content: Content) -> object:
     return (form, head) if plain and b'"' not in head and head.strip(b"\xef\xbb\xbf \t\r") else None
 
 
-def _batch(result: Appended, batch: Mapping[str, tuple[File, Content]]) -> TakenBatch:
+def _build_batch_result(result: Appended, batch: Mapping[str, tuple[File, Fingerprint]]) -> TakenBatch:
     size = sum(file.size for file, _ in batch.values())
     return TakenBatch(
         list(batch),
@@ -229,21 +231,21 @@ def _batch(result: Appended, batch: Mapping[str, tuple[File, Content]]) -> Taken
     )
 
 
-def _taken(topic: str, source: DirectorySource, batches: list[TakenBatch], listing: Listing) -> Taken:
+def _build_result(topic: str, source: DirectorySource, batches: list[TakenBatch], listing: Listing) -> Taken:
     return Taken(
         topic,
         str(source),
         sum(len(batch.names) for batch in batches),
         sum(batch.octets for batch in batches),
         sum(batch.records for batch in batches),
-        joined([batch.offsets for batch in batches]),
+        combine_ranges([batch.offsets for batch in batches]),
         batches,
         listing.known,
         listing.passed_over,
     )
 
 
-def joined(spans: list[dict[int, tuple[int, int]]]) -> dict[int, tuple[int, int]]:
+def combine_ranges(spans: list[dict[int, tuple[int, int]]]) -> dict[int, tuple[int, int]]:
     """Combine offset ranges by partition. The result may span records of other writers."""
     combined: dict[int, tuple[int, int]] = {}
     for offsets in spans:

@@ -25,14 +25,14 @@ from lakelog.log import bronze, ledger, withdrawn
 from lakelog.log.append import AppendOptions
 from lakelog.log.ledger import SourceToken
 from lakelog.log.state import change_state, require_writable
-from lakelog.log.tail import LogEnd, log_end
-from lakelog.model.mirroring import Mirrored, require_writer
-from lakelog.model.records import columns, looked_up
+from lakelog.log.tail import LogEnd, read_log_end
+from lakelog.model.mirroring import MirroredRanges, require_mirror_source
+from lakelog.model.records import build_lookup, build_schema
 from lakelog.results import Appended
 from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.running_results import Taken, TakenBatch
 from lakelog.sources import offsets, secrets
-from lakelog.sources.directory import appended, joined
+from lakelog.sources.directory import combine_ranges, try_append
 from lakelog.sources.kafka_source import KafkaSource
 from lakelog.sources.offsets import Step
 from lakelog.topic import Topic
@@ -64,7 +64,7 @@ class Position:
     last: offsets.LastMessages
 
 
-def look(topic: Topic, source: KafkaSource) -> Position:
+def find_position(topic: Topic, source: KafkaSource) -> Position:
     """Find the read position and the end offsets of a Kafka source.
 
     Raises:
@@ -79,35 +79,39 @@ def look(topic: Topic, source: KafkaSource) -> Position:
     call also reads one message per partition and commits the start offsets.
     """
     where = f"sources of {topic.name}: {source}"
-    resolved = secrets.resolved(source.options, where)
+    resolved = secrets.resolve_options(source.options, where)
     connection = Connection(source.bootstrap_servers, source.topic, resolved.options, resolved.secrets)
     decoding = Decoding.of(source.decode, f"{where}: decode")
-    ends = kafka.ends(topic.spark, connection)
-    epoch = log_end(topic.log).epoch
-    entries = {} if source.mirror else ledger.entries(topic.log, source.identity)
-    at = _mirrored(topic, source, connection, ends) if source.mirror else offsets.taken(entries)
+    ends = kafka.fetch_end_offsets(topic.spark, connection)
+    epoch = read_log_end(topic.log).epoch
+    entries = {} if source.mirror else ledger.read_entries(topic.log, source.identity)
+    at = _prepare_mirror(topic, source, connection, ends) if source.mirror else offsets.find_consumed_offsets(entries)
     unknown = [index for index in ends if index not in at]
     # After a restore to before the first message, resume at the original start offsets, not at Kafka's current ones.
-    original_starts = offsets.begun(withdrawn.told(topic.log, source.identity)) if unknown and epoch else {}
-    starts = offsets.beginnings(unknown, at, original_starts)
-    if offsets.beyond({**at, **starts}, ends):
+    original_starts = (
+        offsets.find_original_starts(withdrawn.read_resume_states(topic.log, source.identity))
+        if unknown and epoch
+        else {}
+    )
+    starts = offsets.choose_start_offsets(unknown, at, original_starts)
+    if offsets.find_past_end({**at, **starts}, ends):
         # Another process may have consumed messages that arrived after the end offsets were fetched.
-        ends = kafka.ends(topic.spark, connection)
+        ends = kafka.fetch_end_offsets(topic.spark, connection)
     offsets.require_not_replaced(topic.name, source, {**at, **starts}, ends)
     if unknown and not starts:
-        at = kafka.firsts(topic.spark, connection, unknown, ends)
-        if not _said(topic, source, at, epoch):
-            return look(topic, source)
+        at = kafka.fetch_first_offsets(topic.spark, connection, unknown, ends)
+        if not _record_start_offsets(topic, source, at, epoch):
+            return find_position(topic, source)
     return Position(connection, decoding, {**at, **starts}, ends, at, epoch, offsets.find_last_messages(entries))
 
 
-def _said(topic: Topic, source: KafkaSource, firsts: Mapping[int, int], epoch: int) -> bool:
+def _record_start_offsets(topic: Topic, source: KafkaSource, firsts: Mapping[int, int], epoch: int) -> bool:
     """Record the start offsets in the ledger, bypassing the quality gate.
 
     Return False if another process recorded them first, or if the log was restored.
     """
-    empty = topic.spark.createDataFrame([], columns(key=topic.types.key, value=topic.types.value))
-    token = SourceToken.of(source.identity, [offsets.entry({}, offsets.start(firsts))])
+    empty = topic.spark.createDataFrame([], build_schema(key=topic.types.key, value=topic.types.value))
+    token = SourceToken.of(source.identity, [offsets.build_ledger_entry({}, offsets.build_start_step(firsts))])
     topic._context.prepare_write()
     try:
         return not append_prepared(
@@ -117,7 +121,9 @@ def _said(topic: Topic, source: KafkaSource, firsts: Mapping[int, int], epoch: i
         return False
 
 
-def _mirrored(topic: Topic, source: KafkaSource, connection: Connection, ends: Mapping[int, int]) -> dict[int, int]:
+def _prepare_mirror(
+    topic: Topic, source: KafkaSource, connection: Connection, ends: Mapping[int, int]
+) -> dict[int, int]:
     """Return a mirror's end offsets. An empty log first becomes a mirror that starts where its source does."""
     offsets.require_same_partitions(topic.name, source, topic.partitions, ends)
     if topic.config.text("message.timestamp.type") != "CreateTime":
@@ -125,24 +131,24 @@ def _mirrored(topic: Topic, source: KafkaSource, connection: Connection, ends: M
             f"{topic.name}: a mirror keeps the timestamps of its source. Set message.timestamp.type=CreateTime.",
             setting="message.timestamp.type",
         )
-    mirrored = Mirrored(source.identity, {})
+    mirrored = MirroredRanges(source.identity, {})
     for _ in attempts(topic.name):
         end = topic._context.prepare_write(pin=True)
         if any(tail.state.mirror is not None or tail.batch is not None or tail.end for tail in end.tails.values()):
-            require_writer(topic.name, end.tails, mirrored)
+            require_mirror_source(topic.name, end.tails, mirrored)
             return {index: tail.end for index, tail in sorted(end.tails.items())}
-        firsts = kafka.firsts(topic.spark, connection, list(ends), ends)
+        firsts = kafka.fetch_first_offsets(topic.spark, connection, list(ends), ends)
         starts = {index: max(first, source.starting_offsets.get(index, 0)) for index, first in firsts.items()}
-        offsets.require_starts(topic.name, source, starts, ends)
-        if _begin(topic, source, end, starts):
-            return {index: tail.end for index, tail in sorted(log_end(topic.log).tails.items())}
+        offsets.validate_start_offsets(topic.name, source, starts, ends)
+        if _start_mirror(topic, source, end, starts):
+            return {index: tail.end for index, tail in sorted(read_log_end(topic.log).tails.items())}
     raise Conflict(
         f"{topic.name}: could not start the mirror after {MAX_ATTEMPTS} commit conflicts. Nothing was written."
         " Retry later."
     )
 
 
-def _begin(topic: Topic, source: KafkaSource, end: LogEnd, firsts: Mapping[int, int]) -> bool:
+def _start_mirror(topic: Topic, source: KafkaSource, end: LogEnd, firsts: Mapping[int, int]) -> bool:
     """Mark an empty log as a mirror from the given offsets. Return False if the log has changed since ``end``."""
     require_writable(topic.log, end)
     identity = uuid.uuid4().hex
@@ -152,7 +158,7 @@ def _begin(topic: Topic, source: KafkaSource, end: LogEnd, firsts: Mapping[int, 
     return change_state(topic.log, end, states, "mirror", now=topic.clock(), of_state=False) is not None
 
 
-def take(topic: Topic, source: KafkaSource, *, tell: Callable[[int, int], None] = lambda done, total: None) -> Taken:
+def ingest(topic: Topic, source: KafkaSource, *, tell: Callable[[int, int], None] = lambda done, total: None) -> Taken:
     """Append the new messages of a Kafka topic, up to its current end offsets.
 
     Args:
@@ -162,22 +168,22 @@ def take(topic: Topic, source: KafkaSource, *, tell: Callable[[int, int], None] 
 
     Raises:
         Refused: Kafka deleted unread messages (SOURCE_TRUNCATED), or the topic was recreated (SOURCE_REPLACED).
-        LakelogError: See `look` and `Topic.append`. Earlier appends stay in the log and are listed under ``taken`` in
+        LakelogError: See `find_position` and `Topic.append`. Earlier appends stay in the log and are listed under ``taken`` in
             the error's details.
 
-    Cost: `look`, plus one append per ``max_offsets``, staged in memory or on local disk. Detecting a recreated topic
+    Cost: `find_position`, plus one append per ``max_offsets``, staged in memory or on local disk. Detecting a recreated topic
     takes one small Spark job per call and one per append.
     """
     done: list[TakenBatch] = []
     conflicts = 0
-    position = look(topic, source)
+    position = find_position(topic, source)
     at, known = position.at, position.known
     total, count = sum(position.ends[index] - offset for index, offset in at.items()), 0
     try:
         if total:
             _require_same_topic(topic, source, position)
-        while (step := offsets.next_step(source, at, position.ends)) is not None:
-            result = _append(topic, source, position, known, step)
+        while (step := offsets.plan_next_step(source, at, position.ends)) is not None:
+            result = _append_step(topic, source, position, known, step)
             if result is None:
                 # Another process consumed part of the range, or the log was restored.
                 conflicts += 1
@@ -186,7 +192,7 @@ def take(topic: Topic, source: KafkaSource, *, tell: Callable[[int, int], None] 
                         f"{topic.name}: other processes consumed {source} first on {MAX_ATTEMPTS} attempts."
                         " Retry later."
                     )
-                position = look(topic, source)
+                position = find_position(topic, source)
                 at, known = position.at, position.known
                 continue
             done.append(
@@ -204,9 +210,9 @@ def take(topic: Topic, source: KafkaSource, *, tell: Callable[[int, int], None] 
             at = known = step.ends
             count += sum(end - first for first, end in step.spans.values())
             tell(min(count, total), total)
-        return _taken(topic.name, source, done, at)
+        return _build_result(topic.name, source, done, at)
     except LakelogError as error:
-        error.details = {**error.details, "taken": _taken(topic.name, source, done, at).to_dict()}
+        error.details = {**error.details, "taken": _build_result(topic.name, source, done, at).to_dict()}
         raise
 
 
@@ -222,52 +228,52 @@ def _require_same_topic(topic: Topic, source: KafkaSource, position: Position) -
     if source.mirror and not source.mapping.select:
         starts = [position.at[index] - LAST_MESSAGE_WINDOW for index in range(topic.partitions)]
         # The constant bound lets Delta skip files.
-        recent = (F.col("offset") >= min(starts)) & (F.col("offset") >= looked_up(starts, F.col("partition")))
-        with tables.door(topic.log.table):
-            expected = kafka.collect_last_messages(bronze.records(topic.log).filter(recent))
+        recent = (F.col("offset") >= min(starts)) & (F.col("offset") >= build_lookup(starts, F.col("partition")))
+        with tables.translate_errors(topic.log.table):
+            expected = kafka.collect_last_messages(bronze.read_records(topic.log).filter(recent))
     spans = {index: (offset, offset + 1) for index, (offset, _) in expected.items()}
     actual = kafka.fetch_last_messages(topic.spark, position.connection, spans)
     offsets.require_same_messages(topic.name, source, expected, actual)
 
 
-def _append(
+def _append_step(
     topic: Topic, source: KafkaSource, position: Position, known: Mapping[int, int], step: Step
 ) -> Appended | None:
     """Append one step. Return None if another process appended it first, or if the log was restored."""
     mirrored, token = None, None
     if source.mirror:
-        mirrored = Mirrored(source.identity, step.spans, known)
+        mirrored = MirroredRanges(source.identity, step.spans, known)
     else:
         tails = {index: (max(first, end - LAST_MESSAGE_WINDOW), end) for index, (first, end) in step.read.items()}
         last = kafka.fetch_last_messages(topic.spark, position.connection, tails)
-        token = SourceToken.of(source.identity, [offsets.entry(known, step, last)])
+        token = SourceToken.of(source.identity, [offsets.build_ledger_entry(known, step, last)])
     span = step.read or {index: (end, end) for index, (_, end) in step.spans.items()}
     try:
-        with kafka.door(position.connection):
-            frame = kafka.records(topic.spark, position.connection, span)
+        with kafka.translate_errors(position.connection):
+            frame = kafka.read_messages(topic.spark, position.connection, span)
             records = KafkaRecords(frame, position.decoding, mirrored=mirrored)
-            return appended(topic, records, token, position.epoch, **source.mapping.arguments())
+            return try_append(topic, records, token, position.epoch, **source.mapping.arguments())
     except ExpectedOffsetMismatch:
         if mirrored is None:
             raise
         return None
-    except kafka.Lost as error:
-        raise _lost(topic, source, position, step) from error
+    except kafka.DataLoss as error:
+        raise _diagnose_data_loss(topic, source, position, step) from error
 
 
-def _lost(topic: Topic, source: KafkaSource, position: Position, step: Step) -> LakelogError:
+def _diagnose_data_loss(topic: Topic, source: KafkaSource, position: Position, step: Step) -> LakelogError:
     """Find the missing offsets after a read failed with data loss, and build the error."""
-    ends = kafka.ends(topic.spark, position.connection)
+    ends = kafka.fetch_end_offsets(topic.spark, position.connection)
     offsets.require_not_replaced(topic.name, source, {index: first for index, (first, _) in step.read.items()}, ends)
     missing = {}
-    for index, first in kafka.firsts(
+    for index, first in kafka.fetch_first_offsets(
         topic.spark, position.connection, [index for index in step.read if index in ends], ends
     ).items():
         start = step.read[index][0]
         if first > start and _is_lost(topic, position.connection, index, start, min(first, ends[index])):
             missing[index] = (start, first)
     if missing:
-        return offsets.lost(topic.name, source, missing)
+        return offsets.build_data_loss_error(topic.name, source, missing)
     return Conflict(
         f"{topic.name}: {source} deleted messages while they were being read. This batch was not written. Retry."
     )
@@ -276,14 +282,14 @@ def _lost(topic: Topic, source: KafkaSource, position: Position, step: Step) -> 
 def _is_lost(topic: Topic, connection: Connection, index: int, start: int, end: int) -> bool:
     """Return whether an offset is below the broker's log start. A gap left by compaction is not a loss."""
     try:
-        kafka.require_held(topic.spark, connection, index, (start, end))
-    except kafka.Lost:
+        kafka.require_retained(topic.spark, connection, index, (start, end))
+    except kafka.DataLoss:
         return True
     return False
 
 
-def _taken(topic: str, source: KafkaSource, done: list[TakenBatch], at: Mapping[int, int]) -> Taken:
-    records, spans = sum(batch.records for batch in done), joined([batch.offsets for batch in done])
+def _build_result(topic: str, source: KafkaSource, done: list[TakenBatch], at: Mapping[int, int]) -> Taken:
+    records, spans = sum(batch.records for batch in done), combine_ranges([batch.offsets for batch in done])
     return Taken(
         topic, str(source), len(done), 0, records, spans, list(done), kind="range", ends=dict(sorted(at.items()))
     )

@@ -14,7 +14,7 @@ from lakelog.model.mapping import RowMapping
 
 URI = re.compile(r"kafka://([^/?#]+)/([A-Za-z0-9._-]+)")
 # Client options that lakelog and Spark set themselves.
-OWN = ("kafka.bootstrap.servers", "kafka.auto.offset.reset", "kafka.enable.auto.commit")
+RESERVED_OPTIONS = ("kafka.bootstrap.servers", "kafka.auto.offset.reset", "kafka.enable.auto.commit")
 
 
 @dataclass(frozen=True)
@@ -57,7 +57,7 @@ def is_uri(text: str) -> bool:
     return text.startswith("kafka:")
 
 
-def of_uri(text: str) -> KafkaSource:
+def parse_uri(text: str) -> KafkaSource:
     """Parse ``kafka://HOST:PORT,HOST:PORT/TOPIC``.
 
     Raises:
@@ -71,7 +71,7 @@ def of_uri(text: str) -> KafkaSource:
     return KafkaSource(match[2], match[1])
 
 
-def of_settings(settings: Mapping[str, Any], where: str, folder: Any) -> KafkaSource:
+def parse_settings(settings: Mapping[str, Any], where: str, folder: Any) -> KafkaSource:
     """Build a source from settings whose names and types are already validated.
 
     Args:
@@ -96,9 +96,9 @@ def of_settings(settings: Mapping[str, Any], where: str, folder: Any) -> KafkaSo
         raise InvalidConfig(
             f"{where}.max_offsets must be at least 1, got {settings['max_offsets']}.", setting=f"{where}.max_offsets"
         )
-    options = _texts(settings.get("options", {}), f"{where}.options")
+    options = _flatten_options(settings.get("options", {}), f"{where}.options")
     for name in options:
-        if not name.startswith("kafka.") or name in OWN:
+        if not name.startswith("kafka.") or name in RESERVED_OPTIONS:
             raise InvalidConfig(
                 f"{where}.options: {name} cannot be set. Use Kafka client options, such as kafka.security.protocol.",
                 setting=f"{where}.options.{name}",
@@ -106,17 +106,19 @@ def of_settings(settings: Mapping[str, Any], where: str, folder: Any) -> KafkaSo
     require_references(options, f"{where}.options")
     decode = normalize_decode(settings.get("decode", {}), f"{where}.decode", folder)
     fields = {**settings, "topic": settings["kafka"], "options": options, "decode": decode}
-    fields["starting_offsets"] = _offsets(settings.get("starting_offsets", {}), f"{where}.starting_offsets")
+    fields["starting_offsets"] = _parse_offsets(settings.get("starting_offsets", {}), f"{where}.starting_offsets")
     del fields["kafka"]
     return KafkaSource(**fields)
 
 
-def _texts(settings: Mapping[str, Any], where: str) -> dict[str, str]:
+def _flatten_options(settings: Mapping[str, Any], where: str) -> dict[str, str]:
     """Flatten nested TOML tables of strings into dotted names."""
     flattened: dict[str, str] = {}
     for name, value in settings.items():
         if isinstance(value, Mapping):
-            flattened |= {f"{name}.{suffix}": text for suffix, text in _texts(value, f"{where}.{name}").items()}
+            flattened |= {
+                f"{name}.{suffix}": text for suffix, text in _flatten_options(value, f"{where}.{name}").items()
+            }
         elif isinstance(value, str) and value:
             flattened[name] = value
         else:
@@ -124,7 +126,7 @@ def _texts(settings: Mapping[str, Any], where: str) -> dict[str, str]:
     return flattened
 
 
-def _offsets(settings: Mapping[str, Any], where: str) -> dict[int, int]:
+def _parse_offsets(settings: Mapping[str, Any], where: str) -> dict[int, int]:
     offsets = {}
     for index, offset in settings.items():
         if not str(index).isdecimal() or type(offset) is not int or offset < 0:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest, Refused
-from lakelog.log.ledger import Entry
+from lakelog.log.ledger import LedgerEntry
 from lakelog.sources.kafka_source import KafkaSource
 from lakelog.text import format_count
 
@@ -46,7 +46,7 @@ def require_same_partitions(topic: str, source: KafkaSource, partitions: int, en
         )
 
 
-def beyond(at: Offsets, ends: Offsets) -> dict[int, int]:
+def find_past_end(at: Offsets, ends: Offsets) -> dict[int, int]:
     """Return the read positions that are past the end of their partition."""
     return {index: offset for index, offset in sorted(at.items()) if ends.get(index, -1) < offset}
 
@@ -57,7 +57,7 @@ def require_not_replaced(topic: str, source: KafkaSource, at: Offsets, ends: Off
     Raises:
         Refused: SOURCE_REPLACED.
     """
-    shorter = beyond(at, ends)
+    shorter = find_past_end(at, ends)
     if shorter:
         where = ", ".join(
             (f"partition {index} ends at {ends[index]}" if index in ends else f"there is no partition {index}")
@@ -99,7 +99,7 @@ def _advise_reload(source: KafkaSource) -> str:
     return "Give the source another name to read it from the beginning. Keys that it no longer contains stay live."
 
 
-def require_starts(topic: str, source: KafkaSource, starts: Offsets, ends: Offsets) -> None:
+def validate_start_offsets(topic: str, source: KafkaSource, starts: Offsets, ends: Offsets) -> None:
     """Reject mirror start offsets past the source's end, because a log's origin cannot be changed later.
 
     Raises:
@@ -114,7 +114,7 @@ def require_starts(topic: str, source: KafkaSource, starts: Offsets, ends: Offse
             )
 
 
-def lost(topic: str, source: KafkaSource, missing: Mapping[int, tuple[int, int]]) -> Refused:
+def build_data_loss_error(topic: str, source: KafkaSource, missing: Mapping[int, tuple[int, int]]) -> Refused:
     """Build the error for unread offsets that Kafka has deleted, given as a range per partition."""
     ranges = ", ".join(
         f"offsets [{first}, {end}) of partition {index}" for index, (first, end) in sorted(missing.items())
@@ -130,7 +130,7 @@ def lost(topic: str, source: KafkaSource, missing: Mapping[int, tuple[int, int]]
     )
 
 
-def next_step(source: KafkaSource, at: Offsets, ends: Offsets) -> Step | None:
+def plan_next_step(source: KafkaSource, at: Offsets, ends: Offsets) -> Step | None:
     """Plan the next append, or return None if the source is fully consumed.
 
     Args:
@@ -152,12 +152,12 @@ def next_step(source: KafkaSource, at: Offsets, ends: Offsets) -> Step | None:
     return Step(spans, read, {**at, **stop})
 
 
-def start(firsts: Offsets) -> Step:
+def build_start_step(firsts: Offsets) -> Step:
     """Return the empty step that records a source's start offsets."""
     return Step({index: (first, first) for index, first in firsts.items()}, {}, firsts)
 
 
-def entry(known: Offsets, step: Step, last: LastMessages | None = None) -> Entry:
+def build_ledger_entry(known: Offsets, step: Step, last: LastMessages | None = None) -> LedgerEntry:
     """Build the ledger entry of a step. It is named after the previous position, so only one step can follow that.
 
     The entry stores the new position (``to``), the start offsets of new partitions (``from``), and the last message
@@ -170,16 +170,16 @@ def entry(known: Offsets, step: Step, last: LastMessages | None = None) -> Entry
     }
     if last:
         details["last"] = {str(index): list(message) for index, message in sorted(last.items())}
-    return Entry(name, 0, "", more=details)
+    return LedgerEntry(name, 0, "", more=details)
 
 
-def find_last_messages(entries: Mapping[str, Entry]) -> LastMessages:
+def find_last_messages(entries: Mapping[str, LedgerEntry]) -> LastMessages:
     """Return the last consumed message of each partition for which the ledger records one."""
     messages = [item for stored in entries.values() for item in (stored.more or {}).get("last", {}).items()]
     return {int(index): (offset, timestamp) for index, (offset, timestamp) in sorted(messages)}
 
 
-def begun(withdrawn: Iterable[Mapping[str, Any]]) -> dict[int, int]:
+def find_original_starts(withdrawn: Iterable[Mapping[str, Any]]) -> dict[int, int]:
     """Return a source's original start offsets from the ledger entries that a restore withdrew."""
     starts: dict[int, int] = {}
     for details in withdrawn:
@@ -188,7 +188,7 @@ def begun(withdrawn: Iterable[Mapping[str, Any]]) -> dict[int, int]:
     return starts
 
 
-def beginnings(unknown: Iterable[int], at: Offsets, begun: Offsets) -> dict[int, int]:
+def choose_start_offsets(unknown: Iterable[int], at: Offsets, begun: Offsets) -> dict[int, int]:
     """Return the start offsets of unread partitions, or nothing if the source has never been read.
 
     A partition resumes at its original start offset. One without it was added after the first run and starts at 0, so
@@ -202,7 +202,7 @@ def beginnings(unknown: Iterable[int], at: Offsets, begun: Offsets) -> dict[int,
     return {index: begun.get(index, 0) for index in unknown if index in begun or at or begun}
 
 
-def taken(entries: Mapping[str, Entry]) -> dict[int, int]:
+def find_consumed_offsets(entries: Mapping[str, LedgerEntry]) -> dict[int, int]:
     """Return the read position recorded in the ledger. It is empty before the first run."""
     position: dict[int, int] = {}
     for stored in entries.values():

@@ -15,14 +15,16 @@ MIN_SECRET_LENGTH = 4
 
 
 @dataclass(frozen=True)
-class Resolved:
+class ResolvedOptions:
     """Options with their references replaced by values, and the strings to redact from error messages."""
 
     options: Mapping[str, str] = field(repr=False)
     secrets: tuple[str, ...] = field(repr=False)
 
 
-def resolved(options: Mapping[str, str], where: str, environment: Mapping[str, str] = os.environ) -> Resolved:
+def resolve_options(
+    options: Mapping[str, str], where: str, environment: Mapping[str, str] = os.environ
+) -> ResolvedOptions:
     """Replace ``env:NAME`` and ``file:/path`` references by their values.
 
     Raises:
@@ -30,7 +32,7 @@ def resolved(options: Mapping[str, str], where: str, environment: Mapping[str, s
     """
     values = resolve_references(options, where, environment)
     secrets = {part for value in values.values() for part in _split_secret(value)}
-    return Resolved({**options, **values}, tuple(sorted(secrets)))
+    return ResolvedOptions({**options, **values}, tuple(sorted(secrets)))
 
 
 def _split_secret(text: str) -> Iterator[str]:

@@ -9,13 +9,13 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames, tables
-from lakelog.delta.statement import interpreted
+from lakelog.delta.statement import disable_codegen
 from lakelog.errors import InvalidRequest, Refused
 from lakelog.formats.decoding import Decoding
 from lakelog.inputs.kafka import KafkaRecords
 from lakelog.lake.lake import Lake
 from lakelog.log import ledger, withdrawn
-from lakelog.log.ledger import Entry, SourceToken
+from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.model.mapping import RowMapping
 from lakelog.quality import quarantine
 from lakelog.results import format_warnings
@@ -76,13 +76,13 @@ class BatchAppender:
         """
         spark = batch.sparkSession
         mapping = RowMapping.of(self.select, self.where, self.delete_when, self.preset)
-        entry = Entry(f"batch {number}", 0, "", more={"number": number})
+        entry = LedgerEntry(f"batch {number}", 0, "", more={"number": number})
         source: DataFrame | KafkaRecords = batch
         if self.decode:
             source = KafkaRecords(batch, Decoding.of(self.decode, "decode"), partitioned=not self.partition_by_key)
         elif self.partition_by_key:
             source = batch.drop("partition" if "key" in batch.columns else "_partition")
-        topic, query = Lake(spark, self.root).topic(self.topic), f"stream {query_of(spark, self.checkpoint)}"
+        topic, query = Lake(spark, self.root).topic(self.topic), f"stream {read_query_id(spark, self.checkpoint)}"
         require_not_rewound(topic, query, number)
         result = topic.append(source, token=SourceToken.of(query, [entry]), **mapping.arguments())
         for warning in format_warnings(result.warnings):
@@ -97,9 +97,13 @@ def require_not_rewound(topic: Topic, query: str, number: int) -> None:
 
     Cost: One small Spark query, or three if a restore removed batches.
     """
-    withdrawn_entries = withdrawn.entries(topic.log, query)
-    missing = rewound(withdrawn_entries, ledger.entries(topic.log, query), number) if withdrawn_entries else {}
-    if quarantined := _in_quarantine(topic, missing):
+    withdrawn_entries = withdrawn.read_withdrawn_entries(topic.log, query)
+    missing = (
+        find_rewound_batches(withdrawn_entries, ledger.read_entries(topic.log, query), number)
+        if withdrawn_entries
+        else {}
+    )
+    if quarantined := _find_quarantined_batches(topic, missing):
         numbers = ", ".join(map(str, quarantined[:10])) + (
             f" and {len(quarantined) - 10} more" if len(quarantined) > 10 else ""
         )
@@ -113,7 +117,7 @@ def require_not_rewound(topic: Topic, query: str, number: int) -> None:
         )
 
 
-def _in_quarantine(topic: Topic, missing: Mapping[int, Sequence[Mapping[str, Any]]]) -> list[int]:
+def _find_quarantined_batches(topic: Topic, missing: Mapping[int, Sequence[Mapping[str, Any]]]) -> list[int]:
     """Return the batches that still have quarantined records, given each batch's withdrawn ledger entries."""
     from pyspark.sql import functions as F
 
@@ -127,23 +131,23 @@ def _in_quarantine(topic: Topic, missing: Mapping[int, Sequence[Mapping[str, Any
     log = topic.log
     if not ranges or not quarantine.exists(log):
         return []
-    spans = frames.small_frame(
+    spans = frames.create_local_frame(
         log.spark, "number BIGINT, index INT, first BIGINT, end BIGINT, begun BIGINT, ended BIGINT", ranges
     )
     restored = (
-        quarantine.rows(log).filter(F.col("reason") == quarantine.RESTORED).select("partition", "offset", "epoch")
+        quarantine.read_rows(log).filter(F.col("reason") == quarantine.RESTORED).select("partition", "offset", "epoch")
     )
     in_batch = (
         (F.col("partition") == F.col("index")) & (F.col("offset") >= F.col("first")) & (F.col("offset") < F.col("end"))
     )
     in_batch &= (F.col("epoch") >= F.col("begun")) & (F.col("epoch") < F.col("ended"))
-    with tables.door(log.quarantine), interpreted(log.spark):
+    with tables.translate_errors(log.quarantine), disable_codegen(log.spark):
         return sorted(
             row["number"] for row in restored.join(F.broadcast(spans), in_batch).select("number").distinct().collect()
         )
 
 
-def rewound(
+def find_rewound_batches(
     withdrawn_entries: Sequence[Mapping[str, Any]], known: Collection[str], number: int
 ) -> dict[int, list[Mapping[str, Any]]]:
     """Group by batch number the withdrawn entries of earlier batches that are not back in the log.
@@ -161,7 +165,7 @@ def rewound(
     return dict(sorted(batches.items()))
 
 
-def query_of(spark: SparkSession, checkpoint: str) -> str:
+def read_query_id(spark: SparkSession, checkpoint: str) -> str:
     """Read the id of the streaming query that owns a checkpoint.
 
     Raises:

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING
 from lakelog.delta import change_feed, past, tables
 from lakelog.errors import LakelogError, NotFound, Refused
 from lakelog.log import ledger
-from lakelog.log.ledger import Entry, SourceToken
-from lakelog.log.notes import describe_commit, is_harmless
-from lakelog.log.tail import log_end
+from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.notes import describe_commit, preserves_data
+from lakelog.log.tail import read_log_end
 from lakelog.running_results import Taken, TakenBatch
 from lakelog.sources.configured import TableSource
-from lakelog.sources.directory import appended, joined
+from lakelog.sources.directory import combine_ranges, try_append
 from lakelog.sources.table_changes import build_records
 from lakelog.topic import Topic
 
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row
 
 # Operations that only add rows when they run in append mode.
-APPENDS = ("WRITE", "STREAMING UPDATE", "COPY INTO")
-BEFORE = -1
-SLACK = 100
+APPEND_OPERATIONS = ("WRITE", "STREAMING UPDATE", "COPY INTO")
+NO_VERSION = -1
+EXTRA_HISTORY = 100
 RELOAD_ADVICE = (
     "Load the table into a new topic. Giving the source another name also reloads it, but rows that were deleted from"
     " the table then stay live in this topic."
@@ -54,7 +54,7 @@ class Position:
     rewrites: dict[int, str]
 
 
-def look(topic: Topic, source: TableSource) -> Position:
+def find_position(topic: Topic, source: TableSource) -> Position:
     """Find the versions of a table that are not in the log yet.
 
     Raises:
@@ -64,9 +64,9 @@ def look(topic: Topic, source: TableSource) -> Position:
 
     Cost: One small Spark query for the ledger and one for the table's history.
     """
-    epoch = log_end(topic.log).epoch
-    identity = tables.identity(topic.spark, source.ref)
-    entries = ledger.entries(topic.log, *source.identities).values()
+    epoch = read_log_end(topic.log).epoch
+    identity = tables.read_table_id(topic.spark, source.ref)
+    entries = ledger.read_entries(topic.log, *source.identities).values()
     last = max(entries, key=lambda entry: int((entry.more or {})["to"]), default=None)
     if last is not None and last.content != identity:
         raise Refused(
@@ -76,7 +76,7 @@ def look(topic: Topic, source: TableSource) -> Position:
             actual=identity,
             source=str(source),
         )
-    newest = tables.newest_version(topic.spark, source.ref)
+    newest = tables.read_latest_version(topic.spark, source.ref)
     consumed = None if last is None else int((last.more or {})["to"])
     if consumed is None and source.starting_version is not None:
         consumed = source.starting_version - 1
@@ -92,7 +92,10 @@ def look(topic: Topic, source: TableSource) -> Position:
             source=str(source),
         )
     # Read extra commits, because concurrent writers push the wanted ones further back in the history.
-    commits = {int(row["version"]): row for row in tables.history(topic.spark, source.ref, newest - consumed + SLACK)}
+    commits = {
+        int(row["version"]): row
+        for row in tables.read_history(topic.spark, source.ref, newest - consumed + EXTRA_HISTORY)
+    }
     newest = max(commits)
     wanted = range(consumed + 1, newest + 1)
     if any(version not in commits for version in wanted):
@@ -109,17 +112,17 @@ def look(topic: Topic, source: TableSource) -> Position:
 
 def _changes_rows(commit: Row) -> bool:
     operation = str(commit["operation"]).upper()
-    return not is_harmless(commit) and not (operation.startswith("CREATE TABLE") and "SELECT" not in operation)
+    return not preserves_data(commit) and not (operation.startswith("CREATE TABLE") and "SELECT" not in operation)
 
 
 def _is_append(commit: Row) -> bool:
     operation, parameters = str(commit["operation"]).upper(), commit["operationParameters"] or {}
     mode = str(parameters.get("mode", parameters.get("outputMode", "Append"))).lower()
     creates = commit["version"] == 0 or operation.startswith("CREATE TABLE AS")
-    return creates or (operation in APPENDS and mode in ("append", "errorifexists"))
+    return creates or (operation in APPEND_OPERATIONS and mode in ("append", "errorifexists"))
 
 
-def take(topic: Topic, source: TableSource, *, tell: Callable[[int, int], None] = lambda done, total: None) -> Taken:
+def ingest(topic: Topic, source: TableSource, *, tell: Callable[[int, int], None] = lambda done, total: None) -> Taken:
     """Append the changes of a table since the last call, one append per version.
 
     Args:
@@ -130,23 +133,25 @@ def take(topic: Topic, source: TableSource, *, tell: Callable[[int, int], None] 
     Raises:
         Refused: A version changed rows and has no change data feed (SOURCE_REWRITTEN), or its files were vacuumed
             (SOURCE_EXPIRED).
-        LakelogError: See `look` and `Topic.append`. Versions before the failing one stay in the log.
+        LakelogError: See `find_position` and `Topic.append`. Versions before the failing one stay in the log.
 
-    Cost: `look`, plus one append per version. An append in the source costs two file listings; for other versions see
+    Cost: `find_position`, plus one append per version. An append in the source costs two file listings; for other versions see
     `build_records`.
     """
     done: list[TakenBatch] = []
-    position = look(topic, source)
+    position = find_position(topic, source)
     consumed = position.taken
     try:
         while pending := [version for version in position.versions if consumed is None or version > consumed]:
             rows, version = _read_next(topic, source, position, pending[0])
-            entry = Entry(str(BEFORE if consumed is None else consumed), 0, position.identity, more={"to": version})
+            entry = LedgerEntry(
+                str(NO_VERSION if consumed is None else consumed), 0, position.identity, more={"to": version}
+            )
             token = SourceToken.of(source.identity, [entry])
-            result = appended(topic, rows, token, position.epoch, **source.mapping.arguments())
+            result = try_append(topic, rows, token, position.epoch, **source.mapping.arguments())
             if result is None:
                 # Another process appended this version first, or the log was restored.
-                position = look(topic, source)
+                position = find_position(topic, source)
                 consumed = position.taken
                 continue
             done.append(
@@ -163,9 +168,9 @@ def take(topic: Topic, source: TableSource, *, tell: Callable[[int, int], None] 
             )
             consumed = version
             tell(position.versions.index(version) + 1, len(position.versions))
-        return _taken(topic.name, source, done, consumed)
+        return _build_result(topic.name, source, done, consumed)
     except LakelogError as error:
-        error.details = {**error.details, "taken": _taken(topic.name, source, done, consumed).to_dict()}
+        error.details = {**error.details, "taken": _build_result(topic.name, source, done, consumed).to_dict()}
         raise
 
 
@@ -173,7 +178,7 @@ def _read_next(topic: Topic, source: TableSource, position: Position, version: i
     """Return the records of a version and the last version they cover, which is a later one after a reload."""
 
     def read(at: int) -> DataFrame:
-        return past.pinned(topic.spark, source.ref, at)
+        return past.read_pinned(topic.spark, source.ref, at)
 
     if position.taken is None or version == 0:
         return read(version), version
@@ -209,19 +214,19 @@ def _select_added_files(current: DataFrame, previous: DataFrame) -> DataFrame:
     """Return the rows in the files that the previous version did not have."""
     from pyspark.sql import functions as F
 
-    added = _files(current) - _files(previous)
+    added = _list_file_names(current) - _list_file_names(previous)
     return current.filter(
         F.element_at(F.split("_metadata.file_path", "/"), -1).isin(sorted(added)) if added else F.lit(False)
     )
 
 
-def _files(rows: DataFrame) -> set[str]:
+def _list_file_names(rows: DataFrame) -> set[str]:
     """Return the names of a table's data files, which are unique."""
     return {path.rsplit("/", 1)[-1] for path in rows.inputFiles()}
 
 
-def _taken(topic: str, source: TableSource, done: Sequence[TakenBatch], position: int | None) -> Taken:
-    spans = joined([batch.offsets for batch in done])
+def _build_result(topic: str, source: TableSource, done: Sequence[TakenBatch], position: int | None) -> Taken:
+    spans = combine_ranges([batch.offsets for batch in done])
     return Taken(
         topic,
         str(source),

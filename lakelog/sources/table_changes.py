@@ -9,7 +9,7 @@ from lakelog.inputs.mapping import apply_mapping, translate_mapping_errors
 from lakelog.inputs.sources import FileOptions, open_input
 from lakelog.inputs.tabular import EXTRA
 from lakelog.model.mapping import RowMapping
-from lakelog.model.names import quoted
+from lakelog.model.names import quote_identifier
 from lakelog.model.records import Types
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ def _align_columns(rows: DataFrame, target: DataFrame) -> DataFrame:
     old_types = {field.name: field.dataType for field in rows.schema}
     columns = []
     for field in target.schema:
-        old_type, column = old_types.get(field.name), F.col(quoted(field.name))
+        old_type, column = old_types.get(field.name), F.col(quote_identifier(field.name))
         if old_type is None or old_type.simpleString() != field.dataType.simpleString():
             is_scalar = isinstance(old_type, AtomicType) and isinstance(field.dataType, AtomicType)
             column = (column.cast("string") if is_scalar else F.lit(None)).try_cast(field.dataType)

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 from lakelog.errors import InvalidConfig
 from lakelog.log import ledger
-from lakelog.log.tail import log_end
+from lakelog.log.tail import read_log_end
 from lakelog.sources.configured import Lookup
 from lakelog.topic import Topic
 
 # Streams are left out because they are not configured as sources.
-KINDS = ("directory ", "table ", "kafka ")
+SOURCE_PREFIXES = ("directory ", "table ", "kafka ")
 
 
 def require_configured(topic: Topic, lookup: Lookup) -> None:
@@ -24,15 +24,17 @@ def require_configured(topic: Topic, lookup: Lookup) -> None:
     """
     if lookup.missing is None:
         return
-    mirrored = {tail.state.mirror for tail in log_end(topic.log).tails.values() if tail.state.mirror is not None}
-    refuse(
+    mirrored = {tail.state.mirror for tail in read_log_end(topic.log).tails.values() if tail.state.mirror is not None}
+    require_no_earlier_sources(
         topic.name,
-        sorted({*(source for source in ledger.sources(topic.log) if source.startswith(KINDS)), *mirrored}),
+        sorted(
+            {*(source for source in ledger.list_sources(topic.log) if source.startswith(SOURCE_PREFIXES)), *mirrored}
+        ),
         lookup.missing,
     )
 
 
-def refuse(topic: str, taken: Sequence[str], missing: str) -> None:
+def require_no_earlier_sources(topic: str, taken: Sequence[str], missing: str) -> None:
     """Raise the error of `require_configured` if there are earlier sources."""
     if taken:
         more = f" and {len(taken) - 3} more" if len(taken) > 3 else ""

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 from typer.core import TyperCommand
 
-from lakelog.delta.object_store import unarbitrated
-from lakelog.delta.session import setting
+from lakelog.delta.object_store import describe_concurrency_risk
+from lakelog.delta.session import get_conf
 from lakelog.errors import UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
 from lakelog.running.interrupt import Signals
 from lakelog.terminal import output
-from lakelog.terminal.words import in_cli
+from lakelog.terminal.words import fill_topic_in_error
 
 if TYPE_CHECKING:
     from lakelog.lake.lake import Lake
@@ -43,9 +43,9 @@ Engine = Annotated[
     str,
     typer.Option(metavar="auto|native|spark", help="Read engine. native needs no Java; auto uses it when possible."),
 ]
-Name = Annotated[str, typer.Argument(metavar="TOPIC", help="Topic name.")]
+TopicArgument = Annotated[str, typer.Argument(metavar="TOPIC", help="Topic name.")]
 Limit = Annotated[int | None, typer.Option("--limit", "-n", min=0, help="Maximum number of rows.")]
-Form = Annotated[
+FormatOption = Annotated[
     str, typer.Option("--format", metavar="table|json|csv", help="Output format. json prints one object per line.")
 ]
 Delimiter = Annotated[
@@ -59,19 +59,19 @@ Delimiter = Annotated[
 Encoding = Annotated[
     str | None, typer.Option(metavar="NAME", help="CSV encoding, for example cp1252 or utf-16. Default: utf-8.")
 ]
-COMMON: dict[str, Any] = {"root": Root, "config": Config, "json": Json, "yes": Yes, "debug": Debug}
+COMMON_OPTIONS: dict[str, Any] = {"root": Root, "config": Config, "json": Json, "yes": Yes, "debug": Debug}
 # Matches a leading SQL comment, but not an option (--name or --name=value) or a bare --.
-COMMENTED = re.compile(r"--(?![A-Za-z][\w-]*(?:=|\Z)|\Z)")
+LEADING_SQL_COMMENT = re.compile(r"--(?![A-Za-z][\w-]*(?:=|\Z)|\Z)")
 DEFAULTS: dict[str, Any] = {"root": None, "config": None, "json": False, "yes": False, "debug": False}
 
 
-def said(**options: str | None) -> dict[str, Any]:
+def filter_specified(**options: str | None) -> dict[str, Any]:
     """Return the options that the user specified, even those set to their default value."""
     return {name: text for name, text in options.items() if text is not None}
 
 
 @dataclass(frozen=True)
-class Call:
+class CommandContext:
     """The context of one command: its common options, given before or after its name, and its signal state."""
 
     root: str | None = None
@@ -99,14 +99,14 @@ class Call:
         from lakelog.terminal import root
 
         settings = self.settings().with_sources(sources)
-        root.require(settings, topics, creating=creating, writing=writing)
-        with output.working("starting Spark"):
+        root.validate_lake(settings, topics, creating=creating, writing=writing)
+        with output.show_spinner("starting Spark"):
             lake = settings.open_lake()
         self.signals.register_session(lake.spark)
         if creating or writing:
-            warning = unarbitrated(lake.root, lambda name: setting(lake.spark, name))
+            warning = describe_concurrency_risk(lake.root, lambda name: get_conf(lake.spark, name))
             if warning:
-                output.say(f"Warning: {warning}")
+                output.print_message(f"Warning: {warning}")
         return lake
 
     def open_for_reading(self, topics: Sequence[str] = (), engine: str = "auto") -> Lake:
@@ -114,16 +114,16 @@ class Call:
         from lakelog.terminal import root
 
         settings = self.settings()
-        native = root.chosen_engine(settings, engine) == "native"
+        native = root.choose_engine(settings, engine) == "native"
         if not native:
             return self.lake(topics)
-        root.require(settings, topics, spark=False)
+        root.validate_lake(settings, topics, spark=False)
         return settings.open_native()
 
     def print_result(self, result: Result, text: Callable[[Any], None]) -> None:
         """Print a result as JSON if ``--json`` was given, otherwise with the ``text`` printer."""
         if self.json:
-            output.line(result.to_json())
+            output.print_line(result.to_json())
         else:
             text(result)
 
@@ -153,36 +153,37 @@ class Call:
             raise InvalidRequest(f"{action}: cancelled. Nothing was written.")
 
 
-def _of_spark(error: Exception, topic: object) -> LakelogError | None:
+def _translate_spark_error(error: Exception, topic: object) -> LakelogError | None:
     """Translate a Spark error raised outside the API, such as while printing rows. Return None for other errors."""
     if not type(error).__module__.startswith(("pyspark", "py4j")):
         return None
-    from lakelog.delta.errors import translated
+    from lakelog.delta.errors import translate_error
 
     name = topic if isinstance(topic, str) else None
-    translation = translated(error, name or "The lake")
-    return translation and in_cli(translation, name)
+    translation = translate_error(error, name or "The lake")
+    return translation and fill_topic_in_error(translation, name)
 
 
-class OfText(TyperCommand):
+class SqlCommand(TyperCommand):
     """A command that takes SQL text, which may start with a ``--`` comment."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Move SQL that looks like an option behind a ``--`` separator, then parse as usual."""
         position = next(
-            (index for index, argument in enumerate(args) if argument == "--" or COMMENTED.match(argument)), len(args)
+            (index for index, argument in enumerate(args) if argument == "--" or LEADING_SQL_COMMENT.match(argument)),
+            len(args),
         )
         if args[position:] and args[position] != "--":
             args = [*args[:position], *args[position + 1 :], "--", args[position]]
         return super().parse_args(ctx, args)
 
 
-def verb(
+def register_command(
     app: typer.Typer, name: str | None = None, *, example: str, kind: type[TyperCommand] | None = None
 ) -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Register the decorated function as a command of ``app``.
 
-    The function takes a `Call`, followed by the command's own parameters. The common options are added for it.
+    The function takes a `CommandContext`, followed by the command's own parameters. The common options are added for it.
     If the command has its own ``--config NAME=VALUE``, then ``--config FILE`` must precede the command name.
 
     ``example`` appears in the help. A test runs it against the topic ``orders`` and the file ``orders.ndjson``.
@@ -192,7 +193,9 @@ def verb(
         own = list(inspect.signature(function, eval_str=True).parameters.values())[1:]
         own_names = {parameter.name for parameter in own}
         common = {
-            option: kind for option, kind in COMMON.items() if not (option == "config" and "setting" in own_names)
+            option: kind
+            for option, kind in COMMON_OPTIONS.items()
+            if not (option == "config" and "setting" in own_names)
         }
         keyword = inspect.Parameter.KEYWORD_ONLY
         parameters = [parameter.replace(kind=keyword) for parameter in own]
@@ -203,10 +206,10 @@ def verb(
         parameters.append(inspect.Parameter("context", keyword, annotation=typer.Context))
 
         def command(*, context: typer.Context, **arguments: Any) -> None:
-            before: Call = context.find_root().obj or Call()
+            before: CommandContext = context.find_root().obj or CommandContext()
             after = {option: arguments.pop(option) for option in common}
-            options = {option: after.get(option) or getattr(before, option) for option in COMMON}
-            call = Call(**options, signals=before.signals)
+            options = {option: after.get(option) or getattr(before, option) for option in COMMON_OPTIONS}
+            call = CommandContext(**options, signals=before.signals)
             try:
                 try:
                     function(call, **arguments)
@@ -217,9 +220,9 @@ def verb(
                     function(call, **{**arguments, "engine": "spark"})
             except LakelogError as error:
                 topic = arguments.get("topic")
-                raise in_cli(error, topic if isinstance(topic, str) else None) from error.__cause__
+                raise fill_topic_in_error(error, topic if isinstance(topic, str) else None) from error.__cause__
             except Exception as error:
-                translation = _of_spark(error, arguments.get("topic"))
+                translation = _translate_spark_error(error, arguments.get("topic"))
                 if translation is None:
                     raise
                 raise translation from error

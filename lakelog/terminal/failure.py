@@ -13,7 +13,7 @@ from lakelog.running.interrupt import Interrupted
 UsageError: type[Exception] = next(kind for kind in typer.BadParameter.__mro__ if kind.__name__ == "ClickException")
 
 
-def failure(caught: BaseException | None, received: int | None) -> LakelogError:
+def convert_failure(caught: BaseException | None, received: int | None) -> LakelogError:
     """Return an error with a name and an exit code for whatever ended a command.
 
     Args:
@@ -28,10 +28,10 @@ def failure(caught: BaseException | None, received: int | None) -> LakelogError:
         return Interrupted(signal.SIGINT)
     if isinstance(caught, UsageError):
         return InvalidRequest(caught.format_message())  # type: ignore[attr-defined]
-    return LakelogError(f"{type(caught).__name__}: {_first_lines(str(caught))}", name="UNEXPECTED")
+    return LakelogError(f"{type(caught).__name__}: {_shorten_message(str(caught))}", name="UNEXPECTED")
 
 
-def _first_lines(message: str) -> str:
+def _shorten_message(message: str) -> str:
     """Shorten the message of an unexpected error and drop its Java stack trace."""
     lines = [line.strip() for line in message.splitlines() if line.strip() and not line.startswith(("\tat ", "\t..."))]
     text = " ".join(lines[:2])

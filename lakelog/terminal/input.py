@@ -16,14 +16,14 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from lakelog.errors import GateFailed, InvalidConfig, InvalidRecords, InvalidRequest, LakelogError, NotFound
-from lakelog.inputs.identity import matched
-from lakelog.inputs.refusal import place
-from lakelog.inputs.sources import file_format
-from lakelog.terminal.words import spoken
+from lakelog.inputs.identity import expand_glob
+from lakelog.inputs.refusal import format_location
+from lakelog.inputs.sources import detect_format
+from lakelog.terminal.words import fill_topic
 
 STDIN = "standard input"
 # The number of invalid records that an error lists.
-LISTED = 20
+MAX_LISTED = 20
 
 
 def require_files(files: Sequence[str], form: str | None, *, messages: bool = False) -> None:
@@ -38,20 +38,20 @@ def require_files(files: Sequence[str], form: str | None, *, messages: bool = Fa
             raise InvalidRequest(
                 "- (standard input) cannot be combined with files. Append the files with a separate command."
             )
-        file_format([], form or "ndjson", messages=messages)
+        detect_format([], form or "ndjson", messages=messages)
         return
     missing = [path for path in files if not _is_uri(path) and not os.path.exists(path) and not glob.glob(path)]
     if missing:
         others = f" Also missing: {', '.join(missing[1:])}." if len(missing) > 1 else ""
         raise NotFound(f"{missing[0]}: there is no such file.{others} Nothing was written.", files=missing)
-    file_format(files, form, messages=messages)
+    detect_format(files, form, messages=messages)
 
 
 @contextlib.contextmanager
-def as_files(files: Sequence[str], form: str | None) -> Iterator[list[str]]:
+def resolve_files(files: Sequence[str], form: str | None) -> Iterator[list[str]]:
     """Yield absolute paths for Spark, with patterns expanded. Standard input is copied to a temporary file."""
     if "-" not in files:
-        yield [path if _is_uri(path) else os.path.abspath(path) for named in files for path in matched(named)]
+        yield [path if _is_uri(path) else os.path.abspath(path) for named in files for path in expand_glob(named)]
         return
     with tempfile.TemporaryDirectory(prefix="lakelog-") as folder:
         file = Path(folder, f"stdin.{form or 'ndjson'}")
@@ -61,14 +61,14 @@ def as_files(files: Sequence[str], form: str | None) -> Iterator[list[str]]:
         try:
             yield [str(file)]
         except LakelogError as error:
-            error.args = (_named(str(error), str(file)),)
-            error.details = _named(dict(error.details), str(file))
+            error.args = (_replace_stdin_path(str(error), str(file)),)
+            error.details = _replace_stdin_path(dict(error.details), str(file))
             if isinstance(error, InvalidRecords):
                 error.problems = list(error.details["problems"])
             raise
 
 
-def standard_input() -> TextIO:
+def open_stdin() -> TextIO:
     """Return standard input as text. Call this before reading from it.
 
     Invalid UTF-8 becomes surrogate escapes, as in command-line arguments, and is rejected where it is used.
@@ -79,7 +79,7 @@ def standard_input() -> TextIO:
 
 
 @contextlib.contextmanager
-def problems_to(file: Path | None, topic: str | None = None) -> Iterator[int]:
+def write_problems(file: Path | None, topic: str | None = None) -> Iterator[int]:
     """Write every rejected record to a file, one per line. Yield the number of records that an error should list.
 
     Raises:
@@ -87,7 +87,7 @@ def problems_to(file: Path | None, topic: str | None = None) -> Iterator[int]:
     """
     if file is None:
         try:
-            yield LISTED
+            yield MAX_LISTED
         except InvalidRecords as error:
             if error.count > 1:
                 error.args = (f"{error} --problems FILE lists them all.",)
@@ -102,17 +102,19 @@ def problems_to(file: Path | None, topic: str | None = None) -> Iterator[int]:
     except (InvalidRecords, GateFailed) as error:
         problems = list(error.details.get("problems", ()))
         with file.open("w", encoding="utf-8") as stream:
-            stream.writelines(f"{place(problem)}: {spoken(problem['reason'], topic)}\n" for problem in problems)
+            stream.writelines(
+                f"{format_location(problem)}: {fill_topic(problem['reason'], topic)}\n" for problem in problems
+            )
         first_problems = {
-            "records": [problem["record"] for problem in problems[:LISTED]],
-            "problems": problems[:LISTED],
+            "records": [problem["record"] for problem in problems[:MAX_LISTED]],
+            "problems": problems[:MAX_LISTED],
         }
         error.details = {**error.details, **first_problems}
         error.args = (f"{error} All of them are listed in {file}.",)
         raise
 
 
-def settings_of(texts: Sequence[str] | None, option: str = "--config") -> dict[str, str | None]:
+def parse_settings(texts: Sequence[str] | None, option: str = "--config") -> dict[str, str | None]:
     """Parse the NAME=VALUE arguments of an option.
 
     Raises:
@@ -128,7 +130,7 @@ def settings_of(texts: Sequence[str] | None, option: str = "--config") -> dict[s
     return pairs
 
 
-def key_of(text: str | None, topic: Any) -> Any:
+def parse_key(text: str | None, topic: Any) -> Any:
     """Parse a key from the command line.
 
     Strings are literal, bytes are text or ``{"hex": …}``, and other types are JSON. A key with one field may be
@@ -160,12 +162,12 @@ def _is_uri(path: str) -> bool:
     return re.match(r"[A-Za-z][A-Za-z0-9+.-]+:", path) is not None
 
 
-def _named(detail: Any, file: str) -> Any:
+def _replace_stdin_path(detail: Any, file: str) -> Any:
     """Replace the temporary file's path with "standard input" in an error's message or details."""
     if isinstance(detail, str):
         return detail.replace(f"file://{file}", STDIN).replace(file, STDIN)
     if isinstance(detail, dict):
-        return {name: _named(value, file) for name, value in detail.items()}
+        return {name: _replace_stdin_path(value, file) for name, value in detail.items()}
     if isinstance(detail, list):
-        return [_named(value, file) for value in detail]
+        return [_replace_stdin_path(value, file) for value in detail]
     return detail

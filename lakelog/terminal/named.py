@@ -16,15 +16,15 @@ if TYPE_CHECKING:
     from lakelog.terminal.settings import Settings
 
 
-def messages_of(mirror: bool, decode: str | None) -> dict[str, Any]:
+def parse_message_options(mirror: bool, decode: str | None) -> dict[str, Any]:
     """Return the source fields set by ``--mirror`` and ``--decode``."""
     return {
         **({"mirror": True} if mirror else {}),
-        **({"decode": stated_decoding(decode, Path.cwd())} if decode else {}),
+        **({"decode": parse_decode_option(decode, Path.cwd())} if decode else {}),
     }
 
 
-def stated_decoding(text: str, folder: Path) -> dict[str, str]:
+def parse_decode_option(text: str, folder: Path) -> dict[str, str]:
     """Parse ``--decode debezium`` or ``--decode key=json,value=avro:orders.avsc``.
 
     Raises:
@@ -41,7 +41,7 @@ def stated_decoding(text: str, folder: Path) -> dict[str, str]:
     return normalize_decode(settings, "--decode", folder)
 
 
-def sources_of(
+def select_sources(
     settings: Settings,
     topic: str,
     directories: Sequence[str],
@@ -66,11 +66,13 @@ def sources_of(
         InvalidRequest: There is no source, or an option applies to none of them.
         InvalidConfig: A source is named twice.
     """
-    from lakelog.sources.configured import DirectorySource, of_name, require_distinct
+    from lakelog.sources.configured import DirectorySource, require_distinct, resolve_sources
     from lakelog.sources.kafka_source import KafkaSource
 
     configured = settings.sources.get(topic, ())
-    named = [source for name in directories for source in of_name(name, configured, Path.cwd())] or list(configured)
+    named = [source for name in directories for source in resolve_sources(name, configured, Path.cwd())] or list(
+        configured
+    )
     has_kafka = any(isinstance(source, KafkaSource) for source in named)
     if "mirror" in messages and not has_kafka:
         raise InvalidRequest(

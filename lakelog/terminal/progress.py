@@ -8,18 +8,18 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
-from lakelog.delta.stopping import running_tasks
+from lakelog.delta.stopping import count_running_tasks
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     Tell = Callable[[int, int], None]
 
-EVERY = 0.25
+POLL_SECONDS = 0.25
 
 
 @contextlib.contextmanager
-def watching(description: str, spark: SparkSession, *, of: str = "records") -> Iterator[Tell]:
+def show_progress(description: str, spark: SparkSession, *, of: str = "records") -> Iterator[Tell]:
     """Show a progress bar while the block runs, and yield a ``(done, total)`` callback that updates it.
 
     The bar counts Spark tasks until the callback is first called.
@@ -52,8 +52,8 @@ def watching(description: str, spark: SparkSession, *, of: str = "records") -> I
                 progress.update(task, completed=done, total=total, counts=f"{done:,} of {total:,} {of}")
 
         def watch() -> None:
-            while not ended.wait(EVERY):
-                tasks = None if counted.is_set() else running_tasks(spark)
+            while not ended.wait(POLL_SECONDS):
+                tasks = None if counted.is_set() else count_running_tasks(spark)
                 with lock:
                     # The callback may have run while Spark was being polled; keep its counts.
                     if tasks is not None and not counted.is_set():

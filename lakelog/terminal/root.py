@@ -9,19 +9,19 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from lakelog.delta.prerequisites import missing_connector
+from lakelog.delta.prerequisites import describe_missing_connector
 from lakelog.delta.table_properties import PREFIX
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, NotFound, NotReady, TopicNotFound
 from lakelog.model.config import did_you_mean
-from lakelog.model.names import check_root, local_path, scheme_of
-from lakelog.native.stores import why_not
+from lakelog.model.names import check_root, get_scheme, to_local_path
+from lakelog.native.stores import explain_unreadable
 from lakelog.terminal.settings import Settings
 
 ENGINES = ("auto", "native", "spark")
 NOT_WRITABLE = "Make it writable for the current user, or use another root."
 
 
-def problem(settings: Settings, *, spark: bool = True) -> LakelogError | None:
+def find_root_error(settings: Settings, *, spark: bool = True) -> LakelogError | None:
     """Return the error that makes the root unusable, or None.
 
     Checks its name and that it is not a file. With ``spark``, also checks its catalog or file system connector.
@@ -32,17 +32,17 @@ def problem(settings: Settings, *, spark: bool = True) -> LakelogError | None:
     except InvalidRequest as error:
         return error
     if "/" not in root:
-        return _volatile_catalog(root, settings) if spark else None
-    missing = missing_connector(scheme_of(root), settings.spark) if spark else ""
+        return _check_catalog_persistence(root, settings) if spark else None
+    missing = describe_missing_connector(get_scheme(root), settings.spark) if spark else ""
     if missing:
         return NotReady(f"{root}: {missing}")
-    folder = local(settings)
+    folder = get_local_directory(settings)
     if folder is not None and os.path.exists(folder) and not os.path.isdir(folder):
         return InvalidRequest(f"{root} is a file. The lake root must be a directory.", name="NOT_A_LAKE")
     return None
 
 
-def require(
+def validate_lake(
     settings: Settings, topics: Sequence[str] = (), *, creating: bool = False, writing: bool = False, spark: bool = True
 ) -> None:
     """Fail early on problems that are visible in the local file system.
@@ -57,35 +57,35 @@ def require(
     Raises:
         LakelogError: The root is unusable or not a lake, a topic is missing, or a directory to write is read-only.
     """
-    error = problem(settings, spark=spark)
+    error = find_root_error(settings, spark=spark)
     if error is not None:
         raise error
-    root, folder = settings.lake_root(), local(settings)
+    root, folder = settings.lake_root(), get_local_directory(settings)
     if folder is None:
         return
     if creating or writing:
-        reason = read_only(folder)
+        reason = explain_not_writable(folder)
         if reason:
             raise NotReady(f"{root}: {reason}")
     if not is_lake(folder):
         if creating:
             return
-        raise NotFound(f"{root} {no_lake(folder)}", name="NOT_A_LAKE")
+        raise NotFound(f"{root} {explain_not_a_lake(folder)}", name="NOT_A_LAKE")
     for name in topics:
-        if not _is_folder(folder / name / "bronze" / "_delta_log"):
+        if not _is_directory(folder / name / "bronze" / "_delta_log"):
             _require_unlisted(settings, name)
-            existing = sorted(there(folder))
+            existing = sorted(list_topic_directories(folder))
             hint = f"{did_you_mean(name, existing)} Topics: {', '.join(existing) or 'none'}."
             raise TopicNotFound(f"There is no topic {name} in {root}.{hint}", existing=existing)
-        reason = read_only(folder / name / "silver" / "_delta_log") if writing else ""
+        reason = explain_not_writable(folder / name / "silver" / "_delta_log") if writing else ""
         if reason:
             raise NotReady(f"{name}: {reason}")
 
 
-def local(settings: Settings) -> Path | None:
+def get_local_directory(settings: Settings) -> Path | None:
     """Return the root's local directory, or None for a remote path or a catalog schema."""
     root = settings.lake_root()
-    path = local_path(root) if "/" in root else None
+    path = to_local_path(root) if "/" in root else None
     if path is None or not path.startswith("/"):
         return None
     # Spark resolves a path without a scheme against its default file system.
@@ -95,10 +95,10 @@ def local(settings: Settings) -> Path | None:
 
 def is_lake(folder: Path) -> bool:
     """Return whether a directory contains a lake. Raises `NotReady` if it cannot be accessed."""
-    return _is_folder(folder / "_lakelog" / "runs" / "_delta_log")
+    return _is_directory(folder / "_lakelog" / "runs" / "_delta_log")
 
 
-def _is_folder(path: Path) -> bool:
+def _is_directory(path: Path) -> bool:
     try:
         return stat.S_ISDIR(os.stat(path).st_mode)
     except (FileNotFoundError, NotADirectoryError):
@@ -109,30 +109,30 @@ def _is_folder(path: Path) -> bool:
         ) from error
 
 
-def no_lake(folder: Path) -> str:
+def explain_not_a_lake(folder: Path) -> str:
     """Explain why a directory is not a lake and how to fix that. The text is meant to follow the root's name."""
     if not os.path.exists(folder):
         return "is not a lake: the directory does not exist. Run `lakelog topic create` to create a lake there."
-    topics = sorted(name for name in there(folder) if _is_topic(folder / name))
+    topics = sorted(name for name in list_topic_directories(folder) if _is_topic(folder / name))
     if topics:
         return (
             f"is no longer a lake: it contains the topic {topics[0]}, but _lakelog/runs, which lists the topics, is"
             " missing. Restore that directory from a backup."
         )
-    inside = sorted(entry.name for entry in _entries(folder) if is_lake(entry))
+    inside = sorted(entry.name for entry in _list_directory(folder) if is_lake(entry))
     if inside:
         return f"is not a lake, but its subdirectory {inside[0]} is. Use {folder / inside[0]} as the root."
     if is_lake(folder.parent):
         return f"is not a lake, but is inside one. Use {folder.parent} as the root."
-    if any(_entries(folder)):
+    if any(_list_directory(folder)):
         return "is not a lake and is not empty. Use the root of an existing lake, or a new or empty directory."
     return "is not a lake: it is empty. Run `lakelog topic create` to create a lake there."
 
 
-def there(folder: Path) -> Iterator[str]:
+def list_topic_directories(folder: Path) -> Iterator[str]:
     """Yield the names of the topic directories under a root."""
-    for entry in _entries(folder):
-        if _is_folder(entry / "bronze" / "_delta_log"):
+    for entry in _list_directory(folder):
+        if _is_directory(entry / "bronze" / "_delta_log"):
             yield entry.name
 
 
@@ -144,7 +144,7 @@ def _is_topic(folder: Path) -> bool:
         return False
 
 
-def _entries(folder: Path) -> list[Path]:
+def _list_directory(folder: Path) -> list[Path]:
     """List a directory. Return an empty list if it cannot be read."""
     try:
         return list(folder.iterdir())
@@ -157,7 +157,7 @@ def _require_unlisted(settings: Settings, name: str) -> None:
 
     That happens when the log was removed by hand or the topic's deletion was interrupted.
     """
-    if why_not_here(settings):
+    if explain_spark_required(settings):
         return
     lake = settings.open_native()
     listed: list[str] = []
@@ -167,7 +167,7 @@ def _require_unlisted(settings: Settings, name: str) -> None:
         lake.topic(name)
 
 
-def read_only(folder: Path) -> str:
+def explain_not_writable(folder: Path) -> str:
     """Return why a directory (or its nearest existing parent) is not writable, or an empty string if it is."""
     existing = next(path for path in (folder, *folder.parents) if path.exists())
     try:
@@ -181,7 +181,7 @@ def read_only(folder: Path) -> str:
     return f"cannot write to {existing} ({reason}). {NOT_WRITABLE}"
 
 
-def _volatile_catalog(root: str, settings: Settings) -> LakelogError | None:
+def _check_catalog_persistence(root: str, settings: Settings) -> LakelogError | None:
     """Return an error if the root is in an in-memory catalog, which forgets its tables at exit but leaves the files."""
     catalog = root.split(".")[0] if "." in root else "spark_catalog"
     if catalog == "spark_catalog":
@@ -200,13 +200,13 @@ def _volatile_catalog(root: str, settings: Settings) -> LakelogError | None:
     )
 
 
-def check_engine(engine: str) -> None:
+def validate_engine(engine: str) -> None:
     """Raise `InvalidRequest` if the engine is unknown."""
     if engine not in ENGINES:
         raise InvalidRequest(f"--engine {engine}: must be one of {', '.join(ENGINES)}.{did_you_mean(engine, ENGINES)}")
 
 
-def chosen_engine(settings: Settings, engine: str) -> str:
+def choose_engine(settings: Settings, engine: str) -> str:
     """Resolve ``--engine`` to ``native`` or ``spark``.
 
     ``auto`` chooses native only for a local directory, where both engines are sure to see the same data. On an object
@@ -216,29 +216,29 @@ def chosen_engine(settings: Settings, engine: str) -> str:
         InvalidRequest: The engine or the root is invalid.
         NotReady: ``native`` was requested but cannot read this root.
     """
-    check_engine(engine)
+    validate_engine(engine)
     check_root(settings.lake_root())
     if engine == "spark":
         return engine
-    if engine == "auto" and "/" in settings.lake_root() and local(settings) is None:
+    if engine == "auto" and "/" in settings.lake_root() and get_local_directory(settings) is None:
         return "spark"
-    reason = why_not_here(settings)
+    reason = explain_spark_required(settings)
     if reason and engine == "native":
         raise NotReady(f"{settings.lake_root()} cannot be read without Spark: {reason}. Use --engine spark.")
     return "spark" if reason else "native"
 
 
-def why_not_here(settings: Settings) -> str:
+def explain_spark_required(settings: Settings) -> str:
     """Return why the lake cannot be read without Spark, or an empty string if it can."""
     root = settings.lake_root()
-    if "/" in root and local(settings) is None and ":" not in root:
+    if "/" in root and get_local_directory(settings) is None and ":" not in root:
         return "the path has no scheme, and Spark's default file system is not the local one"
-    return why_not(root)
+    return explain_unreadable(root)
 
 
-def no_native(engine: str, feature: str) -> str:
+def require_spark_engine(engine: str, feature: str) -> str:
     """Return the engine for a feature that requires Spark. Raises `NotReady` if ``native`` was requested."""
-    check_engine(engine)
+    validate_engine(engine)
     if engine == "native":
         raise NotReady(f"Spark is required for {feature}. Use --engine spark.")
     return "spark"

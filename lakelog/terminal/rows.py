@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.delta import frames
 from lakelog.errors import InvalidRequest
-from lakelog.model.json_values import EPOCH, instant, octets, plain
+from lakelog.model.json_values import EPOCH, encode_bytes, to_json_value, to_utc_datetime
 from lakelog.terminal import output
 
 if TYPE_CHECKING:
@@ -20,12 +20,12 @@ if TYPE_CHECKING:
 # The default row limit of table output. JSON and CSV have none.
 TABLE_ROWS = 100
 # How to get more rows from a command, and from a query in the shell, which takes no options.
-OF_VERB = "Use --limit N to change the number, or --format json or csv for all rows"
-IN_QUERY = 'For more, use: sql "QUERY" --limit N'
+COMMAND_LIMIT_HINT = "Use --limit N to change the number, or --format json or csv for all rows"
+QUERY_LIMIT_HINT = 'For more, use: sql "QUERY" --limit N'
 MUST_BE_QUOTED = re.compile(r'[",\r\n]')
 
 
-def frame(rows: DataFrame, form: str, *, limit: int | None = None, whole: bool = False, more: str = "") -> None:
+def print_frame(rows: DataFrame, form: str, *, limit: int | None = None, whole: bool = False, more: str = "") -> None:
     """Print a DataFrame.
 
     Args:
@@ -33,60 +33,67 @@ def frame(rows: DataFrame, form: str, *, limit: int | None = None, whole: bool =
         form: ``table``, ``json`` (one object per line) or ``csv``.
         limit: The maximum number of rows. None means 100 for a table and no limit otherwise.
         whole: Print a single JSON object with ``columns`` and ``rows``.
-        more: The hint to print when rows are omitted. Defaults to `OF_VERB`.
+        more: The hint to print when rows are omitted. Defaults to `COMMAND_LIMIT_HINT`.
     """
     if whole or form == "json":
-        _require_names(rows.schema)
+        _require_unique_names(rows.schema)
     if limit is not None:
-        rows = frames.at_most(rows, limit)
+        rows = frames.limit_rows(rows, limit)
     types = [field.dataType for field in rows.schema.fields]
-    rows = frames.in_python(rows)
+    rows = frames.prepare_for_collect(rows)
     names = rows.schema.names
     if whole or form == "json":
-        objects = (dict(zip(names, map(plain, row, types), strict=True)) for row in rows.toLocalIterator())
+        objects = (dict(zip(names, map(to_json_value, row, types), strict=True)) for row in rows.toLocalIterator())
         if whole:
-            return output.document({"columns": names, "rows": list(objects)})
+            return output.print_json({"columns": names, "rows": list(objects)})
         for item in objects:
-            output.document(item)
+            output.print_json(item)
     elif form == "csv":
         iterator = iter(rows.toLocalIterator())
         # Read a row before printing the header: if reading fails, the command may be retried with another engine.
         first = list(islice(iterator, 1))
-        output.line(",".join(map(_csv_field, names)))
+        output.print_line(",".join(map(_format_csv_field, names)))
         for row in chain(first, iterator):
-            fields = [_csv_field(spelled(value, data_type)) for value, data_type in zip(row, types, strict=True)]
+            fields = [
+                _format_csv_field(to_display_value(value, data_type))
+                for value, data_type in zip(row, types, strict=True)
+            ]
             # Most CSV readers skip an empty line.
-            output.line(",".join(fields) or '""')
+            output.print_line(",".join(fields) or '""')
     else:
         collected = rows.collect() if limit is not None else rows.limit(TABLE_ROWS + 1).collect()
         shown = collected if limit is not None else collected[:TABLE_ROWS]
-        output.table(
-            names, [[spelled(value, data_type) for value, data_type in zip(row, types, strict=True)] for row in shown]
+        output.print_table(
+            names,
+            [
+                [to_display_value(value, data_type) for value, data_type in zip(row, types, strict=True)]
+                for row in shown
+            ],
         )
         if len(shown) < len(collected):
-            output.say(f"Showing the first {TABLE_ROWS} rows. {more or OF_VERB}.")
+            output.print_message(f"Showing the first {TABLE_ROWS} rows. {more or COMMAND_LIMIT_HINT}.")
     return None
 
 
-def plan(rows: DataFrame) -> None:
+def print_plan(rows: DataFrame) -> None:
     """Print the result of EXPLAIN, which is multi-line text in the last column."""
-    output.line("\n".join(str(row[-1]).rstrip() for row in rows.collect()))
+    output.print_line("\n".join(str(row[-1]).rstrip() for row in rows.collect()))
 
 
-def _csv_field(value: Any) -> str:
+def _format_csv_field(value: Any) -> str:
     """Format a CSV field so that append can read it back: NULL is an empty field and an empty string is quoted."""
     if value is None:
         return ""
-    text = output.cell(value) if isinstance(value, (bool, Decimal, dict, list)) else str(value)
+    text = output.format_cell(value) if isinstance(value, (bool, Decimal, dict, list)) else str(value)
     return text if text and not MUST_BE_QUOTED.search(text) else '"' + text.replace('"', '""') + '"'
 
 
-def spelled(value: Any, data_type: Any) -> Any:
-    """Convert a value for table or CSV output. Like `plain`, except that decimals stay numbers."""
-    return Decimal(plain(value, data_type)) if isinstance(value, Decimal) else plain(value, data_type)
+def to_display_value(value: Any, data_type: Any) -> Any:
+    """Convert a value for table or CSV output. Like `to_json_value`, except that decimals stay numbers."""
+    return Decimal(to_json_value(value, data_type)) if isinstance(value, Decimal) else to_json_value(value, data_type)
 
 
-def _require_names(data_type: Any) -> None:
+def _require_unique_names(data_type: Any) -> None:
     """Reject duplicate field names at any depth, because a JSON object would keep only the last value."""
     name = data_type.typeName()
     children = [field.dataType for field in data_type.fields] if name == "struct" else []
@@ -101,18 +108,18 @@ def _require_names(data_type: Any) -> None:
             name="INVALID_QUERY",
         )
     for item in children:
-        _require_names(item)
+        _require_unique_names(item)
 
 
-def records(rows: DataFrame, *, placed: bool = False) -> Iterator[dict[str, Any]]:
+def iter_records(rows: DataFrame, *, placed: bool = False) -> Iterator[dict[str, Any]]:
     """Yield the rows of `Topic.read` as records that can be appended again. ``placed`` adds offset and epoch."""
     types = {field.name: field.dataType for field in rows.schema.fields}
-    for row in frames.in_python(rows).toLocalIterator():
+    for row in frames.prepare_for_collect(rows).toLocalIterator():
         since_epoch = None
         # A row written outside lakelog may have no timestamp.
         if row["timestamp"] is not None:
-            since_epoch = instant(row["timestamp"]) - EPOCH
-        record = {name: plain(row[name], types[name]) for name in ("key", "value")}
+            since_epoch = to_utc_datetime(row["timestamp"]) - EPOCH
+        record = {name: to_json_value(row[name], types[name]) for name in ("key", "value")}
         record |= {
             "timestamp": None if since_epoch is None else since_epoch // datetime.timedelta(milliseconds=1),
             "partition": row["partition"],
@@ -121,7 +128,7 @@ def records(rows: DataFrame, *, placed: bool = False) -> Iterator[dict[str, Any]
             record |= {"offset": row["offset"], "epoch": row["epoch"]}
         if row["headers"]:
             record["headers"] = [
-                [header["key"], None if header["value"] is None else octets(bytes(header["value"]))]
+                [header["key"], None if header["value"] is None else encode_bytes(bytes(header["value"]))]
                 for header in row["headers"]
             ]
         if row["tombstone"]:

@@ -32,11 +32,11 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta.session import launched_session, local_session
+from lakelog.delta.session import get_launcher_session, local_session
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
 from lakelog.model.config import did_you_mean
-from lakelog.model.names import absolute_root
-from lakelog.sources.configured import Lookup, Source, parsed
+from lakelog.model.names import resolve_root
+from lakelog.sources.configured import Lookup, Source, parse_sources
 from lakelog.sources.kafka_source import KafkaSource
 
 if sys.version_info >= (3, 11):
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 
     from lakelog.lake.lake import Lake
 
-FILE = "lakelog.toml"
+CONFIG_FILE = "lakelog.toml"
 KEYS = ("root", "session", "topics")
 SESSION_KEYS = ("master", "memory", "config")
 TOPIC_KEYS = ("sources",)
@@ -79,7 +79,7 @@ class Settings:
         """Return the lake root. Raises `InvalidRequest` if it is not set."""
         if not self.root:
             raise InvalidRequest(
-                f'No lake root is set. Pass --root PATH, set LAKELOG_ROOT, or add root = "./lake" to a {FILE} in this'
+                f'No lake root is set. Pass --root PATH, set LAKELOG_ROOT, or add root = "./lake" to a {CONFIG_FILE} in this'
                 " directory or above."
             )
         return self.root
@@ -92,7 +92,7 @@ class Settings:
         """Describe where a topic's sources were looked up, for use in error messages."""
         if self.file is None:
             return Lookup(
-                None, f"No {FILE} was found in {Path.cwd()} or above. Run from its directory, or pass --config."
+                None, f"No {CONFIG_FILE} was found in {Path.cwd()} or above. Run from its directory, or pass --config."
             )
         problem = (
             None
@@ -114,7 +114,7 @@ class Settings:
 
     def open_session(self) -> SparkSession:
         """Return the Databricks, spark-submit or active session, or start a local one with these settings."""
-        return launched_session() or local_session(
+        return get_launcher_session() or local_session(
             master=self.master, memory=self.memory, config=self.spark, kafka=self.kafka
         )
 
@@ -126,13 +126,13 @@ class Settings:
             NotReady: Spark cannot start.
         """
         root = self.lake_root()
-        from lakelog.delta.object_store import only_spark_writes
+        from lakelog.delta.object_store import explain_spark_only_writes
         from lakelog.lake.lake import Lake
         from lakelog.native.stores import use_settings
 
         session = self.open_session()
         # A run that is interrupted by a signal is recorded without Spark.
-        use_settings(self.spark, s3_writer=only_spark_writes(session, root))
+        use_settings(self.spark, s3_writer=explain_spark_only_writes(session, root))
         return Lake(session, root)
 
     def open_native(self) -> Lake:
@@ -168,12 +168,12 @@ def load(
     """
     base = folder or Path.cwd()
     config_path = config or environment.get("LAKELOG_CONFIG")
-    file = base / config_path if config_path else find(base)
+    file = base / config_path if config_path else find_config_file(base)
     content = _read(file) if file else {}
     session = content.get("session", {})
     return Settings(
-        root=stated_root(root, base, environment)
-        or (absolute_root(content["root"], file.absolute().parent) if file and "root" in content else None),
+        root=get_root_override(root, base, environment)
+        or (resolve_root(content["root"], file.absolute().parent) if file and "root" in content else None),
         master=session.get("master", Settings.master),
         memory=session.get("memory", Settings.memory),
         spark={
@@ -181,21 +181,21 @@ def load(
             for name, value in session.get("config", {}).items()
         },
         file=file,
-        sources=_sources(file, content.get("topics", {})) if file else {},
+        sources=_parse_sources(file, content.get("topics", {})) if file else {},
     )
 
 
-def stated_root(
+def get_root_override(
     root: str | None, folder: str | os.PathLike[str] = "", environment: Mapping[str, str] = os.environ
 ) -> str:
     """Return the root from the command line or the environment, or an empty string if neither sets it."""
-    return absolute_root(root or environment.get("LAKELOG_ROOT") or "", folder)
+    return resolve_root(root or environment.get("LAKELOG_ROOT") or "", folder)
 
 
-def find(folder: Path) -> Path | None:
+def find_config_file(folder: Path) -> Path | None:
     """Find the nearest lakelog.toml in a directory or its parents."""
     start = folder.absolute()
-    return next((parent / FILE for parent in (start, *start.parents) if (parent / FILE).is_file()), None)
+    return next((parent / CONFIG_FILE for parent in (start, *start.parents) if (parent / CONFIG_FILE).is_file()), None)
 
 
 def _read(file: Path) -> dict[str, Any]:
@@ -205,12 +205,14 @@ def _read(file: Path) -> dict[str, Any]:
         raise InvalidConfig(f"{file} cannot be read: {error.strerror}.", file=str(file)) from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise InvalidConfig(f"{file} is not valid TOML: {error}.", file=str(file)) from error
-    _check(file, "", content, KEYS, {"root": str, "session": dict, "topics": dict})
-    _check(file, "session.", content.get("session", {}), SESSION_KEYS, {"master": str, "memory": str, "config": dict})
+    _validate_section(file, "", content, KEYS, {"root": str, "session": dict, "topics": dict})
+    _validate_section(
+        file, "session.", content.get("session", {}), SESSION_KEYS, {"master": str, "memory": str, "config": dict}
+    )
     return content
 
 
-def _sources(file: Path, topics: Mapping[str, Any]) -> dict[str, tuple[Source, ...]]:
+def _parse_sources(file: Path, topics: Mapping[str, Any]) -> dict[str, tuple[Source, ...]]:
     """Parse the sources of each topic.
 
     Relative paths start at the file's directory, even if the file itself is a symlink. Symlinked directories are
@@ -220,14 +222,14 @@ def _sources(file: Path, topics: Mapping[str, Any]) -> dict[str, tuple[Source, .
     for name, section in topics.items():
         if not isinstance(section, dict):
             raise InvalidConfig(f"{file}: topics.{name} must be a table.", setting=f"topics.{name}", file=str(file))
-        _check(file, f"topics.{name}.", section, TOPIC_KEYS, {"sources": list})
-        sources[name] = parsed(
+        _validate_section(file, f"topics.{name}.", section, TOPIC_KEYS, {"sources": list})
+        sources[name] = parse_sources(
             section.get("sources", []), where=f"{file}: topics.{name}.sources", folder=file.parent.resolve()
         )
     return sources
 
 
-def _check(
+def _validate_section(
     file: Path, prefix: str, table: Mapping[str, Any], known: tuple[str, ...], types: Mapping[str, type]
 ) -> None:
     for name, value in table.items():

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, TopicNotFound
 from lakelog.terminal import output
-from lakelog.terminal.words import in_cli
+from lakelog.terminal.words import fill_topic_in_error
 from lakelog.text import format_count, format_size
 
 if TYPE_CHECKING:
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     from lakelog.status_results import CleaningStatus, TopicStatus
     from lakelog.topic import Topic
 
-Answer = TypeVar("Answer")
+T = TypeVar("Answer")
 
 
 @dataclass(frozen=True)
-class Unknown:
+class TopicFailure:
     """A topic whose status could not be read, with the error."""
 
     topic: str
@@ -31,8 +31,10 @@ class Unknown:
         return {"topic": self.topic, **self.error.to_dict()}
 
 
-def of_each(lake: Lake, names: Sequence[str], read: Callable[[Topic], Answer], engine: str) -> list[Answer | Unknown]:
-    """Call a function on each topic and return the results, with an `Unknown` for each topic that fails.
+def read_each_topic(
+    lake: Lake, names: Sequence[str], read: Callable[[Topic], T], engine: str
+) -> list[T | TopicFailure]:
+    """Call a function on each topic and return the results, with an `TopicFailure` for each topic that fails.
 
     Args:
         lake: The lake.
@@ -44,7 +46,7 @@ def of_each(lake: Lake, names: Sequence[str], read: Callable[[Topic], Answer], e
         TopicNotFound: A topic in ``names`` does not exist.
         NotReady: The command must be retried with Spark (UNSUPPORTED_FEATURE).
     """
-    results: list[Answer | Unknown] = []
+    results: list[T | TopicFailure] = []
     for name in names or lake.topics():
         try:
             results.append(read(lake.topic(name)))
@@ -53,11 +55,11 @@ def of_each(lake: Lake, names: Sequence[str], read: Callable[[Topic], Answer], e
                 raise
             # Skip a topic that another process has deleted since it was listed.
             if not isinstance(error, TopicNotFound) or name in lake.topics():
-                results.append(Unknown(name, in_cli(error, name)))
+                results.append(TopicFailure(name, fill_topic_in_error(error, name)))
     return results
 
 
-def status(topics: Sequence[TopicStatus | Unknown]) -> None:
+def print_status(topics: Sequence[TopicStatus | TopicFailure]) -> None:
     """Print one table row per topic, then the quality and cleaning details. Problems go to stderr."""
     columns = [
         "topic",
@@ -73,22 +75,24 @@ def status(topics: Sequence[TopicStatus | Unknown]) -> None:
         "rule",
     ]
     unknown = ["-"] * (len(columns) - 2)
-    output.table(
+    output.print_table(
         columns,
         [
-            _status_row(topic) if not isinstance(topic, Unknown) else [topic.topic, *unknown, topic.error.name]
+            _build_status_row(topic)
+            if not isinstance(topic, TopicFailure)
+            else [topic.topic, *unknown, topic.error.name]
             for topic in topics
         ],
     )
     for topic in topics:
-        if isinstance(topic, Unknown):
-            output.say_error(topic.error.name, topic.error)
+        if isinstance(topic, TopicFailure):
+            output.print_error(topic.error.name, topic.error)
             continue
         if topic.last_verdict is not None:
             verdict, good = topic.last_verdict, topic.good_version
             version = "" if verdict["version"] is None else f" (version {verdict['version']})"
             audit = "no audit has passed yet" if good is None else f"the last good version is {good}"
-            output.line(
+            output.print_line(
                 f"{topic.topic}: last quality check: {verdict['outcome']} at stage {verdict['door']}{version}; {audit}."
             )
         if topic.cleaning is not None and (
@@ -97,24 +101,26 @@ def status(topics: Sequence[TopicStatus | Unknown]) -> None:
             or topic.cleaning.past_retention_bytes
             or topic.cleaning.cleaned_age_ms is not None
         ):
-            output.line(f"{topic.topic}: {cleaning(topic.cleaning)}.")
+            output.print_line(f"{topic.topic}: {describe_cleaning(topic.cleaning)}.")
         if topic.intent is not None:
-            output.say(f"{topic.topic}: the {topic.intent} operation is unfinished. The next write will complete it.")
+            output.print_message(
+                f"{topic.topic}: the {topic.intent} operation is unfinished. The next write will complete it."
+            )
 
 
-def cleaning(state: CleaningStatus) -> str:
+def describe_cleaning(state: CleaningStatus) -> str:
     """Describe the cleaner's pending work and its last run."""
     parts = [f"log size {format_size(state.log_bytes)}", *([state.to_clean] if state.to_clean else [])]
     parts += [f"{format_count(state.tombstones_due, 'tombstone')} due"] * bool(state.tombstones_due)
-    parts += [f"overdue for {output.age(state.overdue_ms)}"] * bool(state.overdue_ms)
+    parts += [f"overdue for {output.format_duration(state.overdue_ms)}"] * bool(state.overdue_ms)
     if state.cleaned_age_ms is not None:
         before, after = state.bytes_before, state.bytes_after
         size = "" if before is None or after is None else f": {format_size(before)} -> {format_size(after)}"
-        parts.append(f"last clean {output.age(state.cleaned_age_ms)} ago{size}")
+        parts.append(f"last clean {output.format_duration(state.cleaned_age_ms)} ago{size}")
     return ", ".join(parts)
 
 
-def _status_row(topic: TopicStatus) -> list[Any]:
+def _build_status_row(topic: TopicStatus) -> list[Any]:
     ends = [f"[{part.log_start_offset}, {part.log_end_offset})" for part in topic.partitions]
     if len(ends) > 1:
         ends = [f"{part.partition}: {span}" for part, span in zip(topic.partitions, ends, strict=True)]
@@ -127,7 +133,7 @@ def _status_row(topic: TopicStatus) -> list[Any]:
         topic.tombstones,
         shown,
         topic.unmerged_records,
-        output.age(topic.unmerged_age_ms),
+        output.format_duration(topic.unmerged_age_ms),
         f"v{topic.bronze_version}",
         f"v{topic.silver_version}",
         topic.rule,

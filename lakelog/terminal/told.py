@@ -6,7 +6,16 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from lakelog.terminal.output import cell, created, line, print_quarantined, print_warnings, say, spans, table
+from lakelog.terminal.output import (
+    format_cell,
+    format_offset_ranges,
+    print_line,
+    print_message,
+    print_quarantined,
+    print_table,
+    print_topic_created,
+    print_warnings,
+)
 from lakelog.text import format_count, format_size
 
 if TYPE_CHECKING:
@@ -25,14 +34,14 @@ if TYPE_CHECKING:
     from lakelog.running_results import Run, Step, Taken
 
 # The noun and the description for each tombstone counter of `Cleaned`.
-TOMBSTONES = {
+TOMBSTONE_COUNTERS = {
     "stamped": ("tombstone", "given a delete horizon"),
     "expired": ("tombstone", "expired"),
     "forgotten": ("retained delete version", "dropped"),
 }
 
 
-def snapshot_taken(result: Snapshot) -> None:
+def print_snapshot_created(result: Snapshot) -> None:
     """Print the snapshot that was created or already existed."""
     action = (
         "took snapshot"
@@ -42,24 +51,24 @@ def snapshot_taken(result: Snapshot) -> None:
         else "took no snapshot: the log starts after"
     )
     name = f"{result.name} ({result.id})" if result.name else result.id
-    line(f"{result.topic}: {action} {name}, silver version {result.version}{_kept(result)}")
+    print_line(f"{result.topic}: {action} {name}, silver version {result.version}{_format_retention_suffix(result)}")
 
 
-def _kept(result: Snapshot) -> str:
-    return "" if result.name is None else f", kept {until(result)}"
+def _format_retention_suffix(result: Snapshot) -> str:
+    return "" if result.name is None else f", kept {describe_retention(result)}"
 
 
-def until(result: Snapshot) -> str:
+def describe_retention(result: Snapshot) -> str:
     """Describe how long a snapshot is kept."""
     if result.kept_until is None:
         return "by retention"
     return "forever" if result.kept_until.year == 9999 else f"until {result.kept_until:%Y-%m-%d %H:%M} UTC"
 
 
-def snapshots(results: Sequence[Snapshot]) -> None:
+def print_snapshots(results: Sequence[Snapshot]) -> None:
     """Print a table of snapshots."""
     columns = ["topic", "name", "id", "version", "form", "created", "kept", "note"]
-    table(
+    print_table(
         columns,
         [
             [
@@ -69,7 +78,7 @@ def snapshots(results: Sequence[Snapshot]) -> None:
                 f"v{result.version}",
                 result.form,
                 f"{result.created_at:%Y-%m-%d %H:%M}",
-                until(result),
+                describe_retention(result),
                 result.note or "",
             ]
             for result in results
@@ -77,7 +86,7 @@ def snapshots(results: Sequence[Snapshot]) -> None:
     )
 
 
-def snapshot(result: Snapshot) -> None:
+def print_snapshot(result: Snapshot) -> None:
     """Print the properties of a snapshot."""
     fields = {
         "topic": result.topic,
@@ -87,23 +96,23 @@ def snapshot(result: Snapshot) -> None:
         "contains": ", ".join(f"partition {index} up to offset {end}" for index, end in sorted(result.ends.items())),
         "rule": result.rule,
         "created": f"{result.created_at:%Y-%m-%d %H:%M} UTC" + (" by a merge" if result.automatic else ""),
-        "kept": until(result),
+        "kept": describe_retention(result),
         "form": f"silver version {result.version}" if result.table is None else f"separate table {result.table}",
         "note": result.note or "-",
     }
     for name, value in fields.items():
-        line(f"{name:<12}{value}")
+        print_line(f"{name:<12}{value}")
 
 
-def snapshot_deleted(result: SnapshotDeleted) -> None:
+def print_snapshot_deleted(result: SnapshotDeleted) -> None:
     """Print the snapshot that was deleted, or would be."""
     name = f"{result.name} ({result.id})" if result.name else result.id
-    line(f"{result.topic}: {'would delete' if result.dry_run else 'deleted'} snapshot {name}")
+    print_line(f"{result.topic}: {'would delete' if result.dry_run else 'deleted'} snapshot {name}")
     if result.warning is not None:
-        say(f"{result.topic}: {result.warning}: lakelog snapshot create {result.topic}")
+        print_message(f"{result.topic}: {result.warning}: lakelog snapshot create {result.topic}")
 
 
-def restored(result: Restored, *, line: Callable[[str], None] = line) -> None:
+def print_restored(result: Restored, *, line: Callable[[str], None] = print_line) -> None:
     """Print the result of a restore. A dry run includes key counts."""
     name = result.to if result.to == result.id else f"{result.to} ({result.id})"
     if result.repeated:
@@ -115,14 +124,16 @@ def restored(result: Restored, *, line: Callable[[str], None] = line) -> None:
         line(f"  keys: {result.added} to add, {result.changed} to change, {result.removed} to remove")
     if result.leaving:
         moved = f"{format_count(result.records or 0, 'record')} would move" if result.dry_run else "moved"
-        line(f"  {moved} from the log to quarantine{spans(result.leaving)}")
+        line(f"  {moved} from the log to quarantine{format_offset_ranges(result.leaving)}")
     if result.anew:
         line(
             f"  the log of partition {', '.join(map(str, result.anew))} restarts at the snapshot, because it no longer"
             " contains all of the snapshot's rows"
         )
     if result.replay:
-        line(f"  the next merge replays {format_count(result.replay_records, 'record')}{spans(result.replay)}")
+        line(
+            f"  the next merge replays {format_count(result.replay_records, 'record')}{format_offset_ranges(result.replay)}"
+        )
     if result.readers:
         line(f"  consumer groups that have read past the restore point: {', '.join(result.readers)}")
     if result.later:
@@ -130,20 +141,20 @@ def restored(result: Restored, *, line: Callable[[str], None] = line) -> None:
     return None
 
 
-def imported(result: Imported) -> None:
+def print_imported(result: Imported) -> None:
     """Print an imported topic's row counts, offset ranges and unmerged records."""
-    created(result)
+    print_topic_created(result)
     ranges = [f"[{start}, {result.ends[index]}) of partition {index}" for index, start in sorted(result.starts.items())]
     log = ", ".join(ranges[:4]) + (f" and of {len(ranges) - 4} more" if len(ranges) > 4 else "")
-    line(
+    print_line(
         f"  {format_count(result.live, 'live row')}, {format_count(result.tombstones, 'tombstone')};"
         f" the log has offsets {log}"
     )
     waiting = f"{format_count(result.unmerged_records, 'record')} waiting for the next merge"
-    line(f"  {waiting if result.unmerged_records else 'every record is merged'}")
+    print_line(f"  {waiting if result.unmerged_records else 'every record is merged'}")
 
 
-def maintained(result: Maintained) -> None:
+def print_maintained(result: Maintained) -> None:
     """Print the result of table maintenance."""
     parts = [
         f"{format_count(removed, 'file')} of {name} compacted into {added}"
@@ -153,25 +164,25 @@ def maintained(result: Maintained) -> None:
     parts += [f"copied to separate tables: {', '.join(result.promoted)}"] * bool(result.promoted)
     parts += [f"{format_count(len(result.dropped), 'copy', 'copies')} dropped"] * bool(result.dropped)
     parts.append(f"{format_count(len(result.vacuumed), 'table')} vacuumed")
-    line(f"{result.topic}: maintained; {'; '.join(parts)}")
+    print_line(f"{result.topic}: maintained; {'; '.join(parts)}")
 
 
-def taken(result: Taken) -> None:
+def print_source_result(result: Taken) -> None:
     """Print what was appended from a source. Skipped files go to stderr."""
     previous = f" ({format_count(result.known, 'file')} already appended)" if result.known else ""
     if result.batches:
         inputs = format_count(result.files, result.kind)
-        line(
+        print_line(
             f"{result.topic}: appended {format_count(result.records, 'record')} in {inputs} from {result.source}"
-            f"{previous}{spans(result.offsets)}"
+            f"{previous}{format_offset_ranges(result.offsets)}"
         )
     else:
-        line(f"{result.topic}: nothing new in {result.source}{previous}")
+        print_line(f"{result.topic}: nothing new in {result.source}{previous}")
     print_quarantined(result.topic, result.quarantined)
     print_warnings(result.warnings)
     if result.passed_over:
         more = f" and {len(result.passed_over) - 3} more" if len(result.passed_over) > 3 else ""
-        say(f"Skipped files that are empty or still being written: {', '.join(result.passed_over[:3])}{more}")
+        print_message(f"Skipped files that are empty or still being written: {', '.join(result.passed_over[:3])}{more}")
 
 
 def print_run_warnings(run: Run) -> None:
@@ -185,7 +196,7 @@ def print_run_warnings(run: Run) -> None:
     print_warnings(totals)
 
 
-def step(topic: str, result: Step) -> str:
+def format_step(topic: str, result: Step) -> str:
     """Format one step of a run as a line."""
     report, summary = result.report or {}, result.why or result.outcome
     if result.step == "append" and result.outcome == "done":
@@ -208,17 +219,17 @@ def step(topic: str, result: Step) -> str:
     return f"{topic}: {result.step}: {summary} ({result.seconds:.1f} s)"
 
 
-def cleaned(result: Cleaned) -> None:
+def print_cleaned(result: Cleaned) -> None:
     """Print the result of a clean or its dry run: the totals, then each partition and affected segment."""
     parts = [f"{format_count(result.records, 'record')} {'to remove' if result.dry_run else 'removed'}"]
     parts += [f"{format_count(result.past_retention, 'record')} past retention"] * bool(result.past_retention)
     parts += [
         f"{format_count(getattr(result, name), noun)} {description}"
-        for name, (noun, description) in TOMBSTONES.items()
+        for name, (noun, description) in TOMBSTONE_COUNTERS.items()
         if getattr(result, name)
     ]
     size = f"log {format_size(result.octets_before)} -> {format_size(result.octets_after)}"
-    line(f"{result.topic}: {'would clean' if result.dry_run else 'cleaned'}: {', '.join(parts)}; {size}")
+    print_line(f"{result.topic}: {'would clean' if result.dry_run else 'cleaned'}: {', '.join(parts)}; {size}")
     for partition in result.partitions:
         start = (
             f", log start {partition.from_start} -> {partition.to_start}"
@@ -228,18 +239,18 @@ def cleaned(result: Cleaned) -> None:
         decision = f"cleaned ({partition.reason})" if partition.selected else f"not cleaned ({partition.reason})"
         total = partition.clean_octets + partition.cleanable_octets
         dirty = f"dirty ratio {partition.dirty_ratio:.0%} of {format_size(total)}"
-        line(f"  partition {partition.partition}: {decision}, {dirty}{start}")
+        print_line(f"  partition {partition.partition}: {decision}, {dirty}{start}")
         for segment in partition.segments:
-            summary = _segment(segment)
+            summary = _describe_segment(segment)
             if summary:
-                line(f"    segment [{segment.base}, {segment.end}): {summary}")
+                print_line(f"    segment [{segment.base}, {segment.end}): {summary}")
         for text in partition.blocked_by:
-            line(f"    blocked: {text}")
+            print_line(f"    blocked: {text}")
         if partition.error:
-            line(f"    failed: {partition.error}")
+            print_line(f"    failed: {partition.error}")
 
 
-def _segment(segment: SegmentCleaning) -> str:
+def _describe_segment(segment: SegmentCleaning) -> str:
     if segment.past_retention:
         return f"{segment.past_retention} past retention, the whole segment"
     removed = {
@@ -252,7 +263,7 @@ def _segment(segment: SegmentCleaning) -> str:
     return "" if segment.kept_because in (None, "not-selected") else f"kept ({segment.kept_because})"
 
 
-def truncated(result: Truncated, *, line: Callable[[str], None] = line) -> None:
+def print_truncated(result: Truncated, *, line: Callable[[str], None] = print_line) -> None:
     """Print the result of a truncation. A dry run that would be rejected prints the reason first."""
     starts = ", ".join(
         f"{index}: {start} (from {result.from_offsets[index]})" for index, start in result.to_offsets.items()
@@ -266,14 +277,14 @@ def truncated(result: Truncated, *, line: Callable[[str], None] = line) -> None:
         line(f"{result.topic}: {'would remove' if result.dry_run else 'removed'} {removed}; the log starts at {starts}")
 
 
-def records_deleted(result: RecordsDeleted, *, line: Callable[[str], None] = line) -> None:
+def print_records_deleted(result: RecordsDeleted, *, line: Callable[[str], None] = print_line) -> None:
     """Print the new log start offset of a partition and the number of records removed."""
     action = "would remove" if result.dry_run else "removed"
     start = f"the log of partition {result.partition} starts at {result.to_offset} (from {result.from_offset})"
     line(f"{result.topic}: {action} {format_count(result.records, 'record')}; {start}")
 
 
-def erased(result: Erased, *, line: Callable[[str], None] = line) -> None:
+def print_erased(result: Erased, *, line: Callable[[str], None] = print_line) -> None:
     """Print an erasure receipt: what was removed, or would be, and where the key remains until when."""
     tables = [f"{format_count(rows, 'row')} of {name}" for name, rows in result.removed.items() if rows]
     snapshot_summary = [f"{format_count(len(result.snapshots), 'snapshot')} ({', '.join(result.snapshots)})"] * bool(
@@ -323,23 +334,23 @@ ACTIONS = {
 }
 
 
-def explained(result: Explained) -> None:
+def print_explained(result: Explained) -> None:
     """Print a table of a key's records for each partition."""
     rule = f"{'if the rule were' if result.hypothetical else 'rule'} {result.rule}"
     if not result.partitions:
-        line(f"{result.topic}, key {cell(result.key)} ({rule}): not found in the log or the latest table")
+        print_line(f"{result.topic}, key {format_cell(result.key)} ({rule}): not found in the log or the latest table")
     for partition in result.partitions:
         latest = (
             "no row in the latest table"
             if partition.latest_offset is None
             else f"the latest table has offset {partition.latest_offset}"
         )
-        line(
-            f"{result.topic}, key {cell(result.key)}, partition {partition.partition} ({rule}): {latest},"
+        print_line(
+            f"{result.topic}, key {format_cell(result.key)}, partition {partition.partition} ({rule}): {latest},"
             f" merged up to {partition.merged_to}"
         )
         columns = ["offset", "timestamp", "version", "value", "outcome", "cleaner"]
-        table(
+        print_table(
             columns,
             [
                 [
@@ -347,38 +358,38 @@ def explained(result: Explained) -> None:
                     f"{record.timestamp:%Y-%m-%d %H:%M:%S}",
                     "-" if record.version is None else record.version,
                     "tombstone" if record.tombstone else record.value,
-                    _outcome(record),
-                    _action(record),
+                    _describe_outcome(record),
+                    _describe_cleaner_action(record),
                 ]
                 for record in partition.records
             ],
         )
         if partition.cleaned:
-            line(f"  The log was cleaned below offset {partition.cleaned}, so superseded records may be missing.")
+            print_line(f"  The log was cleaned below offset {partition.cleaned}, so superseded records may be missing.")
 
 
-def _outcome(record: ExplainedRecord) -> str:
+def _describe_outcome(record: ExplainedRecord) -> str:
     text = "the latest" if record.reason is None else f"{REASONS[record.reason]} {record.lost_to}"
     if record.late_behind is not None:
         text += ", late" if record.late_behind == record.lost_to else f", late relative to {record.late_behind}"
     return text + ("" if record.merged else ", not merged yet") + (", invalid version" if record.invalid else "")
 
 
-def _action(record: ExplainedRecord) -> str:
+def _describe_cleaner_action(record: ExplainedRecord) -> str:
     at = "" if record.cleaner_at is None else f" {record.cleaner_at:%Y-%m-%d %H:%M}"
     return ACTIONS[record.cleaner] + at
 
 
-def what_if(result: WhatIf) -> None:
+def print_what_if(result: WhatIf) -> None:
     """Print how many keys would change under another ordering rule, with examples."""
-    line(
+    print_line(
         f"{result.topic}: with rule {result.to_rule} instead of {result.from_rule}, {result.changed} of"
         f" {format_count(result.keys, 'key')} would have a different latest record; {result.deleted} would be deleted,"
         f" {result.live_again} would be live again"
     )
     if result.examples:
         columns = ["partition", "key", "current offset", "new offset"]
-        table(
+        print_table(
             columns,
             [
                 [example["partition"], example["key"], example["from_offset"], example["to_offset"]]
@@ -387,55 +398,57 @@ def what_if(result: WhatIf) -> None:
         )
     if result.incomplete:
         partitions = ", ".join(map(str, result.incomplete))
-        say(
+        print_message(
             f"The log of partition {partitions} no longer contains every record. Removed records were not compared, and"
             " the rule cannot be changed."
         )
 
 
-def requeued(result: Requeued) -> None:
+def print_requeued(result: Requeued) -> None:
     """Print the result of a requeue."""
     action = "would requeue" if result.dry_run else "requeued"
-    line(f"{result.topic}: {action} {format_count(result.records, 'record')}{spans(result.offsets)}")
+    print_line(
+        f"{result.topic}: {action} {format_count(result.records, 'record')}{format_offset_ranges(result.offsets)}"
+    )
     if result.overwritten:
         keys = ", ".join(result.overwritten[:20])
-        say(f"Newer records of these keys {'would be' if result.dry_run else 'were'} overwritten: {keys}.")
+        print_message(f"Newer records of these keys {'would be' if result.dry_run else 'were'} overwritten: {keys}.")
 
 
-def dropped(result: Dropped) -> None:
+def print_dropped(result: Dropped) -> None:
     """Print how many records were dropped from quarantine."""
     action = "would drop" if result.dry_run else "dropped"
-    line(f"{result.topic}: {action} {format_count(result.records, 'record')}: {result.reason}")
+    print_line(f"{result.topic}: {action} {format_count(result.records, 'record')}: {result.reason}")
 
 
-def initialized(result: Initialized) -> None:
+def print_initialized(result: Initialized) -> None:
     """Print the starter suite files that were written."""
-    line(f"{result.topic}: wrote {format_count(len(result.files), 'suite file')} to {result.folder}")
+    print_line(f"{result.topic}: wrote {format_count(len(result.files), 'suite file')} to {result.folder}")
     for name in result.files:
-        line(f"  {name}")
+        print_line(f"  {name}")
     for name in result.kept:
-        line(f"  {name} already exists and was kept")
+        print_line(f"  {name} already exists and was kept")
     if result.left_out:
-        line(
+        print_line(
             f"  omitted {format_count(len(result.left_out), 'rule')} over the limit per stage; combine rules with AND:"
             f" {', '.join(result.left_out[:9])} …"
         )
 
 
-def verdict(result: Verdict) -> None:
+def print_verdict(result: Verdict) -> None:
     """Print the result of an audit, with a line for each rule that did not pass."""
     from lakelog.quality_results import PASSED
 
     passed = len(result.of(PASSED))
     version = "" if result.version is None else f" of version {result.version}"
-    line(
+    print_line(
         f"{result.topic}: {result.outcome}: {passed} of {format_count(len(result.findings), 'rule')} passed,"
         f" audit{version}, run {result.run}"
     )
     for finding in result.findings:
         if finding.outcome != PASSED:
-            keys = f"; keys: {', '.join(cell(key) for key in finding.keys)}" if finding.keys else ""
-            line(
+            keys = f"; keys: {', '.join(format_cell(key) for key in finding.keys)}" if finding.keys else ""
+            print_line(
                 f"  {finding.outcome} ({finding.severity}) {finding.rule}: {finding.description}:"
-                f" {cell(finding.observed)}{keys}"
+                f" {format_cell(finding.observed)}{keys}"
             )

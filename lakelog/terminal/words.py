@@ -10,16 +10,16 @@ from lakelog.errors import LakelogError
 TOPIC_PLACEHOLDER = re.compile(r"\b(?P<command>lakelog(?: [a-z][a-z-]*){1,2}) TOPIC\b")
 
 
-def spoken(text: str, topic: str | None) -> str:
+def fill_topic(text: str, topic: str | None) -> str:
     """Replace the TOPIC placeholder of each ``lakelog ...`` command in a message, if the topic is known."""
     return TOPIC_PLACEHOLDER.sub(lambda match: f"{match['command']} {topic}", text) if topic else text
 
 
-def in_cli(error: LakelogError, topic: str | None) -> LakelogError:
+def fill_topic_in_error(error: LakelogError, topic: str | None) -> LakelogError:
     """Fill in the topic name in an error's message and problems. Modify the error in place and return it."""
-    error.args = (spoken(str(error), topic),)
+    error.args = (fill_topic(str(error), topic),)
     problems = [
-        {**problem, "reason": spoken(problem["reason"], topic)} for problem in error.details.get("problems", ())
+        {**problem, "reason": fill_topic(problem["reason"], topic)} for problem in error.details.get("problems", ())
     ]
     if problems:
         error.details = {**error.details, "problems": problems}

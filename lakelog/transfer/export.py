@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from lakelog.delta import frames, past
-from lakelog.delta.statement import writing
+from lakelog.delta.statement import use_writer_conf
 from lakelog.errors import Conflict, InvalidRequest, OffsetOutOfRange
 from lakelog.latest import erased, evolution, merge, silver
 from lakelog.latest.progress import Progress
 from lakelog.log.tail import LogEnd
 from lakelog.model.log_state import CONFIGURE, TRUNCATE
-from lakelog.model.positions import SnapshotPlace, usable
+from lakelog.model.positions import SnapshotPosition, find_usable_snapshots
 from lakelog.model.topic_log import TopicLog
 from lakelog.reader_results import Exported
 from lakelog.transfer import exports, manifest
@@ -22,7 +22,14 @@ if TYPE_CHECKING:
 
 
 def export(
-    log: TopicLog, directory: str, place: SnapshotPlace, merged: Progress, stored: DataFrame, end: LogEnd, *, now: int
+    log: TopicLog,
+    directory: str,
+    place: SnapshotPosition,
+    merged: Progress,
+    stored: DataFrame,
+    end: LogEnd,
+    *,
+    now: int,
 ) -> Exported:
     """Export a topic to a directory that is new, empty, or left by an interrupted export.
 
@@ -50,28 +57,35 @@ def export(
             " Try again later. If it was interrupted, the next write will finish it."
         )
     merge.require_same_log(log, merged, end)
-    if not usable({index: tail.state for index, tail in end.tails.items()}, end.ends(), [place]):
+    if not find_usable_snapshots({index: tail.state for index, tail in end.tails.items()}, end.ends(), [place]):
         raise OffsetOutOfRange(
             f"{log.name}: {place} cannot be exported: the log no longer contains all later changes. Nothing was"
             " exported. Merge, then export the latest table or a newer snapshot.",
             starts=end.starts(),
             ends=dict(place.ends),
         )
-    if manifest.is_there(directory):
+    if manifest.is_occupied(directory):
         raise InvalidRequest(
             f"{directory} is not empty. Nothing was exported. Use a new or empty directory.", name="NOT_EMPTY"
         )
-    exports.enter(log, directory, now=now)
-    erasures = erased.entries(log.spark, log.root, log.uuid)
+    exports.register(log, directory, now=now)
+    erasures = erased.read_erasures(log.spark, log.root, log.uuid)
     root = directory.rstrip("/")
     # Versions from before an erasure still contain the key.
-    rows, records = erased.without(silver.with_remembered(log, stored), log.uuid, erasures), _tail(log, place, end)
-    with writing(log.spark):
+    rows, records = (
+        erased.exclude_erased(silver.drop_control_rows(log, stored), log.uuid, erasures),
+        _read_log_tail(log, place, end),
+    )
+    with use_writer_conf(log.spark):
         rows.write.mode("overwrite").parquet(f"{root}/{SILVER}")
         records.write.mode("overwrite").parquet(f"{root}/{LOG}")
     written = log.spark.read.schema(rows.schema).parquet(f"{root}/{SILVER}")
     counts = (written.filter("control IS NULL").count(), records.filter("control IS NULL").count())
-    settings = {setting.name: _text(setting.value) for setting in log.config.effective() if setting.origin != "default"}
+    settings = {
+        setting.name: _format_setting(setting.value)
+        for setting in log.config.effective()
+        if setting.origin != "default"
+    }
     states = {
         str(index): {
             "epoch": tail.state.epoch,
@@ -85,8 +99,8 @@ def export(
         for index, tail in sorted(end.tails.items())
     }
     marks = {str(index): [mark.offset, mark.epoch, mark.control] for index, mark in sorted(merged.marks.items())}
-    files = manifest.files(directory)
-    if erased.entries(log.spark, log.root, log.uuid) != erasures:
+    files = manifest.list_files(directory)
+    if erased.read_erasures(log.spark, log.root, log.uuid) != erasures:
         manifest.remove(directory, files)
         raise Conflict(f"{log.name}: a key was erased during the export. Nothing was exported. Run the export again.")
     manifest.write(
@@ -94,7 +108,7 @@ def export(
         Manifest(
             log.name,
             log.uuid,
-            evolution.types_json(log.types.key, log.types.value),
+            evolution.serialize_types(log.types.key, log.types.value),
             log.partitions,
             settings,
             log.rule.to_json(),
@@ -120,17 +134,17 @@ def export(
     )
 
 
-def _text(value: object) -> str:
+def _format_setting(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _tail(log: TopicLog, place: SnapshotPlace, end: LogEnd) -> DataFrame:
+def _read_log_tail(log: TopicLog, place: SnapshotPosition, end: LogEnd) -> DataFrame:
     """Read bronze's records and batch rows from the snapshot's end offsets to the log end."""
     from pyspark.sql import functions as F
 
     spans = [(index, place.ends[index], tail.end) for index, tail in sorted(end.tails.items())]
-    limits = frames.small_frame(log.spark, "l_partition INT, l_start BIGINT, l_end BIGINT", spans)
-    rows = past.pinned(log.spark, log.table, end.version).filter(F.col("segment") >= 0)
+    limits = frames.create_local_frame(log.spark, "l_partition INT, l_start BIGINT, l_end BIGINT", spans)
+    rows = past.read_pinned(log.spark, log.table, end.version).filter(F.col("segment") >= 0)
     inside = (
         (F.col("partition") == F.col("l_partition"))
         & (F.col("offset") >= F.col("l_start"))

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.cleaning_results import Holder
 from lakelog.delta import frames, tables
-from lakelog.delta.errors import first_line
-from lakelog.delta.lock import held
+from lakelog.delta.errors import summarize_error
+from lakelog.delta.lock import table_lock
 from lakelog.delta.small_table import SmallTable
-from lakelog.delta.statement import interpreted, writing
+from lakelog.delta.statement import disable_codegen, use_writer_conf
 from lakelog.errors import Conflict, NotFound
-from lakelog.latest.erased import digest_sql
+from lakelog.latest.erased import build_key_digest_sql
 from lakelog.model.names import TableRef
 from lakelog.model.records import as_datetime
 from lakelog.model.topic_log import TopicLog
@@ -35,19 +35,19 @@ REMEDY = "Remove the directory, or make it readable and writable and run erase a
 
 
 @dataclass(frozen=True)
-class InExports:
+class ExportOccurrences:
     """The number of rows of a key in a topic's exports, and the exports that could not be searched or rewritten."""
 
     rows: int
     held: Sequence[Holder]
 
 
-def table_of(root: str) -> TableRef:
+def get_table(root: str) -> TableRef:
     """Return the lake's exports table."""
     return TableRef.of(root, "_lakelog", "exports")
 
 
-def enter(log: TopicLog, directory: str, *, now: int) -> None:
+def register(log: TopicLog, directory: str, *, now: int) -> None:
     """Register an export before it is written, with one small MERGE. The first call creates the table.
 
     Raises:
@@ -55,114 +55,116 @@ def enter(log: TopicLog, directory: str, *, now: int) -> None:
     """
     row = (log.uuid, log.name, directory, as_datetime(now))
     clauses = "WHEN MATCHED THEN UPDATE SET t.exported_at = s.exported_at WHEN NOT MATCHED THEN INSERT *"
-    _stored(log).merge(log.spark, [row], on="t.uuid = s.uuid AND t.directory = s.directory", clauses=clauses)
+    _open_table(log).merge(log.spark, [row], on="t.uuid = s.uuid AND t.directory = s.directory", clauses=clauses)
 
 
-def find(log: TopicLog, digest: str) -> InExports:
+def find_key(log: TopicLog, digest: str) -> ExportOccurrences:
     """Count a key's rows by scanning the key column of the topic's exports."""
-    return _each(log, lambda directory, metadata: sum(rows for rows, _ in _held(log, directory, digest).values()))
+    return _visit_exports(
+        log, lambda directory, metadata: sum(rows for rows, _ in _count_key_rows(log, directory, digest).values())
+    )
 
 
-def remove(log: TopicLog, digest: str) -> InExports:
+def erase_key(log: TopicLog, digest: str) -> ExportOccurrences:
     """Remove a key from the topic's exports. Idempotent.
 
     Cost: scans the keys of all exports, then rewrites and checksums those that contain the key.
     """
     # The lock only works on a local disk. Elsewhere, a second process notices the missing files and reports them.
-    with held(log.spark, table_of(log.root)):
-        return _each(log, lambda directory, metadata: _without(log, directory, metadata, digest))
+    with table_lock(log.spark, get_table(log.root)):
+        return _visit_exports(log, lambda directory, metadata: _rewrite_without_key(log, directory, metadata, digest))
 
 
-def _stored(log: TopicLog) -> SmallTable:
-    return SmallTable(table_of(log.root), COLUMNS)
+def _open_table(log: TopicLog) -> SmallTable:
+    return SmallTable(get_table(log.root), COLUMNS)
 
 
-def _directories(log: TopicLog) -> list[str]:
+def _list_directories(log: TopicLog) -> list[str]:
     from pyspark.sql import functions as F
 
-    rows = _stored(log).read(log.spark)
+    rows = _open_table(log).read(log.spark)
     if rows is None:
         return []
-    with tables.door(table_of(log.root)), interpreted(log.spark):
+    with tables.translate_errors(get_table(log.root)), disable_codegen(log.spark):
         return sorted(row[0] for row in rows.filter(F.col("uuid") == log.uuid).select("directory").collect())
 
 
-def _each(log: TopicLog, action: Callable[[str, Manifest], int]) -> InExports:
+def _visit_exports(log: TopicLog, action: Callable[[str, Manifest], int]) -> ExportOccurrences:
     """Sum ``action`` over the existing exports. Report incomplete or unreadable ones, which may contain any key."""
     rows, unsearched = 0, []
-    for directory in _directories(log):
+    for directory in _list_directories(log):
         try:
             metadata = manifest.read(directory)
             rows += action(directory, metadata) if metadata.uuid == log.uuid else 0
         except NotFound:
-            leftovers = manifest.files(directory)
+            leftovers = manifest.list_files(directory)
             if leftovers:
                 remedy = "Export to it again, or remove the directory."
                 unsearched.append(
                     Holder(f"the export {directory}, which is incomplete: not searched", len(leftovers), None, remedy)
                 )
         except Exception as error:
-            where = f"the export {directory}, which could not be searched or rewritten: {first_line(error)}"
+            where = f"the export {directory}, which could not be searched or rewritten: {summarize_error(error)}"
             unsearched.append(Holder(where, None, None, REMEDY))
-    return InExports(rows, unsearched)
+    return ExportOccurrences(rows, unsearched)
 
 
-def _rows(log: TopicLog, directory: str, part: str) -> DataFrame:
+def _read_part(log: TopicLog, directory: str, part: str) -> DataFrame:
     return log.spark.read.parquet(f"{directory.rstrip('/')}/{part}")
 
 
-def _is_key(log: TopicLog, digest: str) -> str:
-    return f"{digest_sql(log.uuid, log.types.key)} = '{digest}'"
+def _build_key_condition(log: TopicLog, digest: str) -> str:
+    return f"{build_key_digest_sql(log.uuid, log.types.key)} = '{digest}'"
 
 
-def _held(log: TopicLog, directory: str, digest: str) -> dict[str, tuple[int, int]]:
+def _count_key_rows(log: TopicLog, directory: str, digest: str) -> dict[str, tuple[int, int]]:
     """Count the key's rows in the silver and log parts, as (all rows, rows included in the manifest's counts)."""
     from pyspark.sql import functions as F
 
     counts = {}
     for part in (SILVER, LOG):
-        hits = _rows(log, directory, part).filter(_is_key(log, digest))
-        sums = frames.sums(hits, held=F.lit(1), counted=F.when(F.col("control").isNull(), 1).otherwise(0))
+        hits = _read_part(log, directory, part).filter(_build_key_condition(log, digest))
+        sums = frames.sum_columns(hits, held=F.lit(1), counted=F.when(F.col("control").isNull(), 1).otherwise(0))
         counts[part] = (sums["held"], sums["counted"])
     return counts
 
 
-def _without(log: TopicLog, directory: str, metadata: Manifest, digest: str) -> int:
+def _rewrite_without_key(log: TopicLog, directory: str, metadata: Manifest, digest: str) -> int:
     """Rewrite an export without a key. Return the number of rows removed.
 
     Missing and modified files keep their manifest entries, so that imports still reject a damaged export.
     """
     listed_paths = {file.path for file in metadata.files}
-    present = set(manifest.files(directory))
+    present = set(manifest.list_files(directory))
     # Remove the leftovers of an interrupted erasure.
     manifest.remove(directory, [file for file in present if file.path not in listed_paths])
-    counts = _held(log, directory, digest)
+    counts = _count_key_rows(log, directory, digest)
     changed = [part for part, (rows, _) in counts.items() if rows]
     if not changed:
         return 0
     for part in changed:
-        kept = _rows(log, directory, part).filter(f"NOT {_is_key(log, digest)}")
-        with writing(log.spark):
+        kept = _read_part(log, directory, part).filter(f"NOT {_build_key_condition(log, digest)}")
+        with use_writer_conf(log.spark):
             kept.write.mode("append").parquet(f"{directory.rstrip('/')}/{part}")
     old = [file for file in metadata.files if file.path.split("/")[0] in changed]
     retained = [file for file in metadata.files if file not in old or file not in present]
-    new = [file for file in manifest.files(directory) if file.path not in listed_paths]
+    new = [file for file in manifest.list_files(directory) if file.path not in listed_paths]
     updated = replace(
         metadata,
         files=sorted([*retained, *new], key=lambda file: file.path),
         rows=metadata.rows - counts[SILVER][1],
         records=metadata.records - counts[LOG][1],
-        states={index: _with_holes(state) for index, state in metadata.states.items()}
+        states={index: _mark_cleaned(state) for index, state in metadata.states.items()}
         if LOG in changed
         else metadata.states,
     )
     manifest.write(directory, updated)
-    if not {*new, *present.intersection(retained)} <= set(manifest.files(directory)):
+    if not {*new, *present.intersection(retained)} <= set(manifest.list_files(directory)):
         raise Conflict(f"{directory}: another process modified this export at the same time.")
     manifest.remove(directory, old)
     return sum(rows for rows, _ in counts.values())
 
 
-def _with_holes(state: Mapping[str, Any]) -> dict[str, Any]:
+def _mark_cleaned(state: Mapping[str, Any]) -> dict[str, Any]:
     """Mark a partition as missing records at any offset, so that consumers below its end must bootstrap again."""
     return {**state, "cleaned": state["end"], "deletes_from": state["end"]}

@@ -8,14 +8,14 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.delta import table_properties, tables
-from lakelog.delta.lock import held
+from lakelog.delta.lock import table_lock
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, PARTITIONS, PREFIX, TYPES
 from lakelog.errors import Damaged, InvalidRequest
 from lakelog.latest import erased, silver
 from lakelog.latest.erased import Erasure
-from lakelog.latest.progress import Mark, Progress
+from lakelog.latest.progress import PartitionProgress, Progress
 from lakelog.log import bronze
-from lakelog.log.rows import schema
+from lakelog.log.rows import build_log_schema
 from lakelog.model import config
 from lakelog.model.config import TopicConfig
 from lakelog.model.log_state import PartitionState
@@ -45,7 +45,7 @@ def load(
 
     Silver is written first. The topic exists once the log is committed; before that, a retry starts over. Of two
     concurrent imports, only one creates the log. Without a lock, the loser may overwrite the winner's latest table,
-    which `create.bring_back` then recovers.
+    which `create.recover_latest_table` then recovers.
 
     Args:
         spark: the session.
@@ -63,26 +63,28 @@ def load(
 
     Cost: reads every file twice (once for its checksum) and writes both tables once.
     """
-    manifest.check(directory, metadata)
+    manifest.verify_files(directory, metadata)
     table = TableRef.of(root, name, "bronze")
     # If locks are available, a concurrent import waits here, then finds the log and changes nothing.
-    with held(spark, table, creating=True):
-        create.refuse_foreign(spark, root, name)
+    with table_lock(spark, table, creating=True):
+        create.require_names_available(spark, root, name)
         if table_properties.read(spark, table) is not None:
             raise InvalidRequest(
                 f"The topic {name} already exists in {root}. Import under another name.", name="TOPIC_ALREADY_EXISTS"
             )
-        log = _log(spark, root, name, metadata, defaults)
-        erasures = erased.entries(spark, root, metadata.uuid)
-        state = _progress(metadata, log.uuid)
-        version = _latest(log, directory, metadata, state, erasures, now=now)
+        log = _build_topic_log(spark, root, name, metadata, defaults)
+        erasures = erased.read_erasures(spark, root, metadata.uuid)
+        state = _build_progress(metadata, log.uuid)
+        version = _create_silver(log, directory, metadata, state, erasures, now=now)
         states = {
-            int(index): _state(int(index), exported_state, state.next[int(index)], log.uuid, holes=bool(erasures))
+            int(index): _build_partition_state(
+                int(index), exported_state, state.next[int(index)], log.uuid, holes=bool(erasures)
+            )
             for index, exported_state in metadata.states.items()
         }
-        records = spark.read.schema(schema(log.types)).parquet(f"{directory.rstrip('/')}/{LOG}")
-        records = erased.without(records, metadata.uuid, erasures)
-        properties = {**_properties(metadata, log.uuid), create.IMPORTED: f"{version} {metadata.identity}"}
+        records = spark.read.schema(build_log_schema(log.types)).parquet(f"{directory.rstrip('/')}/{LOG}")
+        records = erased.exclude_erased(records, metadata.uuid, erasures)
+        properties = {**_build_properties(metadata, log.uuid), create.IMPORTED: f"{version} {metadata.identity}"}
         bronze.create(
             spark,
             table,
@@ -91,30 +93,32 @@ def load(
             now=now,
             properties=properties,
             states=states,
-            rows=_renumbered(log, records, metadata.version),
+            rows=_renumber_versions(log, records, metadata.version),
         )
 
 
-def _latest(
+def _create_silver(
     log: TopicLog, directory: str, metadata: Manifest, state: Progress, erasures: Sequence[Erasure], *, now: int
 ) -> int:
     """Create silver, replacing one left by an interrupted import. Return its version."""
-    silver_schema = silver.schema(log.types.key, log.types.value, log.rule.version_type(log.types.value))
+    silver_schema = silver.build_latest_schema(log.types.key, log.types.value, log.rule.version_type(log.types.value))
     # Older exports have no ``control`` column. It is read as NULL.
     latest = log.spark.read.schema(silver_schema).parquet(f"{directory.rstrip('/')}/{SILVER}")
-    rows = erased.without(latest, metadata.uuid, erasures).unionAll(silver.control_frame(log, state, now))
+    rows = erased.exclude_erased(latest, metadata.uuid, erasures).unionAll(silver.build_progress_frame(log, state, now))
     exists = table_properties.read(log.spark, log.silver) is not None
     return tables.create(
         rows,
         log.silver,
         partitioned_by=("bucket",),
-        properties=silver.table_settings(log),
+        properties=silver.build_table_properties(log),
         replace=exists,
         user_metadata=state.to_commit_metadata(),
     )
 
 
-def _log(spark: SparkSession, root: str, name: str, metadata: Manifest, defaults: Mapping[str, str]) -> TopicLog:
+def _build_topic_log(
+    spark: SparkSession, root: str, name: str, metadata: Manifest, defaults: Mapping[str, str]
+) -> TopicLog:
     from pyspark.sql.types import StructType
 
     record_schema = StructType.fromJson(json.loads(metadata.types))
@@ -129,13 +133,13 @@ def _log(spark: SparkSession, root: str, name: str, metadata: Manifest, defaults
             f"{manifest.NAME}: the settings give the ordering rule {rule}, but the rows were merged under a different"
             " one. Nothing was imported."
         )
-    bronze_table, silver_table = create.topic_tables(root, name)
+    bronze_table, silver_table = create.get_topic_tables(root, name)
     return TopicLog(
         name, root, str(uuid.uuid4()), spark, bronze_table, silver_table, types, metadata.partitions, settings, rule
     )
 
 
-def _properties(metadata: Manifest, identity: str) -> dict[str, str]:
+def _build_properties(metadata: Manifest, identity: str) -> dict[str, str]:
     return {
         FORMAT: str(FORMAT_VERSION),
         IDENTITY: identity,
@@ -145,15 +149,19 @@ def _properties(metadata: Manifest, identity: str) -> dict[str, str]:
     }
 
 
-def _progress(metadata: Manifest, identity: str) -> Progress:
+def _build_progress(metadata: Manifest, identity: str) -> Progress:
     """Return the exported merge progress with the new topic's UUID."""
     marks = {}
     for index, (offset, epoch, control) in metadata.marks.items():
-        marks[int(index)] = Mark(offset, epoch, json.dumps({**json.loads(control), "topic": identity}, sort_keys=True))
+        marks[int(index)] = PartitionProgress(
+            offset, epoch, json.dumps({**json.loads(control), "topic": identity}, sort_keys=True)
+        )
     return Progress(marks)
 
 
-def _state(partition: int, exported: Mapping[str, object], start: int, identity: str, *, holes: bool) -> PartitionState:
+def _build_partition_state(
+    partition: int, exported: Mapping[str, object], start: int, identity: str, *, holes: bool
+) -> PartitionState:
     """Build a partition's state, with the log starting at the snapshot's end.
 
     The entire log counts as cleaned if keys were erased (``holes``), or if an older export has no ``cleaned`` offset.
@@ -176,11 +184,11 @@ def _state(partition: int, exported: Mapping[str, object], start: int, identity:
     )
 
 
-def _renumbered(log: TopicLog, rows: DataFrame, version: int) -> DataFrame:
+def _renumber_versions(log: TopicLog, rows: DataFrame, version: int) -> DataFrame:
     """Shift the table versions in batch rows below zero, so that they sort before all versions of the new table."""
     from pyspark.sql import functions as F
 
     after = F.get_json_object("control", "$.after").cast("bigint") - F.lit(version + 2)
     shifted = F.regexp_replace("control", F.lit(r'"after": -?\d+'), F.concat(F.lit('"after": '), after.cast("string")))
     control = F.when(F.col("control").isNotNull(), shifted).alias("control")
-    return rows.select(*[control if name == "control" else F.col(name) for name in schema(log.types).names])
+    return rows.select(*[control if name == "control" else F.col(name) for name in build_log_schema(log.types).names])

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from lakelog.delta.filesystem import filesystem
+from lakelog.delta.filesystem import open_filesystem
 from lakelog.errors import Damaged, InvalidConfig, NotFound
 
 NAME = "manifest.json"
@@ -103,7 +103,7 @@ def read(directory: str) -> Manifest:
         NotFound: the directory is not an export, or the export was interrupted.
         Damaged: the manifest is invalid.
     """
-    store, root = filesystem(directory)
+    store, root = open_filesystem(directory)
     try:
         with store.open_input_stream(f"{root.rstrip('/')}/{NAME}") as stream:
             return Manifest.from_json(stream.read())
@@ -116,16 +116,16 @@ def read(directory: str) -> Manifest:
 
 def write(directory: str, manifest: Manifest) -> None:
     """Write the manifest atomically, by renaming a temporary file."""
-    store, root = filesystem(directory)
+    store, root = open_filesystem(directory)
     path = f"{root.rstrip('/')}/{NAME}"
     with store.open_output_stream(f"{path}.new") as stream:
         stream.write(manifest.to_json().encode())
     store.move(f"{path}.new", path)
 
 
-def is_there(directory: str) -> bool:
+def is_occupied(directory: str) -> bool:
     """Return whether a directory contains anything other than the leftovers of an interrupted export."""
-    store, root = filesystem(directory)
+    store, root = open_filesystem(directory)
     from pyarrow import fs
 
     entries = store.get_file_info(fs.FileSelector(root, allow_not_found=True))
@@ -133,11 +133,11 @@ def is_there(directory: str) -> bool:
     return NAME in names or bool(names - {SILVER, LOG, f"{NAME}.new"})
 
 
-def files(directory: str) -> list[File]:
+def list_files(directory: str) -> list[File]:
     """List an export's data files, sorted by path. Each file is read to compute its checksum."""
     from pyarrow import fs
 
-    store, root = filesystem(directory)
+    store, root = open_filesystem(directory)
     data_files = []
     for part in (SILVER, LOG):
         for entry in store.get_file_info(
@@ -156,7 +156,7 @@ def files(directory: str) -> list[File]:
 
 def remove(directory: str, data_files: Sequence[File]) -> None:
     """Delete data files and their Hadoop ``.crc`` files, if they exist."""
-    store, root = filesystem(directory)
+    store, root = open_filesystem(directory)
     for file in data_files:
         folder, name = f"{root.rstrip('/')}/{file.path}".rsplit("/", 1)
         for path in (f"{folder}/{name}", f"{folder}/.{name}.crc"):
@@ -164,9 +164,9 @@ def remove(directory: str, data_files: Sequence[File]) -> None:
                 store.delete_file(path)
 
 
-def check(directory: str, manifest: Manifest) -> None:
+def verify_files(directory: str, manifest: Manifest) -> None:
     """Compare the data files with the manifest, and raise `Damaged` if any is missing, modified or unlisted."""
-    expected, actual = {file.path: file for file in manifest.files}, {file.path: file for file in files(directory)}
+    expected, actual = {file.path: file for file in manifest.files}, {file.path: file for file in list_files(directory)}
     problems = [f"{path} is missing" for path in expected.keys() - actual.keys()] + [
         f"{path} is not in the manifest" for path in actual.keys() - expected.keys()
     ]

@@ -7,7 +7,7 @@ import multiprocessing
 from concurrent.futures import ProcessPoolExecutor
 
 from tests.benchmarks import append, clean, debezium, first, gate, merge, reads, snapshots
-from tests.benchmarks.table import head
+from tests.benchmarks.table import print_heading
 
 
 def main() -> None:
@@ -42,7 +42,7 @@ def main() -> None:
     changes.add_argument("--messages", type=int, default=1_000_000, help="messages to decode (default 1000000)")
     changes.add_argument("--repeats", type=int, default=3, help="loads of each kind (default 3)")
     options = parser.parse_args()
-    head()
+    print_heading()
     if options.what in ("debezium", "all"):
         # The driver's memory is fixed when its JVM starts, so this benchmark gets its own process.
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:

@@ -42,32 +42,34 @@ import pyarrow
 from pyarrow import parquet
 
 from tests.benchmarks import job
-from tests.benchmarks.measure import cpu_seconds
+from tests.benchmarks.measure import read_cpu_seconds
 from tests.benchmarks.table import Line, show
 
-HUNDRED = 100
+SMALL_BATCH = 100
 TITLES = {
     "job": "Append of a million records, in a new process",
     "million": "Append of a million records, repeated in one process",
-    "small": f"Append of {HUNDRED} records",
+    "small": f"Append of {SMALL_BATCH} records",
 }
 # Rounds that are not counted, while the JVM compiles Spark's planner.
 WARM_UP = 8
 
 
-def timed(work: Callable[[], object]) -> tuple[float, float]:
+def time_call(work: Callable[[], object]) -> tuple[float, float]:
     """Run a function, and return the CPU seconds of all processes and the wall seconds."""
-    cpu, wall = cpu_seconds(), time.perf_counter()
+    cpu, wall = read_cpu_seconds(), time.perf_counter()
     work()
-    return cpu_seconds() - cpu, time.perf_counter() - wall
+    return read_cpu_seconds() - cpu, time.perf_counter() - wall
 
 
-def in_turn(variants: dict[str, Callable[[], object]], rounds: int, warm_up: int) -> dict[str, tuple[float, float]]:
+def measure_variants(
+    variants: dict[str, Callable[[], object]], rounds: int, warm_up: int
+) -> dict[str, tuple[float, float]]:
     """Run all variants in each round, and return their median CPU and wall seconds after the warm-up."""
     samples: dict[str, list[tuple[float, float]]] = {name: [] for name in variants}
     for number in range(rounds + warm_up):
         for name, work in variants.items():
-            sample = timed(work)
+            sample = time_call(work)
             if number >= warm_up:
                 samples[name].append(sample)
     return {
@@ -76,15 +78,15 @@ def in_turn(variants: dict[str, Callable[[], object]], rounds: int, warm_up: int
     }
 
 
-def long_log(table: Path, commits: int, start_ms: int) -> None:
+def write_long_log(table: Path, commits: int, start_ms: int) -> None:
     """Write single-record commits to a new one-partition log in lakelog's format, every tenth with a token.
 
     The files are written directly, because delta-rs needs at least a sixth of a second per commit.
     """
     from deltalake import DeltaTable
 
-    from lakelog.log.notes import note
-    from lakelog.log.rows import control_row
+    from lakelog.log.notes import build_metadata
+    from lakelog.log.rows import build_control_row
     from lakelog.log.tokens import Token
 
     schema = pyarrow.schema(DeltaTable(table).schema().to_arrow())
@@ -93,7 +95,7 @@ def long_log(table: Path, commits: int, start_ms: int) -> None:
     for offset in range(commits):
         batch, stamp, version = f"{offset:032x}", (start_ms + offset) * 1000, offset + 1
         rows = [
-            control_row(
+            build_control_row(
                 0, 0, offset, 0, {"type": "batch", "octets": 20 * version, "first": start_ms, "records": 1}, batch
             )
         ]
@@ -117,7 +119,7 @@ def long_log(table: Path, commits: int, start_ms: int) -> None:
             "operationParameters": {"mode": "Append"},
             "engineInfo": "benchmark",
         }
-        commit_info["userMetadata"] = note("append", batch=batch, checked=offset, ends={0: version})
+        commit_info["userMetadata"] = build_metadata("append", batch=batch, checked=offset, ends={0: version})
         actions: list[dict] = [{"commitInfo": commit_info}]
         for (partition, segment), file_rows in rows_by_segment.items():
             path = f"partition={partition}/segment={segment}/part-{version:020}.parquet"
@@ -144,7 +146,7 @@ def long_log(table: Path, commits: int, start_ms: int) -> None:
     DeltaTable(table).create_checkpoint()
 
 
-def million(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
+def measure_large_appends(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
     """Measure a plain Delta append of a million records, and lakelog's from a DataFrame and from files."""
     from lakelog import Lake, local_session
 
@@ -160,10 +162,10 @@ def million(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
         "lakelog append": lambda: topic.append(frame),
         "lakelog append of the files": lambda: topic.append(str(folder / "input"), format="parquet"),
     }
-    return in_turn(variants, rounds, WARM_UP)
+    return measure_variants(variants, rounds, WARM_UP)
 
 
-def small(folder: Path, rounds: int, lengths: Sequence[int]) -> dict[str, tuple[float, float]]:
+def measure_small_appends(folder: Path, rounds: int, lengths: Sequence[int]) -> dict[str, tuple[float, float]]:
     """Measure batches of 100 records on logs with the given numbers of commits."""
     from lakelog import Lake, local_session
 
@@ -174,13 +176,15 @@ def small(folder: Path, rounds: int, lengths: Sequence[int]) -> dict[str, tuple[
         name = f"{length} commits" if length else "empty"
         topic = lake.create_topic(f"t_{length}", key="STRING", value="STRING")
         if length:
-            took = timed(
-                lambda length=length: long_log(folder / "lake" / f"t_{length}" / "bronze", length, 1_700_000_000_000)
+            took = time_call(
+                lambda length=length: write_long_log(
+                    folder / "lake" / f"t_{length}" / "bronze", length, 1_700_000_000_000
+                )
             )
             sys.stderr.write(f"a log of {length} commits built in {took[1]:.0f} s\n")
         ends = dict(topic.ends())
         frame = spark.createDataFrame(
-            pyarrow.table({"key": [f"k{i}" for i in range(HUNDRED)], "value": ["v" * 100] * HUNDRED})
+            pyarrow.table({"key": [f"k{i}" for i in range(SMALL_BATCH)], "value": ["v" * 100] * SMALL_BATCH})
         )
 
         def write(kind: str, topic=topic, ends=ends, frame=frame) -> None:
@@ -192,7 +196,7 @@ def small(folder: Path, rounds: int, lengths: Sequence[int]) -> dict[str, tuple[
 
         for kind in ("unconditional", "conditional", "token"):
             variants[f"{kind}, {name}"] = lambda kind=kind, write=write: write(kind)
-    return in_turn(variants, rounds, WARM_UP)
+    return measure_variants(variants, rounds, WARM_UP)
 
 
 def main(rounds: int, commits: int) -> None:
@@ -203,7 +207,7 @@ def main(rounds: int, commits: int) -> None:
             folder = root / case
             folder.mkdir()
             if case == "job":
-                results = job.measured(folder, min(rounds, 5))
+                results = job.measure_jobs(folder, min(rounds, 5))
             else:
                 lengths = ["0", str(commits)] if case == "small" else []
                 command = [sys.executable, "-m", "tests.benchmarks.append", case, str(folder), str(rounds), *lengths]
@@ -226,5 +230,7 @@ if __name__ == "__main__":
         int(sys.argv[3]),
         [int(length) for length in sys.argv[4:]],
     )
-    answers = million(where, times) if chosen == "million" else small(where, times, lengths)
+    answers = (
+        measure_large_appends(where, times) if chosen == "million" else measure_small_appends(where, times, lengths)
+    )
     sys.stdout.write(json.dumps(answers) + "\n")

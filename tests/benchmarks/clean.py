@@ -14,7 +14,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.benchmarks.measure import Peak, measured
+from tests.benchmarks.measure import PeakMemory, measure_block
 from tests.benchmarks.table import Line, show
 
 KEYS, COPIES, APPENDS = 1_250_000, 4, 8
@@ -24,8 +24,8 @@ def run(folder: Path, rounds: int, scale: float) -> dict[str, list[float]]:
     """Return the CPU seconds of each step and the peak memory, per round."""
     from lakelog import Lake, local_session
     from lakelog.cleaning import clean, dropping
-    from lakelog.latest.progress import progress
-    from lakelog.log.tail import log_end
+    from lakelog.latest.progress import read_progress
+    from lakelog.log.tail import read_log_end
 
     spark = local_session(master="local[2]", memory="4g")
     keys = int(KEYS * scale)
@@ -59,17 +59,17 @@ def run(folder: Path, rounds: int, scale: float) -> dict[str, list[float]]:
             str(path) for path in sorted(table.glob("partition=0/segment=*")) if int(path.name.partition("=")[2]) >= 0
         ][:-1]
         metrics: dict[str, dict[str, float]] = {name: {} for name in ("copy", "plan", "rewrite")}
-        with measured(table, metrics["copy"]):
+        with measure_block(table, metrics["copy"]):
             spark.read.parquet(*records).write.option("compression", "zstd").parquet(str(folder / f"copy{number}"))
-        peak = Peak()
+        peak = PeakMemory()
         log, now = topic.log, topic.clock()
-        with measured(table, metrics["plan"]):
-            end = log_end(log, pin=True)
-            state = progress(log, from_rows=True)
-            rows = clean.winners_of(log, state, end, ahead=False)
+        with measure_block(table, metrics["plan"]):
+            end = read_log_end(log, pin=True)
+            state = read_progress(log, from_rows=True)
+            rows = clean.load_winners(log, state, end, ahead=False)
             plan = clean.plan(log, end, rows, merged=state.next, force=True, max_bytes=None, now=now)
-        groups = clean.groups(plan.segments_to_rewrite, clean.GROUP_OCTETS, clean.GROUP_SEGMENTS)
-        with measured(table, metrics["rewrite"]):
+        groups = clean.group_segments(plan.segments_to_rewrite, clean.MAX_COMMIT_BYTES, clean.MAX_COMMIT_SEGMENTS)
+        with measure_block(table, metrics["rewrite"]):
             for group in groups:
                 dropping.rewrite(log, rows, end, group, plan.to, now=now)
         top = peak.stop()

@@ -11,17 +11,17 @@ import sys
 from pathlib import Path
 
 from lakelog import Lake, local_session
-from tests.benchmarks.measure import Peak, measured
+from tests.benchmarks.measure import PeakMemory, measure_block
 
 NAIVE = "WHEN MATCHED AND s.version > t.version THEN UPDATE SET * WHEN NOT MATCHED THEN INSERT *"
 
 
-def say(line: str) -> None:
+def print_progress(line: str) -> None:
     """Print progress to stderr."""
     sys.stderr.write(f"  {sys.argv[1]} {line}\n")
 
 
-def recipe(spark, data: Path, work: Path, batches: list[str], *, expert: bool) -> list[dict]:
+def run_plain_merge(spark, data: Path, work: Path, batches: list[str], *, expert: bool) -> list[dict]:
     """Deduplicate with row_number, then MERGE. ``expert`` adds deletion vectors, a broadcast and fewer partitions."""
     table = work / "table"
     writer = spark.read.parquet(str(data / "base")).select("key", "payload", "version").write.format("delta")
@@ -33,7 +33,7 @@ def recipe(spark, data: Path, work: Path, batches: list[str], *, expert: bool) -
     for name in batches:
         metrics: dict = {"batch": name}
         previous = previous if name == "again" else name
-        with measured(table, metrics):
+        with measure_block(table, metrics):
             spark.read.parquet(str(data / previous)).createOrReplaceTempView("batch")
             numbered = "SELECT *, row_number() OVER (PARTITION BY key ORDER BY version DESC, id DESC) r FROM batch"
             source = f"SELECT key, payload, version FROM ({numbered}) WHERE r = 1"
@@ -43,7 +43,7 @@ def recipe(spark, data: Path, work: Path, batches: list[str], *, expert: bool) -
                 spark.sql(source).createOrReplaceTempView("winners")
             spark.sql(f"MERGE INTO delta.`{table}` t USING winners s ON t.key = s.key {NAIVE}").collect()
         results.append(metrics)
-        say(f"{name}: {metrics['cpu_s']} CPU-s")
+        print_progress(f"{name}: {metrics['cpu_s']} CPU-s")
     spark.read.format("delta").load(str(table)).select("key", "payload", "version").write.parquet(str(work / "final"))
     return results
 
@@ -63,16 +63,16 @@ def lakelog(spark, data: Path, work: Path, batches: list[str], *, vectors: bool)
         appended: dict = {}
         # "again" repeats the previous call with the same token.
         previous = previous if name == "again" else name
-        with measured(work / "lake" / "t" / "bronze", appended):
+        with measure_block(work / "lake" / "t" / "bronze", appended):
             result = topic.append(
                 spark.read.parquet(str(data / previous)).orderBy("id").selectExpr(*shape), token=previous
             )
         assert result.repeated == (name == "again") and bool(appended["written_mb"]) != result.repeated
         metrics["append_cpu_s"] = appended["cpu_s"]
-        with measured(silver, metrics):
+        with measure_block(silver, metrics):
             metrics["merged"] = topic.merge().to_dict()
         results.append(metrics)
-        say(f"{name}: {metrics['cpu_s']} CPU-s")
+        print_progress(f"{name}: {metrics['cpu_s']} CPU-s")
     topic.rows().filter("NOT tombstone").selectExpr("key", "value.payload", "value.version").write.parquet(
         str(work / "final")
     )
@@ -89,10 +89,10 @@ def main() -> None:
     )
     spark = local_session(master="local[2]", memory="6g", config=plain)
     spark.range(1000).selectExpr("sum(id)").collect()
-    peak = Peak()
+    peak = PeakMemory()
     run = {
-        "naive": lambda: recipe(spark, Path(data), Path(work), batches, expert=False),
-        "expert": lambda: recipe(spark, Path(data), Path(work), batches, expert=True),
+        "naive": lambda: run_plain_merge(spark, Path(data), Path(work), batches, expert=False),
+        "expert": lambda: run_plain_merge(spark, Path(data), Path(work), batches, expert=True),
         "lakelog": lambda: lakelog(spark, Path(data), Path(work), batches, vectors=False),
         "lakelog-dv": lambda: lakelog(spark, Path(data), Path(work), batches, vectors=True),
     }[name]

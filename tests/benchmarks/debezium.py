@@ -9,7 +9,7 @@ from lakelog import Lake, local_session
 from lakelog.formats.decoding import Decoding
 from lakelog.inputs.kafka import KafkaRecords
 from lakelog.model.changes import POSITION_ORDERING
-from tests.benchmarks.measure import measured
+from tests.benchmarks.measure import measure_block
 from tests.benchmarks.table import Line, show
 from tests.debezium.captures import SCENARIOS
 
@@ -54,11 +54,11 @@ def run_round(spark, source, folder, schemas):
         else f"from_json(string({side}), '{ddl}') AS {side}"
         for side, ddl in (("key", "id BIGINT"), ("value", ENVELOPE))
     ]
-    with measured(folder, baseline):
+    with measure_block(folder, baseline):
         messages.selectExpr(*parsed, "partition", "offset", "timestamp").write.format("delta").save(f"{folder}/plain")
     topic = Lake(spark, f"{folder}/lake").create_topic("orders", key="id BIGINT", value=VALUE, config=POSITION_ORDERING)
     decoding = Decoding.of({"value": "debezium", "decimal.handling.mode": "precise"}, "decode")
-    with measured(folder, ours):
+    with measure_block(folder, ours):
         appended = topic.append(KafkaRecords(messages, decoding))
     assert appended.records == messages.count()
     return baseline, ours

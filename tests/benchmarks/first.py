@@ -25,7 +25,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.benchmarks.measure import measured, tree_bytes
+from tests.benchmarks.measure import list_file_sizes, measure_block
 from tests.benchmarks.merge import make_data
 from tests.benchmarks.table import Line, show
 
@@ -44,9 +44,11 @@ def run(kind: str, data: Path, work: Path) -> dict[str, dict[str, float]]:
     def step(name: str, folder: Path, action: Callable[[], object]) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         metrics[name] = {}
-        with measured(folder, metrics[name]):
+        with measure_block(folder, metrics[name]):
             action()
-        metrics[name]["mb"] = sum(size for path, size in tree_bytes(folder).items() if path.endswith(".parquet")) / 1e6
+        metrics[name]["mb"] = (
+            sum(size for path, size in list_file_sizes(folder).items() if path.endswith(".parquet")) / 1e6
+        )
 
     def record_digest(table: object) -> None:
         row = table.selectExpr("key", *fields).selectExpr(*DIGEST).collect()[0]  # type: ignore[attr-defined]
@@ -94,12 +96,12 @@ def main(keys: int, rounds: int) -> None:
             if any(entry != digests[0] for entry in digests):
                 raise SystemExit(f"The tables differ: {digests}")
         for time, title in (("first", "in a new process"), ("again", "again in that process")):
-            show(f"First load of {keys:,} records, {title}", _lines(samples, time))
+            show(f"First load of {keys:,} records, {title}", _build_lines(samples, time))
     finally:
         shutil.rmtree(root, ignore_errors=True)
 
 
-def _lines(samples: dict[tuple[str, str], list[dict[str, float]]], load: str) -> list[Line]:
+def _build_lines(samples: dict[tuple[str, str], list[dict[str, float]]], load: str) -> list[Line]:
     def compute_medians(kind: str, name: str) -> tuple[float, float, float]:
         runs = samples[kind, f"{name} {load}"]
         cpu, wall, mb = (statistics.median(sample[field] for sample in runs) for field in ("cpu_s", "wall_s", "mb"))

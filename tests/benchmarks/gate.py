@@ -21,7 +21,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.benchmarks.append import in_turn
+from tests.benchmarks.append import measure_variants
 from tests.benchmarks.table import Line, show
 from tests.quality.folders import rows, write
 
@@ -41,7 +41,7 @@ RULES = [
 ]
 
 
-def measured(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
+def measure_rules(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
     """Return the median CPU and wall seconds of each variant."""
     from lakelog import Lake, local_session
 
@@ -74,7 +74,7 @@ def measured(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
         name: lambda target=target, source=source: target.append(str(folder / source), format="parquet")
         for name, (target, source) in topics.items()
     }
-    return in_turn(variants, rounds, WARM_UP)
+    return measure_variants(variants, rounds, WARM_UP)
 
 
 def main(rounds: int) -> None:
@@ -94,4 +94,4 @@ def main(rounds: int) -> None:
 
 
 if __name__ == "__main__":
-    sys.stdout.write(json.dumps(measured(Path(sys.argv[1]), int(sys.argv[2]))) + "\n")
+    sys.stdout.write(json.dumps(measure_rules(Path(sys.argv[1]), int(sys.argv[2]))) + "\n")

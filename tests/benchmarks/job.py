@@ -16,7 +16,7 @@ from pathlib import Path
 import pyarrow
 from pyarrow import parquet
 
-from tests.benchmarks.measure import cpu_seconds
+from tests.benchmarks.measure import read_cpu_seconds
 
 RECORDS = 1_000_000
 
@@ -54,7 +54,7 @@ def run(kind: str, folder: Path) -> None:
         raise SystemExit("jobs/append.py failed")
 
 
-def measured(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
+def measure_jobs(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
     """Run the three jobs alternately, and return their median CPU and wall seconds."""
     write_input(folder / "input")
     samples: dict[str, list[tuple[float, float]]] = {"plain": [], "frame": [], "files": []}
@@ -77,4 +77,4 @@ def measured(folder: Path, rounds: int) -> dict[str, tuple[float, float]]:
 if __name__ == "__main__":
     began = time.perf_counter()
     run(sys.argv[1], Path(sys.argv[2]))
-    sys.stdout.write(json.dumps([cpu_seconds(), time.perf_counter() - began]) + "\n")
+    sys.stdout.write(json.dumps([read_cpu_seconds(), time.perf_counter() - began]) + "\n")

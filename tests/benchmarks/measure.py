@@ -13,7 +13,7 @@ from pathlib import Path
 import psutil
 
 
-def cpu_seconds() -> float:
+def read_cpu_seconds() -> float:
     """Return the CPU time of this process and its descendants, including those that have exited."""
     own = os.times()
     total = own.user + own.system + own.children_user + own.children_system
@@ -24,7 +24,7 @@ def cpu_seconds() -> float:
     return total
 
 
-def tree_bytes(folder: Path) -> dict[str, int]:
+def list_file_sizes(folder: Path) -> dict[str, int]:
     """Return the size of every file under a directory."""
     sizes = {}
     for path, _, files in os.walk(folder):
@@ -34,7 +34,7 @@ def tree_bytes(folder: Path) -> dict[str, int]:
     return sizes
 
 
-def removed_files(table: Path, after: set[str]) -> int:
+def count_removed_files(table: Path, after: set[str]) -> int:
     """Count the data files removed by commits that are not in ``after``, excluding files of control rows."""
     count = 0
     for log in table.glob("_delta_log/*.json"):
@@ -54,7 +54,7 @@ def removed_files(table: Path, after: set[str]) -> int:
     return count
 
 
-class Peak:
+class PeakMemory:
     """The largest resident memory of this process and its children, sampled."""
 
     def __init__(self) -> None:
@@ -78,13 +78,13 @@ class Peak:
 
 
 @contextlib.contextmanager
-def measured(table: Path, metrics: dict[str, float]) -> Iterator[None]:
+def measure_block(table: Path, metrics: dict[str, float]) -> Iterator[None]:
     """Measure the block's work on a table and store the results in ``metrics``."""
-    before, logs = tree_bytes(table), {log.name for log in table.glob("_delta_log/*.json")}
-    cpu, wall = cpu_seconds(), time.perf_counter()
+    before, logs = list_file_sizes(table), {log.name for log in table.glob("_delta_log/*.json")}
+    cpu, wall = read_cpu_seconds(), time.perf_counter()
     yield
     metrics["wall_s"] = round(time.perf_counter() - wall, 2)
-    metrics["cpu_s"] = round(cpu_seconds() - cpu, 2)
-    after = tree_bytes(table)
+    metrics["cpu_s"] = round(read_cpu_seconds() - cpu, 2)
+    after = list_file_sizes(table)
     metrics["written_mb"] = round(sum(size for path, size in after.items() if path not in before) / 1e6, 2)
-    metrics["files_rewritten"] = removed_files(table, logs)
+    metrics["files_rewritten"] = count_removed_files(table, logs)

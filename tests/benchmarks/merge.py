@@ -81,7 +81,7 @@ def run(contender: str, data: Path, work: Path, batches: list[str]) -> dict:
     return json.loads(process.stdout.splitlines()[-1])
 
 
-def same(finals: dict[str, Path]) -> int:
+def require_equal_tables(finals: dict[str, Path]) -> int:
     """Exit unless all final tables are equal, and return their row count."""
     con = duckdb.connect()
     digest = "SELECT count(*), sum(hash(key, payload, version)::HUGEINT) FROM read_parquet('{}/*.parquet')"
@@ -104,7 +104,7 @@ def main(keys: int, sizes: list[int], per_size: int, contenders: list[str]) -> N
             finals[contender] = work / "final"
             for part in ("table", "lake"):
                 shutil.rmtree(work / part, ignore_errors=True)
-        rows = same(finals)
+        rows = require_equal_tables(finals)
         _show(results, keys, rows)
     finally:
         shutil.rmtree(root, ignore_errors=True)

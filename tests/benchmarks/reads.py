@@ -20,8 +20,8 @@ from pathlib import Path
 import psutil
 
 import lakelog
-from tests.benchmarks.append import long_log
-from tests.benchmarks.measure import cpu_seconds
+from tests.benchmarks.append import write_long_log
+from tests.benchmarks.measure import read_cpu_seconds
 from tests.benchmarks.table import Line, show
 
 PR_SET_CHILD_SUBREAPER = 36
@@ -43,21 +43,21 @@ def build(folder: Path, commits: int) -> list[tuple[str, Path, str]]:
         lakes.append((f"{size:,} keys", folder / f"lake_{size}", "t"))
     lake = Lake(spark, str(folder / "lake_long"))
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    long_log(folder / "lake_long" / "t" / "bronze", commits, 1_700_000_000_000)
+    write_long_log(folder / "lake_long" / "t" / "bronze", commits, 1_700_000_000_000)
     topic.merge()
     spark.stop()
     return [*lakes, (f"a log of {commits:,} commits", folder / "lake_long", "t")]
 
 
-def asked(root: Path, command: str, engine: str) -> tuple[float, float]:
+def time_command(root: Path, command: str, engine: str) -> tuple[float, float]:
     """Return a command's CPU and wall seconds. The CPU time includes a JVM that exits after the command."""
     words = [sys.executable, "-m", "lakelog.cli.main", "--root", str(root), *command.split(), "--engine", engine]
     known = {child.pid for child in psutil.Process().children()}
-    cpu, start = cpu_seconds(), time.perf_counter()
+    cpu, start = read_cpu_seconds(), time.perf_counter()
     subprocess.run(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=True, env=dict(os.environ))
     wall = time.perf_counter() - start
     psutil.wait_procs([child for child in psutil.Process().children() if child.pid not in known])
-    return cpu_seconds() - cpu, wall
+    return read_cpu_seconds() - cpu, wall
 
 
 def main(times: int, commits: int) -> None:
@@ -74,7 +74,7 @@ def main(times: int, commits: int) -> None:
                 text = command.format(topic)
                 medians = {}
                 for engine in ("spark", "native"):
-                    samples = [asked(root, text, engine) for _ in range(times)]
+                    samples = [time_command(root, text, engine) for _ in range(times)]
                     medians[engine] = tuple(statistics.median(sample[index] for sample in samples) for index in (0, 1))
                 (base, slow), (cpu, quick) = medians["spark"], medians["native"]
                 lines += [

@@ -13,7 +13,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.benchmarks.measure import measured
+from tests.benchmarks.measure import measure_block
 from tests.benchmarks.table import Line, show
 
 TAIL = 1000
@@ -27,7 +27,9 @@ def main(sizes: list[int], rounds: int) -> None:
     root = Path(tempfile.mkdtemp(prefix="lakelog-bench-"))
     try:
         lake = Lake(local_session(master="local[2]", memory="6g"), str(root / "lake"))
-        samples = {size: of_size(lake, root / "lake", size, 1 if size == WARM else rounds) for size in [WARM, *sizes]}
+        samples = {
+            size: measure_size(lake, root / "lake", size, 1 if size == WARM else rounds) for size in [WARM, *sizes]
+        }
         for step in samples[sizes[0]]:
             lines = []
             for size in sizes:
@@ -41,7 +43,7 @@ def main(sizes: list[int], rounds: int) -> None:
         shutil.rmtree(root, ignore_errors=True)
 
 
-def of_size(lake: object, root: Path, size: int, rounds: int) -> dict[str, list[dict[str, float]]]:
+def measure_size(lake: object, root: Path, size: int, rounds: int) -> dict[str, list[dict[str, float]]]:
     """Return the metrics of each step on a table with ``size`` keys."""
     spark = lake.spark  # type: ignore[attr-defined]
     name = f"keys_{size}"
@@ -52,7 +54,7 @@ def of_size(lake: object, root: Path, size: int, rounds: int) -> dict[str, list[
 
     def step(title: str, action: Callable[[], object]) -> object:
         metrics: dict[str, float] = {}
-        with measured(root / name / "silver", metrics):
+        with measure_block(root / name / "silver", metrics):
             result = action()
         samples.setdefault(title, []).append(metrics)
         return result

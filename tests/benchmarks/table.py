@@ -25,7 +25,7 @@ class Line:
     more: str = ""
 
 
-def machine() -> str:
+def describe_machine() -> str:
     """Describe the hardware and software."""
     import pyspark
 
@@ -33,10 +33,10 @@ def machine() -> str:
     return f"{cores} cores, {memory:.0f} GiB memory, Python {platform.python_version()}, Spark {pyspark.__version__}"
 
 
-def head() -> None:
+def print_heading() -> None:
     """Print the machine description and the column headings."""
     sys.stdout.write(
-        f"Medians of one run on {machine()}; CPU of all processes, Java's start and compiler included.\n\n"
+        f"Medians of one run on {describe_machine()}; CPU of all processes, Java's start and compiler included.\n\n"
     )
     sys.stdout.write(f"{'':{WIDTH}} {'CPU s':>8} {'wall s':>8} {'ratio':>7} {'MB':>8}\n")
     sys.stdout.flush()

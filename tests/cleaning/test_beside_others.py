@@ -9,7 +9,7 @@ import pytest
 from lakelog.cleaning import clean, retention
 from lakelog.errors import Conflict
 from lakelog.log import state
-from tests.interleaving import late
+from tests.interleaving import run_before_first_call
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -21,22 +21,22 @@ AT_ONCE = {"min.cleanable.dirty.ratio": 0}
 LONG = "12345678901234"
 
 
-def put(topic: Topic, *keys: str) -> None:
+def append_records(topic: Topic, *keys: str) -> None:
     topic.append([{"key": key, "value": LONG} for key in keys])
 
 
-def restored(lake: Lake, to: Any, *keys: str) -> None:
+def restore_and_append(lake: Lake, to: Any, *keys: str) -> None:
     """Restore the topic from another handle, then append."""
     other = lake.topic("t")
     other.restore(to)
-    put(other, *keys)
+    append_records(other, *keys)
 
 
-def log_of(topic: Topic) -> list[tuple[str, int]]:
+def read_log(topic: Topic) -> list[tuple[str, int]]:
     return [(row["key"], row["offset"]) for row in topic.read().orderBy("offset").collect()]
 
 
-def keys_of(topic: Topic) -> set[str]:
+def read_keys(topic: Topic) -> set[str]:
     return {row["key"] for row in topic.latest().collect()}
 
 
@@ -49,20 +49,22 @@ def test_stale_log_start_is_rejected_after_restore(
     topic = lake.create_topic(
         "t", key="STRING", value="STRING", config={"cleanup.policy": "compact,delete", "retention.ms": str(DAY)}
     )
-    put(topic, "a", "b")
+    append_records(topic, "a", "b")
     early = topic.merge().version
-    put(topic, *"cdefgh")
+    append_records(topic, *"cdefgh")
     topic.merge()
     topic.roll()
     clock.tick(2 * DAY)
-    late(monkeypatch, retention, "move", lambda: restored(lake, early, "x", "y"))
+    run_before_first_call(
+        monkeypatch, retention, "advance_log_start", lambda: restore_and_append(lake, early, "x", "y")
+    )
     with pytest.raises(Conflict, match="another writer changed the log state"):
         topic.delete_records(0, -1) if verb == "delete_records" else topic.clean()
     topic = lake.topic("t")
     assert (topic.start().offsets, topic.ends()) == ({0: 0}, {0: 4})
-    assert log_of(topic) == [("a", 0), ("b", 1), ("x", 2), ("y", 3)]
+    assert read_log(topic) == [("a", 0), ("b", 1), ("x", 2), ("y", 3)]
     topic.merge()
-    assert keys_of(topic) == {"a", "b", "x", "y"}
+    assert read_keys(topic) == {"a", "b", "x", "y"}
 
 
 @pytest.mark.soak
@@ -70,56 +72,56 @@ def test_clean_sees_restore_after_retention(lake: Lake, clock: Clock, monkeypatc
     """Records appended after the restore have offsets that were already merged before it."""
     config = {**AT_ONCE, "cleanup.policy": "compact,delete", "retention.ms": str(DAY), "segment.bytes": 14}
     topic = lake.create_topic("t", key="STRING", value="STRING", config=config)
-    put(topic, "a")
+    append_records(topic, "a")
     clock.tick(2 * DAY)
-    put(topic, "b")
+    append_records(topic, "b")
     early = topic.merge().version
     for key in "ccc":
-        put(topic, key)
-    move = retention.move
+        append_records(topic, key)
+    move = retention.advance_log_start
 
     def overtaken(*args: Any, **kwargs: Any) -> int:
         gone = move(*args, **kwargs)
-        restored(lake, early, "x")
-        put(lake.topic("t"), "y")
+        restore_and_append(lake, early, "x")
+        append_records(lake.topic("t"), "y")
         return gone
 
-    monkeypatch.setattr(retention, "move", overtaken)
+    monkeypatch.setattr(retention, "advance_log_start", overtaken)
     topic.clean(force=True)
     topic = lake.topic("t")
-    assert log_of(topic) == [("b", 1), ("x", 2), ("y", 3)]
+    assert read_log(topic) == [("b", 1), ("x", 2), ("y", 3)]
     topic.merge()
-    assert keys_of(topic) == {"a", "b", "x", "y"}
+    assert read_keys(topic) == {"a", "b", "x", "y"}
 
 
 @pytest.mark.soak
 def test_state_change_aborts_rewrite(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", config={**AT_ONCE, "segment.bytes": 14})
-    put(topic, "a")
+    append_records(topic, "a")
     topic.merge()
     topic.snapshot("s")
     for key in "aab":
-        put(topic, key)
+        append_records(topic, key)
     change = state.change_state
 
     def overtaken(log: Any, end: Any, states: Any, kind: str, **kwargs: Any) -> bool:
         done = change(log, end, states, kind, **kwargs)
         if kind == "clean":
             monkeypatch.setattr(state, "change_state", change)
-            restored(lake, "s", "x")
+            restore_and_append(lake, "s", "x")
         return done
 
     monkeypatch.setattr(state, "change_state", overtaken)
     done = topic.clean(force=True)
     assert "changed the log state during the clean" in str(done.partitions[0].error)
     topic = lake.topic("t")
-    assert log_of(topic) == [("a", 0), ("x", 1)]
+    assert read_log(topic) == [("a", 0), ("x", 1)]
     topic.merge()
-    assert (keys_of(topic), topic.verify().problems) == ({"a", "x"}, [])
+    assert (read_keys(topic), topic.verify().problems) == ({"a", "x"}, [])
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("where", ["carry_out", "_announce"])
+@pytest.mark.parametrize("where", ["execute", "_mark_cleaned"])
 def test_rule_change_aborts_clean(lake: Lake, monkeypatch: pytest.MonkeyPatch, where: str) -> None:
     """The plan would keep the records that win under the old rule."""
     topic = lake.create_topic("t", key="STRING", value="STRING", config=AT_ONCE)
@@ -131,11 +133,11 @@ def test_rule_change_aborts_clean(lake: Lake, monkeypatch: pytest.MonkeyPatch, w
         topic.configure({"compaction.strategy": "timestamp"})
         topic.merge(rebuild=True)
 
-    late(monkeypatch, clean, where, other)
+    run_before_first_call(monkeypatch, clean, where, other)
     with pytest.raises(Conflict, match="rule"):
         topic.clean(force=True)
     topic = lake.topic("t")
-    assert log_of(topic) == [("a", 0), ("a", 1)]
+    assert read_log(topic) == [("a", 0), ("a", 1)]
     assert topic.clean(force=True).records == 1
-    assert log_of(topic) == [("a", 0)]
+    assert read_log(topic) == [("a", 0)]
     assert topic.verify().problems == []

@@ -13,13 +13,13 @@ from lakelog.delta import tables
 from lakelog.errors import Conflict
 from lakelog.status_results import CleaningStatus
 from tests.conftest import Clock
-from tests.tables import versions
+from tests.tables import read_versions
 
 DAY = 86_400_000
 FULL = {"segment.bytes": 14, "min.cleanable.dirty.ratio": 0}
 
 
-def filled(topic: Topic, *keys: str) -> None:
+def fill_segments(topic: Topic, *keys: str) -> None:
     """Append one 21-byte record per segment, then roll."""
     for number, key in enumerate(keys):
         topic.append(
@@ -31,7 +31,7 @@ def filled(topic: Topic, *keys: str) -> None:
     topic.roll()
 
 
-def log(topic: Topic) -> list[tuple[int, int, bytes]]:
+def read_log(topic: Topic) -> list[tuple[int, int, bytes]]:
     rows = topic.read().select("partition", "offset", "key").collect()
     return [(row["partition"], row["offset"], bytes(row["key"])) for row in rows]
 
@@ -41,9 +41,9 @@ def test_clean_resumes_after_failed_commit(
     lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     topic = lake.create_topic("t", config={**FULL, "max.compaction.lag.ms": 1000})
-    filled(topic, "a", "a", "b", "b", "c", "b", "a")
+    fill_segments(topic, "a", "a", "b", "b", "c", "b", "a")
     clock.tick(8000)
-    monkeypatch.setattr(clean, "GROUP_OCTETS", 50)
+    monkeypatch.setattr(clean, "MAX_COMMIT_BYTES", 50)
     rewrite, runs = dropping.rewrite, []
 
     def counted(log: Any, rows: Any, end: Any, run: Any, to: Any, **kwargs: Any) -> int:
@@ -56,7 +56,7 @@ def test_clean_resumes_after_failed_commit(
     planned, done = topic.plan_cleaning(), topic.clean()
     (failed,) = done.partitions
     assert (planned.records, done.records, failed.error, failed.to_dirty) == (4, 2, "Commit conflict.", 0)
-    assert [offset for _, offset, _ in log(topic)] == [2, 3, 4, 5, 6], "the first commit is kept"
+    assert [offset for _, offset, _ in read_log(topic)] == [2, 3, 4, 5, 6], "the first commit is kept"
     reported = [
         (segment.base, segment.superseded, segment.superseded_octets, segment.dropped_octets)
         for segment in planned.partitions[0].segments
@@ -70,7 +70,7 @@ def test_clean_resumes_after_failed_commit(
     assert runs == [[0, 1], [2, 3], [2, 3]], "at most 50 bytes per commit; only the failed one is repeated"
     assert (again.records, again.failure, again.partitions[0].to_dirty) == (2, None, 7)
     assert caplog.messages.count(overdue) == 1, "no warning after a successful clean"
-    assert [offset for _, offset, _ in log(topic)] == [4, 5, 6]
+    assert [offset for _, offset, _ in read_log(topic)] == [4, 5, 6]
     assert topic.verify().problems == []
 
 
@@ -86,7 +86,7 @@ def test_one_commit_rewrites_several_partitions(lake: Lake, monkeypatch: pytest.
 
     monkeypatch.setattr(dropping, "rewrite", noted)
     topic = lake.create_topic("t", partitions=5, config=FULL)
-    filled(topic, "a", "a", "b")
+    fill_segments(topic, "a", "a", "b")
     before = topic.status().bronze_version
     assert topic.clean().records == 5
     assert runs == [[(partition, 0) for partition in range(5)]]
@@ -95,15 +95,17 @@ def test_one_commit_rewrites_several_partitions(lake: Lake, monkeypatch: pytest.
     )
     looked_at = [
         row["version"] - json.loads(row["userMetadata"])["checked"]
-        for row in tables.history(topic.spark, topic.log.table, 3)
+        for row in tables.read_history(topic.spark, topic.log.table, 3)
     ]
     assert looked_at == [1, 1, 1], "each commit marks the previous one as checked"
-    filled(topic, "b")
-    monkeypatch.setattr(clean, "GROUP_OCTETS", 70)
-    monkeypatch.setattr(clean, "GROUP_SEGMENTS", 2)
+    fill_segments(topic, "b")
+    monkeypatch.setattr(clean, "MAX_COMMIT_BYTES", 70)
+    monkeypatch.setattr(clean, "MAX_COMMIT_SEGMENTS", 2)
     assert topic.clean().records == 5
     assert runs[1:] == [[(0, 2), (1, 2)], [(2, 2), (3, 2)], [(4, 2)]]
-    assert log(topic) == [(partition, offset, key) for partition in range(5) for offset, key in ((1, b"a"), (3, b"b"))]
+    assert read_log(topic) == [
+        (partition, offset, key) for partition in range(5) for offset, key in ((1, b"a"), (3, b"b"))
+    ]
     assert topic.verify().problems == []
 
 
@@ -111,7 +113,7 @@ def test_one_commit_rewrites_several_partitions(lake: Lake, monkeypatch: pytest.
 def test_bounded_cleans_match_unbounded_clean(lake: Lake) -> None:
     whole, bounded = (lake.create_topic(name, partitions=2, config=FULL) for name in ("whole", "bounded"))
     for topic in (whole, bounded):
-        filled(topic, "a", "b", "a", "c", "b", "a")
+        fill_segments(topic, "a", "b", "a", "c", "b", "a")
     done, steps = whole.clean(), []
     while not steps or any(part.selected for part in steps[-1].partitions):
         planned = bounded.plan_cleaning(max_bytes=90)
@@ -127,8 +129,8 @@ def test_bounded_cleans_match_unbounded_clean(lake: Lake) -> None:
     assert len(steps) == 4, "252 bytes at 90 per clean, plus a final no-op"
     assert [step.records for step in steps if step.records] and sum(step.records for step in steps) == done.records == 6
     assert (
-        log(bounded)
-        == log(whole)
+        read_log(bounded)
+        == read_log(whole)
         == [(index, offset, key) for index in (0, 1) for offset, key in ((3, b"c"), (4, b"b"), (5, b"a"))]
     )
     assert steps[-1].octets_after == done.octets_after == 126
@@ -159,16 +161,16 @@ def test_cleaner_metrics_before_and_after_clean(lake: Lake, clock: Clock, monkey
     }
     done = topic.clean()
     assert (done.metrics, done.partitions[0].reason) == (figures, "dirty-ratio")
-    tables = versions(lake.root, "t")
+    tables = read_versions(lake.root, "t")
 
     def unwanted(*_: Any, **__: Any) -> None:
         raise AssertionError("records are read")
 
     with monkeypatch.context() as patched:
-        patched.setattr(dropping, "in_segments", unwanted)
-        patched.setattr(forgetting.bronze, "records", unwanted)
+        patched.setattr(dropping, "build_segment_filter", unwanted)
+        patched.setattr(forgetting.bronze, "read_records", unwanted)
         assert (topic.clean().records, topic.plan_cleaning().records) == (0, 0)
-    assert versions(lake.root, "t") == tables, "a clean with nothing to do writes nothing"
+    assert read_versions(lake.root, "t") == tables, "a clean with nothing to do writes nothing"
 
     clock.tick(DAY)
     after = {"cleaned_age_ms": DAY, "bytes_before": 43, "bytes_after": 22}
@@ -180,7 +182,7 @@ def test_cleaner_metrics_before_and_after_clean(lake: Lake, clock: Clock, monkey
     planned, done = topic.plan_cleaning(), topic.clean()
     figures |= {"max-dirty-percent": 48, "max-compaction-delay-secs": 4, "time-since-last-run-ms": DAY + 5000}
     assert (planned.metrics, done.metrics, done.partitions[0].reason) == (figures, figures, "max-compaction-lag")
-    assert (done.records, done.expired, log(topic)) == (2, 1, [(0, 3, b"a")])
+    assert (done.records, done.expired, read_log(topic)) == (2, 1, [(0, 3, b"a")])
     reasons = ("superseded_octets", "expired_octets", "unkeyed_octets", "dropped_octets")
     assert [done.partitions[0].total(name) for name in reasons] == [21, 1, 0, 22]
     assert told() == CleaningStatus(21, 0.0, 0, 0, cleaned_age_ms=0, bytes_before=43, bytes_after=21)

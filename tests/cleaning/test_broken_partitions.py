@@ -12,7 +12,7 @@ from lakelog.cleaning import dropping
 from lakelog.errors import Conflict
 from tests.cleaning.test_cleaning import AT_ONCE, DAY
 from tests.conftest import Clock
-from tests.native.damages import data_files
+from tests.native.damages import list_data_files
 
 pytestmark = pytest.mark.long
 
@@ -75,7 +75,7 @@ def test_unreadable_partition_does_not_stop_others(lake: Lake, clock: Clock) -> 
         )
     topic.clean()
     clock.tick(1)
-    (closed,) = data_files(Path(lake.root, "t", "bronze", "partition=0", "segment=1"))
+    (closed,) = list_data_files(Path(lake.root, "t", "bronze", "partition=0", "segment=1"))
     closed.write_bytes(b"garbage")
     planned = topic.plan_cleaning(force=True)
     done = topic.clean(force=True)

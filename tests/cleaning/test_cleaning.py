@@ -13,14 +13,14 @@ from jobs.clean import main
 from lakelog import Lake, Merged, Topic
 from lakelog.api import merge
 from lakelog.errors import LogIncomplete, OffsetOutOfRange
-from tests.conftest import NOON, Answer, Clock
-from tests.tables import versions
+from tests.conftest import NOON, CliResult, Clock
+from tests.tables import read_versions
 
 DAY = 86_400_000
 AT_ONCE = {"min.cleanable.dirty.ratio": "0", "delete.retention.ms": str(DAY)}
 
 
-def log_of(topic: Topic) -> list[Any]:
+def read_log(topic: Topic) -> list[Any]:
     return topic.read().select("partition", "offset", "key", "timestamp", "tombstone").collect()
 
 
@@ -34,15 +34,15 @@ def fold(rows: list[Any], *, versioned: bool) -> dict[bytes, tuple[int, int, boo
     return {key: found for key, (_, *found) in best.items()}  # type: ignore[misc]
 
 
-def latest(topic: Topic) -> dict[bytes, int]:
+def read_latest(topic: Topic) -> dict[bytes, int]:
     return {bytes(row["key"]): row["_offset"] for row in topic.latest().select("key", "_offset").collect()}
 
 
-def live(folded: dict[bytes, tuple[int, int, bool]]) -> dict[bytes, int]:
+def select_live(folded: dict[bytes, tuple[int, int, bool]]) -> dict[bytes, int]:
     return {key: offset for key, (_, offset, tombstone) in folded.items() if not tombstone}
 
 
-def records(numbers: list[int], *, deletes: float, seed: int) -> list[dict[str, Any]]:
+def make_records(numbers: list[int], *, deletes: float, seed: int) -> list[dict[str, Any]]:
     rng = random.Random(seed)
     return [
         {
@@ -60,10 +60,10 @@ def test_clean_keeps_only_winners_and_active_segment(lake: Lake, clock: Clock, s
     topic = lake.create_topic("t", partitions=2, config={**AT_ONCE, "compaction.strategy": strategy})
     rng = random.Random(3)
     for seed in range(3):
-        topic.append(records([rng.randrange(30) for _ in range(60)], deletes=0.3, seed=seed))
+        topic.append(make_records([rng.randrange(30) for _ in range(60)], deletes=0.3, seed=seed))
         rolled = topic.roll()
-    topic.append(records([1, 1, 2], deletes=0, seed=9))
-    rows = log_of(topic)
+    topic.append(make_records([1, 1, 2], deletes=0, seed=9))
+    rows = read_log(topic)
     before = fold(rows, versioned=versioned)
     ends = {part.partition: part.log_end_offset for part in topic.status().partitions}
 
@@ -73,25 +73,25 @@ def test_clean_keeps_only_winners_and_active_segment(lake: Lake, clock: Clock, s
     assert {**planned.to_dict(), "dry_run": False} == done.to_dict(), "the dry run matches the real run"
     winners = {(partition, offset) for partition, offset, _ in before.values()}
     active = {(row["partition"], row["offset"]) for row in rows if row["offset"] >= rolled.segments[row["partition"]]}
-    left = log_of(topic)
+    left = read_log(topic)
     assert {(row["partition"], row["offset"]) for row in left} == winners | active
     assert len(left) == len(winners | active) == len(rows) - done.records < len(rows) - 60
     assert fold(left, versioned=versioned) == before
-    assert latest(topic) == live(before)
+    assert read_latest(topic) == select_live(before)
     assert done.stamped == sum(tombstone for _, _, tombstone in before.values()) > 3
     assert {part.partition: part.log_end_offset for part in topic.status().partitions} == ends
     assert topic.verify().problems == []
 
-    tables = versions(lake.root, "t")
+    tables = read_versions(lake.root, "t")
     again = topic.clean()
     assert (again.records, again.stamped, again.expired) == (0, 0, 0)
-    assert versions(lake.root, "t") == tables, "a clean with nothing to do writes nothing"
+    assert read_versions(lake.root, "t") == tables, "a clean with nothing to do writes nothing"
 
     clock.tick(DAY)
     expired = topic.clean()
     assert expired.expired == done.stamped
-    assert fold(log_of(topic), versioned=versioned) == {key: one for key, one in before.items() if not one[2]}
-    assert latest(topic) == live(before)
+    assert fold(read_log(topic), versioned=versioned) == {key: one for key, one in before.items() if not one[2]}
+    assert read_latest(topic) == select_live(before)
     assert topic.deleted().count() == 0
     assert topic.verify().problems == []
 
@@ -112,7 +112,7 @@ def test_clean_keeps_only_winners_and_active_segment(lake: Lake, clock: Clock, s
     held = {part: range(*span) for part, span in late.offsets.items()}
     assert all(example["offset"] in held[example["partition"]] for example in merged.late_after_delete_examples)
     assert merged.late_after_delete == (2 if versioned else 0)
-    assert set(latest(topic)) == set(live(before)) | (set() if versioned else set(dead))
+    assert set(read_latest(topic)) == set(select_live(before)) | (set() if versioned else set(dead))
     assert topic.verify().problems == []
 
 
@@ -129,21 +129,21 @@ def test_restore_after_clean(lake: Lake) -> None:
 
     topic.restore("before")
 
-    assert latest(topic) == {b"a": 0, b"b": 1}
+    assert read_latest(topic) == {b"a": 0, b"b": 1}
     topic.append([{"key": b"c", "value": b"3"}])
     topic.merge()
-    assert set(latest(topic)) == {b"a", b"b", b"c"}
+    assert set(read_latest(topic)) == {b"a", b"b", b"c"}
     assert topic.verify().problems == []
 
 
 @pytest.mark.long
 def test_cli_and_job_roll_idle_segments(
-    lake: Lake, cli: Callable[..., Answer], capsys: pytest.CaptureFixture[str]
+    lake: Lake, cli: Callable[..., CliResult], capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The segment is never rolled explicitly, but its records are years old by the system clock."""
     topic = lake.create_topic("t", config=AT_ONCE)
     topic.append([{"key": b"a", "value": b"1", "timestamp": NOON}, {"key": b"a", "value": b"2", "timestamp": NOON}])
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     answer = cli(f"--root {lake.root} clean t --dry-run")
     assert (answer.code, answer.out.splitlines()) == (
         0,
@@ -153,7 +153,7 @@ def test_cli_and_job_roll_idle_segments(
             "    segment [0, 2): 1 superseded, 1 kept",
         ],
     )
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
 
     assert main(["--root", lake.root, "--topic", "t"]) == 0
     assert '"superseded": 1' in capsys.readouterr().out
@@ -197,7 +197,7 @@ def test_unmerged_records_are_not_cleaned(lake: Lake, monkeypatch: pytest.Monkey
     monkeypatch.undo()
     assert [row["offset"] for row in topic.read().orderBy("offset").collect()] == [1, *range(2, 8)]
     topic.merge()
-    assert latest(topic) == {b"a": 6, b"k3": 3, b"k4": 5, b"k5": 7}
+    assert read_latest(topic) == {b"a": 6, b"k3": 3, b"k4": 5, b"k5": 7}
     assert topic.verify().problems == []
 
 

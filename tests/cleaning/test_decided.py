@@ -19,7 +19,7 @@ from lakelog.reader_results import Position
 from lakelog.readers import validate
 
 
-def ending(*states: PartitionState) -> LogEnd:
+def make_log_end(*states: PartitionState) -> LogEnd:
     """Build a log end with every partition at offset 9."""
     return LogEnd(1, {one.partition: replace(Tail.empty(one), end=9) for one in states}, {})
 
@@ -27,7 +27,7 @@ def ending(*states: PartitionState) -> LogEnd:
 def test_log_start_moves_with_truncation_intent(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    ends, done = [ending(PartitionState.first(0, "b"), PartitionState.first(1, "b"))], list[Any]()
+    ends, done = [make_log_end(PartitionState.first(0, "b"), PartitionState.first(1, "b"))], list[Any]()
 
     def change(log: Any, end: LogEnd, states: dict[int, PartitionState], kind: str, *, now: int) -> bool:
         ends.append(
@@ -37,12 +37,12 @@ def test_log_start_moves_with_truncation_intent(
 
     monkeypatch.setattr(state, "change_state", change)
     monkeypatch.setattr(state, "require_writable", lambda log, end: None)
-    monkeypatch.setattr(state, "close", lambda log, intent, now: done.append(intent.operation))
-    monkeypatch.setattr(retention, "log_end", lambda log, pin: ends[-1])
+    monkeypatch.setattr(state, "complete_intent", lambda log, intent, now: done.append(intent.operation))
+    monkeypatch.setattr(retention, "read_log_end", lambda log, pin: ends[-1])
     monkeypatch.setattr(truncate, "remove_below", lambda log, end, identity: done.append(end.starts()) or 3)
 
     log: Any = SimpleNamespace(name="t")
-    assert retention.move(log, ends[0], {0: 3, 1: 0}, {0: 9, 1: 9}, now=0) == 3
+    assert retention.advance_log_start(log, ends[0], {0: 3, 1: 0}, {0: 9, 1: 9}, now=0) == 3
     moved, other = (ends[-1].tails[index].state for index in (0, 1))
     assert moved.intent is not None and moved.intent == other.intent and moved.intent.operation == TRUNCATE
     assert [(one.start, one.cleaned, one.deletes_from) for one in (moved, other)] == [(3, 3, 3), (0, 0, 0)]
@@ -51,6 +51,6 @@ def test_log_start_moves_with_truncation_intent(
 
 @pytest.mark.parametrize(("versioned", "answer"), [(True, SNAPSHOT), (False, VALID)])
 def test_validity_of_offset_zero_depends_on_rule(versioned: bool, answer: str) -> None:
-    end = ending(replace(PartitionState.first(0, "b"), cleaned=5, deletes_from=5))
+    end = make_log_end(replace(PartitionState.first(0, "b"), cleaned=5, deletes_from=5))
     log: Any = SimpleNamespace(name="t", uuid="u", partitions=1, rule=SimpleNamespace(versioned=versioned))
     assert validate.validate(log, end, Position({0: 0}, 0), list).answer == answer

@@ -21,13 +21,13 @@ from lakelog.operations import quotes
 from lakelog.running.run import run
 from tests.conftest import Clock
 from tests.quality.folders import rows, stock, write
-from tests.snapshots.test_kept import aged
-from tests.tables import versions
+from tests.snapshots.test_kept import copy_backdated
+from tests.tables import read_versions
 
 DAY = 86_400_000
 
 
-def people(topic: Topic, at: Any = None) -> dict[str, str]:
+def read_people(topic: Topic, at: Any = None) -> dict[str, str]:
     return {row["key"]: row["mail"] for row in topic.latest(at=at).collect()}
 
 
@@ -54,22 +54,22 @@ def test_erased_records_never_come_back(lake: Lake, clock: Clock, tmp_path: Path
     planned = topic.erase("ann", dry_run=True)
     assert planned.removed == {"log": 3, "silver": 1, "quarantine": 0, "verdicts": 0, "runs": 0, "exports": 1}
     assert (planned.snapshots, planned.was_live, planned.erased_at) == (["before"], True, None)
-    assert (topic.status().bronze_version, people(topic)["ann"]) == (version, "a2"), "a dry run changes nothing"
+    assert (topic.status().bronze_version, read_people(topic)["ann"]) == (version, "a2"), "a dry run changes nothing"
 
     done = topic.erase("ann")
     assert (done.removed, done.snapshots, done.complete) == (planned.removed, ["before"], False)
     assert {holder.where.split(" of ")[0] for holder in done.held} == {"old files", "commit files"}, (
         "the key is the minimum of a silver file"
     )
-    assert "ann" in commit_files(topic, "silver") and "ann" not in commit_files(topic, "bronze")
+    assert "ann" in read_commit_files(topic, "silver") and "ann" not in read_commit_files(topic, "bronze")
     assert all(holder.files and holder.until is not None for holder in done.held)
     assert "ann" not in str(done)
-    assert people(topic) == {"bob": "b1", "eve": "e1", "kim": "k1"}
-    assert people(topic, at="before") == {"bob": "b1", "eve": "e1"}, "the snapshot is copied without the key"
+    assert read_people(topic) == {"bob": "b1", "eve": "e1", "kim": "k1"}
+    assert read_people(topic, at="before") == {"bob": "b1", "eve": "e1"}, "the snapshot is copied without the key"
     assert topic.describe_snapshot("before").form == "table"
     assert topic.ends() == ends
     topic.merge()
-    assert people(topic) == {"bob": "b2", "eve": "e1", "kim": "k1"}
+    assert read_people(topic) == {"bob": "b2", "eve": "e1", "kim": "k1"}
     assert topic.verify().problems == []
     with pytest.raises(OffsetOutOfRange):
         topic.read(since=early)
@@ -79,13 +79,13 @@ def test_erased_records_never_come_back(lake: Lake, clock: Clock, tmp_path: Path
     assert not again.complete, "the old files still exist"
     append(topic, ann="new")
     topic.merge()
-    assert people(topic)["ann"] == "new", "new records of the key are accepted"
+    assert read_people(topic)["ann"] == "new", "new records of the key are accepted"
 
     topic.restore(first)
-    assert people(topic) == {"bob": "b1", "eve": "e1"}, "a restore does not bring the key back"
+    assert read_people(topic) == {"bob": "b1", "eve": "e1"}, "a restore does not bring the key back"
     assert topic.verify().problems == []
     copy = lake.import_topic(tmp_path / "moved", name="copy")
-    assert people(copy) == {"bob": "b1", "eve": "e1"}, "nor does an untracked copy of an export"
+    assert read_people(copy) == {"bob": "b1", "eve": "e1"}, "nor does an untracked copy of an export"
     assert copy.verify().problems == []
 
     aside = topic.erase("kim")
@@ -93,15 +93,15 @@ def test_erased_records_never_come_back(lake: Lake, clock: Clock, tmp_path: Path
         "the restore quarantined it"
     )
     assert topic.quarantined().filter("key = 'kim'").isEmpty()
-    assert "kim" not in commit_files(topic, "quarantine"), "the quarantine has no key statistics"
+    assert "kim" not in read_commit_files(topic, "quarantine"), "the quarantine has no key statistics"
     nobody = topic.erase("nobody")
     assert (set(nobody.removed.values()), nobody.complete) == ({0}, True)
-    assert len(erased.entries(topic.spark, topic.root, topic.uuid)) == 3
+    assert len(erased.read_erasures(topic.spark, topic.root, topic.uuid)) == 3
     with pytest.raises(InvalidRequest):
         topic.erase(None)
 
 
-def commit_files(topic: Topic, table: str) -> str:
+def read_commit_files(topic: Topic, table: str) -> str:
     return "".join(
         file.read_text(encoding="utf-8") for file in Path(topic.root, topic.name, table, "_delta_log").glob("*.json")
     )
@@ -167,13 +167,13 @@ def test_redaction_keeps_counts_and_retryable_errors() -> None:
     }
     error = {"error": "GATE_FAILED", "message": "people: … Keys: ann.", "retry": False, "keys": ["ann"], "run": "r1"}
     reported = {"steps": [{"report": {"findings": [finding, counted]}}], "error": error, "counts": {"merged": 3}}
-    left = json.loads(quotes.without(json.dumps(reported), lambda text: text == "ann") or "")
+    left = json.loads(quotes.redact_report(json.dumps(reported), lambda text: text == "ann") or "")
     assert left["steps"][0]["report"]["findings"] == [{**finding, "observed": "", "keys": ["bob"]}, counted]
     assert left["error"] == {**error, "message": quotes.REMOVED, "keys": []}
     assert left["counts"] == reported["counts"]
     conflict = {"error": {"error": "CONFLICT", "message": "people: commit conflict.", "retry": True}}
-    assert quotes.without(json.dumps(conflict), lambda text: True) is None
-    assert quotes.without(json.dumps(left), lambda text: text == "ann") is None, "redaction is idempotent"
+    assert quotes.redact_report(json.dumps(conflict), lambda text: True) is None
+    assert quotes.redact_report(json.dumps(left), lambda text: text == "ann") is None, "redaction is idempotent"
 
 
 @pytest.mark.long
@@ -193,7 +193,7 @@ def test_receipt_lists_unreadable_file(lake: Lake) -> None:
         for holder in done.held
         if holder.where.startswith("old files of " + str(topic.silver))
     ] == [(f"old files of {topic.silver}", 2)]
-    assert people(topic) == {"bob": "b1"}
+    assert read_people(topic) == {"bob": "b1"}
 
 
 @pytest.mark.long
@@ -225,7 +225,9 @@ def test_erase_matches_negative_zero_and_quoted_fields(lake: Lake) -> None:
     assert (done.removed["log"], done.removed["silver"]) == (2, 1)
     assert [row["n"] for row in topic.latest().collect()] == [2]
     assert not done.complete and {holder.files for holder in done.held if "bronze" in holder.where} == {1}
-    assert erased.digest_sql("u", StringType()).startswith("sha2(concat('u ', to_json(struct(key AS key), map(")
+    assert erased.build_key_digest_sql("u", StringType()).startswith(
+        "sha2(concat('u ', to_json(struct(key AS key), map("
+    )
 
 
 @pytest.mark.soak
@@ -235,15 +237,15 @@ def test_erase_requires_rebuild_after_rule_change(lake: Lake) -> None:
     append(topic, ann="a1", bob="b1")
     topic.merge()
     topic.configure({"compaction.strategy": "timestamp"})
-    before = versions(lake.root, "people")
+    before = read_versions(lake.root, "people")
     with pytest.raises(
         Refused, match=r"rule offset, but the topic now uses timestamp.* merge\(rebuild=True\)"
     ) as raised:
         topic.erase("bob")
-    assert (raised.value.name, versions(lake.root, "people")) == ("RULE_CHANGED", before)
+    assert (raised.value.name, read_versions(lake.root, "people")) == ("RULE_CHANGED", before)
     topic.merge(rebuild=True)
     topic.erase("bob")
-    assert people(topic) == {"ann": "a1"}
+    assert read_people(topic) == {"ann": "a1"}
 
 
 @pytest.mark.long
@@ -261,7 +263,7 @@ def test_bootstrap_requires_merge_after_erase(lake: Lake, tmp_path: Path) -> Non
     assert topic.export(tmp_path / "out").rows == 1
 
 
-def files_with(lake: Lake, key: str) -> set[str]:
+def find_tables_with_key(lake: Lake, key: str) -> set[str]:
     """Return the tables with a current or old Parquet file that contains the key, using only pyarrow."""
     found = set()
     for file in Path(lake.root).rglob("*.parquet"):
@@ -290,13 +292,17 @@ def test_erasure_completes_after_file_retention(lake: Lake, clock: Clock) -> Non
         (f"old files of {topic.silver}: readable by time travel", 2, times[20]),
         (f"snapshot {older.id}, silver version {older.version}", None, None),
     ]
-    assert (done.complete, done.snapshots, files_with(lake, "bob")) == (False, [newer.id], {"bronze", "silver"})
-    erased_at, lake = clock.now, aged(lake, clock, 40)
-    assert files_with(lake, "bob") == {"bronze", "silver"}
+    assert (done.complete, done.snapshots, find_tables_with_key(lake, "bob")) == (
+        False,
+        [newer.id],
+        {"bronze", "silver"},
+    )
+    erased_at, lake = clock.now, copy_backdated(lake, clock, 40)
+    assert find_tables_with_key(lake, "bob") == {"bronze", "silver"}
     topic = lake.topic("people")
     again = topic.erase("bob")
     assert (again.complete, again.held, set(again.removed.values())) == (True, [], {0})
     assert again.erased_at == datetime.datetime.fromtimestamp(erased_at / 1000, datetime.timezone.utc)
-    assert files_with(lake, "bob") == set() and files_with(lake, "eve") >= {"bronze", "silver"}
-    assert people(topic) == {"ann": "a2", "eve": "e1"}
+    assert find_tables_with_key(lake, "bob") == set() and find_tables_with_key(lake, "eve") >= {"bronze", "silver"}
+    assert read_people(topic) == {"ann": "a2", "eve": "e1"}
     assert topic.verify().problems == []

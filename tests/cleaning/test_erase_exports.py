@@ -11,13 +11,13 @@ import pyarrow.parquet
 import pytest
 
 from lakelog import Conflict, Damaged, Lake, OffsetOutOfRange, Position, Topic
-from lakelog.latest.erased import digest_sql
+from lakelog.latest.erased import build_key_digest_sql
 from lakelog.transfer import exports, manifest
-from tests.cleaning.test_erase import append, people
-from tests.interleaving import late
+from tests.cleaning.test_erase import append, read_people
+from tests.interleaving import run_before_first_call
 
 
-def keys(export: Path) -> set[str]:
+def read_export_keys(export: Path) -> set[str]:
     """Read the keys of all files in an export, including those not in the manifest."""
     return {
         key
@@ -27,7 +27,7 @@ def keys(export: Path) -> set[str]:
     }
 
 
-def of_people(lake: Lake) -> Topic:
+def create_people_topic(lake: Lake) -> Topic:
     """Create a topic that has ann both in a snapshot and in the log after it."""
     topic = lake.create_topic(
         "people", key="STRING", value="mail STRING", partitions=2, config={"compaction.strategy": "timestamp"}
@@ -41,27 +41,27 @@ def of_people(lake: Lake) -> Topic:
 
 @pytest.mark.long
 def test_erase_rewrites_exports(lake: Lake, tmp_path: Path) -> None:
-    topic = of_people(lake)
+    topic = create_people_topic(lake)
     topic.export(tmp_path / "whole", "s")
     version = topic.merge().version
     topic.export(tmp_path / "latest")
     before = (tmp_path / "whole" / manifest.NAME).read_text()
     planned = topic.erase("ann", dry_run=True)
-    assert (planned.removed["exports"], keys(tmp_path / "latest")) == (3, {"ann", "bob", "eve", "kim"})
+    assert (planned.removed["exports"], read_export_keys(tmp_path / "latest")) == (3, {"ann", "bob", "eve", "kim"})
     assert (tmp_path / "whole" / manifest.NAME).read_text() == before, "a dry run writes nothing"
 
     done = topic.erase("ann")
     assert done.removed == planned.removed
-    assert [keys(tmp_path / one) for one in ("whole", "latest")] == [{"bob", "eve", "kim"}] * 2
+    assert [read_export_keys(tmp_path / one) for one in ("whole", "latest")] == [{"bob", "eve", "kim"}] * 2
     assert not any("export" in holder.where for holder in done.held)
     assert topic.erase("ann").removed["exports"] == 0
 
     topic.export(tmp_path / "old", version)
-    assert keys(tmp_path / "old") == {"bob", "eve", "kim"}, "an export of an old version excludes the key"
+    assert read_export_keys(tmp_path / "old") == {"bob", "eve", "kim"}, "an export of an old version excludes the key"
 
     other = Lake(lake.spark, str(tmp_path / "other"), clock=lake.clock)
     imported = other.import_topic(tmp_path / "whole")
-    assert people(imported) == {"bob": "b1", "eve": "e1"}
+    assert read_people(imported) == {"bob": "b1", "eve": "e1"}
     assert [(row["key"], row["offset"]) for row in imported.read().collect()] == [("bob", 3), ("kim", 5)]
     assert imported.verify().problems == []
     with pytest.raises(OffsetOutOfRange):
@@ -69,7 +69,7 @@ def test_erase_rewrites_exports(lake: Lake, tmp_path: Path) -> None:
     imported.merge()
     append(imported, ann="new")
     imported.merge()
-    assert people(imported) == {"ann": "new", "bob": "b2", "eve": "e1", "kim": "k1"}
+    assert read_people(imported) == {"ann": "new", "bob": "b2", "eve": "e1", "kim": "k1"}
     assert imported.verify().problems == []
     metadata = json.loads((tmp_path / "latest" / manifest.NAME).read_text())
     assert (metadata["rows"], metadata["records"]) == (3, 0)
@@ -77,14 +77,14 @@ def test_erase_rewrites_exports(lake: Lake, tmp_path: Path) -> None:
 
 @pytest.mark.soak
 def test_concurrent_erase_aborts_export(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    topic = of_people(lake)
-    late(monkeypatch, manifest, "files", lambda: lake.topic("people").erase("ann"))
+    topic = create_people_topic(lake)
+    run_before_first_call(monkeypatch, manifest, "list_files", lambda: lake.topic("people").erase("ann"))
     with pytest.raises(Conflict, match="erased during the export"):
         topic.export(tmp_path / "out")
-    assert keys(tmp_path / "out") == set()
+    assert read_export_keys(tmp_path / "out") == set()
     topic.merge()
     topic.export(tmp_path / "out")
-    assert keys(tmp_path / "out") == {"bob", "eve", "kim"}
+    assert read_export_keys(tmp_path / "out") == {"bob", "eve", "kim"}
 
 
 @pytest.mark.soak
@@ -92,7 +92,7 @@ def test_failed_export_rewrite_is_reported_and_retried(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Covers an interrupted rewrite, and exports that are incomplete, corrupt, missing or replaced."""
-    topic = of_people(lake)
+    topic = create_people_topic(lake)
     for name in ("cut", "half", "broken", "gone", "of_another"):
         topic.export(tmp_path / name)
     (tmp_path / "half" / manifest.NAME).unlink()
@@ -127,8 +127,11 @@ def test_failed_export_rewrite_is_reported_and_retried(
     again = topic.erase("ann")
     assert not any("the export" in holder.where for holder in again.held)
     assert again.removed["exports"] == 2, "one silver row and one log record in the interrupted rewrite"
-    assert (keys(tmp_path / "cut"), keys(tmp_path / "of_another")) == ({"bob", "eve", "kim"}, {"ann"})
-    assert people(lake.import_topic(tmp_path / "cut", name="copy")) == {"bob": "b1", "eve": "e1"}
+    assert (read_export_keys(tmp_path / "cut"), read_export_keys(tmp_path / "of_another")) == (
+        {"bob", "eve", "kim"},
+        {"ann"},
+    )
+    assert read_people(lake.import_topic(tmp_path / "cut", name="copy")) == {"bob": "b1", "eve": "e1"}
 
 
 @pytest.mark.long
@@ -145,18 +148,20 @@ def test_erasure_does_not_hide_damage(lake: Lake, tmp_path: Path) -> None:
     write("silver/intact", "ann", "bob")
     for name in ("silver/lost", "silver/changed", "log/lost", "log/changed", "log/intact"):
         write(name, "eve")
-    files = manifest.files(str(export))
+    files = manifest.list_files(str(export))
     manifest.write(str(export), manifest.Manifest("people", log.uuid, "", 1, {}, "", 0, "s", {}, {}, 4, 3, 0, files))
-    exports.enter(log, str(export), now=0)
+    exports.register(log, str(export), now=0)
     for part in ("silver", "log"):
         (export / part / "lost.parquet").unlink()
         write(f"{part}/changed", "kim")
-    [[digest]] = lake.spark.sql(f"SELECT {digest_sql(log.uuid, log.types.key)} FROM (SELECT 'ann' AS key)").collect()
+    [[digest]] = lake.spark.sql(
+        f"SELECT {build_key_digest_sql(log.uuid, log.types.key)} FROM (SELECT 'ann' AS key)"
+    ).collect()
 
-    assert exports.remove(log, digest) == exports.InExports(1, [])
-    assert keys(export) == {"bob", "eve", "kim"}
+    assert exports.erase_key(log, digest) == exports.ExportOccurrences(1, [])
+    assert read_export_keys(export) == {"bob", "eve", "kim"}
     with pytest.raises(Damaged) as caught:
-        manifest.check(str(export), manifest.read(str(export)))
+        manifest.verify_files(str(export), manifest.read(str(export)))
     assert (
         ": log/changed.parquet was changed; log/lost.parquet is missing;"
         " silver/changed.parquet is missing; silver/lost.parquet is missing. "
@@ -164,9 +169,9 @@ def test_erasure_does_not_hide_damage(lake: Lake, tmp_path: Path) -> None:
 
 
 def test_error_without_message_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(exports, "_directories", lambda log: ["/export"])
+    monkeypatch.setattr(exports, "_list_directories", lambda log: ["/export"])
     monkeypatch.setattr(manifest, "read", Mock(side_effect=TimeoutError()))
-    [holder] = exports.find(Mock(), "digest").held
+    [holder] = exports.find_key(Mock(), "digest").held
     assert holder.where == "the export /export, which could not be searched or rewritten: TimeoutError"
 
 

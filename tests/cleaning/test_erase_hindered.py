@@ -11,8 +11,8 @@ from lakelog.delta import tables
 from lakelog.errors import LakelogError
 from lakelog.operations import erase
 from lakelog.snapshots import point
-from tests.cleaning.test_erase import append, people
-from tests.interleaving import late
+from tests.cleaning.test_erase import append, read_people
+from tests.interleaving import run_before_first_call
 from tests.quality.folders import rows, write
 
 
@@ -22,11 +22,11 @@ def test_slow_erase_spares_new_records(lake: Lake, monkeypatch: pytest.MonkeyPat
     topic = lake.create_topic("people", key="STRING", value="mail STRING")
     append(topic, ann="a1", bob="b1")
     topic.merge()
-    late(monkeypatch, erase.cut, "remove", lambda: append(lake.topic("people"), ann="new"))
+    run_before_first_call(monkeypatch, erase.cut, "delete_rows", lambda: append(lake.topic("people"), ann="new"))
     topic.erase("ann")
     assert [(row["key"], row["offset"]) for row in topic.read().collect()] == [("bob", 1), ("ann", 2)]
     topic.merge()
-    assert people(topic) == {"ann": "new", "bob": "b1"}
+    assert read_people(topic) == {"ann": "new", "bob": "b1"}
 
 
 @pytest.mark.soak
@@ -44,8 +44,12 @@ def test_slow_erase_spares_newly_quarantined_records(
     def aside() -> list[tuple[str, int]]:
         return sorted((row["key"], row["value"]) for row in topic.quarantined().collect())
 
-    for step, (owner, name) in enumerate(((erase, "_others"), (erase.quarantine, "change")), start=7):
-        late(monkeypatch, owner, name, lambda step=step: lake.topic("t").append([{"key": "ann", "value": -step}]))
+    for step, (owner, name) in enumerate(
+        ((erase, "_erase_from_other_tables"), (erase.quarantine, "update_rows")), start=7
+    ):
+        run_before_first_call(
+            monkeypatch, owner, name, lambda step=step: lake.topic("t").append([{"key": "ann", "value": -step}])
+        )
         topic.erase("ann")
         assert aside() == [("ann", -step), ("bob", -1)]
     topic.erase("ann")
@@ -72,11 +76,11 @@ def test_unreadable_snapshot_blocks_erase(lake: Lake, monkeypatch: pytest.Monkey
     assert "snapshot s has missing or corrupt files" in str(raised.value) and "delete_snapshot" in str(raised.value)
 
     # Simulate the file disappearing after the initial check.
-    monkeypatch.setattr(point, "holds", lambda log, entry, condition: True)
-    monkeypatch.setattr(point, "require_whole", lambda log, entry: None)
+    monkeypatch.setattr(point, "has_matching_rows", lambda log, entry, condition: True)
+    monkeypatch.setattr(point, "require_readable", lambda log, entry: None)
     with pytest.raises(LakelogError, match="snapshot s has missing or corrupt files"):
         topic.erase("ann")
     assert topic.status().intent == "erase"
     topic.delete_snapshot("s")
     assert set(topic.erase("ann").removed.values()) == {0}
-    assert (people(topic), topic.status().intent) == ({"bob": "b2"}, None)
+    assert (read_people(topic), topic.status().intent) == ({"bob": "b2"}, None)

@@ -6,7 +6,7 @@ import pytest
 
 from lakelog import Lake, Topic
 from lakelog.snapshots import maintain, registry
-from tests.cleaning.test_erase import DAY, append, people
+from tests.cleaning.test_erase import DAY, append, read_people
 from tests.conftest import Clock
 
 
@@ -18,7 +18,7 @@ def mine(lake: Lake, clock: Clock) -> Lake:
     return Lake(lake.spark, f"spark_catalog.{name}", clock=clock)
 
 
-def kept(lake: Lake) -> Topic:
+def create_with_old_snapshot(lake: Lake) -> Topic:
     """Create a topic with a snapshot that has outlived silver's retention but is not copied yet."""
     topic = lake.create_topic("people", key="STRING", value="mail STRING", config={"snapshot.retention.ms": 1})
     append(topic, ann="a1", bob="b1")
@@ -28,7 +28,7 @@ def kept(lake: Lake) -> Topic:
     return topic
 
 
-def copies(topic: Topic) -> dict[str, set[str]]:
+def read_copy_keys(topic: Topic) -> dict[str, set[str]]:
     """Return the keys of each snapshot copy in the catalog."""
     listed = [row["tableName"] for row in topic.spark.sql(f"SHOW TABLES IN {topic.root}").collect()]
     names = [name for name in listed if name.startswith("people_snapshot_") and name.count("_") == 2]
@@ -40,13 +40,13 @@ def copies(topic: Topic) -> dict[str, set[str]]:
 @pytest.mark.soak
 def test_unregistered_copy_is_reported_and_dropped(mine: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     """An unrelated table and another topic's view with matching names are left alone."""
-    topic, others = kept(mine), ("people_snapshot_ffffffffffff", "people_snapshot_eeeeeeeeeeee")
+    topic, others = create_with_old_snapshot(mine), ("people_snapshot_ffffffffffff", "people_snapshot_eeeeeeeeeeee")
     mine.spark.sql(f"CREATE TABLE {mine.root}.{others[0]} USING delta AS SELECT 'x' AS key")
     mine.create_topic(others[1], key="STRING", value="STRING")
     with monkeypatch.context() as patch:
-        patch.setattr(registry, "copied", lambda *args: False)
+        patch.setattr(registry, "register_copy", lambda *args: False)
         assert maintain.promote(topic.log, now=clock.now) == []
-    (lost,) = set(copies(topic)) - set(others)
+    (lost,) = set(read_copy_keys(topic)) - set(others)
 
     assert topic.erase("ann").snapshots == ["s"]
     clock.tick(40 * DAY)
@@ -56,34 +56,34 @@ def test_unregistered_copy_is_reported_and_dropped(mine: Lake, clock: Clock, mon
         [f"the table {mine.root}.{lost}, a copy of a snapshot"],
     )
     assert topic.maintain().dropped == [], "a recent copy may be about to be registered"
-    assert "ann" in copies(topic)[lost]
+    assert "ann" in read_copy_keys(topic)[lost]
 
-    monkeypatch.setattr(maintain, "FRESH_MS", 0)
+    monkeypatch.setattr(maintain, "COPY_GRACE_MS", 0)
     assert topic.maintain().dropped == [lost.removeprefix("people_")]
-    assert (topic.erase("ann").complete, people(topic, at="s"), set(others) <= set(copies(topic))) == (
+    assert (topic.erase("ann").complete, read_people(topic, at="s"), set(others) <= set(read_copy_keys(topic))) == (
         True,
         {"bob": "b1"},
         True,
     )
 
     with monkeypatch.context() as patch:
-        patch.setattr(registry, "copied", lambda *args: False)
+        patch.setattr(registry, "register_copy", lambda *args: False)
         topic.snapshot("t", keep="90 days")
         append(topic, bob="b2")
         topic.merge()
         assert maintain.promote(topic.log, now=clock.now) == []
-    assert len(copies(topic)) == 4
+    assert len(read_copy_keys(topic)) == 4
     mine.delete_topic("people")
-    assert set(copies(topic)) == set(others), "deleting the topic drops all its copies"
+    assert set(read_copy_keys(topic)) == set(others), "deleting the topic drops all its copies"
     assert mine.topic(others[1]).latest().count() == 0
 
 
 @pytest.mark.soak
 def test_resumed_erase_drops_replaced_copy(mine: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    topic = kept(mine)
+    topic = create_with_old_snapshot(mine)
     assert topic.maintain().promoted == ["s"]
-    (old,) = copies(topic)
-    monkeypatch.setattr(maintain, "FRESH_MS", 0)
+    (old,) = read_copy_keys(topic)
+    monkeypatch.setattr(maintain, "COPY_GRACE_MS", 0)
 
     class CutOff(Exception):
         """Simulates a crash between two steps."""
@@ -95,7 +95,7 @@ def test_resumed_erase_drops_replaced_copy(mine: Lake, monkeypatch: pytest.Monke
         patch.setattr(maintain, "drop_copy", cut_off)
         with pytest.raises(CutOff):
             topic.erase("ann")
-    assert (copies(topic)[old], topic.status().intent) == ({"ann", "bob"}, "erase")
+    assert (read_copy_keys(topic)[old], topic.status().intent) == ({"ann", "bob"}, "erase")
     topic.merge()
-    assert (topic.status().intent, list(copies(topic).values())) == (None, [{"bob"}])
-    assert people(topic, at="s") == {"bob": "b1"}
+    assert (topic.status().intent, list(read_copy_keys(topic).values())) == (None, [{"bob"}])
+    assert read_people(topic, at="s") == {"bob": "b1"}

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from lakelog import Lake
-from lakelog.cleaning.contest import Contender, outcomes
+from lakelog.cleaning.contest import Candidate, rank_records
 from lakelog.errors import InvalidConfig, InvalidRequest
 from tests.conftest import NOON, Clock
 from tests.oracle import Model, Rule
-from tests.strategies import CODES, decoded
+from tests.strategies import CODES, decode_record
 
 RULES = (
     Rule(),
@@ -29,7 +29,9 @@ RULES = (
 def test_ranking_matches_reference_model(rule: Rule) -> None:
     rng, reasons = random.Random(7), set[str | None]()
     for _ in range(300):
-        log = [decoded(rng.randrange(CODES), struct=rule.strategy == "column") for _ in range(rng.randrange(1, 12))]
+        log = [
+            decode_record(rng.randrange(CODES), struct=rule.strategy == "column") for _ in range(rng.randrange(1, 12))
+        ]
         model = Model(rule)
         model.append({0: log})
         late = 0
@@ -37,11 +39,11 @@ def test_ranking_matches_reference_model(rule: Rule) -> None:
             mine = {place: rule.version(record) for place, record in enumerate(log) if record.key == key}
             versions = sorted({version for version in mine.values() if version is not None})
             contenders = [
-                Contender(place, None if version is None else versions.index(version), log[place].deletes)
+                Candidate(place, None if version is None else versions.index(version), log[place].deletes)
                 for place, version in mine.items()
             ]
             rng.shuffle(contenders)
-            found = outcomes(contenders, versioned=rule.strategy != "offset", barriers=rule.barriers)
+            found = rank_records(contenders, versioned=rule.strategy != "offset", barriers=rule.barriers)
             assert [place for place, outcome in found.items() if outcome.reason is None] == [offset]
             assert {outcome.lost_to for outcome in found.values()} <= {None, offset}
             late += sum(outcome.late_behind is not None for outcome in found.values())

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from lakelog import Lake
-from lakelog.cleaning.tombstones import Tombstones
+from lakelog.cleaning.tombstones import TombstoneUpdate
 from lakelog.delta import tables
 from lakelog.latest.silver import REMEMBERED
 from tests.conftest import Clock
@@ -28,15 +28,15 @@ def test_concurrent_merge_of_late_record_keeps_version(
     for _ in range(2):
         topic.clean(force=True)
         clock.tick(2 * DAY)
-    other, write = lake.topic("t"), Tombstones.write
+    other, write = lake.topic("t"), TombstoneUpdate.write
 
-    def beside(asked: Tombstones, log: Any) -> Any:
-        monkeypatch.setattr(Tombstones, "write", write)
+    def beside(asked: TombstoneUpdate, log: Any) -> Any:
+        monkeypatch.setattr(TombstoneUpdate, "write", write)
         other.append([{"key": "ann", "value": 2, "timestamp": 2}])
         assert other.merge().late_after_delete == 1
         return write(asked, log)
 
-    monkeypatch.setattr(Tombstones, "write", beside)
+    monkeypatch.setattr(TombstoneUpdate, "write", beside)
     assert topic.clean(dry_run=True, force=True).forgotten == 1
     assert topic.clean(force=True).forgotten == 0
     assert topic.verify().problems == [] and {row["key"] for row in topic.latest().collect()} == {"bob"}

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.conftest import Clock
-from tests.latest.test_git_history import TYPES, _append, _history, _trees
-from tests.tables import versions
+from tests.latest.test_git_history import TYPES, _append, _load_history, _read_trees
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -20,7 +20,7 @@ DAY = 86_400_000
 
 @pytest.mark.long
 def test_cleaned_history_matches_git_tree(lake: Lake, clock: Clock, tmp_path: Path) -> None:
-    history = _history("kafka")
+    history = _load_history("kafka")
     records, tree = history.records, history.points[-1][1]
     topic = lake.create_topic("history", **TYPES, config={"segment.bytes": 1000, "delete.retention.ms": DAY})
     edges = [len(records) * part // PARTS for part in range(PARTS + 1)]
@@ -36,7 +36,7 @@ def test_cleaned_history_matches_git_tree(lake: Lake, clock: Clock, tmp_path: Pa
     assert done.partitions == planned.partitions, "the dry run matches the real run"
     held = {row["offset"] for row in topic.read().select("offset").collect()}
     assert held == winners | set(range(active, len(records)))
-    assert _trees(topic)[0] == tree
+    assert _read_trees(topic)[0] == tree
     fold = {}
     for row in topic.read().select("offset", "key", "value.blob").orderBy("offset").collect():
         fold[row["key"]] = row["blob"]
@@ -45,9 +45,9 @@ def test_cleaned_history_matches_git_tree(lake: Lake, clock: Clock, tmp_path: Pa
     )
     assert topic.ends() == {0: len(records)}
 
-    before = versions(lake.root, topic.name)
+    before = read_versions(lake.root, topic.name)
     assert topic.clean().records == 0
-    assert versions(lake.root, topic.name) == before, "a second clean commits nothing"
+    assert read_versions(lake.root, topic.name) == before, "a second clean commits nothing"
 
     clock.now += 2 * DAY
     topic.roll()
@@ -58,5 +58,5 @@ def test_cleaned_history_matches_git_tree(lake: Lake, clock: Clock, tmp_path: Pa
     assert topic.clean(force=True).expired == sum(offset >= active for offset in deleted)
     held = {row["offset"] for row in topic.read().select("offset").collect()}
     assert held == (winners - deleted) | {len(records)}
-    assert _trees(topic)[0] == {**tree, "new": "b"}
+    assert _read_trees(topic)[0] == {**tree, "new": "b"}
     assert topic.verify().problems == []

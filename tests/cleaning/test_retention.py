@@ -8,16 +8,16 @@ from lakelog import Lake
 from lakelog.delta import table_properties
 from lakelog.errors import InvalidRequest, OffsetOutOfRange, Refused
 from lakelog.log import state
-from lakelog.log.tail import log_end
+from lakelog.log.tail import read_log_end
 from lakelog.model.log_state import TRUNCATE, Intent
 from lakelog.operations import truncate
-from tests.cleaning.test_cleaning import latest as offsets_of
+from tests.cleaning.test_cleaning import read_latest
 from tests.conftest import Clock
 from tests.races.operations.snapshots import at_snapshot, named
 from tests.races.operations.state import LATER, MERGED, WAITING, appended, holds, latest, wanted
-from tests.snapshots.test_cut_off import CutOff
+from tests.snapshots.test_cut_off import SimulatedCrash
 from tests.snapshots.test_cut_off import run as cut_off
-from tests.tables import versions
+from tests.tables import read_versions
 
 DAY = 86_400_000
 
@@ -55,7 +55,7 @@ def test_retention_deletes_old_segments(lake: Lake, clock: Clock) -> None:
 
     assert [row["offset"] for row in topic.read().collect()] == [2, 3]
     assert topic.status().partitions[0].log_start_offset == 2
-    assert set(offsets_of(topic)) == {b"b", b"c", b"d"}, "the latest table stays"
+    assert set(read_latest(topic)) == {b"b", b"c", b"d"}, "the latest table stays"
     with pytest.raises(OffsetOutOfRange):
         topic.read(offset=0).collect()
 
@@ -64,7 +64,7 @@ def test_delete_records_validates_and_moves_log_start(lake: Lake) -> None:
     topic = lake.create_topic("t", config={"cleanup.policy": "compact,delete"})
     topic.append([{"key": b"%d" % number, "value": b"1"} for number in range(5)])
     topic.merge()
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     with pytest.raises(OffsetOutOfRange):
         topic.delete_records(0, 6)
     with pytest.raises(OffsetOutOfRange):
@@ -73,13 +73,13 @@ def test_delete_records_validates_and_moves_log_start(lake: Lake) -> None:
         topic.delete_records(1, 0)
     with pytest.raises(InvalidRequest, match="max_bytes"):
         topic.clean(max_bytes=0)
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
 
     planned = topic.delete_records(0, 3, dry_run=True)
     assert (planned.records, planned.from_offset, planned.to_offset, topic.start().offsets[0]) == (3, 0, 3, 0)
     assert (topic.delete_records(0, 3).records, topic.delete_records(0, 2).to_offset) == (3, 3)
     assert [row["offset"] for row in topic.read().collect()] == [3, 4]
-    assert len(offsets_of(topic)) == 5
+    assert len(read_latest(topic)) == 5
 
     kept = topic.snapshot("monday", keep="90 days")
     topic.append([{"key": b"x", "value": b"1"}])
@@ -151,7 +151,7 @@ def test_groups_and_snapshots_block_retention(lake: Lake, clock: Clock) -> None:
 
 @pytest.mark.soak
 def test_clean_finishes_pending_restore_first(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(table_properties, "PATIENCE", 0)
+    monkeypatch.setattr(table_properties, "CREATE_TIMEOUT_SECONDS", 0)
     named(lake)
     topic = lake.topic("t")
     topic.configure({"cleanup.policy": "compact,delete", "retention.ms": DAY})
@@ -182,10 +182,10 @@ def test_next_write_finishes_interrupted_removal(lake: Lake, clock: Clock, monke
     topic.merge()
 
     def gone(*args: object, **kwargs: object) -> int:
-        raise CutOff
+        raise SimulatedCrash
 
     for start in (2, 4):
-        with monkeypatch.context() as patched, pytest.raises(CutOff):
+        with monkeypatch.context() as patched, pytest.raises(SimulatedCrash):
             patched.setattr(truncate, "remove_below", gone)
             topic.delete_records(0, 2) if start == 2 else topic.clean()
         topic = lake.topic("t")
@@ -201,7 +201,7 @@ def test_leftovers_below_log_start_are_removed(lake: Lake, verb: str) -> None:
     topic = lake.create_topic("t", config={"cleanup.policy": "compact,delete"})
     topic.append([{"key": b"%d" % number, "value": b"1"} for number in range(4)])
     topic.merge()
-    end = log_end(topic.log, pin=True)
+    end = read_log_end(topic.log, pin=True)
     assert state.change_state(
         topic.log, end, {0: end.tails[0].state.next("b", start=3, cleaned=3, deletes_from=3)}, "retention", now=0
     )
@@ -221,12 +221,12 @@ def test_dry_run_leaves_operation_pending(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", config={"cleanup.policy": "compact,delete"})
     topic.append([{"key": "ann", "value": b"1"}, {"key": "bob", "value": b"1"}])
     topic.merge()
-    end = log_end(topic.log, pin=True)
+    end = read_log_end(topic.log, pin=True)
     assert state.change_state(
         topic.log, end, {0: end.tails[0].state.next("b", intent=Intent(TRUNCATE, "i"))}, "intent", now=0
     )
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     assert topic.delete_records(0, 1, dry_run=True).records == 1
     assert topic.erase("ann", dry_run=True).removed["log"] == 1
-    intent = log_end(topic.log).intent
-    assert (versions(lake.root, "t"), intent and intent.id) == (before, "i")
+    intent = read_log_end(topic.log).intent
+    assert (read_versions(lake.root, "t"), intent and intent.id) == (before, "i")

@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from lakelog.delta.prerequisites import cache_folder
+from lakelog.delta.prerequisites import get_cache_dir
 from tests.races import processes
 
 # Cursor movement and colour sequences, which a terminal does not display.
@@ -26,7 +26,7 @@ CTRL_C, CTRL_D, UP = "\x03", "\x04", "\x1b[A"
 def own_cache(folder: Path) -> Path:
     """Create a cache directory that shares this machine's jars but has its own shell history."""
     folder.mkdir()
-    for one in cache_folder().iterdir():
+    for one in get_cache_dir().iterdir():
         if one.name != "shell_history":
             (folder / one.name).symlink_to(one)
     return folder
@@ -34,7 +34,7 @@ def own_cache(folder: Path) -> Path:
 
 def environment(cache: Path) -> dict[str, str]:
     """Return the environment for a command on a terminal."""
-    return processes.environment(LAKELOG_CACHE=str(cache), TERM="xterm", PROMPT_TOOLKIT_NO_CPR="1")
+    return processes.build_environment(LAKELOG_CACHE=str(cache), TERM="xterm", PROMPT_TOOLKIT_NO_CPR="1")
 
 
 class Terminal:

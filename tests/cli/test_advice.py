@@ -12,11 +12,11 @@ import pytest
 from pyspark.sql import SparkSession
 
 from lakelog import Lake
-from lakelog.terminal.words import spoken
-from tests.conftest import Answer
-from tests.house.test_house import modules, place
+from lakelog.terminal.words import fill_topic
+from tests.conftest import CliResult
+from tests.house.test_house import get_module_name, parse_modules
 
-Cli = Callable[..., Answer]
+Cli = Callable[..., CliResult]
 # Python calls and keyword arguments, which mean nothing on the command line.
 PYTHON = re.compile(
     r"\b(merge|append|read|latest|verify|repair|topic|configure|create_topic|delete_topic|rebuild)\(|\w_topic\b"
@@ -31,10 +31,10 @@ def is_hint(node: ast.AST) -> bool:
 
 def messages() -> Iterator[tuple[str, str]]:
     """Yield the location and CLI text of every error message and constant sentence, with x for other values."""
-    for path, tree in modules():
+    for path, tree in parse_modules():
         for node in tree.body:
             if isinstance(node, ast.Assign) and _text(node.value).endswith("."):
-                yield f"{place(path)}:{node.lineno}", _text(node.value)
+                yield f"{get_module_name(path)}:{node.lineno}", _text(node.value)
         for node in ast.walk(tree):
             if (
                 isinstance(node, ast.Call)
@@ -44,7 +44,7 @@ def messages() -> Iterator[tuple[str, str]]:
             ):
                 text = _text(node.args[0])
                 if text and " " in text:
-                    yield f"{place(path)}:{node.lineno}", text
+                    yield f"{get_module_name(path)}:{node.lineno}", text
 
 
 def _text(node: ast.expr) -> str:
@@ -68,13 +68,13 @@ def test_cli_errors_have_no_python_syntax() -> None:
 def test_python_errors_have_no_cli_options() -> None:
     shells = ("cli.", "job.", "terminal.", "page.", "delta.prerequisites")
     wrong = []
-    for path, tree in modules():
-        if place(path).startswith(shells):
+    for path, tree in parse_modules():
+        if get_module_name(path).startswith(shells):
             continue
         docstrings = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
         allowed = docstrings | {part for node in ast.walk(tree) if is_hint(node) for part in ast.walk(node.args[1])}
         wrong += [
-            (place(path), node.lineno, node.value)
+            (get_module_name(path), node.lineno, node.value)
             for node in ast.walk(tree)
             if isinstance(node, ast.Constant) and node not in allowed and re.search(r"(?<![\w-])--[a-z]", _text(node))
         ]
@@ -83,10 +83,10 @@ def test_python_errors_have_no_cli_options() -> None:
 
 def test_topic_placeholder_is_filled_only_in_commands() -> None:
     text = "Run `lakelog merge TOPIC --rebuild` or `lakelog snapshot delete TOPIC NAME`."
-    assert spoken(text, "orders") == text.replace("TOPIC", "orders")
-    assert spoken(text, None) == text
+    assert fill_topic(text, "orders") == text.replace("TOPIC", "orders")
+    assert fill_topic(text, None) == text
     unrelated = "kafka://HOST:PORT/TOPIC, UNKNOWN_TOPIC, key 'TOPIC', value 'run verify'"
-    assert spoken(unrelated, "orders") == unrelated
+    assert fill_topic(unrelated, "orders") == unrelated
 
 
 def follow(cli: Cli, call: str) -> None:

@@ -15,10 +15,10 @@ from pyspark.sql import SparkSession
 
 from lakelog import Conflict, Lake
 from lakelog.api import merge
-from lakelog.terminal.progress import watching
-from tests.conftest import Answer
+from lakelog.terminal.progress import show_progress
+from tests.conftest import CliResult
 
-Cli = Callable[..., Answer]
+Cli = Callable[..., CliResult]
 
 
 @pytest.fixture
@@ -116,13 +116,13 @@ def test_progress_only_on_terminal(spark: SparkSession, monkeypatch: pytest.Monk
     shown, piped = Terminal(), io.StringIO()
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.setattr(sys, "stderr", shown)
-    with watching("orders: merging", spark) as tell:
+    with show_progress("orders: merging", spark) as tell:
         slow = F.udf(lambda one: time.sleep(0.5) or one, "bigint")
         spark.range(4, numPartitions=4).select(slow("id")).collect()
         tell(3, 5)
         time.sleep(0.5)
     monkeypatch.setattr(sys, "stderr", piped)
-    with watching("orders: merging", spark) as tell:
+    with show_progress("orders: merging", spark) as tell:
         tell(3, 5)
 
     assert "orders: merging" in shown.getvalue()
@@ -175,8 +175,8 @@ def test_create_like_previews_types(here: Path, cli: Cli) -> None:
     shown = '--key "order_id BIGINT" --value "status STRING"\n'
     create = "topic create orders --like orders.csv --key-columns order_id --delimiter ';'"
 
-    assert cli(f"{create} --dry-run") == Answer(0, shown, "")
-    assert cli(f"{create.replace('orders.csv', f'file://{here}/orders.csv')} --dry-run") == Answer(0, shown, "")
+    assert cli(f"{create} --dry-run") == CliResult(0, shown, "")
+    assert cli(f"{create.replace('orders.csv', f'file://{here}/orders.csv')} --dry-run") == CliResult(0, shown, "")
     assert json.loads(cli(f"{create} --dry-run --json").out) == {"key": "order_id BIGINT", "value": "status STRING"}
     refused = cli(create)
     assert (refused.code, refused.out) == (2, "")

@@ -14,10 +14,10 @@ from pyspark.sql import SparkSession
 
 from lakelog import Lake
 from lakelog.model.config import SETTINGS
-from tests.conftest import Answer
-from tests.tables import versions, write
+from tests.conftest import CliResult
+from tests.tables import read_versions, write_lines
 
-Cli = Callable[..., Answer]
+Cli = Callable[..., CliResult]
 
 
 @dataclass(frozen=True)
@@ -528,13 +528,13 @@ def place(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> Path
             topic.merge()
     lake.topic("changed").configure({"compaction.strategy": "timestamp"})
     spark.sql(f"DELETE FROM delta.`{folder}/lake/hurt/silver`")
-    write(folder / "good.ndjson", '{"key": "b", "value": "2"}')
-    write(folder / "bad.ndjson", '{"key": "b", "value": "2"}', '{"value": "2"}')
-    write(folder / "good.csv", "key,value", "b,2")
-    write(folder / "bad.csv", "key,value", "b,2,3")
-    write(folder / "unknown.csv", "key,valu", "b,2")
-    write(folder / "good.parquet", "not at all")
-    write(folder / "afile", "x")
+    write_lines(folder / "good.ndjson", '{"key": "b", "value": "2"}')
+    write_lines(folder / "bad.ndjson", '{"key": "b", "value": "2"}', '{"value": "2"}')
+    write_lines(folder / "good.csv", "key,value", "b,2")
+    write_lines(folder / "bad.csv", "key,value", "b,2,3")
+    write_lines(folder / "unknown.csv", "key,valu", "b,2")
+    write_lines(folder / "good.parquet", "not at all")
+    write_lines(folder / "afile", "x")
     return folder
 
 
@@ -552,7 +552,7 @@ def tables(place: Path) -> tuple[object, ...]:
     """Return every table's version and the names of the files next to the lake."""
     lake = place / "lake"
     return (
-        [(topic.name, versions(str(lake), topic.name)) for topic in sorted(lake.iterdir())],
+        [(topic.name, read_versions(str(lake), topic.name)) for topic in sorted(lake.iterdir())],
         sorted(entry.name for entry in place.iterdir() if entry.name != "all.txt"),
     )
 
@@ -605,7 +605,7 @@ def test_verify_reports_damaged_topic(inside: Path, cli: Cli) -> None:
 
 def test_problems_file_lists_every_bad_record(place: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(place)
-    write(place / "worse.ndjson", *['{"key": "b", "value": "2"}', "{}"] * 30)
+    write_lines(place / "worse.ndjson", *['{"key": "b", "value": "2"}', "{}"] * 30)
     answer = cli(f"append orders worse.ndjson --problems all.txt --json {IN}")
     told, listed = json.loads(answer.out), (place / "all.txt").read_text().splitlines()
 

@@ -24,11 +24,11 @@ from lakelog.cli import doctor as doctor_module
 from lakelog.errors import InvalidConfig
 from lakelog.terminal import output
 from lakelog.terminal.settings import Settings, load
-from tests.conftest import Answer
+from tests.conftest import CliResult
 from tests.docs.pages import find_block, matches, split_commands
 
 ROOT = Path(__file__).parent.parent.parent
-Cli = Callable[..., Answer]
+Cli = Callable[..., CliResult]
 LINES = (
     '{"key": "a", "value": "1", "timestamp": 1700000000000}\n{"key": "b", "value": "2", "timestamp": 1700000001000}\n'
 )
@@ -110,9 +110,9 @@ def test_unexpected_error_exits_with_1(cli: Cli, monkeypatch: pytest.MonkeyPatch
     def broken(*_: Any, **__: Any) -> None:
         raise RuntimeError("on fire")
 
-    monkeypatch.setattr(doctor_module, "examine", broken)
+    monkeypatch.setattr(doctor_module, "run_checks", broken)
 
-    assert cli("doctor") == Answer(1, "", "Error (UNEXPECTED): RuntimeError: on fire\n")
+    assert cli("doctor") == CliResult(1, "", "Error (UNEXPECTED): RuntimeError: on fire\n")
     assert "Traceback" in cli("doctor --debug").err
     assert "Traceback" in cli("--debug doctor").err
 
@@ -151,7 +151,7 @@ def test_invalid_settings_file(text: str, fragment: str, tmp_path: Path) -> None
 
 
 def test_cell_and_duration_formatting() -> None:
-    assert [output.cell(value) for value in (None, True, 3, {"a": [1]}, "a\x1b[31m\nb", "[red]é")] == [
+    assert [output.format_cell(value) for value in (None, True, 3, {"a": [1]}, "a\x1b[31m\nb", "[red]é")] == [
         "NULL",
         "true",
         "3",
@@ -159,7 +159,7 @@ def test_cell_and_duration_formatting() -> None:
         "a\\x1b[31m\\nb",
         "[red]é",
     ]
-    assert [output.age(ms) for ms in (None, 0, 61_000, 180_000, 7_200_000, 172_800_000)] == [
+    assert [output.format_duration(ms) for ms in (None, 0, 61_000, 180_000, 7_200_000, 172_800_000)] == [
         "-",
         "0 s",
         "61 s",
@@ -208,7 +208,9 @@ def test_topic_lifecycle(here: Path, cli: Cli) -> None:
     assert "--yes" in refused.err
     assert cli("topic list --json").out == '{"topics": ["odd", "orders"]}\n'
     assert cli("topic delete order --yes").code == 5
-    assert cli("topic delete orders --yes") == Answer(0, f"deleted topic orders: {', '.join(planned['tables'])}\n", "")
+    assert cli("topic delete orders --yes") == CliResult(
+        0, f"deleted topic orders: {', '.join(planned['tables'])}\n", ""
+    )
     assert cli("topic list").out == "odd\n"
     # An interrupted deletion: the topic is still registered, but its log is gone.
     shutil.rmtree(here / "lake" / "odd" / "bronze")
@@ -293,7 +295,7 @@ def test_demo_and_next_commands(spark: SparkSession, cli: Cli, tmp_path: Path, m
     assert re.search(r"^files +6034 +436 +130 +306 +\[0, 6034\) ", answer.out, re.MULTILINE)
 
     monkeypatch.chdir(tmp_path / "demo")
-    assert answer.out.count("\n  lakelog ") == len(demo.NEXT)
+    assert answer.out.count("\n  lakelog ") == len(demo.NEXT_COMMANDS)
     monkeypatch.setattr(Settings, "open_lake", lambda self: pytest.fail("Spark was asked"))
     for command in re.findall(r"^  lakelog (.*)$", answer.out, re.MULTILINE):
         following = cli(command)

@@ -14,7 +14,7 @@ import pytest
 
 from lakelog.cli import doctor
 from lakelog.terminal.settings import Settings
-from tests.conftest import Answer
+from tests.conftest import CliResult
 
 CORE_ONLY = """
 import sys
@@ -49,7 +49,7 @@ def test_java_must_be_17_or_21(
 ) -> None:
     monkeypatch.setenv("JAVA_HOME", java_home(tmp_path / "jdk", answer))
 
-    check = doctor.java()
+    check = doctor.check_java()
 
     assert check.state == state
     assert found in check.found
@@ -58,11 +58,11 @@ def test_java_must_be_17_or_21(
 
 def test_missing_java_and_wrong_java_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("JAVA_HOME", str(tmp_path / "nowhere"))
-    assert "has no bin/java" in doctor.java().found
+    assert "has no bin/java" in doctor.check_java().found
 
     monkeypatch.delenv("JAVA_HOME")
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert "no java on the PATH" in doctor.java().found
+    assert "no java on the PATH" in doctor.check_java().found
 
 
 def test_missing_package_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -74,26 +74,26 @@ def test_missing_package_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> Non
         return "3.9.9" if name == "pyspark" else there(name)
 
     monkeypatch.setattr(metadata, "version", version)
-    found = {check.name: check for check in doctor.packages()}
+    found = {check.name: check for check in doctor.check_packages()}
 
     assert found["delta-spark"].state == "fail"
     assert found["delta-spark"].todo == "Run `pip install '.[local]'` in a lakelog checkout."
     assert found["pyspark"].state == "warn"
-    assert doctor.jars().state == "fail"
+    assert doctor.check_jars().state == "fail"
 
 
 def test_missing_jars_only_warn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LAKELOG_CACHE", str(tmp_path))
 
-    assert (doctor.jars().state, "when Spark first starts" in doctor.jars().todo) == ("warn", True)
+    assert (doctor.check_jars().state, "when Spark first starts" in doctor.check_jars().todo) == ("warn", True)
 
 
 @pytest.mark.parametrize("root", ["s3a://bucket/lake", "s3://bucket/lake"])
 def test_plain_s3_warns_about_two_writers(root: str) -> None:
     scheme = root.partition(":")[0]
-    plain = {check.name: check for check in doctor.lake(Settings(root=root))}
+    plain = {check.name: check for check in doctor.check_lake(Settings(root=root))}
     store = {f"spark.delta.logStore.{scheme}.impl": "io.delta.storage.S3DynamoDBLogStore"}
-    configured = {check.name: check for check in doctor.lake(Settings(root=root, spark=store))}
+    configured = {check.name: check for check in doctor.check_lake(Settings(root=root, spark=store))}
 
     assert plain["two writers"].state == "warn"
     assert "one process" in plain["two writers"].todo
@@ -102,7 +102,9 @@ def test_plain_s3_warns_about_two_writers(root: str) -> None:
 
 def test_root_states(tmp_path: Path) -> None:
     def found(root: Path | None) -> tuple[str, str]:
-        check = next(check for check in doctor.lake(Settings(root=str(root) if root else None)) if check.name == "root")
+        check = next(
+            check for check in doctor.check_lake(Settings(root=str(root) if root else None)) if check.name == "root"
+        )
         return check.state, check.found
 
     (tmp_path / "lake" / "_lakelog" / "runs" / "_delta_log").mkdir(parents=True)
@@ -128,7 +130,7 @@ def test_runs_without_optional_dependencies(tmp_path: Path) -> None:
 
 
 def test_invalid_settings_are_reported(
-    cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "lakelog.toml").write_text('roto = "./lake"\n')
     monkeypatch.chdir(tmp_path)
@@ -171,7 +173,7 @@ def test_connect_mode_variable_is_ignored() -> None:
 
 
 @pytest.mark.usefixtures("spark")
-def test_spark_check(cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_spark_check(cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
     answer = cli("doctor --spark --root ./lake")

@@ -13,9 +13,9 @@ from pyspark.sql import SparkSession
 
 from lakelog.cli.main import app
 from lakelog.terminal.help import SECTIONS
-from tests.conftest import Answer
+from tests.conftest import CliResult
 
-Cli = Callable[..., Answer]
+Cli = Callable[..., CliResult]
 ORDERS = (
     '{"key": {"order_id": 1001}, "value": {"status": "new", "updated_at": "2026-05-06T10:00:00Z"}}\n'
     '{"key": {"order_id": 1002}, "value": {"status": "new", "updated_at": "2026-05-06T10:01:00Z"}}\n'

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
-from tests.races.processes import environment, kill
+from tests.races.processes import build_environment, kill
 
 COUNT = 150_000
 
@@ -30,7 +30,7 @@ def start(folder: Path, *arguments: str, stdin: str = "") -> subprocess.Popen[st
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
-            env=environment(TMPDIR=str(folder / "tmp")),
+            env=build_environment(TMPDIR=str(folder / "tmp")),
             cwd=folder,
             start_new_session=True,
         )
@@ -110,7 +110,7 @@ def test_ctrl_c_during_imports(module: str) -> None:
         "sys.exit(command())"
     )
     ended = subprocess.run(
-        [sys.executable, "-c", script], capture_output=True, text=True, env=environment(), timeout=60, check=False
+        [sys.executable, "-c", script], capture_output=True, text=True, env=build_environment(), timeout=60, check=False
     )
     assert (ended.returncode, ended.stderr.count("\n")) == (130, 1), ended
     assert ended.stderr.startswith("Error (INTERRUPTED): Stopped by Ctrl-C."), ended
@@ -137,7 +137,7 @@ def test_signal_in_finalizer_is_repeated(monkeypatch: pytest.MonkeyPatch) -> Non
     """Python swallows an exception that a signal handler raises inside a finalizer."""
     from lakelog.running import interrupt
 
-    monkeypatch.setattr(interrupt, "AGAIN", 0.2)
+    monkeypatch.setattr(interrupt, "REPEAT_SECONDS", 0.2)
     signals, ended = interrupt.Signals(), []
 
     class Finalized:
@@ -158,14 +158,14 @@ def test_shutdown_and_report_are_not_interrupted(monkeypatch: pytest.MonkeyPatch
     from lakelog.delta import stopping
     from lakelog.running import interrupt
 
-    monkeypatch.setattr(interrupt, "AGAIN", 0.1)
+    monkeypatch.setattr(interrupt, "REPEAT_SECONDS", 0.1)
     signals, done = interrupt.Signals(), []
 
     def end(spark: object, *, patience: float) -> None:
         time.sleep(0.5)
         done.append("ended")
 
-    monkeypatch.setattr(stopping, "end", end)
+    monkeypatch.setattr(stopping, "stop_session", end)
     with signals.handle_signals():
         signals.register_session(object())  # type: ignore[arg-type]
         try:
@@ -223,7 +223,7 @@ app.command("work")(lambda: work(signals))
 sys.exit(main(["work"], signals))
 """
     result = subprocess.run(
-        [sys.executable, "-c", script], capture_output=True, text=True, env=environment(), timeout=60, check=False
+        [sys.executable, "-c", script], capture_output=True, text=True, env=build_environment(), timeout=60, check=False
     )
     assert (result.returncode, result.stdout) == (143, ""), result
     assert re.fullmatch(r"Error \(INTERRUPTED\): Stopped by SIGTERM\. .*\n", result.stderr), result.stderr

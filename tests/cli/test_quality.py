@@ -11,12 +11,11 @@ import pytest
 from pyspark.sql import SparkSession
 
 from lakelog import Lake, Topic
-from tests.conftest import NOON, Answer, Clock
-from tests.quality.folders import figure, rows, write
-from tests.tables import versions
-from tests.tables import write as lines
+from tests.conftest import NOON, CliResult, Clock
+from tests.quality.folders import make_metric_rule, rows, write
+from tests.tables import read_versions, write_lines
 
-Cli = Callable[..., Answer]
+Cli = Callable[..., CliResult]
 POSITIVE = rows("positive", "_tombstone OR value > 0")
 
 
@@ -27,7 +26,7 @@ def orders(spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.chdir(tmp_path)
     doors: dict[str, Any] = {
         "append": [POSITIVE],
-        "merge": [figure("few_deletes", "deleted_share", max_value=0.5)],
+        "merge": [make_metric_rule("few_deletes", "deleted_share", max_value=0.5)],
         "table": [rows("small", "_tombstone OR value < 9")],
     }
     suites = write(tmp_path / "suites", "orders", **doors)
@@ -41,8 +40,8 @@ def orders(spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 
 @pytest.mark.long
 def test_gate_failure_exits_with_3(orders: Topic, cli: Cli, tmp_path: Path) -> None:
-    before = versions(orders.log.root, "orders")
-    bad = lines(tmp_path / "bad.ndjson", '{"key": "c", "value": 3}', '{"key": "d", "value": -4}')
+    before = read_versions(orders.log.root, "orders")
+    bad = write_lines(tmp_path / "bad.ndjson", '{"key": "c", "value": 3}', '{"key": "d", "value": -4}')
     refused = cli(f"append orders {bad} --json")
     told = json.loads(refused.out)
     assert (refused.code, told["error"], told["rules"], told["records"], told["retry"]) == (
@@ -61,13 +60,13 @@ def test_gate_failure_exits_with_3(orders: Topic, cli: Cli, tmp_path: Path) -> N
     write(tmp_path / "suites", "orders", append=[rows("positive", "_tombstone OR valeu > 0", "warning")])
     broken = json.loads(cli(f"append orders {bad} --json").out)
     assert (broken["error"], broken["outcome"], broken["rules"]) == ("GATE_BROKEN", "broken", ["positive"])
-    assert versions(orders.log.root, "orders") == before
+    assert read_versions(orders.log.root, "orders") == before
 
 
 @pytest.mark.long
 def test_accept_rejected_merge(orders: Topic, cli: Cli) -> None:
     orders.append([{"key": key, "tombstone": True} for key in "ab"])
-    before = versions(orders.log.root, "orders")
+    before = read_versions(orders.log.root, "orders")
     refused = cli("merge orders --json")
     told = json.loads(refused.out)
     assert (refused.code, told["error"], told["rules"], told["keys"]) == (3, "GATE_FAILED", ["few_deletes"], ["a", "b"])
@@ -77,7 +76,7 @@ def test_accept_rejected_merge(orders: Topic, cli: Cli) -> None:
         assert (answer.code, "requires exactly one topic and a --reason" in answer.err) == (2, True)
     unknown = cli("merge orders --accept nothing --reason x --json")
     assert (unknown.code, json.loads(unknown.out)["error"]) == (5, "RUN_NOT_FOUND")
-    assert versions(orders.log.root, "orders") == before
+    assert read_versions(orders.log.root, "orders") == before
     accepted = cli(f"merge orders --accept {told['run'][:8]} --reason 'the shop closed'")
     assert (accepted.code, accepted.out) == (
         0,

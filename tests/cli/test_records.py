@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from lakelog import InvalidRequest
-from lakelog.cli.records import _offsets
+from lakelog.cli.records import _parse_offsets
 
 
 def test_duplicate_partition_is_rejected() -> None:
-    assert _offsets(["0:5", "1:7"]) == {0: 5, 1: 7}
+    assert _parse_offsets(["0:5", "1:7"]) == {0: 5, 1: 7}
     for second in ("0:7", "0:5", "00:7"):
         with pytest.raises(InvalidRequest, match="partition 0 twice"):
-            _offsets(["0:5", second])
+            _parse_offsets(["0:5", second])

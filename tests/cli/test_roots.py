@@ -17,10 +17,10 @@ from lakelog import Invalid, InvalidRequest, Lake, NotReady
 from lakelog.cli import doctor
 from lakelog.terminal import root
 from lakelog.terminal.settings import Settings
-from tests.conftest import Answer
+from tests.conftest import CliResult
 
 ROOT = Path(__file__).parent.parent.parent
-Cli = Callable[..., Answer]
+Cli = Callable[..., CliResult]
 NO_SPARK = """
 import sys
 from lakelog.delta import session
@@ -205,7 +205,7 @@ def test_read_only_root_fails_early(call: str, read_only: Path) -> None:
 )
 def test_doctor_reports_unusable_root(named: str, found: str, place: Path) -> None:
     where = f"{place}/{named}" if named == "afile" else named
-    wrong = [check for check in doctor.lake(Settings(root=where)) if check.state == "fail"]
+    wrong = [check for check in doctor.check_lake(Settings(root=where)) if check.state == "fail"]
 
     assert [found in check.found for check in wrong] == [True]
     assert wrong[0].todo
@@ -218,7 +218,7 @@ def test_configured_catalog_or_connector_passes() -> None:
         ("s3a://bucket/lake", {"spark.jars.packages": "org.apache.hadoop:hadoop-aws:3.4.2"}),
     ):
         assert [
-            check.found for check in doctor.lake(Settings(root=named, spark=settings)) if check.state == "fail"
+            check.found for check in doctor.check_lake(Settings(root=named, spark=settings)) if check.state == "fail"
         ] == []
 
 
@@ -238,7 +238,7 @@ def test_unusable_root_in_python(spark: SparkSession, place: Path) -> None:
 
 def test_remote_default_file_system_skips_local_checks(tmp_path: Path) -> None:
     elsewhere = {"spark.hadoop.fs.defaultFS": "hdfs://names:8020"}
-    assert root.local(Settings(root=str(tmp_path))) == tmp_path
-    assert root.local(Settings(root=str(tmp_path), spark=elsewhere)) is None
-    assert root.local(Settings(root=f"file://{tmp_path}", spark=elsewhere)) == tmp_path
-    root.require(Settings(root="/no/such/place", spark=elsewhere), ["orders"])
+    assert root.get_local_directory(Settings(root=str(tmp_path))) == tmp_path
+    assert root.get_local_directory(Settings(root=str(tmp_path), spark=elsewhere)) is None
+    assert root.get_local_directory(Settings(root=f"file://{tmp_path}", spark=elsewhere)) == tmp_path
+    root.validate_lake(Settings(root="/no/such/place", spark=elsewhere), ["orders"])

@@ -13,9 +13,9 @@ from lakelog import Lake
 from lakelog.cli import shell as shells
 from lakelog.cli.main import main
 from lakelog.cli.shell import Shell
-from lakelog.cli.statements import first_statement, statements
+from lakelog.cli.statements import split_first_statement, split_statements
 from tests.cli.test_pipes import empty
-from tests.conftest import NOON, Answer
+from tests.conftest import NOON, CliResult
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -63,8 +63,8 @@ VERBS = {"append": [], "sql": [], "erase": [], "explain": [], "status": [], "lat
     ],
 )
 def test_statement_completeness(text: str, whole: bool) -> None:
-    assert (first_statement(f"{text}\n", VERBS, "duckdb") is not None) is whole
-    assert (first_statement(f"{text}\n", VERBS, "spark") is not None) is whole
+    assert (split_first_statement(f"{text}\n", VERBS, "duckdb") is not None) is whole
+    assert (split_first_statement(f"{text}\n", VERBS, "spark") is not None) is whole
 
 
 @pytest.mark.parametrize(
@@ -81,12 +81,14 @@ def test_statement_completeness(text: str, whole: bool) -> None:
 )
 def test_splitting_follows_dialect(text: str, duckdb: list[str], spark: list[str] | None) -> None:
     for engine, wanted in (("duckdb", duckdb), ("spark", spark or duckdb)):
-        assert [one.strip() for _, one in statements(text.splitlines(), VERBS, lambda engine=engine: engine)] == wanted
+        assert [
+            one.strip() for _, one in split_statements(text.splitlines(), VERBS, lambda engine=engine: engine)
+        ] == wanted
 
 
 def test_script_line_numbers() -> None:
     script = "topic list\n\n-- a comment; with a sign\nSELECT 1,\n  ';'\n;\nstatus orders\nSELECT 2"
-    found = [(number, one.strip()) for number, one in statements(script.splitlines(), VERBS, lambda: "duckdb")]
+    found = [(number, one.strip()) for number, one in split_statements(script.splitlines(), VERBS, lambda: "duckdb")]
     assert found == [(1, "topic list"), (4, "SELECT 1,\n  ';'\n;"), (7, "status orders"), (8, "SELECT 2")]
 
 
@@ -116,7 +118,7 @@ def test_command_and_query_dispatch(line: str, called: list[str]) -> None:
     assert (Shell(calls, [], VERBS).run(line), calls) == (0, [called])
 
 
-def test_commands_cannot_read_stdin(cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_commands_cannot_read_stdin(cli: Callable[..., CliResult], tmp_path: Path) -> None:
     for line in ("append orders -", "append orders --null - -", "topic create t --like - --format csv"):
         answer = cli(f"--root {tmp_path}/lake shell", stdin=f"{line}\nhelp\n")
         assert (answer.code, answer.out) == (2, "")
@@ -126,7 +128,7 @@ def test_commands_cannot_read_stdin(cli: Callable[..., Answer], tmp_path: Path) 
 
 
 def test_shell_options_apply_to_statements(
-    cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     seen: list[Sequence[str]] = []
     monkeypatch.setattr(Shell, "run_script", lambda self, lines: seen.append(self.options))
@@ -163,22 +165,22 @@ def test_interactive_input_and_paste(
     from prompt_toolkit.input import create_pipe_input
     from prompt_toolkit.output import DummyOutput
 
-    monkeypatch.setattr(shells, "history_file", lambda: tmp_path / "history")
+    monkeypatch.setattr(shells, "get_history_file", lambda: tmp_path / "history")
     calls = Calls()
     with create_pipe_input() as typed, toolkit.application.create_app_session(input=typed, output=DummyOutput()):
         typed.send_text("people\nstatus\n-- only a comment\n-- how many\nSELECT 1,\npeople\n;\nexit\n")
-        assert shells.converse(Shell(calls, [], VERBS)) == 0
+        assert shells.run_interactive(Shell(calls, [], VERBS)) == 0
     assert calls == [["status"], ["sql", "--engine", "duckdb", "--", "SELECT 1,\npeople"]]
     assert capsys.readouterr().err.count("is not a command or") == 1
     calls.clear()
     with create_pipe_input() as typed, toolkit.application.create_app_session(input=typed, output=DummyOutput()):
         typed.send_text("\x1b[200~status\nlatest people\nSELECT 1;\nSELECT 2; SELECT\x1b[201~\r3;\rexit\r")
-        assert shells.converse(Shell(calls, [], VERBS)) == 0
+        assert shells.run_interactive(Shell(calls, [], VERBS)) == 0
     queries = [["sql", "--engine", "duckdb", "--", query] for query in ("SELECT 1", "SELECT 2", "SELECT\n3")]
     assert calls == [["status"], ["latest", "people"], *queries], "pasted text is one multi-line input"
 
 
-def test_failing_script_names_the_line(cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_failing_script_names_the_line(cli: Callable[..., CliResult], tmp_path: Path) -> None:
     (tmp_path / "lake").mkdir()
     answer = cli(f"--root {tmp_path}/lake shell", stdin="help\n\n-- two topics\nselct *\n  FROM orders;\nhelp\n")
     assert (answer.code, answer.out.count("Run a lakelog command")) == (2, 1)
@@ -196,7 +198,7 @@ def test_failing_script_names_the_line(cli: Callable[..., Answer], tmp_path: Pat
     )
 
 
-def test_help_variants_and_byte_order_mark(cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_help_variants_and_byte_order_mark(cli: Callable[..., CliResult], tmp_path: Path) -> None:
     (tmp_path / "lake").mkdir()
     for line in ("\ufeffhelp", "--help", "  -h", "help;", "-h;", "--help ;"):
         answer = cli(f"--root {tmp_path}/lake shell", stdin=f"{line}\n")
@@ -206,7 +208,7 @@ def test_help_variants_and_byte_order_mark(cli: Callable[..., Answer], tmp_path:
     assert cli("help latest").out == cli("latest --help").out != ""
 
 
-def test_shell_errors_as_json(cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_shell_errors_as_json(cli: Callable[..., CliResult], tmp_path: Path) -> None:
     (tmp_path / "lake").mkdir()
     lines = {
         "selct 1;": "NOT_A_QUERY",
@@ -235,7 +237,7 @@ def test_shell_errors_as_json(cli: Callable[..., Answer], tmp_path: Path) -> Non
     ],
 )
 def test_options_before_command_are_rejected(
-    line: str, option: str, verb: str, cli: Callable[..., Answer], tmp_path: Path
+    line: str, option: str, verb: str, cli: Callable[..., CliResult], tmp_path: Path
 ) -> None:
     (tmp_path / "lake").mkdir()
     answer = cli(f"--root {tmp_path}/lake shell", stdin=f"help\n{line}\nhelp\n")
@@ -244,7 +246,7 @@ def test_options_before_command_are_rejected(
     assert f"Start the line with {verb} " in answer.err and "The script stopped at line 2: " in answer.err
 
 
-def test_comments_stay_comments(cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_comments_stay_comments(cli: Callable[..., CliResult], tmp_path: Path) -> None:
     (tmp_path / "lake").mkdir()
     for line in (
         "-- two topics",
@@ -256,12 +258,12 @@ def test_comments_stay_comments(cli: Callable[..., Answer], tmp_path: Path) -> N
         "-- --json status",
     ):
         assert cli(f"--root {tmp_path}/lake shell", stdin=f"{line}\nhelp\n").code == 0, line
-    queries = list(statements(["SELECT 1,", "--json status", "2;"], VERBS, lambda: "duckdb"))
+    queries = list(split_statements(["SELECT 1,", "--json status", "2;"], VERBS, lambda: "duckdb"))
     assert [(number, text.strip()) for number, text in queries] == [(1, "SELECT 1,\n--json status\n2;")]
 
 
 @pytest.mark.parametrize("before", ["-- one\n", "--one\n", "--limit 5\n", "--\n", "/* one */ ", "\n -- one\n"])
-def test_query_may_start_with_comment(before: str, cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_query_may_start_with_comment(before: str, cli: Callable[..., CliResult], tmp_path: Path) -> None:
     empty(tmp_path / "lake")
     options = ["--engine", "duckdb", "--format", "csv"]
     for words in (
@@ -273,7 +275,7 @@ def test_query_may_start_with_comment(before: str, cli: Callable[..., Answer], t
         assert (answer.code, answer.out) == (0, "a\n1\n"), (words, answer)
 
 
-def test_misspelled_option_is_not_a_comment(cli: Callable[..., Answer]) -> None:
+def test_misspelled_option_is_not_a_comment(cli: Callable[..., CliResult]) -> None:
     for word in ("--lmit", "--lmit=5", "--lmit=a\nb"):
         answer = cli(["sql", word, "SELECT 1"])
         assert (answer.code, "No such option: --lmit" in answer.err) == (2, True), answer
@@ -289,7 +291,7 @@ def test_completion_without_lake() -> None:
     assert "SELECT" in shell.list_completions("")
 
 
-def test_script_stops_at_first_failure(cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_script_stops_at_first_failure(cli: Callable[..., CliResult], tmp_path: Path) -> None:
     (tmp_path / "lake").mkdir()
     answer = cli(f"--root {tmp_path}/lake shell", stdin="help\nengine spark\nengine duckdb\ntopic list\nhelp\n")
     assert answer.code == 5
@@ -313,7 +315,7 @@ def root(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> str:
 
 
 @pytest.mark.parametrize("engine", ["duckdb", "spark"])
-def test_script_output_matches_commands(cli: Callable[..., Answer], root: str, engine: str) -> None:
+def test_script_output_matches_commands(cli: Callable[..., CliResult], root: str, engine: str) -> None:
     queries = [
         "SELECT order_id,\n  state, price\nFROM orders -- those there are\nORDER BY order_id",
         "SELECT (SELECT count(*) FROM orders) + 10 * (SELECT count(*) FROM orders_deleted)"
@@ -364,7 +366,7 @@ def test_topic_and_column_completion(root: str) -> None:
     assert shell.list_completions("SELECT * FROM people WHERE _") == ["_partition", "_offset", "_timestamp", "_version"]
 
 
-def test_row_limit_advice_works(cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_row_limit_advice_works(cli: Callable[..., CliResult], tmp_path: Path) -> None:
     empty(tmp_path / "lake")
     truncated = cli(f"--root {tmp_path}/lake shell", stdin="FROM range(500) LIMIT 150;\n")
     assert truncated.err == 'Showing the first 100 rows. For more, use: sql "QUERY" --limit N.\n'

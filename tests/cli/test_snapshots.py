@@ -12,13 +12,13 @@ import pytest
 from pyspark.sql import SparkSession
 
 from lakelog import Lake
-from lakelog.cli.readers import WAIT
+from lakelog.cli.readers import POLL_SECONDS
 from lakelog.readers import read
-from lakelog.terminal.context import Call
-from tests.conftest import Answer
-from tests.tables import versions
+from lakelog.terminal.context import CommandContext
+from tests.conftest import CliResult
+from tests.tables import read_versions
 
-Cli = Callable[..., Answer]
+Cli = Callable[..., CliResult]
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ def test_follow_stops_at_limit(here: Path, spark: SparkSession, cli: Cli, monkey
         patch.setattr(read, "time", SimpleNamespace(sleep=goes_on))
         answer = cli("read t --since start --follow --limit 3 --format json")
     records = [json.loads(line) for line in answer.out.splitlines()]
-    assert (answer.code, waited) == (0, [WAIT])
+    assert (answer.code, waited) == (0, [POLL_SECONDS])
     assert [(one["key"], one["value"], one.get("tombstone")) for one in records] == [
         ("a", 1, None),
         ("b", 2, None),
@@ -70,12 +70,12 @@ def test_confirmation_pins_the_snapshot(
     later("one")
     asked: list[str] = []
 
-    def confirm(call: Call, what: str) -> None:
+    def confirm(call: CommandContext, what: str) -> None:
         asked.append(what)
         later(f"beside{len(asked)}")
 
-    monkeypatch.setattr(Call, "confirm", confirm)
-    monkeypatch.setattr(Call, "will_prompt", True)
+    monkeypatch.setattr(CommandContext, "confirm", confirm)
+    monkeypatch.setattr(CommandContext, "will_prompt", True)
     assert cli("truncate t --to-snapshot latest").code == 0
     assert topic.start().offsets == {0: 1}
     assert cli("snapshot delete t latest").code == 0
@@ -85,7 +85,7 @@ def test_confirmation_pins_the_snapshot(
     # If another writer names an unnamed snapshot during the prompt, the named one is kept.
     topic.append([{"key": "last", "value": 1}])
     unnamed = topic.snapshot()
-    monkeypatch.setattr(Call, "confirm", lambda call, what: topic.snapshot("kept"))
+    monkeypatch.setattr(CommandContext, "confirm", lambda call, what: topic.snapshot("kept"))
     assert cli(f"snapshot delete t {unnamed.id}").code == 0
     assert [one.name for one in topic.snapshots() if one.id == unnamed.id] == ["kept"]
     assert asked[0].startswith("Remove the records of t below the snapshot one")
@@ -104,7 +104,7 @@ def test_snapshot_and_restore_all_topics(here: Path, spark: SparkSession, cli: C
     for name in names:
         lake.topic(name).append([{"key": "a", "value": "2"}, {"key": "b", "value": "1"}])
         lake.topic(name).merge()
-    before = [versions(lake.root, name) for name in names]
+    before = [read_versions(lake.root, name) for name in names]
 
     planned = "".join(
         f"{name}: would restore to friday (0@1), silver version 1; log truncated, epoch 1\n"
@@ -112,23 +112,23 @@ def test_snapshot_and_restore_all_topics(here: Path, spark: SparkSession, cli: C
         "  2 records would move from the log to quarantine: offsets [1, 3) of partition 0\n"
         for name in names
     )
-    assert cli("restore --all --to friday --dry-run") == Answer(0, planned, "")
+    assert cli("restore --all --to friday --dry-run") == CliResult(0, planned, "")
     refused = cli("restore --all --to friday")
     assert (refused.code, refused.out) == (2, "")
     assert refused.err.startswith(planned) and "Pass --yes" in refused.err
-    assert [versions(lake.root, name) for name in names] == before
+    assert [read_versions(lake.root, name) for name in names] == before
 
     done = "".join(
         f"{name}: restored to friday (0@1), silver version 1; log truncated, epoch 1\n"
         "  moved from the log to quarantine: offsets [1, 3) of partition 0\n"
         for name in names
     )
-    assert cli("restore --all --to friday --yes") == Answer(0, done, "")
+    assert cli("restore --all --to friday --yes") == CliResult(0, done, "")
     for name in names:
         assert [tuple(row)[:2] for row in lake.topic(name).latest().collect()] == [("a", "1")]
-    before = [versions(lake.root, name) for name in names]
+    before = [read_versions(lake.root, name) for name in names]
     again = "".join(f"{name}: already at friday (0@1), nothing was changed\n" for name in names)
-    assert cli("restore --all --to friday --yes") == Answer(0, again, "")
+    assert cli("restore --all --to friday --yes") == CliResult(0, again, "")
     taken = cli("snapshot create --all --name friday")
     assert (taken.code, taken.out) == (4, "") and taken.err.startswith("Error (SNAPSHOT_EXISTS): ")
-    assert [versions(lake.root, name) for name in names] == before
+    assert [read_versions(lake.root, name) for name in names] == before

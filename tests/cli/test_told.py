@@ -21,28 +21,28 @@ TRUNCATED = Truncated("orders", "friday", {0: 0}, {0: 5}, 5, 120, 0, [], True)
 
 @pytest.mark.parametrize("dry_run", [True, False])
 def test_restore_prints_replay_range(dry_run: bool, capsys: pytest.CaptureFixture[str]) -> None:
-    told.restored(dataclasses.replace(RESTORED, dry_run=dry_run))
+    told.print_restored(dataclasses.replace(RESTORED, dry_run=dry_run))
     lines = capsys.readouterr().out.splitlines()
     assert (
         lines[0]
         == f"orders: {'would restore' if dry_run else 'restored'} to friday (0@5), silver version 2; log kept, epoch 0"
     )
     assert lines[-1] == "  the next merge replays 3 records: offsets [5, 8) of partition 0"
-    told.restored(dataclasses.replace(RESTORED, replay={}, replay_records=0))
+    told.print_restored(dataclasses.replace(RESTORED, replay={}, replay_records=0))
     assert "replays" not in capsys.readouterr().out
 
 
 def test_truncate_prints_blockers(capsys: pytest.CaptureFixture[str]) -> None:
     refusal = "the group slow is at offset 1 of partition 0. Nothing was changed."
-    told.truncated(
+    told.print_truncated(
         dataclasses.replace(TRUNCATED, blockers=["the group slow is at offset 1 of partition 0"], refusal=refusal)
     )
     assert capsys.readouterr().out.splitlines() == [
         f"orders: would be rejected (LOG_HELD): {refusal}",
         "  once unblocked, it would remove 5 records (120 bytes), and the log would start at 0: 5 (from 0)",
     ]
-    told.truncated(TRUNCATED)
-    told.truncated(dataclasses.replace(TRUNCATED, dry_run=False, segments=1))
+    told.print_truncated(TRUNCATED)
+    told.print_truncated(dataclasses.replace(TRUNCATED, dry_run=False, segments=1))
     assert capsys.readouterr().out.splitlines() == [
         "orders: would remove 5 records (120 bytes); the log starts at 0: 5 (from 0)",
         "orders: removed 5 records (120 bytes, 1 complete segment); the log starts at 0: 5 (from 0)",
@@ -53,7 +53,7 @@ def test_merge_prints_late_after_delete(capsys: pytest.CaptureFixture[str]) -> N
     late = [
         {"partition": 1, "key": key, "offset": offset, "lost_to": 4} for key, offset in (("ann", 7), ({"hex": "ff"}, 9))
     ]
-    output.merged(
+    output.print_merged(
         Merged(
             "orders", 3, {1: 7}, {1: 10}, records=3, inserted=1, late_after_delete=2, late_after_delete_examples=late
         )
@@ -70,13 +70,13 @@ def test_import_prints_counts_and_offsets(capsys: pytest.CaptureFixture[str]) ->
     partitions = [PartitionStatus(0, 6, 8, 6, 6, 0), PartitionStatus(1, 3, 3, 3, 3, 0)]
     status = TopicStatus("orders", "offset", 2, 4, 3, 1, 2, 0, 1, 1, 0, partitions, {})
     imported = Imported.of(description, status)
-    told.imported(imported)
+    told.print_imported(imported)
     assert capsys.readouterr().out.splitlines() == [
         "created topic orders: key string, value int, 2 partitions, rule offset",
         "  3 live rows, 1 tombstone; the log has offsets [6, 8) of partition 0, [3, 3) of partition 1",
         "  2 records waiting for the next merge",
     ]
-    told.imported(
+    told.print_imported(
         dataclasses.replace(
             imported, unmerged_records=0, starts=dict.fromkeys(range(6), 0), ends=dict.fromkeys(range(6), 1)
         )
@@ -102,7 +102,7 @@ def test_import_prints_counts_and_offsets(capsys: pytest.CaptureFixture[str]) ->
     ],
 )
 def test_cleaning_summary(cleaning: CleaningStatus, expected: str) -> None:
-    assert standing.cleaning(cleaning) == expected
+    assert standing.describe_cleaning(cleaning) == expected
 
 
 @pytest.mark.parametrize("width", [30, 48, 60, 100])
@@ -116,7 +116,7 @@ def test_narrow_table_truncates_nothing(width: int, capsys: pytest.CaptureFixtur
         ],
         ["a", 1, "topic", "ä"],
     ]
-    output.table(["setting", "value", "origin", "meaning"], rows, width=width)
+    output.print_table(["setting", "value", "origin", "meaning"], rows, width=width)
     lines = capsys.readouterr().out.splitlines()
     assert max(map(len, lines)) <= width
     letters = sorted("".join(lines).replace(" ", "").replace("─", ""))
@@ -129,7 +129,7 @@ def test_source_and_run_warnings_are_totalled(capsys: pytest.CaptureFixture[str]
     batch = TakenBatch(["a.csv"], 10, 1, 2, {0: (0, 2)}, warnings={"Ignored column note.": 0, "positive": 1})
     source = Taken("orders", "./in", 2, 20, 4, {0: (0, 4)}, [batch, batch])
     expected = "Warning: Ignored column note.\nWarning: 2 records failed rule positive\n"
-    told.taken(source)
+    told.print_source_result(source)
     assert capsys.readouterr().err == expected
     steps = [Step("append", "done", 1.0, {"sources": [source.to_dict()]}), Step("merge", "failed", 1.0)]
     told.print_run_warnings(SimpleNamespace(steps=steps))

@@ -13,10 +13,10 @@ import warnings
 from pathlib import Path
 
 from lakelog import Conflict, Damaged, Lake, local_session
-from tests.cluster.main_path import walk
+from tests.cluster.main_path import check_main_path
 
 
-def say(content: dict) -> None:
+def emit(content: dict) -> None:
     sys.stdout.write(json.dumps(content) + "\n")
     sys.stdout.flush()
 
@@ -30,11 +30,11 @@ def append(lake: Lake, name: str, count: int) -> None:
         try:
             appended = topic.append(records, token=f"{name}-{number}")
         except Conflict as error:
-            say({"conflict": str(error)})
+            emit({"conflict": str(error)})
             continue
         except Damaged as error:
-            return say({"damaged": str(error)})
-        say({"append": number, "offsets": appended.offsets, "repeated": appended.repeated})
+            return emit({"damaged": str(error)})
+        emit({"append": number, "offsets": appended.offsets, "repeated": appended.repeated})
         number += 1
 
 
@@ -44,16 +44,16 @@ def main() -> None:
         warnings.simplefilter("always")
         spark = local_session(plan["name"], master=plan["master"], memory="1g", config=plan["config"])
         lake = Lake(spark, plan["root"])
-        say({"ready": plan["name"]})
+        emit({"ready": plan["name"]})
         sys.stdin.readline()
         if plan["mode"] == "path":
-            walk(lake, Path(plan["folder"]))
+            check_main_path(lake, Path(plan["folder"]))
         elif plan["mode"] == "create":
             lake.create_topic("orders", key="STRING", value="STRING")
         else:
             append(lake, plan["name"], plan["count"])
-    say({"warnings": [str(one.message) for one in told if "concurrent writers" in str(one.message)]})
-    say({"end": plan["name"]})
+    emit({"warnings": [str(one.message) for one in told if "concurrent writers" in str(one.message)]})
+    emit({"end": plan["name"]})
 
 
 if __name__ == "__main__":

@@ -56,7 +56,7 @@ class Store:
         )
 
 
-def free_port() -> int:
+def find_free_port() -> int:
     """Find an unused loopback port."""
     with socket.socket() as one:
         one.bind(("127.0.0.1", 0))
@@ -64,7 +64,9 @@ def free_port() -> int:
 
 
 @contextlib.contextmanager
-def process(command: Sequence[str], port: int, log: Path, environment: dict[str, str] | None = None) -> Iterator[int]:
+def run_server(
+    command: Sequence[str], port: int, log: Path, environment: dict[str, str] | None = None
+) -> Iterator[int]:
     """Start a server, wait until it accepts connections, and yield its process ID."""
     with log.open("ab") as out:
         started = subprocess.Popen(
@@ -90,7 +92,7 @@ def process(command: Sequence[str], port: int, log: Path, environment: dict[str,
 
 
 @contextlib.contextmanager
-def versitygw(folder: Path) -> Iterator[Store]:
+def run_versitygw(folder: Path) -> Iterator[Store]:
     """Run a real S3 server that stores objects under ``folder``. It is built with Go on first use."""
     program = CACHE / f"versitygw-{VERSITYGW}" / "versitygw"
     if not program.exists():
@@ -101,7 +103,7 @@ def versitygw(folder: Path) -> Iterator[Store]:
             env=environment,
             timeout=1100,
         )
-    objects, port = folder / "objects", free_port()
+    objects, port = folder / "objects", find_free_port()
     objects.mkdir(parents=True)
     command = [
         str(program),
@@ -115,25 +117,25 @@ def versitygw(folder: Path) -> Iterator[Store]:
         "posix",
         str(objects),
     ]
-    with process(command, port, folder / "versitygw.log"):
-        yield _with_bucket(Store(f"http://127.0.0.1:{port}"))
+    with run_server(command, port, folder / "versitygw.log"):
+        yield _create_bucket(Store(f"http://127.0.0.1:{port}"))
 
 
 @contextlib.contextmanager
-def moto(folder: Path) -> Iterator[Store]:
+def run_moto(folder: Path) -> Iterator[Store]:
     """Run moto's in-memory S3 mock."""
-    port = free_port()
+    port = find_free_port()
     command = [sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", str(port)]
-    with process(command, port, folder / "moto.log"):
-        yield _with_bucket(Store(f"http://127.0.0.1:{port}"))
+    with run_server(command, port, folder / "moto.log"):
+        yield _create_bucket(Store(f"http://127.0.0.1:{port}"))
 
 
-def _with_bucket(store: Store) -> Store:
+def _create_bucket(store: Store) -> Store:
     store.client().create_bucket(Bucket=BUCKET)
     return store
 
 
-def s3_jars() -> list[Path]:
+def fetch_s3_jars() -> list[Path]:
     """Hadoop's S3 connector and the AWS SDK, fetched once (some 640 MB, with Maven)."""
     folder = CACHE / "hadoop-aws-3.4.2"
     wanted = [folder / "{1}-{2}.jar".format(*one.split(":")) for one in (HADOOP_AWS, AWS_BUNDLE)]
@@ -149,12 +151,12 @@ def s3_jars() -> list[Path]:
 
 
 @contextlib.contextmanager
-def standalone(folder: Path, *, workers: int = 2) -> Iterator[str]:
+def run_standalone_cluster(folder: Path, *, workers: int = 2) -> Iterator[str]:
     """Run a standalone Spark master with single-core workers, and yield the master's URL."""
     import pyspark
 
     home = Path(pyspark.__file__).parent
-    port = free_port()
+    port = find_free_port()
     folder.mkdir(parents=True, exist_ok=True)
     environment = {
         "SPARK_HOME": str(home),
@@ -178,9 +180,9 @@ def standalone(folder: Path, *, workers: int = 2) -> Iterator[str]:
             "--webui-port",
             "0",
         ]
-        stack.enter_context(process(master, port, folder / "master.log", environment))
+        stack.enter_context(run_server(master, port, folder / "master.log", environment))
         for number in range(workers):
-            mine = free_port()
+            mine = find_free_port()
             worker = [
                 spark_class,
                 "org.apache.spark.deploy.worker.Worker",
@@ -196,5 +198,5 @@ def standalone(folder: Path, *, workers: int = 2) -> Iterator[str]:
                 "1g",
                 address,
             ]
-            stack.enter_context(process(worker, mine, folder / f"worker{number}.log", environment))
+            stack.enter_context(run_server(worker, mine, folder / f"worker{number}.log", environment))
         yield address

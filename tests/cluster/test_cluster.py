@@ -16,8 +16,8 @@ import pytest
 from lakelog import Lake
 from lakelog.delta.session import LOOPBACK
 from lakelog.native.stores import use_settings
-from tests.cluster.servers import BUCKET, Store, s3_jars, standalone, versitygw
-from tests.conftest import Answer
+from tests.cluster.servers import BUCKET, Store, fetch_s3_jars, run_standalone_cluster, run_versitygw
+from tests.conftest import CliResult
 from tests.races.processes import race
 
 pytestmark = pytest.mark.soak
@@ -34,23 +34,23 @@ SMALL = {
 @pytest.fixture(scope="module")
 def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
     """The S3 server of this module."""
-    with versitygw(tmp_path_factory.mktemp("s3")) as running:
+    with run_versitygw(tmp_path_factory.mktemp("s3")) as running:
         yield running
 
 
-def plan(store: Store, name: str, root: str, **what: Any) -> dict[str, Any]:
+def build_plan(store: Store, name: str, root: str, **what: Any) -> dict[str, Any]:
     """Build a driver's plan. The jars are referenced as local files, so Spark does not copy them."""
-    jars = ",".join(f"local:{jar}" for jar in s3_jars())
+    jars = ",".join(f"local:{jar}" for jar in fetch_s3_jars())
     config = {**SMALL, **LOOPBACK, **store.spark, "spark.jars": jars}
     return {"name": name, "root": root, "master": "local[1]", "config": config, **what}
 
 
 def test_end_to_end_on_cluster(
-    store: Store, tmp_path: Path, cli: Callable[..., Answer], monkeypatch: pytest.MonkeyPatch
+    store: Store, tmp_path: Path, cli: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with standalone(tmp_path / "cluster") as master:
+    with run_standalone_cluster(tmp_path / "cluster") as master:
         said = race(
-            [plan(store, "path", store.root, master=master, mode="path", folder=str(tmp_path))],
+            [build_plan(store, "path", store.root, master=master, mode="path", folder=str(tmp_path))],
             module="tests.cluster.driver",
         )
         registered = (tmp_path / "cluster" / "master.log").read_text(encoding="utf-8")
@@ -76,8 +76,8 @@ def test_concurrent_drivers_on_s3(store: Store) -> None:
     Whether a commit is lost depends on timing. A loss must surface as `Damaged` in one of the drivers.
     """
     root = f"s3a://{BUCKET}/two"
-    race([plan(store, "maker", root, mode="create")], module="tests.cluster.driver")
-    said = race([plan(store, name, root, mode="append", count=8) for name in "ab"], module="tests.cluster.driver")
+    race([build_plan(store, "maker", root, mode="create")], module="tests.cluster.driver")
+    said = race([build_plan(store, name, root, mode="append", count=8) for name in "ab"], module="tests.cluster.driver")
 
     told = [line["warnings"] for lines in said.values() for line in lines if "warnings" in line]
     assert [len(one) for one in told] == [1, 1]

@@ -18,11 +18,11 @@ from lakelog.errors import NotFound
 from lakelog.native.stores import use_settings
 from lakelog.native.table import Table
 from lakelog.running.interrupt import Interrupted
-from lakelog.running.run import not_begun
-from lakelog.running.runs import record, table_of
+from lakelog.running.run import report_failed_start
+from lakelog.running.runs import get_runs_table, record
 from lakelog.terminal.settings import Settings
-from tests.cluster.servers import ACCESS, BUCKET, REGION, SECRET, Store, moto
-from tests.conftest import Answer
+from tests.cluster.servers import ACCESS, BUCKET, REGION, SECRET, Store, run_moto
+from tests.conftest import CliResult
 from tests.running import runs
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ AGO = re.compile(r'"[\w-]*(age|last-run|expires|remaining)[\w-]*": -?\d+')
 @pytest.fixture(scope="module")
 def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
     """moto's S3."""
-    with moto(tmp_path_factory.mktemp("s3")) as running:
+    with run_moto(tmp_path_factory.mktemp("s3")) as running:
         yield running
 
 
@@ -61,7 +61,7 @@ def forgotten() -> Iterator[None]:
     use_settings({})
 
 
-def copied(store: Store, folder: Path) -> None:
+def upload_lake(store: Store, folder: Path) -> None:
     """Upload a local lake to the bucket."""
     client = store.client()
     for file in folder.rglob("*"):
@@ -70,7 +70,7 @@ def copied(store: Store, folder: Path) -> None:
 
 
 def test_read_s3_without_jvm(
-    store: Store, lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    store: Store, lake: Lake, cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Spark has no S3 connector here, which must affect only the commands that use Spark."""
     orders = lake.create_topic("orders", key="STRING", value="BIGINT")
@@ -81,7 +81,7 @@ def test_read_s3_without_jvm(
     orders.append([{"key": "b", "tombstone": True}])
     orders.merge()
     orders.append([{"key": "c", "value": 3}])
-    copied(store, Path(lake.root))
+    upload_lake(store, Path(lake.root))
     settings = "\n".join(f'"{name}" = "{value}"' for name, value in store.spark.items())
     (tmp_path / "lakelog.toml").write_text(f'root = "{store.root}"\n[session.config]\n{settings}\n')
     monkeypatch.chdir(tmp_path)
@@ -125,32 +125,32 @@ def test_interrupted_run_is_recorded_on_s3_without_spark(
     store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spark: SparkSession
 ) -> None:
     runs.make(tmp_path / "lake")
-    copied(store, tmp_path / "lake")
+    upload_lake(store, tmp_path / "lake")
     Settings(root=store.root, spark=store.spark).open_lake()
 
-    made = [not_begun(store.root, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0) for _ in range(2)]
+    made = [report_failed_start(store.root, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0) for _ in range(2)]
     again = record(store.root, made[0], None)
 
     assert [one.recorded for one in made] == [True, True] and again is True
-    rows = Table(table_of(store.root)).query_rows("SELECT run_id, topic, error FROM t ORDER BY run_id")
+    rows = Table(get_runs_table(store.root)).query_rows("SELECT run_id, topic, error FROM t ORDER BY run_id")
     assert rows == [
         {"run_id": one.run, "topic": "orders", "error": "INTERRUPTED"} for one in sorted(made, key=lambda one: one.run)
     ]
 
-    nowhere = not_begun(f"s3://{BUCKET}/nowhere", "orders", Interrupted(signal.SIGTERM), clock=lambda: 0)
+    nowhere = report_failed_start(f"s3://{BUCKET}/nowhere", "orders", Interrupted(signal.SIGTERM), clock=lambda: 0)
     assert "there is no Delta table" in str(nowhere.recorded)
     spark.conf.set("spark.delta.logStore.s3a.impl", "io.delta.storage.S3DynamoDBLogStore")
     try:
         Settings(root=store.root, spark=store.spark).open_lake()
     finally:
         spark.conf.unset("spark.delta.logStore.s3a.impl")
-    beside = not_begun(store.root, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0)
+    beside = report_failed_start(store.root, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0)
     assert (
         beside.recorded
         == "Spark is not running, and S3DynamoDBLogStore does not coordinate with delta-rs commits to S3"
     )
 
     use_settings({**store.spark, "spark.hadoop.fs.s3a.endpoint": "http://127.0.0.1:1"}, s3_writer="")
-    monkeypatch.setattr("lakelog.running.runs.PATIENCE", 1.0)
-    silent = not_begun(store.root, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0)
+    monkeypatch.setattr("lakelog.running.runs.WRITE_TIMEOUT_SECONDS", 1.0)
+    silent = report_failed_start(store.root, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0)
     assert "timed out after 1 seconds" in str(silent.recorded)

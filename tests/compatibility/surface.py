@@ -66,7 +66,7 @@ def describe_json_fields():
 def describe_commands():
     """Return the flags of every CLI command and job."""
     from lakelog.cli.main import app
-    from lakelog.job.parameters import _parser
+    from lakelog.job.parameters import _build_parser
 
     def walk(name, command):
         options = [parameter for parameter in command.params if parameter.param_type_name == "option"]
@@ -75,7 +75,7 @@ def describe_commands():
             yield from walk(f"{name} {child_name}", child)
 
     commands = dict(walk("lakelog", typer.main.get_command(app)))
-    jobs = next(action.choices for action in _parser()._actions if action.dest == "verb")
+    jobs = next(action.choices for action in _build_parser()._actions if action.dest == "verb")
     return commands | {f"lakelog-job {name}": sorted(job._option_string_actions) for name, job in jobs.items()}
 
 

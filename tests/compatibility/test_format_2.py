@@ -6,7 +6,7 @@ import pytest
 
 from lakelog import Lake
 from tests.compatibility.write_format_2 import order
-from tests.tables import unpacked
+from tests.tables import unpack_lake
 
 ARCHIVE = Path(__file__).parent.parent / "data" / "format-2.tar.gz"
 AT_SNAPSHOT = {0: "new", 1: "shipped", 3: "new"}
@@ -14,7 +14,7 @@ AT_SNAPSHOT = {0: "new", 1: "shipped", 3: "new"}
 
 @pytest.fixture
 def root(tmp_path):
-    unpacked(ARCHIVE, tmp_path)
+    unpack_lake(ARCHIVE, tmp_path)
     return str(tmp_path / "lake")
 
 

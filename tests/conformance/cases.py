@@ -12,7 +12,7 @@ from tests.conformance import support
 from tests.oracle import Model, Record, Rule
 
 START = 1_700_000_000_000
-DEFAULT = Path(__file__).parent / "cases"
+CASES_DIRECTORY = Path(__file__).parent / "cases"
 Step = dict[str, Any]
 
 
@@ -35,7 +35,7 @@ class Case:
         return self.merges == "exact"
 
 
-def read(folder: Path) -> list[Case]:
+def load_cases(folder: Path) -> list[Case]:
     """Load all cases in a directory. Raise ValueError for a duplicate ID, or an unknown step or expectation."""
     cases: dict[str, Case] = {}
     for path in sorted(folder.glob("*.json")):
@@ -52,7 +52,7 @@ def read(folder: Path) -> list[Case]:
             )
             if case.id in cases:
                 raise ValueError(f"{path}: duplicate case ID {case.id}")
-            if unknown := list(_unknown(case)):
+            if unknown := list(_find_unknown_names(case)):
                 raise ValueError(f"{path}: case {case.id} has an unknown {unknown[0]}")
             cases[case.id] = case
     if not cases:
@@ -60,15 +60,17 @@ def read(folder: Path) -> list[Case]:
     return list(cases.values())
 
 
-def _unknown(case: Case) -> Iterator[str]:
+def _find_unknown_names(case: Case) -> Iterator[str]:
     for step in case.steps:
-        if step["do"] not in support.VERBS:
+        if step["do"] not in support.STEPS:
             yield f"step {step['do']!r}"
         if step["do"] == "expect":
-            yield from (f"field {name!r}" for name in step if name not in support.LOOKS | {"do", "now", "expect"})
+            yield from (
+                f"field {name!r}" for name in step if name not in support.EXPECT_FIELDS | {"do", "now", "expect"}
+            )
 
 
-def model_rule(config: dict[str, Any]) -> Rule:
+def to_model_rule(config: dict[str, Any]) -> Rule:
     """Convert a case's configuration to the model's ordering rule."""
     strategy = str(config.get("compaction.strategy", "")).strip().lower() or "offset"
     header = config.get("compaction.strategy.header", "")
@@ -81,7 +83,7 @@ def model_rule(config: dict[str, Any]) -> Rule:
     )
 
 
-def model_record(record: dict[str, Any], clock: int) -> Record:
+def to_model_record(record: dict[str, Any], clock: int) -> Record:
     """Convert a case's record to a model record."""
     headers = tuple(
         (name, None if value is None else bytes.fromhex(value)) for name, value in record.get("headers", ())
@@ -93,18 +95,18 @@ def model_record(record: dict[str, Any], clock: int) -> Record:
 
 def needs_cleaning(case: Case) -> bool:
     """Return whether a case depends on the effects of a clean, which the model does not simulate."""
-    if case.id in support.ABOUT_THE_CLEANER:
+    if case.id in support.CLEANER_CASES:
         return True
     clock, cleaned, expired = START, False, False
     retention = case.topic.get("delete.retention.ms", support.DELETE_RETENTION_MS)
-    model = Model(model_rule(case.topic))
+    model = Model(to_model_rule(case.topic))
     kept_since: dict[Any, int] = {}
     for step in case.steps:
         clock = step.get("now", clock)
         expect = step.get("expect", {})
         if step["do"] == "append" and "error" not in expect:
             for record in step["records"]:
-                model.append({record.get("partition", 0): [model_record(record, clock)]})
+                model.append({record.get("partition", 0): [to_model_record(record, clock)]})
         elif step["do"] == "clean":
             cleaned = True
             deletes = {(key, offset) for key, (offset, record) in model.latest().items() if record.deletes}
@@ -120,29 +122,29 @@ def needs_cleaning(case: Case) -> bool:
             and step["do"] == "append"
             and "duplicate_of" in expect
             and expect["duplicate_of"] is None
-            and _is_held(model, step)
+            and _is_in_log(model, step)
         ):
             return True
     return False
 
 
-def _is_held(model: Model, step: Step) -> bool:
+def _is_in_log(model: Model, step: Step) -> bool:
     """Return whether the uncleaned log contains a request's first record at its expected offset."""
     first = step["records"][0]
     log, at = model.log.get(first.get("partition", 0), []), first.get("expected", -1)
     return 0 <= at < len(log) and (log[at].key, log[at].value, log[at].deletes) == (
         first["key"],
         first["value"],
-        model_record(first, 0).deletes,
+        to_model_record(first, 0).deletes,
     )
 
 
-def rules_of(cases: Iterable[Case]) -> set[int]:
+def collect_rules(cases: Iterable[Case]) -> set[int]:
     """Return the rule numbers that the cases cover."""
     return {rule for case in cases for rule in case.rules}
 
 
-def covering(
+def select_covering_cases(
     cases: Sequence[Case], cost: Callable[[Sequence[Case]], float], *, beside: Sequence[Case] = ()
 ) -> list[Case]:
     """Select a subset that covers the same rules, greedily adding the case with the most new rules per added cost.
@@ -152,7 +154,7 @@ def covering(
         cost: The cost of running cases together. Cases that add no cost are always included.
         beside: The cases of another suite, whose rules count as covered.
     """
-    wanted = rules_of(cases) - rules_of(beside)
+    wanted = collect_rules(cases) - collect_rules(beside)
     missing, chosen, remaining = wanted, list[Case](), list(cases)
     while missing:
         before = cost(chosen)
@@ -165,7 +167,7 @@ def covering(
         missing = missing - set(best.rules)
     for case in sorted(chosen, key=lambda case: cost([other for other in chosen if other is not case])):
         others = [other for other in chosen if other is not case]
-        if wanted <= rules_of(others):  # later choices made this case redundant
+        if wanted <= collect_rules(others):  # later choices made this case redundant
             chosen = others
     before = cost(chosen)
     return [*chosen, *[case for case in cases if case not in chosen and cost([*chosen, case]) == before]]

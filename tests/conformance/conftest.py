@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.conformance import support
-from tests.conformance.cases import DEFAULT, Case, covering, read
+from tests.conformance.cases import CASES_DIRECTORY, Case, load_cases, select_covering_cases
 from tests.conformance.runner import run
-from tests.conformance.script import cost
+from tests.conformance.script import estimate_cost
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -23,36 +23,36 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
-class Choice:
+class Suites:
     """The cases of each suite. The default (quick) and long suites together cover every rule; soak has the rest."""
 
     def __init__(self, folder: str | None) -> None:
-        self.all = read(Path(folder) if folder else DEFAULT)
-        light = [case for case in self.all if not {step["do"] for step in case.steps} & support.LONG_VERBS]
-        self.quick = self.all if folder else covering(light, cost)
+        self.all = load_cases(Path(folder) if folder else CASES_DIRECTORY)
+        light = [case for case in self.all if not {step["do"] for step in case.steps} & support.SLOW_STEPS]
+        self.quick = self.all if folder else select_covering_cases(light, estimate_cost)
         others = [case for case in self.all if case not in self.quick]
-        self.long = covering(others, cost, beside=self.quick)
+        self.long = select_covering_cases(others, estimate_cost, beside=self.quick)
         self.rest = [case for case in others if case not in self.long]
         self.complete = folder is not None
 
 
-CHOICE = pytest.StashKey[Choice]()
+SUITES = pytest.StashKey[Suites]()
 
 
-def _choice(config: pytest.Config) -> Choice:
-    if CHOICE not in config.stash:
-        config.stash[CHOICE] = Choice(config.getoption("--cases", default=None))
-    return config.stash[CHOICE]
+def _get_suites(config: pytest.Config) -> Suites:
+    if SUITES not in config.stash:
+        config.stash[SUITES] = Suites(config.getoption("--cases", default=None))
+    return config.stash[SUITES]
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Generate one test per case."""
     if "case" in metafunc.fixturenames:
         suite = next((name for name in ("long", "soak") if metafunc.definition.get_closest_marker(name)), "quick")
-        metafunc.parametrize("case", parameters(_choice(metafunc.config), suite), ids=lambda case: case.id)
+        metafunc.parametrize("case", get_suite_cases(_get_suites(metafunc.config), suite), ids=lambda case: case.id)
 
 
-def parameters(choice: Choice, suite: str) -> list[Case]:
+def get_suite_cases(choice: Suites, suite: str) -> list[Case]:
     """Return the cases of a suite."""
     return {"quick": choice.quick, "long": choice.long, "soak": choice.rest}[suite]
 

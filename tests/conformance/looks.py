@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Any
 
 from tests.conformance import support
 from tests.conformance.cases import Step
-from tests.conformance.picture import Camera, Picture, log_rows
-from tests.conformance.script import Numbered
-from tests.conformance.seat import Seat, texts
+from tests.conformance.picture import StateReader, TopicState, collect_log
+from tests.conformance.script import NumberedStep
+from tests.conformance.seat import CaseRun, stringify_keys
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
 
 
 @dataclass
-class Looks:
+class Checker:
     """The read-only checks of the cases that share a topic.
 
     Attributes:
@@ -30,17 +30,17 @@ class Looks:
 
     lake: Lake
     topic: Topic
-    reader: Camera
+    reader: StateReader
     config: Callable[[], dict[str, Any]]
-    expect_error: Callable[[Seat, Numbered, Callable[[], Any]], None]
+    expect_error: Callable[[CaseRun, NumberedStep, Callable[[], Any]], None]
 
-    def run(self, checks: list[tuple[Seat, Numbered]]) -> None:
+    def run(self, checks: list[tuple[CaseRun, NumberedStep]]) -> None:
         """Run read-only steps and record any mismatch on its case."""
         if not checks:
             return
         names = {name for _, (_, step) in checks if step["do"] == "expect" for name in step}
         state = self.reader.capture(names) if names else None
-        count_steps: dict[str, list[tuple[Seat, Numbered]]] = {}
+        count_steps: dict[str, list[tuple[CaseRun, NumberedStep]]] = {}
         for case_run, (number, step) in checks:
             if step["do"] == "read":
                 self._read(case_run, number, step)
@@ -54,7 +54,7 @@ class Looks:
         for steps in zip(*count_steps.values(), strict=True):
             self._check_counts(list(steps))
 
-    def _check_counts(self, steps: list[tuple[Seat, Numbered]]) -> None:
+    def _check_counts(self, steps: list[tuple[CaseRun, NumberedStep]]) -> None:
         """Compare the topic's counts with the sums that its cases expect.
 
         Raises:
@@ -69,10 +69,10 @@ class Looks:
                     raise AssertionError(f"count {name}: expected a total of {expected}, got {actual.get(name)}")
                 case_run.fail(number, f"count {name}", expected, actual.get(name))
 
-    def _expect(self, case_run: Seat, number: int, step: Step, state: Picture) -> None:
+    def _expect(self, case_run: CaseRun, number: int, step: Step, state: TopicState) -> None:
         case_state = state.select_partitions(case_run.base, case_run.case.partitions)
         for name, expectation in step.items():
-            if name not in support.LOOKS or name == "counts":
+            if name not in support.EXPECT_FIELDS or name == "counts":
                 continue
             if name == "config":
                 actual = {setting: value for setting, value in self.config().items() if setting in expectation}
@@ -82,7 +82,7 @@ class Looks:
             for expected, actual in case_state.compare(name, expectation):
                 case_run.fail(number, name, expected, actual)
 
-    def _fetch(self, case_run: Seat, number: int, step: Step) -> None:
+    def _fetch(self, case_run: CaseRun, number: int, step: Step) -> None:
         partition = case_run.base + step.get("partition", 0)
         expect = step.get("expect", {})
 
@@ -95,7 +95,7 @@ class Looks:
         actual = {
             "answer": result.answer,
             "offset": result.offset,
-            "ends": None if result.ends is None else texts(result.ends),
+            "ends": None if result.ends is None else stringify_keys(result.ends),
         }
         actual["epoch"] = None if result.epoch is None else result.epoch - support.FIRST_EPOCH
         for name, expected in expect.items():
@@ -103,12 +103,12 @@ class Looks:
                 case_run.fail(number, f"fetch: {name}", expected, actual[name])
         return None
 
-    def _read(self, case_run: Seat, number: int, step: Step) -> None:
+    def _read(self, case_run: CaseRun, number: int, step: Step) -> None:
         partition = case_run.base + step.get("partition", 0)
         expect = step.get("expect", {})
 
         def read() -> Any:
-            return log_rows(self.topic.read(partition=partition, offset=step["offset"], limit=step.get("limit")))
+            return collect_log(self.topic.read(partition=partition, offset=step["offset"], limit=step.get("limit")))
 
         if "error" in expect:
             self.expect_error(case_run, (number, step), read)

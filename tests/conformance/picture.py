@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from tests.conformance import support
-from tests.tables import versions
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 Rows = list[dict[str, Any]]
 
 
-def _text(data: Any) -> str | None:
+def _decode(data: Any) -> str | None:
     return None if data is None else bytes(data).decode()
 
 
 @dataclass(frozen=True)
-class Picture:
+class TopicState:
     """A topic's log records, live rows and tombstones. The other fields are filled only on request."""
 
     log: Rows
@@ -35,7 +35,7 @@ class Picture:
     epoch: int | None
     quarantine: Rows
 
-    def select_partitions(self, base: int, count: int) -> Picture:
+    def select_partitions(self, base: int, count: int) -> TopicState:
         """Select ``count`` partitions starting at ``base``, and renumber them from 0."""
 
         def select_rows(rows: Rows) -> Rows:
@@ -46,7 +46,7 @@ class Picture:
         def select_values(by_partition: dict[int, Any]) -> dict[int, Any]:
             return {index - base: value for index, value in by_partition.items() if base <= index < base + count}
 
-        return Picture(
+        return TopicState(
             select_rows(self.log),
             select_rows(self.latest),
             select_rows(self.tombstones),
@@ -75,14 +75,14 @@ class Picture:
             if self.epoch != expected:
                 yield expected, self.epoch
         elif name == "quarantine":
-            yield from _unlike_rows(expected, self.quarantine, ("partition", "offset", "epoch"), complete=True)
+            yield from _compare_rows(expected, self.quarantine, ("partition", "offset", "epoch"), complete=True)
         elif name == "records":
-            yield from _unlike_rows(expected, self.log, ("partition", "offset"), complete=False)
+            yield from _compare_rows(expected, self.log, ("partition", "offset"), complete=False)
         else:
-            yield from _unlike_rows(expected, getattr(self, name), ("partition", "key"), complete=True)
+            yield from _compare_rows(expected, getattr(self, name), ("partition", "key"), complete=True)
 
 
-def _unlike_rows(
+def _compare_rows(
     expected: Rows, actual: Rows, identity: tuple[str, ...], *, complete: bool
 ) -> Iterator[tuple[Any, Any]]:
     """Compare rows with expected rows, which may omit columns. With ``complete``, extra rows are a mismatch."""
@@ -99,7 +99,7 @@ def _unlike_rows(
         yield "no other rows", list(unmatched.values())
 
 
-class Camera:
+class StateReader:
     """A reader of a topic's state and table versions."""
 
     def __init__(self, lake: Lake, name: str) -> None:
@@ -107,36 +107,36 @@ class Camera:
 
     def versions(self) -> dict[str, int]:
         """Return the version of each table, from its Delta log files."""
-        return versions(self.lake.root, self.name)
+        return read_versions(self.lake.root, self.name)
 
-    def capture(self, names: set[str]) -> Picture:
+    def capture(self, names: set[str]) -> TopicState:
         """Reopen the topic and read all its rows in one Spark action, plus the metadata in ``names``."""
         topic = self.lake.topic(self.name)
-        rows = _collected(
+        rows = _collect_all(
             {
-                "latest": _view(topic.latest()),
-                "tombstones": _view(topic.deleted()),
-                "stored": _stored(topic.rows()),
-                "log": _log(topic.read()),
+                "latest": _project_view(topic.latest()),
+                "tombstones": _project_view(topic.deleted()),
+                "stored": _project_silver(topic.rows()),
+                "log": _project_log(topic.read()),
             }
         )
         status = topic.status() if {"lso", "epoch"} & names else None
-        return Picture(
+        return TopicState(
             sorted(rows["log"], key=lambda row: (row["partition"], row["offset"])),
-            *_agreed(rows),
+            *_check_views(rows),
             topic.ends() if "leo" in names else {},
             {part.partition: part.log_start_offset for part in status.partitions} if status else {},
             self._segments() if "segments" in names else {},
             self._first_dirty(topic) if "first_dirty" in names else {},
             status.epoch - support.FIRST_EPOCH if status else None,
-            [_plain(row) for row in topic.quarantined().collect()] if "quarantine" in names else [],
+            [_to_case_row(row) for row in topic.quarantined().collect()] if "quarantine" in names else [],
         )
 
-    def load_snapshot(self, snapshot: Any) -> Picture:
+    def load_snapshot(self, snapshot: Any) -> TopicState:
         """Read the live rows of a snapshot."""
-        return Picture(
+        return TopicState(
             [],
-            [_plain(row) for row in _view(self.lake.topic(self.name).latest(snapshot)).collect()],
+            [_to_case_row(row) for row in _project_view(self.lake.topic(self.name).latest(snapshot)).collect()],
             [],
             {},
             {},
@@ -165,27 +165,27 @@ class Camera:
         return segments
 
 
-def log_rows(frame: DataFrame) -> Rows:
+def collect_log(frame: DataFrame) -> Rows:
     """Collect log records in the case format, preserving their order."""
-    return [_plain(row) for row in _log(frame).collect()]
+    return [_to_case_row(row) for row in _project_log(frame).collect()]
 
 
-def _plain(row: Row) -> dict[str, Any]:
+def _to_case_row(row: Row) -> dict[str, Any]:
     fields = row.asDict(recursive=True)
     headers = [
         [header["key"], None if header["value"] is None else bytes(header["value"]).hex()]
         for header in fields.get("headers") or []
     ]
-    return {**fields, "key": _text(fields["key"]), "value": _text(fields["value"]), "headers": headers}
+    return {**fields, "key": _decode(fields["key"]), "value": _decode(fields["value"]), "headers": headers}
 
 
-def _log(frame: DataFrame) -> DataFrame:
+def _project_log(frame: DataFrame) -> DataFrame:
     from pyspark.sql import functions as F
 
     return frame.withColumn("timestamp", F.unix_millis("timestamp"))
 
 
-def _version(frame: DataFrame, name: str) -> Column:
+def _project_version(frame: DataFrame, name: str) -> Column:
     from pyspark.sql import functions as F
 
     return (F.unix_millis(name) if frame.schema[name].dataType.simpleString() == "timestamp" else F.col(name)).alias(
@@ -193,7 +193,7 @@ def _version(frame: DataFrame, name: str) -> Column:
     )
 
 
-def _view(frame: DataFrame) -> DataFrame:
+def _project_view(frame: DataFrame) -> DataFrame:
     """Convert the columns of `latest` or `deleted` to the case format."""
     from pyspark.sql import functions as F
 
@@ -203,21 +203,23 @@ def _view(frame: DataFrame) -> DataFrame:
         "value",
         F.col("_offset").alias("offset"),
         F.unix_millis("_timestamp").alias("timestamp"),
-        _version(frame, "_version"),
+        _project_version(frame, "_version"),
         F.lit(None).cast("int").alias("epoch"),
         F.lit(None).cast("boolean").alias("tombstone"),
     )
 
 
-def _stored(frame: DataFrame) -> DataFrame:
+def _project_silver(frame: DataFrame) -> DataFrame:
     """Convert silver's columns to the case format."""
     from pyspark.sql import functions as F
 
     stamp = F.unix_millis("timestamp").alias("timestamp")
-    return frame.select("partition", "key", "value", "offset", stamp, _version(frame, "version"), "epoch", "tombstone")
+    return frame.select(
+        "partition", "key", "value", "offset", stamp, _project_version(frame, "version"), "epoch", "tombstone"
+    )
 
 
-def _collected(frames: dict[str, DataFrame]) -> dict[str, Rows]:
+def _collect_all(frames: dict[str, DataFrame]) -> dict[str, Rows]:
     """Collect several DataFrames in one Spark action."""
     from pyspark.sql import functions as F
 
@@ -227,12 +229,12 @@ def _collected(frames: dict[str, DataFrame]) -> dict[str, Rows]:
         union = named if union is None else union.unionByName(named, allowMissingColumns=True)
     rows: dict[str, Rows] = {name: [] for name in frames}
     for row in union.collect() if union is not None else []:
-        fields = _plain(row)
+        fields = _to_case_row(row)
         rows[fields.pop("frame")].append(fields)
     return rows
 
 
-def _agreed(views: dict[str, Rows]) -> tuple[Rows, Rows]:
+def _check_views(views: dict[str, Rows]) -> tuple[Rows, Rows]:
     """Check the views against silver, and return their live rows and tombstones with silver's epochs."""
     stored = {(row["partition"], row["key"]): row for row in views["stored"]}
     assert len(stored) == len(views["stored"]) == len(views["latest"]) + len(views["tombstones"]), (

@@ -10,10 +10,10 @@ from lakelog import Lake
 from lakelog.errors import LakelogError
 from tests.conformance import support
 from tests.conformance.cases import START, Case, Step
-from tests.conformance.looks import Looks
-from tests.conformance.picture import Camera
-from tests.conformance.script import Numbered, Script, script
-from tests.conformance.seat import Seat, texts
+from tests.conformance.looks import Checker
+from tests.conformance.picture import StateReader
+from tests.conformance.script import NumberedStep, Script, build_script
+from tests.conformance.seat import CaseRun, stringify_keys
 from tests.conftest import Clock
 
 if TYPE_CHECKING:
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
 
     from lakelog import Topic
 
-MOST_PARTITIONS = 120
+MAX_PARTITIONS = 120
 _names = itertools.count(1)
 
 
-def _point(snapshot: Any) -> str:
+def _get_snapshot_name(snapshot: Any) -> str:
     """Return a snapshot's name or ID."""
     return snapshot if isinstance(snapshot, str) else str(snapshot.name or snapshot.id)
 
@@ -34,14 +34,14 @@ def run(spark: SparkSession, root: str, cases: list[Case]) -> dict[str, list[str
     """Run cases in as few topics as possible, and return the failures by case ID."""
     groups: dict[str, list[Script]] = {}
     for case in cases:
-        case_script = script(case)
+        case_script = build_script(case)
         groups.setdefault(case_script.signature, []).append(case_script)
     outcome: dict[str, list[str]] = {}
     for scripts in groups.values():
         while scripts:
             partitions, taken = 0, 0
             for case_script in scripts:
-                if taken and partitions + case_script.case.partitions > MOST_PARTITIONS:
+                if taken and partitions + case_script.case.partitions > MAX_PARTITIONS:
                     break
                 partitions, taken = partitions + case_script.case.partitions, taken + 1
             outcome |= _run_together(spark, root, scripts[:taken])
@@ -70,17 +70,17 @@ class Group:
     def __init__(self, spark: SparkSession, root: str, scripts: list[Script]) -> None:
         self.clock = Clock(START)
         self.lake = Lake(spark, root, clock=self.clock)
-        self.case_runs: list[Seat] = []
+        self.case_runs: list[CaseRun] = []
         partitions = 0
         for case_script in scripts:
-            self.case_runs.append(Seat(case_script, partitions))
+            self.case_runs.append(CaseRun(case_script, partitions))
             partitions += case_script.case.partitions
         first = scripts[0].case
         with warnings.catch_warnings(record=True) as warned:
             warnings.simplefilter("always")
             self.topic: Topic = self.lake.create_topic(f"c{next(_names)}", partitions=partitions, config=first.topic)
-        self.reader = Camera(self.lake, self.topic.name)
-        self.checker = Looks(self.lake, self.topic, self.reader, self._config, self._expect_error)
+        self.reader = StateReader(self.lake, self.topic.name)
+        self.checker = Checker(self.lake, self.topic, self.reader, self._config, self._expect_error)
         self.merged: dict[str, int] = {}
         self.snapshots: dict[str, Any] = {}
         if first.warns is not None:
@@ -117,7 +117,7 @@ class Group:
                 self.checker.run([(case_run, check) for case_run, case_round in rounds for check in case_round.checks])
         return {case_run.case.id: case_run.failures for case_run in self.case_runs}
 
-    def _run_event(self, event: tuple[str, Any] | None, steps: list[tuple[Seat, Numbered | None]]) -> None:
+    def _run_event(self, event: tuple[str, Any] | None, steps: list[tuple[CaseRun, NumberedStep | None]]) -> None:
         if event is None:
             return
         do, arguments = event
@@ -170,23 +170,24 @@ class Group:
             "snapshots": lambda: self.topic.snapshots(),
             "load": lambda: self.reader.load_snapshot(resolve("at")),
             "expire_snapshots": lambda: self.topic.expire_snapshots(),
-            "truncate_log": lambda: self.topic.truncate(_point(resolve("to"))),
+            "truncate_log": lambda: self.topic.truncate(_get_snapshot_name(resolve("to"))),
             "restore": lambda: self.topic.restore(resolve("to"), log=arguments.get("log", "truncate")),
         }
 
-    def _check_result(self, case_run: Seat, number: int, do: str, expect: dict[str, Any], result: Any) -> None:
+    def _check_result(self, case_run: CaseRun, number: int, do: str, expect: dict[str, Any], result: Any) -> None:
         """Check the result of a topic-wide step."""
         fields: dict[str, Any] = {}
         if do == "snapshot":
             fields = {
-                "ends": texts(result.ends),
+                "ends": stringify_keys(result.ends),
                 "epoch": result.epoch - support.FIRST_EPOCH,
                 "created": result.created,
             }
         elif do == "snapshots":
             fields = {
                 "ids": [
-                    {"ends": texts(snapshot.ends), "epoch": snapshot.epoch - support.FIRST_EPOCH} for snapshot in result
+                    {"ends": stringify_keys(snapshot.ends), "epoch": snapshot.epoch - support.FIRST_EPOCH}
+                    for snapshot in result
                 ]
             }
         elif do == "load":
@@ -204,7 +205,7 @@ class Group:
             self.topic.configure(arguments["config"])
         self.topic.merge(rebuild=True)
 
-    def _run_appends(self, appends: list[tuple[Seat, Numbered]]) -> None:
+    def _run_appends(self, appends: list[tuple[CaseRun, NumberedStep]]) -> None:
         """Combine the valid appends into one request, then run each invalid append separately."""
         valid = [(case_run, step) for case_run, step in appends if "error" not in step[1].get("expect", {})]
         if valid:
@@ -238,7 +239,7 @@ class Group:
             options["epoch"] = step["epoch"] + support.FIRST_EPOCH
         return self.topic.append(records, **options)
 
-    def _build_records(self, case_run: Seat, step: Step) -> list[dict[str, Any]]:
+    def _build_records(self, case_run: CaseRun, step: Step) -> list[dict[str, Any]]:
         records = []
         for raw in step["records"]:
             record = {"key": raw["key"], "value": raw["value"], "partition": case_run.base + raw.get("partition", 0)}
@@ -252,7 +253,7 @@ class Group:
             records.append(record)
         return records
 
-    def _expect_error(self, case_run: Seat, numbered: Numbered, action: Any) -> None:
+    def _expect_error(self, case_run: CaseRun, numbered: NumberedStep, action: Any) -> None:
         """Check that a step raises the expected error and changes no table or setting."""
         number, step = numbered
         expect = step["expect"]

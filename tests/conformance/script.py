@@ -14,24 +14,24 @@ from typing import Any
 
 from tests.conformance.cases import START, Case, Step
 
-Numbered = tuple[int, Step]
+NumberedStep = tuple[int, Step]
 
 
 @dataclass
 class Round:
     """An append and the checks that follow it. The first round of a phase has no append."""
 
-    append: Numbered | None = None
+    append: NumberedStep | None = None
     merge_again: bool = False
-    checks: list[Numbered] = field(default_factory=list)
+    checks: list[NumberedStep] = field(default_factory=list)
 
 
 @dataclass
-class Stretch:
+class Phase:
     """A topic-wide event (None at the start of a case) and the rounds that follow it."""
 
     event: tuple[str, Any] | None = None
-    step: Numbered | None = None
+    step: NumberedStep | None = None
     rounds: list[Round] = field(default_factory=lambda: [Round()])
 
 
@@ -41,31 +41,31 @@ class Script:
 
     case: Case
     signature: str
-    phases: list[Stretch] = field(hash=False)
+    phases: list[Phase] = field(hash=False)
 
 
 @functools.cache
-def script(case: Case) -> Script:
+def build_script(case: Case) -> Script:
     """Split a case into phases. Setting the clock is a topic-wide event."""
-    phases, clock = [Stretch()], START
+    phases, clock = [Phase()], START
     alone = case.warns is not None
     for number, step in enumerate(case.steps, 1):
         if step.get("now", clock) != clock:
             clock = step["now"]
-            phases.append(Stretch(("now", clock)))
+            phases.append(Phase(("now", clock)))
         rounds, do = phases[-1].rounds, step["do"]
         if do == "append":
             rounds.append(Round((number, step)))
             alone = alone or "token" in step
         elif do in ("expect", "read", "fetch"):
             rounds[-1].checks.append((number, step))
-        elif do == "merge" and not case.exact and "as" not in step and not _looked_at_since_a_restore(phases[-1]):
+        elif do == "merge" and not case.exact and "as" not in step and not _checks_restored_state(phases[-1]):
             rounds[-1].merge_again = (
-                rounds[-1].merge_again or rounds[-1].append is None or _merged_before(case.steps, number)
+                rounds[-1].merge_again or rounds[-1].append is None or _is_repeated_merge(case.steps, number)
             )
         else:
             arguments = {name: value for name, value in step.items() if name not in ("do", "now", "expect")}
-            phases.append(Stretch((do, arguments), (number, step)))
+            phases.append(Phase((do, arguments), (number, step)))
             alone = alone or do not in ("merge", "roll", "clean")
     counts = [
         [(phase_index, round_index, sorted(step["counts"])) for _, step in rounds.checks if "counts" in step]
@@ -81,7 +81,7 @@ def script(case: Case) -> Script:
     return Script(case, signature, phases)
 
 
-def _looked_at_since_a_restore(phase: Stretch) -> bool:
+def _checks_restored_state(phase: Phase) -> bool:
     """Return whether a phase checks the state right after a restore, which an earlier merge would change."""
     return (
         phase.event is not None
@@ -91,7 +91,7 @@ def _looked_at_since_a_restore(phase: Stretch) -> bool:
     )
 
 
-def _merged_before(steps: list[Step], number: int) -> bool:
+def _is_repeated_merge(steps: list[Step], number: int) -> bool:
     """Return whether nothing was appended between the previous merge and this step."""
     for step in reversed(steps[: number - 1]):
         if step["do"] == "append":
@@ -101,11 +101,11 @@ def _merged_before(steps: list[Step], number: int) -> bool:
     return True
 
 
-def cost(cases: Sequence[Case]) -> float:
+def estimate_cost(cases: Sequence[Case]) -> float:
     """Estimate the number of operations needed to run cases together. Steps that expect an error are not shared."""
     topics: dict[str, list[Script]] = {}
     for case in cases:
-        item = script(case)
+        item = build_script(case)
         topics.setdefault(item.signature, []).append(item)
     total = 0.0
     for scripts in topics.values():

@@ -9,13 +9,13 @@ from tests.conformance.cases import Case
 from tests.conformance.script import Script
 
 
-def texts(ends: dict[int, int]) -> dict[str, int]:
+def stringify_keys(ends: dict[int, int]) -> dict[str, int]:
     """Convert partition numbers to strings, as in JSON."""
     return {str(index): end for index, end in ends.items()}
 
 
 @dataclass
-class Seat:
+class CaseRun:
     """A running case, with its first partition in the shared topic and its failures so far."""
 
     script: Script

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-VERBS = {
+STEPS = {
     "append",
     "merge",
     "configure",
@@ -21,7 +21,7 @@ VERBS = {
     "delete_records",
 }
 # Cases with these steps are too slow for the default suite.
-LONG_VERBS = {
+SLOW_STEPS = {
     "snapshot",
     "snapshots",
     "load",
@@ -34,7 +34,7 @@ LONG_VERBS = {
     "delete_records",
 }
 # The fields of an `expect` step.
-LOOKS = {
+EXPECT_FIELDS = {
     "log",
     "records",
     "latest",
@@ -49,12 +49,12 @@ LOOKS = {
     "first_dirty",
 }
 # Cases that depend on cleaning in a way that `needs_cleaning` cannot detect.
-ABOUT_THE_CLEANER = {"Z04"}
+CLEANER_CASES = {"Z04"}
 # The first epoch of a topic. Cases count epochs from 0.
 FIRST_EPOCH = 0
 DELETE_RETENTION_MS = 86_400_000
-# Rules that are covered only by cases with a step in `LONG_VERBS`.
-RULES_RUN_LONG = {
+# Rules that are covered only by cases with a step in `SLOW_STEPS`.
+LONG_SUITE_RULES = {
     4,
     5,
     6,

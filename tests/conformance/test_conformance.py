@@ -8,51 +8,51 @@ from collections.abc import Callable
 import pytest
 
 from tests.conformance import support
-from tests.conformance.cases import DEFAULT, Case, rules_of
-from tests.conformance.conftest import CHOICE, Choice, parameters
+from tests.conformance.cases import CASES_DIRECTORY, Case, collect_rules
+from tests.conformance.conftest import SUITES, Suites, get_suite_cases
 
 Failures = Callable[[Case], list[str]]
 
 
-def _passes(case: Case, failures: Failures) -> None:
+def _assert_passes(case: Case, failures: Failures) -> None:
     mismatches = failures(case)
     assert not mismatches, f"{case.id}: {case.says}\n  " + "\n  ".join(mismatches)
 
 
 def test_case(case: Case, failures: Failures) -> None:
     """Cover every rule that needs no slow step or, with ``--cases``, every case in that directory."""
-    _passes(case, failures)
+    _assert_passes(case, failures)
 
 
 @pytest.mark.long
 def test_slow_case(case: Case, failures: Failures) -> None:
     """Cover the remaining rules."""
-    _passes(case, failures)
+    _assert_passes(case, failures)
 
 
 @pytest.mark.soak
 def test_remaining_case(case: Case, failures: Failures) -> None:
     """Run all other cases, which takes hours. Without ``--dist loadfile``, every worker would run all of them."""
-    _passes(case, failures)
+    _assert_passes(case, failures)
 
 
 @pytest.fixture
-def choice(request: pytest.FixtureRequest) -> Choice:
+def choice(request: pytest.FixtureRequest) -> Suites:
     """Return the suites of the built-in cases."""
-    chosen = request.config.stash[CHOICE]
-    return Choice(None) if chosen.complete else chosen
+    chosen = request.config.stash[SUITES]
+    return Suites(None) if chosen.complete else chosen
 
 
-def test_suites_cover_every_rule(choice: Choice) -> None:
-    assert rules_of(choice.quick) == rules_of(choice.all) - support.RULES_RUN_LONG
-    assert rules_of([*choice.quick, *choice.long]) == rules_of(choice.all)
+def test_suites_cover_every_rule(choice: Suites) -> None:
+    assert collect_rules(choice.quick) == collect_rules(choice.all) - support.LONG_SUITE_RULES
+    assert collect_rules([*choice.quick, *choice.long]) == collect_rules(choice.all)
 
 
-def test_each_case_is_in_one_suite(choice: Choice) -> None:
+def test_each_case_is_in_one_suite(choice: Suites) -> None:
     written = [
         case["id"]
-        for path in sorted(DEFAULT.glob("*.json"))
+        for path in sorted(CASES_DIRECTORY.glob("*.json"))
         for case in json.loads(path.read_text(encoding="utf-8"))["cases"]
     ]
-    selected = [case.id for suite in ("quick", "long", "soak") for case in parameters(choice, suite)]
+    selected = [case.id for suite in ("quick", "long", "soak") for case in get_suite_cases(choice, suite)]
     assert sorted(selected) == sorted(written)

@@ -4,14 +4,22 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.conformance.cases import DEFAULT, START, Case, model_record, model_rule, needs_cleaning, read
+from tests.conformance.cases import (
+    CASES_DIRECTORY,
+    START,
+    Case,
+    load_cases,
+    needs_cleaning,
+    to_model_record,
+    to_model_rule,
+)
 from tests.oracle import Model
 
 NOT_MODELLED = ("rebuild", "configure", "restore", "delete_records")
 
 
-def _disagreements(case: Case) -> list[Any]:
-    model, clock, mismatches = Model(model_rule(case.topic)), START, []
+def _find_mismatches(case: Case) -> list[Any]:
+    model, clock, mismatches = Model(to_model_rule(case.topic)), START, []
     for number, step in enumerate(case.steps, 1):
         clock = step.get("now", clock)
         if step["do"] == "append" and "error" not in step.get("expect", {}):
@@ -19,7 +27,7 @@ def _disagreements(case: Case) -> list[Any]:
                 stamped = (
                     {**raw, "timestamp": clock} if case.topic.get("message.timestamp.type") == "LogAppendTime" else raw
                 )
-                model.append({raw.get("partition", 0): [model_record(stamped, clock)]})
+                model.append({raw.get("partition", 0): [to_model_record(stamped, clock)]})
         if step["do"] == "expect":
             winners = model.latest()
             for name, deletes in (("latest", False), ("tombstones", True)):
@@ -43,8 +51,8 @@ def test_model_agrees_with_cases() -> None:
     """The cases are independent of both, so they can reveal a mistake that the model shares with lakelog."""
     cases = [
         case
-        for case in read(DEFAULT)
+        for case in load_cases(CASES_DIRECTORY)
         if not needs_cleaning(case) and not case.exact and not any(step["do"] in NOT_MODELLED for step in case.steps)
     ]
     assert len(cases) > 60
-    assert [difference for case in cases for difference in _disagreements(case)] == []
+    assert [difference for case in cases for difference in _find_mismatches(case)] == []

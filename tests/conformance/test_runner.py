@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from tests.conformance import cases, runner
-from tests.conformance.script import script
+from tests.conformance.script import build_script
 
 
 def make_case(name, expected_count):
@@ -30,13 +30,13 @@ def use_fake_lake(monkeypatch, count=len):
         return Mock(create_topic=Mock(return_value=topic), topic=Mock(return_value=topic))
 
     monkeypatch.setattr(runner, "Lake", open_lake)
-    monkeypatch.setattr(runner, runner.Camera.__name__, Mock())
+    monkeypatch.setattr(runner, "StateReader", Mock())
 
 
 def test_wrong_count_fails_only_its_case(monkeypatch):
     use_fake_lake(monkeypatch)
     group = [make_case("before", 1), make_case("wrong", 0), make_case("after", 1)]
-    assert len({script(case).signature for case in group}) == 1, "the cases must share a topic"
+    assert len({build_script(case).signature for case in group}) == 1, "the cases must share a topic"
     assert runner.run(None, "", group) == {
         "before": [],
         "wrong": ["step 2: count unkeyed\n    expected 0\n    actual   1"],
@@ -57,4 +57,4 @@ def test_unknown_name_is_rejected(tmp_path, step, message):
     content = {"format": 1, "cases": [{"id": "X", "says": "", "rules": [], "steps": [step]}]}
     (tmp_path / "cases.json").write_text(json.dumps(content))
     with pytest.raises(ValueError, match=f"case X has an unknown {message}"):
-        cases.read(tmp_path)
+        cases.load_cases(tmp_path)

@@ -10,7 +10,7 @@ from lakelog import InvalidRecords
 from lakelog.formats.decoding import Decoding
 from lakelog.inputs.kafka import KafkaRecords
 from lakelog.model.changes import POSITION_ORDERING
-from lakelog.model.records import Types, declared_type
+from lakelog.model.records import Types, parse_declared_type
 from tests.debezium.captures import (
     OPTIONS,
     REMEDIES,
@@ -180,6 +180,6 @@ def test_types_are_inferred_from_all_messages(spark):
 
 def test_json_column_becomes_a_variant(spark):
     records = build_records(spark, [json.loads(line) for line in SCENARIOS["type_jsonb"]["lines"]])
-    types = Types(declared_type("BIGINT", what="key"), declared_type("val VARIANT", what="value"))
+    types = Types(parse_declared_type("BIGINT", what="key"), parse_declared_type("val VARIANT", what="value"))
     rows = records.request(types).rows.selectExpr("key", "try_variant_get(value.val, '$.n', 'int')").collect()
     assert dict(rows) == {1034: 1034, 1932: 2202, 2202: None, 4180: None}

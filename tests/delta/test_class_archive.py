@@ -13,13 +13,13 @@ from pathlib import Path
 import pytest
 
 from lakelog.delta import class_archive
-from lakelog.delta.class_archive import ATTEMPTS, SWITCH, ClassArchive
-from lakelog.delta.prerequisites import cache_folder, delta_jars, java_command
+from lakelog.delta.class_archive import ATTEMPTS, ENABLE_VARIABLE, ClassArchive
+from lakelog.delta.prerequisites import fetch_delta_jars, find_java, get_cache_dir
 
 REPOSITORY = Path(__file__).parent.parent.parent
 
 
-def java(archive: ClassArchive, *given: str) -> subprocess.CompletedProcess[str]:
+def run_launcher(archive: ClassArchive, *given: str) -> subprocess.CompletedProcess[str]:
     """Run Spark's launcher, its smallest runnable part, with the archive's JVM options."""
     import pyspark
 
@@ -36,29 +36,29 @@ def java(archive: ClassArchive, *given: str) -> subprocess.CompletedProcess[str]
         "--version",
     ]
     environment = {**os.environ, "SPARK_HOME": str(jars.parent), "SPARK_SCALA_VERSION": "2.13"}
-    command = [str(java_command()), *shlex.split(archive.java_options()), *main]
+    command = [str(find_java()), *shlex.split(archive.java_options()), *main]
     return subprocess.run(command, capture_output=True, text=True, env=environment, timeout=120, check=False)
 
 
 def test_archive_is_created_and_corruption_is_harmless(tmp_path: Path) -> None:
     archive = ClassArchive(tmp_path / "with space" / "classes.jsa")
-    plain = java(archive)
+    plain = run_launcher(archive)
     assert plain.returncode == 0, plain.stderr
     with archive.recording() as making:
         assert making
-        made = java(archive)
+        made = run_launcher(archive)
         assert not archive.exists
     assert (made.returncode, archive.exists) == (0, True), made.stderr
     assert [file.suffix for file in sorted(archive.file.parent.iterdir())] == [".jsa", ".lock"]
     # Prove that it is used: this JVM would not start without a matching archive.
-    assert java(archive, "-Xshare:on").returncode == 0
+    assert run_launcher(archive, "-Xshare:on").returncode == 0
 
     whole = archive.file.read_bytes()
     archive.file.chmod(0o644)
     for broken in (b"", whole[: len(whole) // 2], whole[:-1], bytes(4096) + whole[4096:]):
         archive.file.write_bytes(broken)
         assert archive.exists == (len(broken) == len(whole))
-        started = java(archive)
+        started = run_launcher(archive)
         assert (started.returncode, started.stdout, started.stderr) == (0, plain.stdout, plain.stderr)
     archive.file.write_bytes(whole)
     with archive.recording() as making:
@@ -85,20 +85,20 @@ def test_archive_depends_on_java_and_jars_and_can_be_disabled(tmp_path: Path) ->
     jar = tmp_path / "one.jar"
     jar.write_bytes(b"1")
     here = {"LAKELOG_CACHE": str(tmp_path / "cache"), "PATH": os.environ["PATH"]}
-    first = class_archive.class_archive([jar], here)
+    first = class_archive.locate_archive([jar], here)
     assert first is not None
     assert first.file.parent == tmp_path / "cache" / "classes"
-    assert class_archive.class_archive([jar], here) == first
+    assert class_archive.locate_archive([jar], here) == first
     jar.write_bytes(b"12")
-    changed = class_archive.class_archive([jar], here)
+    changed = class_archive.locate_archive([jar], here)
     assert changed is not None
     assert changed.file != first.file
-    assert class_archive.class_archive([jar], {**here, SWITCH: "off"}) is None
-    assert class_archive.class_archive([jar], {**here, "PATH": ""}) is None
+    assert class_archive.locate_archive([jar], {**here, ENABLE_VARIABLE: "off"}) is None
+    assert class_archive.locate_archive([jar], {**here, "PATH": ""}) is None
 
 
 def test_jars_bundled_with_spark_are_excluded() -> None:
-    beside = [jar.name for jar in class_archive.beside_spark(delta_jars(print))]
+    beside = [jar.name for jar in class_archive.exclude_bundled_jars(fetch_delta_jars(print))]
 
     assert any(name.startswith("io.delta_delta-spark") for name in beside)
     assert not [name for name in beside if "jackson-databind" in name or "hadoop-client" in name or "log4j" in name]
@@ -115,7 +115,7 @@ def test_first_start_creates_archive_and_second_uses_it(tmp_path: Path) -> None:
     )
     cache = tmp_path / "cache"
     cache.mkdir()
-    (cache / "jars").symlink_to(cache_folder() / "jars")
+    (cache / "jars").symlink_to(get_cache_dir() / "jars")
     environment = {**os.environ, "LAKELOG_CACHE": str(cache), "PYTHONPATH": str(REPOSITORY)}
 
     def start() -> str:

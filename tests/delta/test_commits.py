@@ -14,12 +14,12 @@ import pytest
 from lakelog.delta import commit_file, commits, tables
 from lakelog.errors import Conflict, ExpectedOffsetMismatch, InvalidRequest, NotFound, Refused
 from lakelog.latest import rebuild
-from lakelog.latest.progress import LogPlace
+from lakelog.latest.progress import LogPosition
 from lakelog.log import bronze
 from lakelog.model.names import TableRef
 from lakelog.operations import create
-from tests.interleaving import late
-from tests.tables import version_of, versions
+from tests.interleaving import run_before_first_call
+from tests.tables import read_table_version, read_versions
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from lakelog import Lake, Topic
 
 
-def record(key: str) -> dict[str, object]:
+def make_record(key: str) -> dict[str, object]:
     return {"key": key, "value": "v"}
 
 
@@ -35,70 +35,72 @@ def test_versions_ignore_the_callers_own_commits(lake: Lake, tmp_path: Path, mon
     """The caller writes its own table between each lakelog commit and the lookup of the session's last version."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     other = str(tmp_path / "other")
-    told = commits.version_committed
+    told = commits.resolve_commit_version
 
     def between(spark: SparkSession, table: TableRef, sign: str) -> int:
         for _ in range(2):
             spark.range(1).write.format("delta").mode("append").save(other)
         return told(spark, table, sign)
 
-    monkeypatch.setattr(tables, "version_committed", between)
-    assert [topic.append([record("a")]).version, topic.append([record("b")]).version] == [1, 2]
+    monkeypatch.setattr(tables, "resolve_commit_version", between)
+    assert [topic.append([make_record("a")]).version, topic.append([make_record("b")]).version] == [1, 2]
     assert (topic.merge().version, topic.merge(rebuild=True).version) == (1, 2)
-    assert versions(lake.root, "t") == {"bronze": 2, "silver": 2}
+    assert read_versions(lake.root, "t") == {"bronze": 2, "silver": 2}
 
 
 def test_repeated_token_returns_original_version_after_many_commits(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    first = topic.append([record("a")], token="one")
+    first = topic.append([make_record("a")], token="one")
     table = Path(lake.root, "t", "bronze")
     # Write 100 no-op commit files directly.
     for version in range(2, 104):
         commit = {"timestamp": 1, "operation": "SET TBLPROPERTIES", "operationParameters": {}, "isBlindAppend": True}
         (table / "_delta_log" / f"{version:020}.json").write_text(json.dumps({"commitInfo": commit}) + "\n")
-    again = lake.topic("t").append([record("a")], token="one")
+    again = lake.topic("t").append([make_record("a")], token="one")
     assert (again.repeated, again.version, again.offsets) == (True, first.version, first.offsets)
-    assert bronze.version_of(topic.log, "a batch that never was") is None
-    assert version_of(table) == 103
+    assert bronze.find_batch_version(topic.log, "a batch that never was") is None
+    assert read_table_version(table) == 103
 
 
 def test_empty_batch_token_is_remembered(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     first = topic.append([], token="none")
     assert (first.records, first.offsets, first.version, first.repeated) == (0, {}, 1, False)
-    again = topic.append([record("a")], token="none")
+    again = topic.append([make_record("a")], token="none")
     assert (again.records, again.offsets, again.version, again.repeated) == (0, {}, 1, True)
     with pytest.raises(ExpectedOffsetMismatch):
         topic.append([], token="other", expected_offset={1: 5})
     assert topic.append([]).version is None
-    assert versions(lake.root, "t")["bronze"] == 1
-    topic.append([record("a")])
+    assert read_versions(lake.root, "t")["bronze"] == 1
+    topic.append([make_record("a")])
     assert (topic.merge().inserted, topic.verify().ok) == (1, True)
 
 
 def test_rejection_is_confirmed_without_cached_state(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """A mounted file system can show a stale directory listing."""
     mine, other = lake.create_topic("t", key="STRING", value="STRING"), lake.topic("t")
-    mine.append([record("a")])
-    last = commit_file.newest(lake.spark, mine.bronze)
+    mine.append([make_record("a")])
+    last = commit_file.find_latest(lake.spark, mine.bronze)
     assert last is not None
-    other.append([record("b")])
-    note = commit_file.note
+    other.append([make_record("b")])
+    note = commit_file.read_user_metadata
     with monkeypatch.context() as mounted:
         # The folder shows no commit after the first append's.
-        mounted.setattr(commit_file, "newest", lambda spark, table: last)
-        mounted.setattr(commit_file, "at", lambda spark, table, version: last if version == last.version else None)
+        mounted.setattr(commit_file, "find_latest", lambda spark, table: last)
+        mounted.setattr(
+            commit_file, "get_if_latest", lambda spark, table, version: last if version == last.version else None
+        )
         mounted.setattr(
             commit_file,
-            "note",
+            "read_user_metadata",
             lambda spark, table, version: note(spark, table, version) if version <= last.version else None,
         )
-        assert mine.append([record("c")], expected_offset={0: 2}).offsets == {0: (2, 3)}
+        assert mine.append([make_record("c")], expected_offset={0: 2}).offsets == {0: (2, 3)}
         with pytest.raises(ExpectedOffsetMismatch) as refused:
-            other.append([record("d")], expected_offset={0: 2})
+            other.append([make_record("d")], expected_offset={0: 2})
         assert refused.value.actual == 3
-    monkeypatch.setattr(commit_file, "is_gone", lambda spark, table: True)
-    assert mine.append([record("d")]).offsets == {0: (3, 4)}
+    monkeypatch.setattr(commit_file, "is_table_missing", lambda spark, table: True)
+    assert mine.append([make_record("d")]).offsets == {0: (3, 4)}
 
 
 @pytest.mark.parametrize("by", ["path", "name"])
@@ -150,7 +152,7 @@ def test_writers_plan_rows_inside_their_transaction(spark: SparkSession, tmp_pat
 
     thread = threading.Thread(target=commit)
     thread.start()
-    with pytest.raises(Conflict), tables.door(path):
+    with pytest.raises(Conflict), tables.translate_errors(path):
         write(rows.select(wait("id").alias("id"), "p"), path)
     thread.join()
     assert ids(path) == [0, 1, 2, 100]
@@ -160,7 +162,7 @@ def test_writers_plan_rows_inside_their_transaction(spark: SparkSession, tmp_pat
 def test_rebuild_does_not_recreate_a_deleted_topic(lake: Lake, monkeypatch: pytest.MonkeyPatch, locked: bool) -> None:
     """Locks serialize the deletion and the overwrite. Without locks, the statement itself finds no table."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    topic.append([record("a")])
+    topic.append([make_record("a")])
     topic.merge()
     if locked:
         overwrite = tables.overwrite
@@ -171,13 +173,13 @@ def test_rebuild_does_not_recreate_a_deleted_topic(lake: Lake, monkeypatch: pyte
 
         monkeypatch.setattr(tables, "overwrite", late)
     else:
-        signed = tables.signed
+        signed = tables.create_commit_tag
 
         def later(user_metadata: str | None) -> str:
             lake.delete_topic("t")
             return signed(user_metadata)
 
-        monkeypatch.setattr(tables, "signed", later)
+        monkeypatch.setattr(tables, "create_commit_tag", later)
     with pytest.raises(NotFound):
         topic.merge(rebuild=True)
     assert list(Path(lake.root, "t").rglob("*.json")) == []
@@ -210,7 +212,7 @@ def test_leftover_files_do_not_block_a_topic_name(lake: Lake, tmp_path: Path) ->
     lake.spark.range(1).write.format("delta").option("userMetadata", note).save(f"{lake.root}/four/silver")
     for name in ("four", "five"):
         topic = lake.create_topic(name, key="STRING", value="STRING")
-        topic.append([record("a")])
+        topic.append([make_record("a")])
         assert topic.merge().inserted == 1
     # Unrelated files are kept and reported.
     lake.spark.range(1).write.parquet(f"{lake.root}/six/bronze")
@@ -223,7 +225,7 @@ def test_replace_does_not_create_a_missing_latest_table(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     lake.delete_topic("t")
     with pytest.raises((NotFound, Refused)):
-        rebuild.create(topic.log, {0: LogPlace(0, 0, None)}, [], replace=True, now=lake.clock())
+        rebuild.create(topic.log, {0: LogPosition(0, 0, None)}, [], replace=True, now=lake.clock())
     assert not Path(lake.root, "t", "silver", "_delta_log").exists()
 
 
@@ -233,7 +235,7 @@ def test_slow_creator_keeps_concurrently_created_latest_table(
 ) -> None:
     """A deleted topic's leftover latest table is replaced exactly once."""
     old = lake.create_topic("t", key="STRING", value="STRING")
-    old.append([record("old")])
+    old.append([make_record("old")])
     old.merge()
     shutil.copytree(f"{lake.root}/t/silver", tmp_path / "silver")
     lake.delete_topic("t")
@@ -249,10 +251,10 @@ def test_slow_creator_keeps_concurrently_created_latest_table(
 
     def another() -> None:
         topic = completed()
-        topic.append([record("a")])
+        topic.append([make_record("a")])
         assert topic.merge().inserted == 1
 
-    late(monkeypatch, create, "_require_empty", another)
+    run_before_first_call(monkeypatch, create, "_require_empty", another)
     topic = completed()
     assert [row["key"] for row in topic.latest().collect()] == ["a"]
     assert (topic.merge().inserted, topic.verify().problems) == (0, [])

@@ -19,7 +19,7 @@ FOLDERS = sorted(
 )
 
 
-def over_connect(*what: str) -> str:
+def run_over_connect(*what: str) -> str:
     """Run tests over Spark Connect, assert that they pass, and return pytest's output."""
     environment = {**os.environ, "LAKELOG_TEST_SESSION": "connect"}
     done = subprocess.run(
@@ -37,11 +37,13 @@ def over_connect(*what: str) -> str:
 
 @pytest.mark.long
 def test_conditional_appends_over_spark_connect() -> None:
-    assert " passed" in over_connect("tests/log/test_append_terms.py")
+    assert " passed" in run_over_connect("tests/log/test_append_terms.py")
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("folder", FOLDERS)
 def test_full_suite_over_spark_connect(folder: str) -> None:
     """Runs all tests not marked classic, with one server per directory."""
-    assert " passed" in over_connect("-m", "not soak", f"tests/{folder}", "--deselect", "tests/delta/test_connect.py")
+    assert " passed" in run_over_connect(
+        "-m", "not soak", f"tests/{folder}", "--deselect", "tests/delta/test_connect.py"
+    )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from lakelog.delta.errors import door, source_door
+from lakelog.delta.errors import translate_errors, translate_input_errors
 from lakelog.errors import Damaged, GateFailed, InvalidRequest, NotFound, NotReady
 
 
@@ -17,12 +17,12 @@ from lakelog.errors import Damaged, GateFailed, InvalidRequest, NotFound, NotRea
     ],
 )
 def test_out_of_range_date_suggests_a_cast(error: Exception) -> None:
-    with pytest.raises(InvalidRequest, match="years 1 to 9999.*CAST"), door("t"):
+    with pytest.raises(InvalidRequest, match="years 1 to 9999.*CAST"), translate_errors("t"):
         raise error
 
 
 def test_other_value_errors_propagate() -> None:
-    with pytest.raises(ValueError, match="is none"), door("t"):
+    with pytest.raises(ValueError, match="is none"), translate_errors("t"):
         raise ValueError("the date is none")
 
 
@@ -63,7 +63,7 @@ def test_other_value_errors_propagate() -> None:
     ],
 )
 def test_java_file_and_version_errors_are_translated(says: str, kind: type[Exception], shown: str) -> None:
-    with pytest.raises(kind) as error, door("t"):
+    with pytest.raises(kind) as error, translate_errors("t"):
         raise RuntimeError(says)
     assert shown in str(error.value)
     assert "calling" not in str(error.value)
@@ -74,6 +74,6 @@ def test_java_file_and_version_errors_are_translated(says: str, kind: type[Excep
 )
 def test_record_text_is_not_mistaken_for_a_spark_condition(sign: str) -> None:
     says = f"record 0: n should be int but is [{sign}]"
-    with pytest.raises(GateFailed) as error, source_door():
+    with pytest.raises(GateFailed) as error, translate_input_errors():
         raise GateFailed(says)
     assert str(error.value) == says

@@ -9,16 +9,16 @@ import pytest
 from lakelog.delta import frames
 from lakelog.errors import InvalidConfig
 from tests.conftest import CONNECT
-from tests.sessions import another
+from tests.sessions import create_session
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
 def test_checkpoint_belongs_to_its_own_session(spark: SparkSession) -> None:
-    active, other = type(spark).getActiveSession(), another(spark)
+    active, other = type(spark).getActiveSession(), create_session(spark)
     assert active is not other
-    rows = frames.kept(other.range(3))
+    rows = frames.checkpoint_lazily(other.range(3))
     assert rows.sparkSession is other
     assert [row.id for row in rows.unionAll(other.range(1)).orderBy("id").collect()] == [0, 0, 1, 2]
     assert type(spark).getActiveSession() is active
@@ -30,13 +30,13 @@ def test_type_is_parsed_without_an_active_session(spark: SparkSession) -> None:
         if CONNECT:
             active.session = None
         assert (
-            frames.declared(spark, "order_id BIGINT, region STRING", what="key").simpleString()
+            frames.parse_type(spark, "order_id BIGINT, region STRING", what="key").simpleString()
             == "struct<order_id:bigint,region:string>"
         )
         for wrong in ("STRINGS", "DECIMAL(99,1)", "a", ""):
             with pytest.raises(InvalidConfig, match="is not a valid type"):
-                frames.declared(spark, wrong, what="key")
-        assert frames.kept(spark.range(2)).count() == 2
+                frames.parse_type(spark, wrong, what="key")
+        assert frames.checkpoint_lazily(spark.range(2)).count() == 2
     finally:
         if CONNECT:
             active.session = spark

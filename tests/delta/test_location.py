@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog.delta import commit_file, filesystem, lock
-from lakelog.delta.location import address, on_this_disk
+from lakelog.delta.location import qualify_location, resolve_local_path
 from lakelog.errors import InvalidRequest, TopicNotFound
 from lakelog.lake.lake import Lake
 from lakelog.model.names import TableRef
 from tests.conftest import CONNECT
-from tests.sessions import another
-from tests.tables import versions
+from tests.sessions import create_session
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from tests.conftest import Clock
 
 
-def cluster(tmp_path: Path) -> str:
+def make_cluster_name(tmp_path: Path) -> str:
     return "c" + hashlib.sha256(str(tmp_path).encode()).hexdigest()[:12]
 
 
@@ -33,32 +33,32 @@ def elsewhere(spark: SparkSession, tmp_path: Path) -> SparkSession:
 
     Hadoop caches file systems by name, so each one gets a unique name.
     """
-    session = another(spark)
+    session = create_session(spark)
     (tmp_path / "store").mkdir()
-    session.conf.set("fs.defaultFS", f"viewfs://{cluster(tmp_path)}/")
-    session.conf.set(f"fs.viewfs.mounttable.{cluster(tmp_path)}.link./data", (tmp_path / "store").as_uri())
+    session.conf.set("fs.defaultFS", f"viewfs://{make_cluster_name(tmp_path)}/")
+    session.conf.set(f"fs.viewfs.mounttable.{make_cluster_name(tmp_path)}.link./data", (tmp_path / "store").as_uri())
     for name in ("spark.sql.shuffle.partitions", "spark.sql.codegen.wholeStage", "spark.sql.codegen.factoryMode"):
         session.conf.set(name, spark.conf.get(name, "2"))
     return session
 
 
 def test_session_determines_which_paths_are_local(spark: SparkSession, elsewhere: SparkSession, tmp_path: Path) -> None:
-    assert on_this_disk(spark, "/data/lake") == on_this_disk(spark, "file:///data/lake") == "/data/lake"
-    assert on_this_disk(elsewhere, "file:/data/lake") == "/data/lake"
+    assert resolve_local_path(spark, "/data/lake") == resolve_local_path(spark, "file:///data/lake") == "/data/lake"
+    assert resolve_local_path(elsewhere, "file:/data/lake") == "/data/lake"
     for location in ("/data/lake", "viewfs://cluster/data/lake", "hdfs:/data/lake", "s3a://bucket/lake"):
-        assert on_this_disk(elsewhere, location) is None
+        assert resolve_local_path(elsewhere, location) is None
         table = TableRef.of(location, "t", "bronze")
-        assert commit_file.newest(elsewhere, table) is None
-        assert lock.lock_file(elsewhere, table) is None
-    assert address(elsewhere, "/data/lake") == f"viewfs://{cluster(tmp_path)}/data/lake"
-    assert address(elsewhere, "s3a://bucket/lake") == "s3a://bucket/lake"
+        assert commit_file.find_latest(elsewhere, table) is None
+        assert lock.get_lock_path(elsewhere, table) is None
+    assert qualify_location(elsewhere, "/data/lake") == f"viewfs://{make_cluster_name(tmp_path)}/data/lake"
+    assert qualify_location(elsewhere, "s3a://bucket/lake") == "s3a://bucket/lake"
 
 
 @pytest.mark.parametrize("scheme", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_remote_lake_supports_normal_operations(
     elsewhere: SparkSession, clock: Clock, tmp_path: Path, scheme: bool
 ) -> None:
-    root = f"viewfs://{cluster(tmp_path)}/data/lake" if scheme else "/data/lake"
+    root = f"viewfs://{make_cluster_name(tmp_path)}/data/lake" if scheme else "/data/lake"
     lake = Lake(elsewhere, root, clock=clock)
     topic = lake.create_topic("t", key="STRING", value="STRING")
     there = tmp_path / "store" / "lake"
@@ -95,12 +95,12 @@ def test_unremovable_topic_is_not_reported_as_deleted(
 ) -> None:
     lake = Lake(elsewhere, "/data/lake", clock=clock)
     lake.create_topic("t", key="STRING", value="STRING").append([{"key": "a", "value": "1"}])
-    before = versions(str(tmp_path / "store" / "lake"), "t")
-    monkeypatch.setattr(filesystem, "has_own_catalog", lambda spark: False)
+    before = read_versions(str(tmp_path / "store" / "lake"), "t")
+    monkeypatch.setattr(filesystem, "has_in_memory_catalog", lambda spark: False)
     with pytest.raises(
         InvalidRequest,
         match=r"viewfs://\w+/data/lake/t/(silver|bronze) cannot be removed from here.*storage provider's tools",
     ):
         lake.delete_topic("t")
-    assert versions(str(tmp_path / "store" / "lake"), "t") == before
+    assert read_versions(str(tmp_path / "store" / "lake"), "t") == before
     assert lake.topic("t").ends() == {0: 1}

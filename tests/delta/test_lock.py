@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog.delta import lock
-from lakelog.delta.lock import held, lock_file
-from lakelog.delta.statement import committing
+from lakelog.delta.lock import get_lock_path, table_lock
+from lakelog.delta.statement import lock_for_commit
 from lakelog.errors import Conflict, InvalidRequest
 from lakelog.model.names import TableRef
-from tests.tables import versions
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -31,7 +31,7 @@ HOLDER = (
 )
 
 
-def holder(file: str) -> subprocess.Popen[str]:
+def start_lock_holder(file: str) -> subprocess.Popen[str]:
     """Start another process that holds a lock."""
     process = subprocess.Popen(
         [sys.executable, "-c", HOLDER, file],
@@ -47,15 +47,15 @@ def holder(file: str) -> subprocess.Popen[str]:
 
 def test_lock_is_exclusive_and_released_on_exit(spark: SparkSession, tmp_path: Path) -> None:
     table = TableRef.of(str(tmp_path), "t", "bronze")
-    file = lock_file(spark, table)
+    file = get_lock_path(spark, table)
     assert file == str(tmp_path / "_lakelog" / "locks" / "t.bronze")
     order: list[str] = []
 
     def other() -> None:
-        with committing(spark, table):
+        with lock_for_commit(spark, table):
             order.append("the other thread")
 
-    with held(spark, table), held(spark, table), committing(spark, table):
+    with table_lock(spark, table), table_lock(spark, table), lock_for_commit(spark, table):
         thread = threading.Thread(target=other)
         thread.start()
         time.sleep(0.2)
@@ -63,10 +63,10 @@ def test_lock_is_exclusive_and_released_on_exit(spark: SparkSession, tmp_path: P
     thread.join(10)
     assert order == ["this thread", "the other thread"]
 
-    process = holder(file)
+    process = start_lock_holder(file)
     threading.Timer(0.5, process.kill).start()
     began = time.monotonic()
-    with held(spark, table):
+    with table_lock(spark, table):
         assert 0.2 < time.monotonic() - began < 30
     process.wait(10)
     assert os.path.exists(file)
@@ -75,10 +75,10 @@ def test_lock_is_exclusive_and_released_on_exit(spark: SparkSession, tmp_path: P
 def test_timeout_error_names_the_lock(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
-    before = versions(lake.root, "t")
-    file = lock_file(lake.spark, topic.bronze)
-    process = holder(str(file))
-    monkeypatch.setattr(lock, "PATIENCE", 0.3)
+    before = read_versions(lake.root, "t")
+    file = get_lock_path(lake.spark, topic.bronze)
+    process = start_lock_holder(str(file))
+    monkeypatch.setattr(lock, "LOCK_TIMEOUT_SECONDS", 0.3)
     try:
         with pytest.raises(Conflict, match=f"has held {file} for"):
             topic.append([{"key": "b", "value": "2"}])
@@ -86,7 +86,7 @@ def test_timeout_error_names_the_lock(lake: Lake, monkeypatch: pytest.MonkeyPatc
             topic.configure({"segment.bytes": 1000})
         with pytest.raises(Conflict, match=f"has held {file} for"):
             lake.delete_topic("t")
-        assert versions(lake.root, "t")["bronze"] == before["bronze"]
+        assert read_versions(lake.root, "t")["bronze"] == before["bronze"]
         # Readers do not wait, and other tables have their own locks.
         assert topic.read().count() == 1
     finally:
@@ -98,12 +98,12 @@ def test_timeout_error_names_the_lock(lake: Lake, monkeypatch: pytest.MonkeyPatc
 
 def test_deleted_lock_file_is_recreated(spark: SparkSession, tmp_path: Path) -> None:
     table = TableRef.of(str(tmp_path), "t", "bronze")
-    file = Path(str(lock_file(spark, table)))
-    process = holder(str(file))
+    file = Path(str(get_lock_path(spark, table)))
+    process = start_lock_holder(str(file))
     taken: list[bool] = []
 
     def wait() -> None:
-        with held(spark, table):
+        with table_lock(spark, table):
             taken.append(os.path.samestat(os.stat(file), os.fstat(lock._locks[str(file)].descriptor or 0)))
 
     thread = threading.Thread(target=wait)
@@ -124,10 +124,10 @@ def test_unwritable_lock_directory_fails_only_writers(lake: Lake) -> None:
         file.unlink()
     locks.rmdir()
     locks.write_text("in the way")
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     with pytest.raises(InvalidRequest, match=r"locks/t.bronze cannot be locked: .*Nothing was written"):
         topic.append([{"key": "b", "value": "2"}])
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
     assert type(lake)(lake.spark, lake.root).sql("SELECT key FROM t_log").collect()[0].key == "a"
     assert (topic.status().records, topic.verify().ok) == (1, True)
 
@@ -135,8 +135,8 @@ def test_unwritable_lock_directory_fails_only_writers(lake: Lake) -> None:
 def test_locks_outlive_topics_but_do_not_recreate_a_lake(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     lake.delete_topic("t")
-    assert Path(str(lock_file(lake.spark, topic.bronze))).exists()
+    assert Path(str(get_lock_path(lake.spark, topic.bronze))).exists()
     assert not Path(lake.root, "t").exists()
     gone = TableRef.of(lake.root + "-gone", "t", "bronze")
-    with held(lake.spark, gone):
+    with table_lock(lake.spark, gone):
         assert not Path(lake.root + "-gone").exists()

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog.delta import object_store
-from lakelog.delta.object_store import native_options, unarbitrated, warn_of_two_writers
+from lakelog.delta.object_store import build_storage_options, describe_concurrency_risk, warn_if_single_writer
 from lakelog.model.names import TableRef
 
 if TYPE_CHECKING:
@@ -28,14 +28,14 @@ STORE = "spark.delta.logStore.s3a.impl"
     ],
 )
 def test_log_store_support_for_concurrent_writers(store: str, says: str) -> None:
-    why = unarbitrated("s3a://bucket/lake", {STORE: store}.get, {})
+    why = describe_concurrency_risk("s3a://bucket/lake", {STORE: store}.get, {})
 
     assert says in why and bool(says) == bool(why)
-    assert unarbitrated("s3://bucket/lake", {}.get, {"DATABRICKS_RUNTIME_VERSION": "17.3"}) == ""
+    assert describe_concurrency_risk("s3://bucket/lake", {}.get, {"DATABRICKS_RUNTIME_VERSION": "17.3"}) == ""
     assert (
-        unarbitrated("abfss://lake@account/x", {}.get, {})
-        == unarbitrated("/data/lake", {}.get, {})
-        == unarbitrated("main.x", {}.get, {})
+        describe_concurrency_risk("abfss://lake@account/x", {}.get, {})
+        == describe_concurrency_risk("/data/lake", {}.get, {})
+        == describe_concurrency_risk("main.x", {}.get, {})
         == ""
     )
 
@@ -47,7 +47,7 @@ def test_unsafe_s3_bucket_warns_once(spark: SparkSession, monkeypatch: pytest.Mo
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always")
             for table in ("bronze", "silver"):
-                warn_of_two_writers(spark, TableRef.of(f"s3a://{bucket}/lake", "orders", table))
+                warn_if_single_writer(spark, TableRef.of(f"s3a://{bucket}/lake", "orders", table))
         told += [str(one.message).partition(" with")[0] for one in caught]
     assert told == ["s3a://one: s3a://", "s3a://two: s3a://"]
 
@@ -61,13 +61,13 @@ def test_hadoop_settings_map_to_delta_rs_options() -> None:
         "path.style.access": "true",
     }
 
-    assert native_options({f"spark.hadoop.fs.s3a.{name}": value for name, value in hadoop.items()}) == {
+    assert build_storage_options({f"spark.hadoop.fs.s3a.{name}": value for name, value in hadoop.items()}) == {
         "aws_endpoint": "http://127.0.0.1:9000",
         "aws_allow_http": "true",
         "aws_access_key_id": "a",
         "aws_secret_access_key": "b",
     }
-    assert native_options({"spark.hadoop.fs.s3a.endpoint": "s3.example.com"}) == {
+    assert build_storage_options({"spark.hadoop.fs.s3a.endpoint": "s3.example.com"}) == {
         "aws_endpoint": "https://s3.example.com"
     }
-    assert native_options({"spark.sql.shuffle.partitions": "2"}) == {}
+    assert build_storage_options({"spark.sql.shuffle.partitions": "2"}) == {}

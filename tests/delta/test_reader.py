@@ -7,21 +7,21 @@ import pytest
 from lakelog import Lake, NotFound
 from lakelog.cleaning import segments
 from lakelog.delta.reader import READER_VARIABLE, FallbackReader, SparkReader, open_table, select_if_exists
-from lakelog.latest.progress import progress
+from lakelog.latest.progress import read_progress
 from lakelog.log.extent import count_in_ranges
-from lakelog.log.tail import log_end
+from lakelog.log.tail import read_log_end
 from lakelog.model.names import TableRef
 from lakelog.native.table import Table
 from lakelog.snapshots import registry
 from tests.compatibility.test_format_2 import ARCHIVE
 from tests.compatibility.write_format_2 import NOW
-from tests.tables import commits, unpacked
+from tests.tables import read_commits, unpack_lake
 
 
 @pytest.fixture(scope="module")
 def root(tmp_path_factory):
     folder = tmp_path_factory.mktemp("reader")
-    unpacked(ARCHIVE, folder)
+    unpack_lake(ARCHIVE, folder)
     return folder / "lake"
 
 
@@ -37,7 +37,7 @@ def session(request, spark, monkeypatch):
 
 
 def test_describes_the_table(session, log, root):
-    bronze, stored = open_table(session, log.table), commits(root / "orders" / "bronze")
+    bronze, stored = open_table(session, log.table), read_commits(root / "orders" / "bronze")
     assert bronze.columns[:3] == ["partition", "segment", "offset"]
     assert bronze.properties["lakelog.topic.uuid"] == log.uuid
     assert [row["userMetadata"] for row in bronze.history(2)] == [row["userMetadata"] for row in stored[:-3:-1]]
@@ -64,15 +64,17 @@ def test_selects_at_a_version_and_keeps_parameters_text(session, log):
 
 def test_reads_topic_state(session, log):
     bronze = open_table(session, log.table)
-    end = log_end(log, pin=True, bronze=bronze)
+    end = read_log_end(log, pin=True, bronze=bronze)
     assert (end.ends(), end.epoch, end.intent) == ({0: 4, 1: 4}, 1, None)
-    merged = progress(log, from_rows=True, silver=open_table(session, log.silver))
+    merged = read_progress(log, from_rows=True, silver=open_table(session, log.silver))
     assert (merged.next, merged.by_hand) == ({0: 3, 1: 4}, False)
     assert count_in_ranges(bronze, [("a", 0, 3, 4), ("b", 1, 0, 4), ("c", 1, 9, 10)]) == {"a": (1, NOW), "b": (2, NOW)}
     log_segments, records = segments.read_with_count(bronze, end)
     spans = [(segment.base, segment.end, segment.largest_ms) for segment in log_segments.logs[0].segments]
     assert (records, spans[0], spans[-1], log_segments.checkpoints[1].dirty) == (5, (0, 3, NOW), (3, 4, NOW), 4)
-    assert [(entry.name, entry.created) for entry in registry.entries(session, log.root, log.uuid)] == [("good", NOW)]
+    assert [(entry.name, entry.created) for entry in registry.read_entries(session, log.root, log.uuid)] == [
+        ("good", NOW)
+    ]
 
 
 def test_missing_table_and_version(session, log, tmp_path):

@@ -9,36 +9,36 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog.delta import past, tables
-from lakelog.delta.location import over_connect
-from lakelog.delta.session import setting
-from lakelog.delta.statement import ENFORCE_RETENTION, beyond_retention
+from lakelog.delta.location import is_connect_session
+from lakelog.delta.session import get_conf
+from lakelog.delta.statement import ENFORCE_RETENTION, ignore_retention
 from lakelog.errors import NotFound
-from tests.native.damages import three_versions
+from tests.native.damages import create_three_versions
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
 def test_override_lasts_until_the_last_statement_ends(spark: SparkSession, tmp_path: Path) -> None:
-    table = three_versions(tmp_path / "table")
-    before = setting(spark, ENFORCE_RETENTION)
-    first, second = beyond_retention(spark), beyond_retention(spark)
+    table = create_three_versions(tmp_path / "table")
+    before = get_conf(spark, ENFORCE_RETENTION)
+    first, second = ignore_retention(spark), ignore_retention(spark)
     first.__enter__()
     second.__enter__()
     first.__exit__(None, None, None)
-    kept = spark.sql(tables.as_of(table, 0))
+    kept = spark.sql(tables.build_version_query(table, 0))
     assert kept.columns == ["n"]
     second.__exit__(None, None, None)
 
-    assert setting(spark, ENFORCE_RETENTION) == (before if not over_connect(spark) else "false")
+    assert get_conf(spark, ENFORCE_RETENTION) == (before if not is_connect_session(spark) else "false")
     with pytest.raises(NotFound, match="cannot be read any more"):
         tables.read(spark, table, 0).collect()
     assert [row["n"] for row in kept.collect()] == [0]
 
 
 def test_rejected_reads_do_not_affect_retained_versions(spark: SparkSession, tmp_path: Path) -> None:
-    table = three_versions(tmp_path / "table")
-    kept = past.pinned(spark, table, 0)
+    table = create_three_versions(tmp_path / "table")
+    kept = past.read_pinned(spark, table, 0)
 
     def refused(_: int) -> bool:
         try:
@@ -50,4 +50,4 @@ def test_rejected_reads_do_not_affect_retained_versions(spark: SparkSession, tmp
     with ThreadPoolExecutor(4) as threads:
         assert all(threads.map(refused, range(40)))
     assert [row["n"] for row in (*kept.collect(), *kept.filter("n = 0").collect())] == [0, 0]
-    assert [row["n"] for row in past.pinned(spark, table, 0).collect()] == [0]
+    assert [row["n"] for row in past.read_pinned(spark, table, 0).collect()] == [0]

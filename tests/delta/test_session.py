@@ -37,14 +37,14 @@ def test_jvm_lookups_are_cached(spark: SparkSession, monkeypatch: pytest.MonkeyP
 
 def test_jvm_log_is_rotated(tmp_path: Path) -> None:
     file, old = tmp_path / "spark.log", tmp_path / "spark.log.1"
-    assert session._log_file(tmp_path) == file
+    assert session._rotate_log(tmp_path) == file
     assert not file.exists() and not old.exists()
     file.write_text("kept")
-    assert session._log_file(tmp_path).read_text() == "kept"
+    assert session._rotate_log(tmp_path).read_text() == "kept"
     with file.open("r+b") as large:
-        large.truncate(session.LOG_MOST + 1)
+        large.truncate(session.MAX_LOG_BYTES + 1)
     old.write_text("older")
     with file.open("ab") as another:
-        assert session._log_file(tmp_path) == file and not file.exists()
+        assert session._rotate_log(tmp_path) == file and not file.exists()
         another.write(b"of a process that began before")
-    assert old.stat().st_size == session.LOG_MOST + 1 + len("of a process that began before")
+    assert old.stat().st_size == session.MAX_LOG_BYTES + 1 + len("of a process that began before")

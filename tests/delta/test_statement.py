@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta.statement import during
+from lakelog.delta.statement import override_conf
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -16,7 +16,7 @@ BEFORE, WANTED = (
 )
 
 
-class Interrupted:
+class InterruptedSession:
     """A fake session in which Ctrl-C interrupts one settings change before it takes effect."""
 
     def __init__(self, spark: SparkSession, at: int) -> None:
@@ -43,9 +43,9 @@ def test_settings_are_restored_after_any_interruption(spark: SparkSession) -> No
     spark.conf.set("lakelog.test.one", "user's")
     interrupted = []
     for at in range(6):
-        session: Any = Interrupted(spark, at)
+        session: Any = InterruptedSession(spark, at)
         try:
-            with during(session, WANTED):
+            with override_conf(session, WANTED):
                 assert {name: spark.conf.get(name) for name in WANTED} == WANTED
         except KeyboardInterrupt:
             interrupted.append(at)

@@ -13,7 +13,7 @@ import pytest
 
 from lakelog.terminal.settings import Settings
 from tests.docs.pages import PAGES, ROOT, matches, parse_blocks, read_page, split_commands
-from tests.native.test_choice import with_engine
+from tests.native.test_choice import list_engine_commands
 
 
 @dataclass(frozen=True)
@@ -50,7 +50,7 @@ def run_command(command, cli):
         words, stdin = words[3:], words[1] + "\n"
     assert words[0] == "lakelog", f"console blocks can only run lakelog: {command}"
     with pytest.MonkeyPatch.context() as patch:
-        if re.match(rf"({'|'.join(with_engine())})\b(?!.* --(since|follow|engine))", " ".join(words[1:])):
+        if re.match(rf"({'|'.join(list_engine_commands())})\b(?!.* --(since|follow|engine))", " ".join(words[1:])):
             patch.setattr(Settings, "open_lake", lambda self: pytest.fail(f"`{command}` used Spark"))
         return cli(words[1:], stdin)
 

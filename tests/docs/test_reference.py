@@ -12,7 +12,7 @@ import lakelog
 from docs.generate import render_pages, walk_commands
 from lakelog import errors
 from lakelog.cli.main import app
-from lakelog.sources.configured import KINDS
+from lakelog.sources.configured import SETTING_TYPES
 from tests.docs.pages import PAGES, ROOT, parse_blocks, read_page, split_commands
 
 ERRORS = {name: value for name, value in vars(errors).items() if hasattr(value, "exit_code")}
@@ -58,7 +58,7 @@ def test_error_names_are_listed_with_their_exit_codes():
 
 def test_source_keys_are_listed():
     page = read_page("docs/reference/lakelog-toml.md")
-    assert [key for key in KINDS if f"| `{key}` |" not in page] == []
+    assert [key for key in SETTING_TYPES if f"| `{key}` |" not in page] == []
 
 
 def list_commands(page):

@@ -21,8 +21,8 @@ def _read(*tables: dict[str, Any]) -> list[dict[str, Any]]:
     for columns in tables:
         files.append(io.BytesIO())
         parquet.write_table(pyarrow.table(columns), files[-1])
-    schema = arrow.united([parquet.read_schema(file) for file in files])
-    batches = [batch for file in files for batch in arrow.parquet_batches("f", file, schema=schema, src=arrow.SRC)]
+    schema = arrow.merge_schemas([parquet.read_schema(file) for file in files])
+    batches = [batch for file in files for batch in arrow.read_parquet_batches("f", file, schema=schema, src=arrow.SRC)]
     return [
         {name: value for name, value in row.items() if name != arrow.SRC}
         for batch in batches

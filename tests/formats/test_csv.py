@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 from lakelog.errors import InvalidRequest
-from lakelog.formats.csv import CsvOptions, batches
-from lakelog.formats.files import stream
+from lakelog.formats.csv import CsvOptions, read_batches
+from lakelog.formats.files import open_stream
 
 
-def rows(data: Any, *names: str, encoding: str = "utf-8") -> list[dict[str, Any]]:
+def parse_rows(data: Any, *names: str, encoding: str = "utf-8") -> list[dict[str, Any]]:
     options = CsvOptions(encoding=encoding)
     task_options = SimpleNamespace(
         delimiter=",",
@@ -29,14 +29,14 @@ def rows(data: Any, *names: str, encoding: str = "utf-8") -> list[dict[str, Any]
     )
     return [
         row
-        for one in batches("b.csv", data, names=list(names), of="a.csv", options=task_options)
+        for one in read_batches("b.csv", data, names=list(names), of="a.csv", options=task_options)
         for row in one.to_pylist()
     ]
 
 
 def test_wrongly_encoded_header_is_reported() -> None:
     data = io.BytesIO("key,gr\u00f6\u00dfe\n1,2\n".encode("cp1252"))
-    assert rows(data, "key", "gr\u00f6\u00dfe") == [
+    assert parse_rows(data, "key", "gr\u00f6\u00dfe") == [
         {
             "src": "b.csv",
             "line": 1,
@@ -51,7 +51,7 @@ def test_wrongly_encoded_header_is_reported() -> None:
 
 def test_reading_continues_after_malformed_record() -> None:
     data = b'key,value\nk1,v1\nk2,v2,and more\n\nk3,caf\xe9\r\n"k\n4",x,"y"\r\nk5,"v5"'
-    found = [(row["line"], row["rest"], row["raw"], row["c0"]) for row in rows(io.BytesIO(data), "key", "value")]
+    found = [(row["line"], row["rest"], row["raw"], row["c0"]) for row in parse_rows(io.BytesIO(data), "key", "value")]
     assert found == [
         (2, False, None, "k1"),
         (3, False, "k2,v2,and more", None),
@@ -59,7 +59,7 @@ def test_reading_continues_after_malformed_record() -> None:
         (6, False, '"k\n4",x,"y"', None),
         (8, False, None, "k5"),
     ]
-    one = rows(io.BytesIO(b"key,value\nk\x81,a,b\n"), "key", "value", encoding="cp1252")
+    one = parse_rows(io.BytesIO(b"key,value\nk\x81,a,b\n"), "key", "value", encoding="cp1252")
     assert [row["raw"] for row in one] == ['{"hex": "' + b"k\x81,a,b".hex() + '"}']
 
 
@@ -82,7 +82,7 @@ REST: dict[str, tuple[bytes, str, str]] = {
 @pytest.mark.parametrize("what", REST)
 def test_unrecoverable_error_ends_file(what: str) -> None:
     data, encoding, message = REST[what]
-    *before, last = rows(io.BytesIO(data), "key", "value", encoding=encoding)
+    *before, last = parse_rows(io.BytesIO(data), "key", "value", encoding=encoding)
     assert [row["c0"] for row in before] in ([], ["k1"])
     assert (last["rest"], last["c0"], message in last["problem"]) == (True, None, True), last["problem"]
 
@@ -92,7 +92,7 @@ def test_truncated_gzip_is_reported(tmp_path: Path) -> None:
         b"key,value\n" + b"".join(f"k{index},{index * 7919 % 10007}\n".encode() for index in range(9000))
     )
     (tmp_path / "a.csv.gz").write_bytes(whole[: len(whole) // 2])
-    found = rows(stream(f"file:{tmp_path}/a.csv.gz", None), "key", "value")
+    found = parse_rows(open_stream(f"file:{tmp_path}/a.csv.gz", None), "key", "value")
     assert [row["rest"] for row in found] == [False] * (len(found) - 1) + [True]
     assert "cannot be read, here or shortly after" in found[-1]["problem"]
 

@@ -11,7 +11,7 @@ import pytest
 from pyspark.sql.types import DateType, LongType, TimestampType
 
 from lakelog.errors import InvalidRecords
-from lakelog.formats.values import lines
+from lakelog.formats.values import serialize_records
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
@@ -19,18 +19,18 @@ if TYPE_CHECKING:
 MOMENT = numpy.datetime64("2026-05-06T10:00:00.123456")
 
 
-def _value(value: Any, kind: DataType, name: str = "value") -> Any:
-    return json.loads(next(lines([{"key": "a", name: value}], {"value": kind})))[name]
+def _encode_value(value: Any, kind: DataType, name: str = "value") -> Any:
+    return json.loads(next(serialize_records([{"key": "a", name: value}], {"value": kind})))[name]
 
 
 def test_datetime64_in_any_unit() -> None:
     said = "2026-05-06T10:00:00.123456+00:00"
     for unit in ("us", "ns"):
-        assert _value(MOMENT.astype(f"datetime64[{unit}]"), TimestampType()) == said
-    assert _value(numpy.array([MOMENT.astype("datetime64[ns]")] * 2), TimestampType()) == [said] * 2
-    assert _value(numpy.array(MOMENT.astype("datetime64[ns]")), TimestampType()) == said
-    assert _value(numpy.datetime64("2026-05-06"), DateType()) == "2026-05-06"
-    assert _value(MOMENT.astype("datetime64[ns]"), LongType(), "timestamp") == _value(
+        assert _encode_value(MOMENT.astype(f"datetime64[{unit}]"), TimestampType()) == said
+    assert _encode_value(numpy.array([MOMENT.astype("datetime64[ns]")] * 2), TimestampType()) == [said] * 2
+    assert _encode_value(numpy.array(MOMENT.astype("datetime64[ns]")), TimestampType()) == said
+    assert _encode_value(numpy.datetime64("2026-05-06"), DateType()) == "2026-05-06"
+    assert _encode_value(MOMENT.astype("datetime64[ns]"), LongType(), "timestamp") == _encode_value(
         MOMENT.item(), LongType(), "timestamp"
     )
 
@@ -56,7 +56,7 @@ def test_datetime64_in_any_unit() -> None:
 )
 def test_missing_lossy_and_unsupported_values_are_rejected(value: Any, message: str) -> None:
     with pytest.raises(InvalidRecords, match=message):
-        _value(value, LongType())
+        _encode_value(value, LongType())
 
 
 def test_numpy_values_convert_to_python() -> None:
@@ -69,4 +69,4 @@ def test_numpy_values_convert_to_python() -> None:
         (numpy.ma.array([1, 2]), [1, 2]),
         (numpy.bytes_(b"\x00"), {"hex": "00"}),
     ):
-        assert _value(value, LongType()) == plain
+        assert _encode_value(value, LongType()) == plain

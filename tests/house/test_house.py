@@ -34,7 +34,7 @@ BANNED_CALLS = {
 CLASSIC = {("delta.stopping", "sparkContext"), ("delta.stopping", "_jvm"), ("delta.session", "_jvm")}
 BANNED_OPTIONS = {"inferSchema": "the types the topic declares", "mergeSchema": "Topic.configure(value=…)"}
 # Exceptions for reading input files.
-OF_READERS = {("formats.parquet", "mergeSchema")}
+ALLOWED_READ_OPTIONS = {("formats.parquet", "mergeSchema")}
 # Paths that serverless sessions do not support.
 BANNED_WORDS = {
     "dbfs:": "a volume: /Volumes/catalog/schema/volume",
@@ -49,7 +49,7 @@ BANNED_KEYWORDS = {
 SETTERS = ("delta.statement", "delta.commits", "delta.session")
 BANNED_NAMES = ("utils", "util", "helpers", "common", "base", "core", "manager", "misc")
 # Registry hosts and machine-specific paths, split so that this file does not match them.
-FOREIGN = [
+BANNED_LOCATIONS = [
     "pypi" + ".org",
     "pythonhosted" + ".org",
     "repo1" + ".maven",
@@ -60,12 +60,12 @@ FOREIGN = [
 ]
 
 
-def modules() -> Iterator[tuple[Path, ast.Module]]:
+def parse_modules() -> Iterator[tuple[Path, ast.Module]]:
     for path in [*sorted((ROOT / "lakelog").glob("**/*.py")), *sorted((ROOT / "jobs").glob("*.py"))]:
         yield path, ast.parse(path.read_text(encoding="utf-8"))
 
 
-def place(path: Path) -> str:
+def get_module_name(path: Path) -> str:
     """Return a file's module name relative to the lakelog package."""
     return (
         ".".join(path.relative_to(ROOT / "lakelog").with_suffix("").parts)
@@ -74,7 +74,7 @@ def place(path: Path) -> str:
     )
 
 
-def is_setting(node: ast.AST) -> bool:
+def is_conf_change(node: ast.AST) -> bool:
     """Return whether a node is ``conf.set`` or ``conf.unset``."""
     return (
         isinstance(node, ast.Attribute)
@@ -86,18 +86,18 @@ def is_setting(node: ast.AST) -> bool:
 
 def test_no_banned_calls() -> None:
     violations = []
-    for path, tree in modules():
+    for path, tree in parse_modules():
         for node in ast.walk(tree):
             location = f"{path.name}:{getattr(node, 'lineno', 0)}"
             if (
                 isinstance(node, ast.Attribute)
                 and node.attr in BANNED_CALLS
-                and (place(path), node.attr) not in CLASSIC
+                and (get_module_name(path), node.attr) not in CLASSIC
             ):
                 violations.append(f"{location} .{node.attr}: use {BANNED_CALLS[node.attr]}")
-            elif is_setting(node) and place(path) not in SETTERS:
+            elif is_conf_change(node) and get_module_name(path) not in SETTERS:
                 violations.append(
-                    f"{location} conf.set: use `statement.during`, which tolerates serverless restrictions"
+                    f"{location} conf.set: use `statement.override_conf`, which tolerates serverless restrictions"
                 )
             elif isinstance(node, ast.keyword) and node.arg in BANNED_KEYWORDS:
                 violations.append(f"{path.name}:{node.value.lineno} {node.arg}: use {BANNED_KEYWORDS[node.arg]}")
@@ -114,20 +114,20 @@ def test_no_banned_calls() -> None:
             elif (
                 isinstance(node, ast.Constant)
                 and node.value in BANNED_OPTIONS
-                and (place(path), node.value) not in OF_READERS
+                and (get_module_name(path), node.value) not in ALLOWED_READ_OPTIONS
             ):
                 violations.append(f"{location} {node.value}: use {BANNED_OPTIONS[str(node.value)]}")
     assert not violations, "\n".join(violations)
 
 
 def test_no_generic_module_names() -> None:
-    for path, _ in modules():
+    for path, _ in parse_modules():
         assert path.stem not in BANNED_NAMES, f"{path.name}: name the module after its purpose"
 
 
 def test_jobs_are_thin_and_documented() -> None:
     schedule = (ROOT / "jobs" / "README.md").read_text(encoding="utf-8")
-    for path, tree in modules():
+    for path, tree in parse_modules():
         if path.parent.name == "jobs":
             functions = [node.name for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)]
             assert functions == ["main"], f"{path.name}: logic belongs to topic.py"
@@ -144,5 +144,5 @@ def test_no_local_paths_or_registry_hosts() -> None:
             and not re.match(r"\.(?!ci)|build|dist", parts[0])
         ):
             text = path.read_text(encoding="utf-8", errors="replace")
-            violations += [f"{'/'.join(parts)}: {word}" for word in FOREIGN if word in text]
+            violations += [f"{'/'.join(parts)}: {word}" for word in BANNED_LOCATIONS if word in text]
     assert not violations, "\n".join(violations)

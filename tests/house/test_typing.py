@@ -26,7 +26,7 @@ def run(root: str) -> DataFrame:
     print(done.offsets[0][1], merged.version, repr(lake), orders.status().partitions[0].log_end_offset)
     return orders.latest().join(lake.sql("SELECT order_id FROM orders"), "order_id")
 """
-WRONG = """
+INVALID_SCRIPT = """
 from lakelog import Lake
 
 
@@ -35,7 +35,7 @@ def run(lake: Lake) -> int:
 """
 
 
-def check(folder: Path, text: str) -> subprocess.CompletedProcess[str]:
+def run_mypy(folder: Path, text: str) -> subprocess.CompletedProcess[str]:
     (folder / "script.py").write_text(text)
     return subprocess.run(
         [sys.executable, "-m", "mypy", "--strict", "script.py"],
@@ -49,8 +49,8 @@ def check(folder: Path, text: str) -> subprocess.CompletedProcess[str]:
 
 def test_user_script_is_type_checked(tmp_path: Path) -> None:
     assert (ROOT / "lakelog" / "py.typed").is_file()
-    result = check(tmp_path, SCRIPT)
+    result = run_mypy(tmp_path, SCRIPT)
     assert result.returncode == 0, result.stdout + result.stderr
-    errors = check(tmp_path, WRONG).stdout
+    errors = run_mypy(tmp_path, INVALID_SCRIPT).stdout
     assert 'Argument "rebuild" to "merge" of "Topic" has incompatible type "str"' in errors
     assert "Incompatible return value type" in errors

@@ -20,10 +20,10 @@ from pyspark.sql.types import StringType
 from lakelog import InvalidRecords, InvalidRequest, Lake, NotFound
 from lakelog.delta import frames
 from lakelog.inputs import staging
-from lakelog.inputs.sources import requested
+from lakelog.inputs.sources import parse_request
 from lakelog.model.records import Types
 from tests.conftest import NOON
-from tests.tables import write
+from tests.tables import write_lines
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -33,12 +33,12 @@ if TYPE_CHECKING:
 UTC = datetime.timezone.utc
 
 
-def _rows(frame: DataFrame) -> list[tuple[Any, ...]]:
+def _collect_rows(frame: DataFrame) -> list[tuple[Any, ...]]:
     return [tuple(row) for row in frame.collect()]
 
 
-def _log(topic: Topic, *columns: str) -> list[tuple[Any, ...]]:
-    return _rows(topic.read().selectExpr(*columns))
+def _read_log(topic: Topic, *columns: str) -> list[tuple[Any, ...]]:
+    return _collect_rows(topic.read().selectExpr(*columns))
 
 
 @pytest.fixture(scope="module")
@@ -61,7 +61,7 @@ def test_dict_records_keep_every_field(house: Lake) -> None:
         ]
     )
     assert (answer.offsets, answer.records) == ({0: (0, 1), 1: (0, 2)}, 3)
-    assert _log(topic, "partition", "offset", "hex(key)", "hex(value)", "unix_millis(timestamp)", "tombstone") == [
+    assert _read_log(topic, "partition", "offset", "hex(key)", "hex(value)", "unix_millis(timestamp)", "tombstone") == [
         (0, 0, "", "", -1, True),
         (1, 0, "61", "31", 17, False),
         (1, 1, "FF00", None, NOON, True),
@@ -89,7 +89,7 @@ def test_record_and_flat_frames_are_equivalent(orders: Topic, spark: SparkSessio
     )
     orders.append(flat)
     orders.append(records)
-    first, second = _log(
+    first, second = _read_log(
         orders, "key.order_id", "key.region", "value.status", "value.amount", "unix_millis(timestamp)", "tombstone"
     )[:2]
     assert first == second
@@ -114,7 +114,7 @@ def test_kafka_source_frame_is_accepted(house: Lake, spark: SparkSession) -> Non
         " UNION ALL SELECT CAST('k' AS BINARY), NULL, 'other', 1, 4712L, TIMESTAMP_MILLIS(12346), 0, NULL"
     )
     assert topic.append(frame).offsets == {1: (0, 2)}
-    assert _log(
+    assert _read_log(
         topic,
         "partition",
         "offset",
@@ -131,9 +131,11 @@ def test_file_formats_are_equivalent(house: Lake, spark: SparkSession, tmp_path:
     topic = house.create_topic("formats", key="STRING", value="BIGINT", partitions=5)
     rows = [(f"k{index}", index * 10, NOON - index) for index in range(3)]
     lines = [json.dumps({"key": key, "value": value, "timestamp": time}) for key, value, time in rows]
-    plain = write(tmp_path / "a.ndjson", *lines)
+    plain = write_lines(tmp_path / "a.ndjson", *lines)
     (tmp_path / "a.jsonl.gz").write_bytes(gzip.compress("\n".join(lines).encode()))
-    table = write(tmp_path / "a.csv", "key,value,timestamp", *[f"{key},{value},{time}" for key, value, time in rows])
+    table = write_lines(
+        tmp_path / "a.csv", "key,value,timestamp", *[f"{key},{value},{time}" for key, value, time in rows]
+    )
     spark.createDataFrame(rows, "key STRING, value BIGINT, timestamp BIGINT").coalesce(1).write.parquet(
         str(tmp_path / "a.parquet")
     )
@@ -143,7 +145,7 @@ def test_file_formats_are_equivalent(house: Lake, spark: SparkSession, tmp_path:
         assert topic.append(source).records == 3
         fresh = [
             row
-            for row in _log(topic, "partition", "offset", "key", "value", "unix_millis(timestamp)")
+            for row in _read_log(topic, "partition", "offset", "key", "value", "unix_millis(timestamp)")
             if row[1] >= ends[row[0]]
         ]
         logs.append([(partition, *rest) for partition, _, *rest in fresh])
@@ -164,14 +166,14 @@ def test_offsets_follow_file_order(house: Lake, spark: SparkSession, tmp_path: P
             lines.append(json.dumps({"key": f"k{number % 7}", "value": number, "partition": number % 2}))
             expected[number % 2].append(number)
             number += 1
-        write(tmp_path / name, *lines)
+        write_lines(tmp_path / name, *lines)
     spark.conf.set("spark.sql.files.maxPartitionBytes", "3000")
     try:
         answer = topic.append([str(tmp_path / name) for name, _ in paths])
     finally:
         spark.conf.unset("spark.sql.files.maxPartitionBytes")
     assert answer.offsets == {partition: (0, len(values)) for partition, values in expected.items()}
-    rows = _log(topic, "partition", "offset", "value")
+    rows = _read_log(topic, "partition", "offset", "value")
     assert rows == [
         (partition, offset, value) for partition, values in expected.items() for offset, value in enumerate(values)
     ]
@@ -181,7 +183,7 @@ def test_frame_order_is_preserved(house: Lake, spark: SparkSession) -> None:
     """A sorted frame arrives sorted."""
     topic = house.create_topic("sorted_frame", key="STRING", value="BIGINT")
     topic.append(spark.range(0, 5000, 1, 4).selectExpr("'k' || id % 9 AS key", "id AS value").orderBy("value"))
-    assert _rows(topic.read().filter("offset <> value")) == []
+    assert _collect_rows(topic.read().filter("offset <> value")) == []
     assert topic.ends() == {0: 5000}
 
 
@@ -189,8 +191,8 @@ def test_default_partition_is_key_hash(house: Lake, spark: SparkSession) -> None
     """Every writer must compute the same partition: pmod(xxhash64(key), n)."""
     topic = house.create_topic("hashed", key="STRING", value="STRING", partitions=3)
     topic.append([{"key": f"key-{index}", "value": "v"} for index in range(40)])
-    assert _rows(topic.read().filter("partition <> pmod(xxhash64(key), 3)")) == []
-    assert len({partition for partition, *_ in _log(topic, "partition")}) == 3
+    assert _collect_rows(topic.read().filter("partition <> pmod(xxhash64(key), 3)")) == []
+    assert len({partition for partition, *_ in _read_log(topic, "partition")}) == 3
 
 
 def test_duckdb_reads_tables_directly(house: Lake) -> None:
@@ -248,14 +250,14 @@ def test_large_append_with_small_driver(tmp_path: Path) -> None:
 def test_repeated_file_is_appended_again_or_rejected(house: Lake, tmp_path: Path) -> None:
     """The outcome depends on how Spark packs the files into tasks."""
     topic = house.create_topic("repeated", key="STRING", value="STRING")
-    x, y = (write(tmp_path / f"{key}.ndjson", json.dumps({"key": key, "value": "1"})) for key in "xy")
+    x, y = (write_lines(tmp_path / f"{key}.ndjson", json.dumps({"key": key, "value": "1"})) for key in "xy")
     assert topic.append([x, x]).records == 2
-    packed = requested(house.spark, [x, y], None, topic.types)
+    packed = parse_request(house.spark, [x, y], None, topic.types)
     # One task reads x, y and x.
-    rows = packed.rows.unionAll(requested(house.spark, [x], None, topic.types).rows).coalesce(1)
+    rows = packed.rows.unionAll(parse_request(house.spark, [x], None, topic.types).rows).coalesce(1)
     rows = rows.withColumn("row_order", F.monotonically_increasing_id())
     with pytest.raises(InvalidRequest, match=r"/x\.ndjson: the file is named more than once"):
-        staging.staged(topic.log, replace(packed, rows=rows), NOON)
+        staging.stage_request(topic.log, replace(packed, rows=rows), NOON)
 
 
 @pytest.mark.parametrize("by", ["path", "name"])
@@ -289,7 +291,7 @@ def test_unresolvable_source_frame_is_reported() -> None:
             raise RuntimeError("[TABLE_OR_VIEW_NOT_FOUND] The table or view `src` cannot be found.")
 
     with pytest.raises(NotFound, match="The input cannot be read: .*`src` cannot be found"):
-        requested(Gone.sparkSession, Gone(), None, Types(StringType(), StringType()))  # type: ignore[arg-type]
+        parse_request(Gone.sparkSession, Gone(), None, Types(StringType(), StringType()))  # type: ignore[arg-type]
 
 
 def test_variant_null_becomes_sql_null(house: Lake) -> None:
@@ -298,7 +300,7 @@ def test_variant_null_becomes_sql_null(house: Lake) -> None:
     with pytest.raises(InvalidRecords, match="null value without the tombstone flag"):
         strict.append(house.spark.sql("SELECT 'k' AS key, parse_json('null') AS value"))
     fields = "v VARIANT, l ARRAY<VARIANT>, m MAP<STRING, VARIANT>, s STRUCT<v: VARIANT>, i INT"
-    types = Types(*(frames.declared(house.spark, text, what="value") for text in ("k STRING", fields)))
+    types = Types(*(frames.parse_type(house.spark, text, what="value") for text in ("k STRING", fields)))
     null, one = "parse_json('null')", "parse_json('[null]')"
     flat = (
         f"{null} AS v, array({one}, {null}) AS l, map('x', {null}, 'y', {one}) AS m,"
@@ -313,7 +315,7 @@ def test_variant_null_becomes_sql_null(house: Lake) -> None:
         "value.i",
     )
     of_flat_columns, of_records, of_nothing = (
-        requested(house.spark, house.spark.sql(f"SELECT {columns}"), None, types).rows.selectExpr(*told)
+        parse_request(house.spark, house.spark.sql(f"SELECT {columns}"), None, types).rows.selectExpr(*told)
         for columns in (
             f"'k' AS k, {flat}",
             f"named_struct('k', 'k') AS key, struct({flat}) AS value",
@@ -321,7 +323,7 @@ def test_variant_null_becomes_sql_null(house: Lake) -> None:
         )
     )
     all_null = (True, "[[null],null]", True, "[null]", True, 1)
-    assert _rows(of_flat_columns.unionAll(of_records).unionAll(of_nothing)) == [
+    assert _collect_rows(of_flat_columns.unionAll(of_records).unionAll(of_nothing)) == [
         all_null,
         all_null,
         (True, None, True, None, False, None),

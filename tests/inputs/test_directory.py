@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 from pyarrow import fs
 
-from lakelog.delta.filesystem import _as_uri
+from lakelog.delta.filesystem import _to_uri
 from lakelog.errors import InvalidRequest, NotFound, NotReady
 from lakelog.inputs import directory
-from lakelog.inputs.directory import content_of, is_still, listed
-from lakelog.inputs.identity import matched, of_files
-from lakelog.inputs.sources import readable
-from lakelog.terminal.input import as_files, require_files
+from lakelog.inputs.directory import fingerprint_file, is_unchanged, list_files
+from lakelog.inputs.identity import expand_glob, identify_files
+from lakelog.inputs.sources import escape_path
+from lakelog.terminal.input import require_files, resolve_files
 
 ODD = [
     "a b.ndjson",
@@ -42,13 +42,13 @@ def write(folder: Path, *names: str) -> None:
 @pytest.mark.parametrize("prefix", ["", "file:", "file://"])
 def test_special_characters_in_file_names(tmp_path: Path, prefix: str) -> None:
     write(tmp_path, *ODD, *(f"be low/[2]/{name}" for name in ODD))
-    found = listed(f"{prefix}{tmp_path}", recursive=True)
+    found = list_files(f"{prefix}{tmp_path}", recursive=True)
     assert [one.name for one in found] == sorted([*ODD, *(f"be low/[2]/{name}" for name in ODD)])
     for one in found:
-        assert content_of(one).head == one.name.encode() and is_still(one)
+        assert fingerprint_file(one).head == one.name.encode() and is_unchanged(one)
         # Spark treats the name as a glob unless special characters are escaped.
-        assert (readable(one.path) == one.path) == (not set("[]{}*?\\") & set(one.path))
-    assert readable(f"{tmp_path}/*.csv") == f"{tmp_path}/*.csv"
+        assert (escape_path(one.path) == one.path) == (not set("[]{}*?\\") & set(one.path))
+    assert escape_path(f"{tmp_path}/*.csv") == f"{tmp_path}/*.csv"
 
 
 def test_directory_symlinks_are_not_followed(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -61,32 +61,36 @@ def test_directory_symlinks_are_not_followed(tmp_path: Path, caplog: pytest.LogC
     (inbox / "gone.ndjson").symlink_to(other / "nothing")
     (inbox / "self.ndjson").symlink_to(inbox / "self.ndjson")
     os.mkfifo(inbox / "pipe.ndjson")
-    assert [one.name for one in listed(str(inbox), recursive=True)] == ["a.ndjson", "below/b.ndjson", "linked.ndjson"]
+    assert [one.name for one in list_files(str(inbox), recursive=True)] == [
+        "a.ndjson",
+        "below/b.ndjson",
+        "linked.ndjson",
+    ]
     assert "links to folders are not followed: elsewhere" in caplog.text and "followed: loop" in caplog.text
-    assert [one.name for one in listed(str(inbox), recursive=False)] == ["a.ndjson", "linked.ndjson"]
+    assert [one.name for one in list_files(str(inbox), recursive=False)] == ["a.ndjson", "linked.ndjson"]
     (tmp_path / "link").symlink_to(inbox)
-    assert len(listed(str(tmp_path / "link"), recursive=True)) == 3
+    assert len(list_files(str(tmp_path / "link"), recursive=True)) == 3
 
 
 def test_invalid_directories_are_rejected(tmp_path: Path) -> None:
     (tmp_path / "itself").symlink_to(tmp_path / "itself")
     for name in ("nowhere", "itself", "nul\0", "x" * 300):
         with pytest.raises(NotFound, match="no such directory"):
-            listed(str(tmp_path / name), recursive=False)
+            list_files(str(tmp_path / name), recursive=False)
     (tmp_path / "itself").unlink()
     write(tmp_path, "table/_delta_log/0.json", "in/a")
     with pytest.raises(InvalidRequest, match="is a Delta table"):
-        listed(str(tmp_path / "table"), recursive=False)
+        list_files(str(tmp_path / "table"), recursive=False)
     with pytest.raises(InvalidRequest, match="is a Delta table"):
-        listed(str(tmp_path), recursive=True)
+        list_files(str(tmp_path), recursive=True)
     with open(os.fsencode(tmp_path / "in") + b"/\xff.ndjson", "w"):
         pass
     with pytest.raises(InvalidRequest, match="not valid UTF-8"):
-        listed(str(tmp_path / "in"), recursive=False)
+        list_files(str(tmp_path / "in"), recursive=False)
 
 
 @contextlib.contextmanager
-def nobody() -> Iterator[None]:
+def drop_privileges() -> Iterator[None]:
     """Drop root privileges, which would bypass file permissions."""
     if os.geteuid():
         yield
@@ -113,20 +117,20 @@ def test_permission_errors_name_the_path(monkeypatch: pytest.MonkeyPatch) -> Non
             (os.fsdecode(b"\xe4bc"), 0, r"'in/\udce4bc'"),
         ):
             Path("in", folder).chmod(mode)
-            with nobody(), pytest.raises(NotReady) as refused:
-                listed("in", recursive=True)
+            with drop_privileges(), pytest.raises(NotReady) as refused:
+                list_files("in", recursive=True)
             Path("in", folder).chmod(0o755)
             assert (
                 str(refused.value).encode().decode()
                 == f"{place} cannot be read: Permission denied. Nothing was written."
             )
         Path("in").chmod(0)
-        with nobody(), pytest.raises(NotReady, match=r"^in/closed cannot be read: Permission denied"):
-            listed("in/closed", recursive=False)
-        with nobody(), pytest.raises(NotReady, match=r"^in cannot be read: Permission denied"):
-            listed("in", recursive=False)
+        with drop_privileges(), pytest.raises(NotReady, match=r"^in/closed cannot be read: Permission denied"):
+            list_files("in/closed", recursive=False)
+        with drop_privileges(), pytest.raises(NotReady, match=r"^in cannot be read: Permission denied"):
+            list_files("in", recursive=False)
         Path("in").chmod(0o755)
-        assert [file.name for file in listed("in", recursive=False)] == ["a.ndjson"]
+        assert [file.name for file in list_files("in", recursive=False)] == ["a.ndjson"]
 
 
 @pytest.mark.parametrize(
@@ -138,15 +142,17 @@ def test_empty_prefix_is_empty_directory(
     """In a flat object store, a directory disappears with its last file."""
     write(tmp_path, "bucket/other/a")
     store = fs.SubTreeFileSystem(str(tmp_path), fs.LocalFileSystem())
-    monkeypatch.setattr(directory, "filesystem", lambda location: (store, location.partition("://")[2]))
-    assert [one.name for one in listed(f"{scheme}://bucket/other", recursive=True)] == ["a"]
+    monkeypatch.setattr(directory, "open_filesystem", lambda location: (store, location.partition("://")[2]))
+    assert [one.name for one in list_files(f"{scheme}://bucket/other", recursive=True)] == ["a"]
     if is_flat:
         assert (
-            listed(f"{scheme}://bucket/in", recursive=True) == listed(f"{scheme}://bucket/in/", recursive=False) == []
+            list_files(f"{scheme}://bucket/in", recursive=True)
+            == list_files(f"{scheme}://bucket/in/", recursive=False)
+            == []
         )
     for nowhere in ("nobucket", "nobucket/in", "bucket/other/a", *([] if is_flat else ["bucket/in"])):
         with pytest.raises(NotFound, match="no such directory"):
-            listed(f"{scheme}://{nowhere}", recursive=True)
+            list_files(f"{scheme}://{nowhere}", recursive=True)
 
 
 def test_bucket_level_access_is_not_required(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,8 +164,8 @@ def test_bucket_level_access_is_not_required(monkeypatch: pytest.MonkeyPatch) ->
                 raise PermissionError("ACCESS_DENIED")
             return fs.FileInfo(path, fs.FileType.NotFound)
 
-    monkeypatch.setattr(directory, "filesystem", lambda location: (Store(), "bucket/in"))
-    assert listed("s3a://bucket/in", recursive=True) == []
+    monkeypatch.setattr(directory, "open_filesystem", lambda location: (Store(), "bucket/in"))
+    assert list_files("s3a://bucket/in", recursive=True) == []
 
 
 def test_glob_expands_to_matching_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -174,11 +180,11 @@ def test_glob_expands_to_matching_files(tmp_path: Path, monkeypatch: pytest.Monk
     )
     found = ["in/[e].ndjson", "in/_f=1.ndjson", "in/a.ndjson", "in/b.ndjson"]
     require_files(["in/*.ndjson"], None)
-    assert matched("in/*.ndjson") == found
-    assert matched(f"file://{tmp_path}/in/*.ndjson") == [f"file://{tmp_path}/{name}" for name in found]
-    with as_files(["in/*.ndjson"], None) as paths:
+    assert expand_glob("in/*.ndjson") == found
+    assert expand_glob(f"file://{tmp_path}/in/*.ndjson") == [f"file://{tmp_path}/{name}" for name in found]
+    with resolve_files(["in/*.ndjson"], None) as paths:
         assert paths == [str(tmp_path / name) for name in found]
-        assert of_files(paths) == of_files(found)
+        assert identify_files(paths) == identify_files(found)
     # A literal file name wins. Hadoop-only patterns and remote patterns are left to Spark.
     for path in (
         "in/[e].ndjson",
@@ -190,9 +196,9 @@ def test_glob_expands_to_matching_files(tmp_path: Path, monkeypatch: pytest.Monk
         "in",
         "in/g*",
     ):
-        assert matched(path) == [path]
+        assert expand_glob(path) == [path]
     with pytest.raises(NotFound, match="there is no such file. Patterns are expanded only on the local disk"):
-        of_files(["in/{a,b}.ndjson"])
+        identify_files(["in/{a,b}.ndjson"])
 
 
 @pytest.mark.parametrize(
@@ -207,4 +213,4 @@ def test_glob_expands_to_matching_files(tmp_path: Path, monkeypatch: pytest.Monk
     ],
 )
 def test_location_is_escaped_as_uri(location: str, uri: str) -> None:
-    assert _as_uri(location) == uri
+    assert _to_uri(location) == uri

@@ -11,7 +11,7 @@ from pyspark.sql import functions as F
 from lakelog import Lake
 from lakelog.inputs import keys
 from lakelog.latest import erased
-from lakelog.model.records import ddl, declared_type
+from lakelog.model.records import format_ddl, parse_declared_type
 from lakelog.operations import erase
 
 # (type, SQL literal, NDJSON value) for every key type.
@@ -54,11 +54,11 @@ def test_keys_of_every_type_match(lake: Lake, new_york: None) -> None:
         {name: value for name, (_, _, value) in fields.items()},
     )
     for text, sql, value in [*EVERY_TYPE, whole]:
-        kind = declared_type(text, what="key")
-        key = keys.named(lake.spark, value, kind)
-        rows = lake.spark.sql(f"SELECT CAST({sql} AS {ddl(kind)}) AS key")
-        found = rows.select(key.test(), F.expr(erased.digest_sql(log.uuid, kind))).collect()
-        assert [tuple(row) for row in found] == [(True, erase.Target.from_key(log, key).digest)], text
+        kind = parse_declared_type(text, what="key")
+        key = keys.parse_key(lake.spark, value, kind)
+        rows = lake.spark.sql(f"SELECT CAST({sql} AS {format_ddl(kind)}) AS key")
+        found = rows.select(key.test(), F.expr(erased.build_key_digest_sql(log.uuid, kind))).collect()
+        assert [tuple(row) for row in found] == [(True, erase.KeyDigests.from_key(log, key).digest)], text
 
 
 def test_erase_reports_nested_timestamp_key_in_statistics(lake: Lake, new_york: None) -> None:

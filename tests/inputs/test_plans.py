@@ -8,9 +8,9 @@ from typing import Any
 import pyarrow
 from pyarrow import parquet
 
-from lakelog.delta.location import over_connect
-from lakelog.inputs.plans import repeats
-from lakelog.inputs.sources import requested
+from lakelog.delta.location import is_connect_session
+from lakelog.inputs.plans import is_repeatable
+from lakelog.inputs.sources import parse_request
 
 
 def test_only_deterministic_frames_are_reread(spark: Any, lake: Any, tmp_path: Path) -> None:
@@ -51,16 +51,18 @@ def test_only_deterministic_frames_are_reread(spark: Any, lake: Any, tmp_path: P
             "text": spark.read.text(str(tmp_path / "a.parquet")),
         }
         # Spark Connect embeds local rows in the plan, like Arrow tables.
-        (repeating if over_connect(spark) else others)["rows of Python"] = spark.createDataFrame([("a",)], "key STRING")
-        assert {name: repeats(frame) for name, frame in {**repeating, **others}.items()} == {
+        (repeating if is_connect_session(spark) else others)["rows of Python"] = spark.createDataFrame(
+            [("a",)], "key STRING"
+        )
+        assert {name: is_repeatable(frame) for name, frame in {**repeating, **others}.items()} == {
             **dict.fromkeys(repeating, True),
             **dict.fromkeys(others, False),
         }
         topic = lake.create_topic("t", key="STRING", value="n BIGINT")
         for name in ("files", "held"):
             frame = repeating[name].select("key")
-            assert requested(spark, frame, None, topic.types).repeatable, name
-        assert not requested(spark, others["sorted"].select("key"), None, topic.types).repeatable
+            assert parse_request(spark, frame, None, topic.types).repeatable, name
+        assert not parse_request(spark, others["sorted"].select("key"), None, topic.types).repeatable
         assert topic.append(files.selectExpr("key", "struct(n) AS value")).offsets == {0: (0, 2)}
         assert [(row["key"], row["value"]["n"]) for row in topic.read().orderBy("offset").collect()] == [
             ("a", 1),

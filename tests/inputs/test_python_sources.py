@@ -21,8 +21,8 @@ from pyarrow import parquet
 from lakelog.errors import Invalid, InvalidRecords, InvalidRequest
 from lakelog.formats import ndjson
 from tests.conftest import NOON
-from tests.strategies import few
-from tests.tables import versions
+from tests.strategies import limit_examples
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -39,31 +39,31 @@ def text(house: Lake) -> Topic:
     return house.create_topic("text", key="STRING", value="STRING")
 
 
-def _log(topic: Topic, start: int = 0) -> list[tuple[Any, ...]]:
+def _read_log(topic: Topic, start: int = 0) -> list[tuple[Any, ...]]:
     return [(row["key"], row["value"]) for row in topic.read(0, start).collect()]
 
 
-def _refused(topic: Topic, source: Any, *words: str, kind: type[Invalid] = InvalidRecords) -> Any:
-    before = versions(topic.root, topic.name)
+def _capture_error(topic: Topic, source: Any, *words: str, kind: type[Invalid] = InvalidRecords) -> Any:
+    before = read_versions(topic.root, topic.name)
     with pytest.raises(kind) as caught:
         topic.append(source)
     assert [word for word in words if word not in str(caught.value)] == [], str(caught.value)
-    assert versions(topic.root, topic.name) == before
+    assert read_versions(topic.root, topic.name) == before
     return caught.value
 
 
 def test_single_record_and_iterables(text: Topic, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ndjson, "BATCH", 3)
+    monkeypatch.setattr(ndjson, "BATCH_RECORDS", 3)
     start = text.ends()[0]
     assert text.append({"key": "a", "value": "0"}).records == 1
     answer = text.append({"key": "a", "value": str(index)} for index in range(1, 11))
     assert answer.offsets == {0: (start + 1, start + 11)}
-    assert _log(text, start) == [("a", str(index)) for index in range(11)]
+    assert _read_log(text, start) == [("a", str(index)) for index in range(11)]
     bad = ({"key": "a" if index != 7 else None, "value": "x"} for index in range(10))
-    assert _refused(text, bad).records == [7]
+    assert _capture_error(text, bad).records == [7]
     assert text.append(iter([])).records == 0
     for source in (5, b"octets", [5], ["a.ndjson", 5], object(), pandas.Series(["a"])):
-        _refused(text, source, kind=InvalidRequest)
+        _capture_error(text, source, kind=InvalidRequest)
 
 
 def test_python_value_types(house: Lake, clock: Any) -> None:
@@ -135,7 +135,7 @@ WRONG: dict[str, tuple[dict[str, Any], str]] = {
 def test_invalid_values_are_reported_by_record(house: Lake) -> None:
     topic = house.create_topic("wrong_values", key="STRING", value=FIELDS)
     for value, message in WRONG.values():
-        assert _refused(topic, [{"key": "a"}, {"key": "b", "value": value}], message).records == [1]
+        assert _capture_error(topic, [{"key": "a"}, {"key": "b", "value": value}], message).records == [1]
 
 
 def test_pandas_and_arrow_inputs(house: Lake, spark: Any, tmp_path: Path) -> None:
@@ -182,24 +182,26 @@ def test_pandas_and_arrow_inputs(house: Lake, spark: Any, tmp_path: Path) -> Non
 def test_invalid_frames_are_rejected(house: Lake, text: Topic, tmp_path: Path) -> None:
     topic = house.create_topic("bad_frames", key="id INT", value="t TIMESTAMP")
     ids = pandas.DataFrame({"id": [1, 2**40], "t": pandas.to_datetime([0, 1], unit="s")})
-    assert _refused(topic, ids, "id should be int but is 1099511627776").records == [1]
+    assert _capture_error(topic, ids, "id should be int but is 1099511627776").records == [1]
     nanos = pandas.DataFrame({"id": [1, 2], "t": pandas.to_datetime([1000, 1001], unit="ns")})
-    assert _refused(topic, nanos, "t has nanoseconds").records == [1]
+    assert _capture_error(topic, nanos, "t has nanoseconds").records == [1]
     nanos.to_parquet(tmp_path / "a.parquet")
-    error = _refused(topic, str(tmp_path / "a.parquet"), "a.parquet, row 2", "t has nanoseconds")
+    error = _capture_error(topic, str(tmp_path / "a.parquet"), "a.parquet, row 2", "t has nanoseconds")
     assert error.problems[0]["row"] == 2
     nanos.assign(id=["1", "2"]).to_parquet(tmp_path / "b.parquet")
     both = [str(tmp_path / name) for name in ("a.parquet", "b.parquet")]
-    _refused(topic, both, "conflicting column types: column id: BIGINT and STRING", kind=InvalidRequest)
-    _refused(text, pandas.DataFrame({"key": ["a", "b"], "value": ["x", float("nan")]}), "is not treated as a delete")
-    _refused(
+    _capture_error(topic, both, "conflicting column types: column id: BIGINT and STRING", kind=InvalidRequest)
+    _capture_error(
+        text, pandas.DataFrame({"key": ["a", "b"], "value": ["x", float("nan")]}), "is not treated as a delete"
+    )
+    _capture_error(
         text,
         pandas.DataFrame({"key": ["a"], "value": [datetime.timedelta(1)]}),
         "Column value has the unsupported type duration",
         kind=InvalidRequest,
     )
-    _refused(text, pandas.DataFrame({"key": ["a"], "valeu": ["x"]}), "Did you mean value?", kind=InvalidRequest)
-    _refused(
+    _capture_error(text, pandas.DataFrame({"key": ["a"], "valeu": ["x"]}), "Did you mean value?", kind=InvalidRequest)
+    _capture_error(
         text,
         pandas.DataFrame({"key": ["a", 5], "value": ["x", "y"]}),
         "Cannot convert the input to Arrow",
@@ -249,7 +251,7 @@ RECORDS = st.tuples(
 
 
 @given(st.lists(RECORDS, min_size=120, max_size=120))
-@few(1)
+@limit_examples(1)
 def test_all_input_kinds_produce_same_log(
     house: Lake, tmp_path_factory: pytest.TempPathFactory, records: list[Any]
 ) -> None:
@@ -293,8 +295,8 @@ def test_all_input_kinds_produce_same_log(
 def test_non_string_dict_keys_are_rejected(house: Lake) -> None:
     topic = house.create_topic("named", key="STRING", value="MAP<STRING, STRING>")
     for value, name in (({1: "x"}, "1"), ({"a": "x", None: "y"}, "None"), ({True: "z"}, "True")):
-        _refused(topic, [{"key": "a", "value": value}], f"value has a field name that is not a string: {name}")
-    _refused(topic, [{"key": "a", 1: "x"}], "has a field name that is not a string: 1")
+        _capture_error(topic, [{"key": "a", "value": value}], f"value has a field name that is not a string: {name}")
+    _capture_error(topic, [{"key": "a", 1: "x"}], "has a field name that is not a string: 1")
     assert topic.append([{"key": "a", "value": {"1": "x"}}]).records == 1
 
 
@@ -303,7 +305,7 @@ def test_non_string_map_keys_require_frame(house: Lake, tmp_path: Path) -> None:
     file = tmp_path / "a.ndjson"
     file.write_text('{"key": "a", "value": {"m": {"1": "x"}}}\n')
     for source in ([{"key": "a", "value": {"m": {1: "x"}}}], str(file)):
-        _refused(topic, source, "value.m is a map<int,string>", "Append Parquet, or a Spark", kind=InvalidRequest)
+        _capture_error(topic, source, "value.m is a map<int,string>", "Append Parquet, or a Spark", kind=InvalidRequest)
     frame = house.spark.sql("SELECT 'a' AS key, named_struct('m', map(1, 'x')) AS value")
     assert topic.append(frame).records == 1
 
@@ -313,4 +315,4 @@ def test_duplicate_columns_are_rejected(house: Lake) -> None:
     spark_frame = house.spark.sql("SELECT 'k' AS k, '1' AS a, '2' AS A")
     arrow_table = pyarrow.Table.from_arrays([pyarrow.array([text]) for text in ("k", "1", "2")], ["k", "a", "a"])
     for source in (pandas.DataFrame([["k", "1", "2"]], columns=["k", "a", "a"]), arrow_table, spark_frame):
-        _refused(topic, source, "Two columns have the same name: a and", kind=InvalidRequest)
+        _capture_error(topic, source, "Two columns have the same name: a and", kind=InvalidRequest)

@@ -9,50 +9,50 @@ import pyarrow
 import pytest
 from pyarrow import parquet
 
-from lakelog.delta.location import over_connect
+from lakelog.delta.location import is_connect_session
 from lakelog.errors import Damaged, Refused
 from lakelog.inputs import staging
-from lakelog.inputs.sources import requested
+from lakelog.inputs.sources import parse_request
 from lakelog.log import bronze
-from lakelog.log.tail import log_end
-from tests.tables import versions
+from lakelog.log.tail import read_log_end
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
 
 
-def _replaced(path: Path, records: int) -> None:
+def _replace_file(path: Path, records: int) -> None:
     parquet.write_table(pyarrow.table({"key": [f"k{i}" for i in range(records)], "value": ["v"] * records}), path)
 
 
 def _append_while_replaced(topic: Topic, path: Path, records: int) -> Any:
     """Replace the first input file between staging and the write."""
     log = topic.log
-    batch = staging.staged(
-        log, requested(topic.spark, [str(path), str(path.with_name("b.parquet"))], None, topic.types), 1
+    batch = staging.stage_request(
+        log, parse_request(topic.spark, [str(path), str(path.with_name("b.parquet"))], None, topic.types), 1
     )
-    _replaced(path, records)
-    return bronze.append(log, batch, batch_id="b", now=1, terms=bronze.Terms(), captured=log_end(log))
+    _replace_file(path, records)
+    return bronze.append(log, batch, batch_id="b", now=1, terms=bronze.AppendConditions(), captured=read_log_end(log))
 
 
 def test_file_that_gained_records_is_rejected(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("gains", key="STRING", value="STRING")
     path = tmp_path / "a.parquet"
-    _replaced(path, 3)
-    _replaced(tmp_path / "b.parquet", 3)
-    before = versions(lake.root, topic.name)
+    _replace_file(path, 3)
+    _replace_file(tmp_path / "b.parquet", 3)
+    before = read_versions(lake.root, topic.name)
     with pytest.raises(Refused, match="the source changed during the append") as caught:
         _append_while_replaced(topic, path, 5)
     assert caught.value.name == "SOURCE_CHANGED"
-    assert versions(lake.root, topic.name) == before
+    assert read_versions(lake.root, topic.name) == before
 
 
 @pytest.mark.long
 def test_file_that_lost_records_is_reported_and_recoverable(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("loses", key="STRING", value="STRING")
     path = tmp_path / "a.parquet"
-    _replaced(path, 3)
-    _replaced(tmp_path / "b.parquet", 3)
+    _replace_file(path, 3)
+    _replace_file(tmp_path / "b.parquet", 3)
     with pytest.raises(Damaged, match="lost records") as caught:
         _append_while_replaced(topic, path, 2)
     assert (caught.value.details["expected"], caught.value.details["actual"]) == (7, 6)
@@ -77,25 +77,27 @@ def test_file_with_changed_partitions_is_rejected(lake: Lake, tmp_path: Path) ->
         return tmp_path / name
 
     path, _ = write("a.parquet", [0, 0, 1]), write("b.parquet", [1])
-    batch = staging.staged(
-        topic.log, requested(topic.spark, [str(path), str(path.with_name("b.parquet"))], None, topic.types), 1
+    batch = staging.stage_request(
+        topic.log, parse_request(topic.spark, [str(path), str(path.with_name("b.parquet"))], None, topic.types), 1
     )
-    before = versions(lake.root, topic.name)
+    before = read_versions(lake.root, topic.name)
     write("a.parquet", [1, 0, 1])
     with pytest.raises(Refused, match="the source changed during the append"):
-        bronze.append(topic.log, batch, batch_id="b", now=1, terms=bronze.Terms(), captured=log_end(topic.log))
-    assert versions(lake.root, topic.name) == before
+        bronze.append(
+            topic.log, batch, batch_id="b", now=1, terms=bronze.AppendConditions(), captured=read_log_end(topic.log)
+        )
+    assert read_versions(lake.root, topic.name) == before
 
 
 def test_cached_frame_is_reused(lake: Lake) -> None:
     topic = lake.create_topic("cached", key="STRING", value="STRING")
     # Spark Connect reseeds uuid() on every analysis, so such a DataFrame would never hit the cache.
-    other_each_time = "CAST(rand(7) AS STRING) AS value" if over_connect(lake.spark) else "uuid() AS value"
+    other_each_time = "CAST(rand(7) AS STRING) AS value" if is_connect_session(lake.spark) else "uuid() AS value"
     frame = lake.spark.range(3).selectExpr("concat('k', id) AS key", other_each_time)
-    assert not requested(lake.spark, frame, None, topic.types).repeatable
+    assert not parse_request(lake.spark, frame, None, topic.types).repeatable
     frame.cache()
     try:
-        assert requested(lake.spark, frame, None, topic.types).repeatable
+        assert parse_request(lake.spark, frame, None, topic.types).repeatable
         topic.append(frame)
         assert sorted(topic.read().select("key", "value").collect()) == sorted(frame.collect())
     finally:

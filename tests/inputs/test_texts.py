@@ -18,7 +18,7 @@ from pyarrow import parquet
 from lakelog.errors import InvalidRecords, InvalidRequest
 from lakelog.formats.decoding import Decoding
 from lakelog.inputs.kafka import KafkaRecords
-from tests.tables import versions
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -142,7 +142,7 @@ def test_lossy_or_ambiguous_values_are_rejected(lake: Lake, tmp_path: Path) -> N
     topic = lake.create_topic(
         "texts", key="k STRING", value=", ".join(f"{name} {kind}" for name, kind in TYPES.items())
     )
-    before = versions(lake.root, "texts")
+    before = read_versions(lake.root, "texts")
     with pytest.raises(InvalidRecords) as refused:
         topic.append([{"key": {"k": "k"}, "value": {name: value}} for name, value in WRONG])
     assert [one["record"] for one in refused.value.details["problems"]] == list(range(len(WRONG)))
@@ -158,7 +158,7 @@ def test_lossy_or_ambiguous_values_are_rejected(lake: Lake, tmp_path: Path) -> N
     with pytest.raises(InvalidRecords) as refused:
         topic.append(write(WRONG))
     assert [one["line"] for one in refused.value.details["problems"]] == list(range(2, len(WRONG) + 2))
-    assert versions(lake.root, "texts") == before
+    assert read_versions(lake.root, "texts") == before
     assert topic.append([{"key": {"k": "k"}, "value": {name: value}} for name, value in RIGHT]).records == len(RIGHT)
     topic.append(write(RIGHT))
     stored = [row["value"].asDict() for row in topic.read().collect()]
@@ -180,7 +180,7 @@ def test_parquet_files_with_different_columns(lake: Lake, tmp_path: Path) -> Non
     def files(names: str) -> list[str]:
         return [str(tmp_path / f"{name}.parquet") for name in names]
 
-    before = versions(lake.root, "files")
+    before = read_versions(lake.root, "files")
     with pytest.raises(InvalidRequest, match="Unknown column other"):
         topic.append(files("ac"))
     with pytest.raises(InvalidRequest, match="conflicting column types"):
@@ -191,7 +191,7 @@ def test_parquet_files_with_different_columns(lake: Lake, tmp_path: Path) -> Non
         topic.append(str(tmp_path / "none"), format="parquet")
     with pytest.raises(InvalidRequest, match="two columns have the same name, ignoring case: value"):
         topic.append(files("e"))
-    assert versions(lake.root, "files") == before
+    assert read_versions(lake.root, "files") == before
     topic.append(files("ab"))
     assert [(row["key"], row["value"], row["tombstone"]) for row in topic.read().collect()] == [
         ("1", "x", False),
@@ -218,7 +218,7 @@ def test_non_string_and_duplicate_names_are_rejected(lake: Lake) -> None:
 
 def test_pandas_missing_value_is_not_a_delete(lake: Lake) -> None:
     topic = lake.create_topic("frames", key="STRING", value="STRING")
-    before = versions(lake.root, "frames")
+    before = read_versions(lake.root, "frames")
     missing = {"value": pandas.array([pandas.NA], dtype="string")}
     frames = [
         pandas.DataFrame({"key": ["a"], **missing}),
@@ -228,7 +228,7 @@ def test_pandas_missing_value_is_not_a_delete(lake: Lake) -> None:
     for frame in frames:
         with pytest.raises(InvalidRecords, match="is not treated as a delete"):
             topic.append(frame)
-    assert versions(lake.root, "frames") == before
+    assert read_versions(lake.root, "frames") == before
     topic.append(pandas.DataFrame({"key": ["a"], **missing, "tombstone": [True]}))
     topic.append(pandas.DataFrame({"key": ["b"], "value": [None]}, dtype=object))
     assert [(row["key"], row["tombstone"]) for row in topic.read().collect()] == [("a", True), ("b", True)]

@@ -11,7 +11,7 @@ from typing import Any
 
 from ruamel.yaml import YAML
 
-from lakelog.job.parameters import VERBS, parse
+from lakelog.job.parameters import COMMANDS, parse
 
 if sys.version_info >= (3, 11):
     import tomllib
@@ -22,7 +22,7 @@ ROOT = Path(__file__).parent.parent.parent
 JOBS = ROOT / "jobs"
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
 # The recipes schedule each job separately, with its own alert, instead of using `run`.
-RECIPES = set(VERBS) - {"run"}
+RECIPES = set(COMMANDS) - {"run"}
 SCHEDULED = RECIPES - {"restore"}
 ALERT = "oncall@example.com"
 DAY = "2026-05-06"

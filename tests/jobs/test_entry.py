@@ -19,8 +19,8 @@ from lakelog.cleaning_results import Cleaned, PartitionCleaning
 from lakelog.delta import session
 from lakelog.job import entry
 from lakelog.job.entry import JobFailed, main, run
-from lakelog.job.parameters import VERBS, parse
-from lakelog.job.verbs import _VERBS
+from lakelog.job.parameters import COMMANDS, parse
+from lakelog.job.verbs import _COMMANDS
 from lakelog.model.hints import rebuild_hint
 from lakelog.quality import judgement
 from lakelog.quality_results import Finding, Verdict
@@ -57,7 +57,7 @@ def verdict(*outcomes: tuple[str, str]) -> Verdict:
         for index, (severity, outcome) in enumerate(outcomes)
     ]
     noon = datetime.datetime(2026, 5, 6, 12, tzinfo=datetime.timezone.utc)
-    return Verdict("f" * 32, "orders", "table", judgement.outcome(findings), findings, "d" * 64, noon, 7)
+    return Verdict("f" * 32, "orders", "table", judgement.decide_outcome(findings), findings, "d" * 64, noon, 7)
 
 
 class Topic:
@@ -93,7 +93,7 @@ def topic(monkeypatch: pytest.MonkeyPatch) -> Iterator[Topic]:
 
 
 def test_every_job_has_parser_script_and_action() -> None:
-    assert set(VERBS) == {"run", *_VERBS} == {path.stem for path in (ROOT / "jobs").glob("*.py")}
+    assert set(COMMANDS) == {"run", *_COMMANDS} == {path.stem for path in (ROOT / "jobs").glob("*.py")}
 
 
 def test_main_prints_one_line_and_returns(
@@ -284,9 +284,9 @@ def test_launcher_session_is_reused(monkeypatch: pytest.MonkeyPatch) -> None:
             return "the session"
 
     monkeypatch.setattr(pyspark.sql, "SparkSession", SimpleNamespace(getActiveSession=lambda: None, builder=Builder()))
-    for variable in session.LAUNCHERS:
-        assert session.launched_session({variable: "1"}) == "the session"
-    assert session.launched_session({}) is None
+    for variable in session.LAUNCHER_VARIABLES:
+        assert session.get_launcher_session({variable: "1"}) == "the session"
+    assert session.get_launcher_session({}) is None
     assert made == ["taken", "taken"]
 
     monkeypatch.setenv("DATABRICKS_RUNTIME_VERSION", "client.5.0")

@@ -16,7 +16,7 @@ import pytest
 from lakelog import errors
 from lakelog.delta.prerequisites import DELTA_JAR
 from lakelog.delta.session import DELTA_CONF
-from lakelog.job.parameters import VERBS, parse
+from lakelog.job.parameters import COMMANDS, parse
 from lakelog.terminal.settings import load
 from tests.docs.pages import read_page
 from tests.jobs.recipes import ALERT, CRON, DAY, JOBS, PROJECT, RECIPES, SCHEDULED, documents, parsed, pin, takes_all
@@ -282,7 +282,7 @@ def test_guides_cover_every_recipe(tmp_path: Path) -> None:
         if path.name not in ("README.md", "__pycache__"):
             assert re.search(rf"`[\w/]*{re.escape(path.name)}[/`]", text), path.name
     lines = [line for line in text.splitlines() if line.startswith(("python jobs/", "spark-submit "))]
-    assert {call.verb for line in lines for call in parsed(line)} == set(VERBS)
+    assert {call.verb for line in lines for call in parsed(line)} == set(COMMANDS)
     settings = []
     for example in re.findall(r"```toml\n(.*?)```", text, re.DOTALL):
         (tmp_path / "lakelog.toml").write_text(example, encoding="utf-8")

@@ -12,7 +12,7 @@ from typing import Any
 import pyspark
 import pytest
 
-from lakelog.delta.prerequisites import LEAKING_VARIABLES, delta_jars
+from lakelog.delta.prerequisites import SPARK_ENV_VARIABLES, fetch_delta_jars
 
 ROOT = Path(__file__).parent.parent.parent
 # Creates the topic and prints where the driver and the executor import lakelog from.
@@ -68,7 +68,7 @@ def test_spark_submit_with_zipped_wheel(tmp_path: Path) -> None:
             "--conf",
             "spark.jars.packages=",
             "--jars",
-            ",".join(map(str, delta_jars(print))),
+            ",".join(map(str, fetch_delta_jars(print))),
             "--conf",
             f"spark.sql.warehouse.dir={tmp_path / 'warehouse'}",
             "--conf",
@@ -81,7 +81,7 @@ def test_spark_submit_with_zipped_wheel(tmp_path: Path) -> None:
         kept = {
             name: value
             for name, value in os.environ.items()
-            if name not in LEAKING_VARIABLES and not name.startswith("LAKELOG_")
+            if name not in SPARK_ENV_VARIABLES and not name.startswith("LAKELOG_")
         }
         environment = {
             **kept,

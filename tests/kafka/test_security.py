@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
-from tests.conftest import Answer
+from tests.conftest import CliResult
 from tests.kafka.broker import PLAIN, STORE_PASSWORD, running
 from tests.kafka.test_source import log, messages
 from tests.kafka.topics import create, produce
@@ -19,7 +19,7 @@ SECRET = "s3cr3t-of-the-shop"
 
 @pytest.mark.long
 def test_sasl_ssl_source(
-    lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    lake: Lake, cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The login is in an environment variable, and the truststore password is in a file."""
     topic, report, store = lake.create_topic("shop"), tmp_path / "run.json", tmp_path / "store-password"
@@ -42,7 +42,7 @@ def test_sasl_ssl_source(
             "kafka.request.timeout.ms": "5000",
         }
 
-        def run(**changed: str | None) -> Answer:
+        def run(**changed: str | None) -> CliResult:
             held = {name: text for name, text in {**options, **changed}.items() if text is not None}
             written = ", ".join(f'"{name}" = "{text}"' for name, text in held.items())
             toml = f'root = "{lake.root}"\n[topics.shop]\nsources = [{{kafka = "shop", mirror = true,'

@@ -16,11 +16,11 @@ from pyspark.sql import SparkSession
 from lakelog import BatchAppender, Conflict, GateFailed, InvalidRecords, InvalidRequest, Lake, NotFound, Refused, Topic
 from lakelog.delta import kafka
 from lakelog.delta.kafka import Connection
-from lakelog.log.tail import log_end
+from lakelog.log.tail import read_log_end
 from lakelog.running_results import Taken
 from lakelog.sources.append import append_from
 from lakelog.sources.kafka_source import KafkaSource
-from tests.conftest import NOON, Answer
+from tests.conftest import NOON, CliResult
 from tests.kafka.broker import Broker, running
 from tests.kafka.topics import Message, create, delete, produce, truncate
 from tests.quality.folders import rows, write
@@ -58,7 +58,7 @@ def take(topic: Topic, source: KafkaSource) -> Taken:
 
 
 def ends(topic: Topic) -> dict[int, int]:
-    return log_end(topic.log).ends()
+    return read_log_end(topic.log).ends()
 
 
 def test_mirror_keeps_offsets_and_resumes(lake: Lake, broker: Broker) -> None:
@@ -139,7 +139,7 @@ def test_data_loss_is_reported(lake: Lake, broker: Broker) -> None:
     topic, source = lake.create_topic("gone", partitions=2), KafkaSource("gone", broker.address, mirror=True)
     topic.snapshot("nothing")
     assert (take(topic, source).records, sorted(log(topic))) == (3, [(0, 4), (0, 5), (1, 0)])
-    state = log_end(topic.log).tails[0].state
+    state = read_log_end(topic.log).tails[0].state
     assert (state.origin, state.start, state.mirror) == (4, 4, "kafka gone")
     topic.merge()
 
@@ -318,7 +318,7 @@ def test_micro_batches_are_appended_once(spark: SparkSession, lake: Lake, broker
 
     run()
     # A query that was killed between the append and its own commit repeats the batch.
-    appender(kafka.records(spark, Connection(broker.address, "streamed"), {0: (0, 3), 1: (0, 1)}), 0)
+    appender(kafka.read_messages(spark, Connection(broker.address, "streamed"), {0: (0, 3), 1: (0, 1)}), 0)
     produce(broker, "streamed", messages("ef"))
     run()
     found = sorted(bytes(row["key"]) for row in topic.read().collect())
@@ -327,7 +327,7 @@ def test_micro_batches_are_appended_once(spark: SparkSession, lake: Lake, broker
 
 @pytest.mark.long
 def test_cli_ingests_and_hides_secrets(
-    lake: Lake, broker: Broker, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    lake: Lake, broker: Broker, cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     create(broker, "shop")
     produce(broker, "shop", messages("ab"))
@@ -373,5 +373,5 @@ def test_unreachable_broker(lake: Lake) -> None:
     options = {"kafka.default.api.timeout.ms": "3000", "kafka.request.timeout.ms": "2000"}
     with socket.socket() as closed, pytest.raises(Conflict) as rejected:
         closed.bind(("127.0.0.1", 0))
-        kafka.ends(topic.spark, Connection(f"127.0.0.1:{closed.getsockname()[1]}", "absent", options))
+        kafka.fetch_end_offsets(topic.spark, Connection(f"127.0.0.1:{closed.getsockname()[1]}", "absent", options))
     assert rejected.value.name == "NETWORK_EXCEPTION"

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from lakelog import InvalidRecords, Lake, Refused
-from lakelog.log.tail import log_end
+from lakelog.log.tail import read_log_end
 from lakelog.operations import configure
 from lakelog.sources.append import append_from
 from lakelog.sources.kafka_source import KafkaSource
@@ -83,8 +83,8 @@ def test_first_run_completes_pending_operation(
     produce(broker, name, messages("a"))
     topic = lake.create_topic(name, value="STRING")
     with monkeypatch.context() as cut_off:
-        cut_off.setattr(configure, "carry_out", lambda *given, **more: None)
+        cut_off.setattr(configure, "complete_type_change", lambda *given, **more: None)
         topic.configure(value="STRING")
-    assert log_end(topic.log).intent is not None
+    assert read_log_end(topic.log).intent is not None
     assert take(topic, KafkaSource(name, broker.address, mirror=mirror)).records == 1
-    assert log_end(topic.log).intent is None
+    assert read_log_end(topic.log).intent is None

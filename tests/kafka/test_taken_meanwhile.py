@@ -12,7 +12,7 @@ from lakelog.log import ledger
 from lakelog.sources import kafka as of_kafka
 from lakelog.sources.append import append_from
 from lakelog.sources.kafka_source import KafkaSource
-from tests.interleaving import late
+from tests.interleaving import run_before_first_call
 from tests.kafka.broker import Broker, running
 from tests.kafka.test_source import ends, log, messages, take
 from tests.kafka.topics import create, produce
@@ -30,10 +30,10 @@ def test_concurrent_append_prevents_mirror_start(lake: Lake, broker: Broker, mon
     create(broker, "begun", 1)
     produce(broker, "begun", messages("abc"))
     topic = lake.create_topic("begun")
-    late(
+    run_before_first_call(
         monkeypatch,
         kafka,
-        "firsts",
+        "fetch_first_offsets",
         lambda: lake.topic("begun").append([{"key": {"hex": "ff"}, "value": {"hex": "00"}}]),
     )
 
@@ -57,6 +57,6 @@ def test_concurrent_consumer_is_not_mistaken_for_recreated_topic(
         truth.update(produce(broker, name, messages("de")))
         append_from(lake.topic(name), [source])
 
-    late(monkeypatch, *((of_kafka, "_mirrored") if mirror else (ledger, "entries")), other)
+    run_before_first_call(monkeypatch, *((of_kafka, "_prepare_mirror") if mirror else (ledger, "read_entries")), other)
     assert take(topic, source).batches == []
     assert len(log(topic)) == len(truth) == 5

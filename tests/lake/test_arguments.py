@@ -10,7 +10,7 @@ import pytest
 
 from lakelog import Lake
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, NotFound
-from tests.tables import versions, write
+from tests.tables import read_versions, write_lines
 
 RECORD = {"key": "a", "value": "1"}
 
@@ -23,8 +23,8 @@ def test_wrong_argument_types_are_rejected(lake: Lake, tmp_path: Path) -> None:
     orders.merge()
     untyped: Any = lake
     native: Any = Lake(lake.root).topic("orders")
-    before = versions(lake.root, "orders")
-    file = write(tmp_path / "a.ndjson", '{"key": "a"}')
+    before = read_versions(lake.root, "orders")
+    file = write_lines(tmp_path / "a.ndjson", '{"key": "a"}')
     stream = lake.spark.readStream.format("rate").load().selectExpr("CAST(value AS STRING) AS key", "'x' AS value")
     refused: list[tuple[Callable[[], object], type[LakelogError], str]] = [
         (lambda: untyped.create_topic(5, key="STRING"), InvalidRequest, r"^5 is not a valid topic name"),
@@ -157,7 +157,7 @@ def test_wrong_argument_types_are_rejected(lake: Lake, tmp_path: Path) -> None:
     for call, kind, message in refused:
         with pytest.raises(kind, match=message):
             call()
-    assert versions(lake.root, "orders") == before
+    assert read_versions(lake.root, "orders") == before
     assert [topic for topic in ("orders", "x") if (Path(lake.root) / topic).exists()] == ["orders"]
 
 

@@ -13,14 +13,14 @@ from lakelog import Conflict, Damaged, InvalidConfig, InvalidRequest, Lake, LogI
 from lakelog.delta import table_properties
 from lakelog.model.records import Types
 from lakelog.operations import create
-from tests.tables import versions
+from tests.tables import read_versions
 
 
 def test_added_fields_are_null_in_old_records(lake: Lake) -> None:
     topic = lake.create_topic("t", key="id BIGINT", value="a INT, inner STRUCT<x: INT>")
     topic.append([{"key": {"id": 1}, "value": {"a": 1, "inner": {"x": 1}}}])
     topic.merge()
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     for narrower in (
         "a SMALLINT, inner STRUCT<x: INT>",
         "a INT",
@@ -30,7 +30,7 @@ def test_added_fields_are_null_in_old_records(lake: Lake) -> None:
     ):
         with pytest.raises(InvalidConfig):
             topic.configure(value=narrower)
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
 
     topic.configure(value="a BIGINT, inner STRUCT<x: INT, y: STRING>, b STRING")
     topic.append([{"key": {"id": 2}, "value": {"a": 2**40, "inner": {"x": 2, "y": "z"}, "b": "new"}}])
@@ -51,10 +51,10 @@ def test_rule_change_needs_rebuild_unless_empty(lake: Lake) -> None:
     assert [row["v"] for row in topic.latest().collect()] == [2]
 
     topic.configure({"compaction.strategy": "offset"})
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     with pytest.raises(Refused, match="rebuild"):
         topic.merge()
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
     topic.merge(rebuild=True)
 
     assert [row["v"] for row in topic.latest().collect()] == [1]
@@ -80,7 +80,7 @@ def test_rule_change_can_always_be_reverted(lake: Lake, monkeypatch: pytest.Monk
         lake.configure({"log.cleaner.compaction.strategy": "timestamp"})
     topic = lake.topic("t")
     topic.append([{"key": "b", "value": "2"}])
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     with pytest.raises(Refused, match="built with the rule offset, but the topic now uses timestamp") as changed:
         topic.merge()
     assert changed.value.name == "RULE_CHANGED"
@@ -89,7 +89,7 @@ def test_rule_change_can_always_be_reverted(lake: Lake, monkeypatch: pytest.Monk
             verb()
     with pytest.raises(LogIncomplete):
         topic.configure({"compaction.strategy": "header", "compaction.strategy.header": "v"})
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
 
     topic.configure({"compaction.strategy": "offset"})
     lake.configure({"log.cleaner.compaction.strategy": None})
@@ -107,17 +107,17 @@ def test_lake_default_updates_table_properties(lake: Lake) -> None:
         return (table_properties.read(lake.spark, one.silver) or {}).get("delta.deletedFileRetentionDuration")
 
     assert (kept(topic), kept(own)) == ("interval 7776000 seconds", "interval 3600 seconds")
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     with pytest.raises(InvalidConfig, match=r"compaction\.strategy=column needs"):
         lake.configure({"log.cleaner.compaction.strategy": "column"})
     lake.configure({"snapshot.retention.ms": 90 * 86_400_000})
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
 
 
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Do not wait for another process to complete a topic."""
-    monkeypatch.setattr(table_properties, "PATIENCE", 0)
+    monkeypatch.setattr(table_properties, "CREATE_TIMEOUT_SECONDS", 0)
 
 
 @pytest.mark.usefixtures("impatient")
@@ -141,8 +141,8 @@ def test_first_log_defines_topic(lake: Lake) -> None:
     shutil.rmtree(lake.topic("t").bronze.path or "")
     assert lake.sql("SELECT 1 AS one").collect()[0].one == 1
     types = Types(StringType(), StringType())
-    assert create.make_log(lake.spark, lake.root, "t", types, partitions=2, settings={}, now=1)
-    assert not create.make_log(lake.spark, lake.root, "t", types, partitions=3, settings={}, now=1)
+    assert create.create_log(lake.spark, lake.root, "t", types, partitions=2, settings={}, now=1)
+    assert not create.create_log(lake.spark, lake.root, "t", types, partitions=3, settings={}, now=1)
     with pytest.raises(Damaged, match="latest table of another log"):
         lake._context.open_topic("t").merge()
     with pytest.raises(InvalidRequest, match="already exists"):
@@ -151,9 +151,9 @@ def test_first_log_defines_topic(lake: Lake) -> None:
     topic.append([{"key": "a", "value": "b", "partition": 1}])
     assert topic.merge().inserted == 1
     assert (topic.partitions, [tuple(row)[:2] for row in topic.latest().collect()]) == (2, [("a", "b")])
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     create.complete(topic.log, now=2)
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
     # A rebuild adopts a latest table copied from another topic.
     other = lake.create_topic("other", key="BINARY", value="n INT", config={"snapshot.retention.ms": 3600000})
     other.append([{"key": "not ours", "value": {"n": 1}}])

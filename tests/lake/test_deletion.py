@@ -17,12 +17,12 @@ if TYPE_CHECKING:
     from lakelog import Lake
 
 
-class Cut(Exception):
+class SimulatedCrash(Exception):
     pass
 
 
-def cut(*_: Any, **__: Any) -> None:
-    raise Cut
+def crash(*_: Any, **__: Any) -> None:
+    raise SimulatedCrash
 
 
 @pytest.mark.long
@@ -31,12 +31,12 @@ def test_next_write_completes_interrupted_deletion(lake: Lake, monkeypatch: pyte
         name = f"t{number}"
         topic = lake.create_topic(name, key="STRING", value="STRING", partitions=2)
         topic.append([{"key": "a", "value": "1"}])
-        with monkeypatch.context() as patch, pytest.raises(Cut):
+        with monkeypatch.context() as patch, pytest.raises(SimulatedCrash):
             remove = delete.remove
             patch.setattr(
                 delete,
                 "remove",
-                lambda spark, path, remove=remove: cut() if path.endswith("bronze") else remove(spark, path),
+                lambda spark, path, remove=remove: crash() if path.endswith("bronze") else remove(spark, path),
             )
             lake.delete_topic(name)
         assert (Path(topic.bronze.path or "").exists(), Path(topic.silver.path or "").exists()) == (True, False)
@@ -62,7 +62,7 @@ def test_running_writers_do_not_recreate_deleted_topic(lake: Lake, monkeypatch: 
     for module, name, write in (
         (upsert.tables, "overwrite", lambda topic: topic.merge(rebuild=True)),
         (upsert.tables, "merge", lambda topic: topic.merge()),
-        (guard, "_appended", lambda topic: topic.append([{"key": "c", "value": "1"}])),
+        (guard, "_append_and_count", lambda topic: topic.append([{"key": "c", "value": "1"}])),
     ):
         topic = lake.create_topic("t", key="STRING", value="STRING")
         topic.append([{"key": "a", "value": "1"}])
@@ -78,7 +78,7 @@ def test_running_writers_do_not_recreate_deleted_topic(lake: Lake, monkeypatch: 
 
         with monkeypatch.context() as patch, pytest.raises((TopicNotFound, Conflict)):
             patch.setattr(module, name, first)
-            patch.setattr(upsert, "MOSTLY", 10)
+            patch.setattr(upsert, "OVERWRITE_THRESHOLD", 10)
             write(topic)
         assert seen
         # Delta may leave an empty directory, which has no commits and does not block the name.
@@ -97,8 +97,8 @@ def test_slow_deletion_spares_recreated_topic(lake: Lake, monkeypatch: pytest.Mo
         topic = lake.create_topic(name, key="STRING", value="STRING")
         topic.append([{"key": "old", "value": "1"}])
         if by == "append":
-            with monkeypatch.context() as patch, pytest.raises(Cut):
-                patch.setattr(delete, "remove", cut)
+            with monkeypatch.context() as patch, pytest.raises(SimulatedCrash):
+                patch.setattr(delete, "remove", crash)
                 lake.delete_topic(name)
         original, seen = getattr(delete, step), []
 

@@ -10,9 +10,9 @@ import pytest
 from lakelog import Lake
 from lakelog.delta import table_properties
 from lakelog.errors import InvalidConfig
-from lakelog.latest.progress import stored
+from lakelog.latest.progress import read_stored_progress
 from lakelog.operations import upgrade
-from tests.tables import unpacked, versions
+from tests.tables import read_versions, unpack_lake
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -27,11 +27,11 @@ TOPICS = ("orders", "prices", "empty")
 @pytest.fixture
 def old(spark: SparkSession, tmp_path: Path, clock: Clock) -> Lake:
     """Topics: orders (column rule, 3 partitions, an unmerged record), prices (header rule, 3 buckets), empty."""
-    unpacked(ARCHIVE, tmp_path)
+    unpack_lake(ARCHIVE, tmp_path)
     return Lake(spark, str(tmp_path / "lake"), clock=clock)
 
 
-def order(number: int, status: str | None, at: str) -> dict[str, Any]:
+def make_order(number: int, status: str | None, at: str) -> dict[str, Any]:
     return {
         "key": {"order_id": number, "region": "eu"},
         "value": {"status": status, "updated_at": at},
@@ -39,20 +39,24 @@ def order(number: int, status: str | None, at: str) -> dict[str, Any]:
     }
 
 
-def statuses(topic: Topic) -> dict[tuple[int, str], str]:
+def read_statuses(topic: Topic) -> dict[tuple[int, str], str]:
     return {(row["order_id"], row["region"]): row["status"] for row in topic.latest().collect()}
 
 
 def test_format_1_is_read_only(old: Lake) -> None:
-    before = {name: versions(old.root, name) for name in TOPICS}
+    before = {name: read_versions(old.root, name) for name in TOPICS}
     orders = old.topic("orders")
     status = orders.status()
     assert (status.records, status.live, status.tombstones, status.unmerged_records, status.epoch) == (13, 8, 1, 1, 0)
-    assert (orders.verify().problems, orders.ends(), statuses(orders)[1, "eu"]) == ([], {0: 5, 1: 4, 2: 4}, "shipped")
+    assert (orders.verify().problems, orders.ends(), read_statuses(orders)[1, "eu"]) == (
+        [],
+        {0: 5, 1: 4, 2: 4},
+        "shipped",
+    )
     assert orders.latest(at=1).count() == 9
     assert old.topics() == sorted(TOPICS)
     writes = (
-        lambda: orders.append([order(1, "x", "2027-01-01T00:00:00Z")]),
+        lambda: orders.append([make_order(1, "x", "2027-01-01T00:00:00Z")]),
         orders.merge,
         lambda: orders.merge(rebuild=True),
         lambda: orders.configure({"segment.ms": 5}),
@@ -64,7 +68,7 @@ def test_format_1_is_read_only(old: Lake) -> None:
         with pytest.raises(InvalidConfig, match=r"has format 1.*Lake\.upgrade\(\)") as refused:
             write()
         assert refused.value.name == "UNSUPPORTED_VERSION"
-    assert {name: versions(old.root, name) for name in TOPICS} == before
+    assert {name: read_versions(old.root, name) for name in TOPICS} == before
 
 
 @pytest.mark.long
@@ -92,10 +96,12 @@ def test_interrupted_upgrade_resumes(old: Lake, monkeypatch: pytest.MonkeyPatch)
         topic = old.topic(name)
         kept = [table_properties.read(old.spark, table)["lakelog.format"] for table in (topic.bronze, topic.silver)]
         assert kept == ["2", "2"]
-    assert set(stored(old.spark, old.topic("orders").silver).batches) == {0, 1, 2}
+    assert set(read_stored_progress(old.spark, old.topic("orders").silver).batches) == {0, 1, 2}
     orders, prices = old.topic("orders"), old.topic("prices")
-    assert orders.append([order(1, "again", "2026-02-01T00:00:00Z")], token="first").repeated, "tokens are remembered"
-    orders.append([order(1, "back", "2026-02-01T00:00:00Z"), order(2, "never", "2025-01-01T00:00:00Z")])
+    assert orders.append([make_order(1, "again", "2026-02-01T00:00:00Z")], token="first").repeated, (
+        "tokens are remembered"
+    )
+    orders.append([make_order(1, "back", "2026-02-01T00:00:00Z"), make_order(2, "never", "2025-01-01T00:00:00Z")])
     merged = orders.merge()
     assert (merged.records, merged.inserted, merged.updated, merged.late) == (3, 2, 1, 0)
     prices.merge()

@@ -3,7 +3,7 @@
 import pytest
 
 from lakelog.delta.reader import READER_VARIABLE
-from lakelog.delta.statement import during
+from lakelog.delta.statement import override_conf
 
 USER_SETTINGS = {"spark.sql.adaptive.enabled": "true", "spark.sql.shuffle.partitions": "2"}
 BUDGETS = {
@@ -19,7 +19,7 @@ def test_operations_stay_within_their_job_budgets(spark, lake, reader, monkeypat
     scheduler, jobs = spark._jsc.sc().dagScheduler(), {}
 
     def count_jobs(name, operation):
-        with during(spark, USER_SETTINGS), monkeypatch.context() as patch:
+        with override_conf(spark, USER_SETTINGS), monkeypatch.context() as patch:
             patch.setenv(READER_VARIABLE, reader)
             before = scheduler.numTotalJobs()
             result = operation()

@@ -11,8 +11,8 @@ from pyspark.sql import functions as F
 
 from lakelog import Lake
 from lakelog.errors import Invalid, InvalidRequest, NotFound
-from tests.conftest import Answer
-from tests.tables import versions
+from tests.conftest import CliResult
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -79,7 +79,7 @@ def test_file_names_are_literal(lake: Lake, tmp_path: Path) -> None:
     (tmp_path / "_day=1" / "e.ndjson").write_text('{"key": "of a partition"}\n')
     (tmp_path / "c.ndjson.gz").write_bytes(gzip.compress(b'{"key": "cut off"}\n' * 1000)[:-20])
     (tmp_path / "d.parquet").write_bytes(b"no Parquet")
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     for name, form, message in (
         ("_b.ndjson", None, "names begin with _"),
         ("f.ndjson._COPYING_", "ndjson", "end in ._COPYING_"),
@@ -88,7 +88,7 @@ def test_file_names_are_literal(lake: Lake, tmp_path: Path) -> None:
     ):
         with pytest.raises(InvalidRequest, match=message):
             topic.append(str(tmp_path / name), format=form)
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
     topic.append(str(tmp_path / "a[1].ndjson"))
     topic.append(str(tmp_path / "_day=1"), format="ndjson")
     assert sorted(row["key"] for row in topic.read().collect()) == ["mine", "of a partition"]
@@ -134,7 +134,7 @@ def test_foreign_tables_are_never_replaced(schema: str, lake: Lake) -> None:
 
 @pytest.mark.long
 def test_catalog_falls_back_to_spark_silently(
-    schema: str, lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    schema: str, lake: Lake, cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The native engine cannot read a catalog, and reports that only if it was requested explicitly."""
     orders = Lake(lake.spark, schema, clock=lake.clock).create_topic("orders", key="STRING", value="INT")
@@ -200,7 +200,7 @@ def test_session_settings_do_not_affect_results(lake: Lake) -> None:
         columns = lake.spark.table(topic.silver.sql()).columns
         topic.append([{"key": "a", "value": "1"}])
         first = topic.merge().version
-        committed = committed_at(topic, first)
+        committed = read_commit_time(topic, first)
         topic.append([{"key": "a", "value": "2"}])
         topic.merge()
         assert lake.spark.table(topic.silver.sql()).columns == columns
@@ -217,7 +217,7 @@ def test_session_settings_do_not_affect_results(lake: Lake) -> None:
             lake.spark.conf.set(name, value) if value is not None else lake.spark.conf.unset(name)
 
 
-def committed_at(topic: Topic, version: int) -> str:
+def read_commit_time(topic: Topic, version: int) -> str:
     """Return a latest-table version's commit time plus 1 ms, as a naive UTC string."""
     rows = topic.spark.sql(f"DESCRIBE HISTORY {topic.silver.sql()}").filter(F.col("version") == version)
     ms = rows.select(F.unix_millis("timestamp")).collect()[0][0] + 1

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from lakelog import Damaged, InvalidRequest, Lake, NotFound
-from lakelog.model.queries import begun
-from tests.tables import versions
+from lakelog.model.queries import classify_statement
+from tests.tables import read_versions
 
 QUERIES = [
     "SELECT key FROM orders",
@@ -79,7 +79,7 @@ def asked(house: Lake) -> Lake:
     return house
 
 
-def silver(lake: Lake) -> str:
+def get_silver_sql(lake: Lake) -> str:
     return f"delta.`{lake.root}/orders/silver`"
 
 
@@ -90,22 +90,22 @@ def test_queries_run(asked: Lake, text: str) -> None:
 
 @pytest.mark.parametrize("text", WRITES)
 def test_non_queries_are_rejected(asked: Lake, text: str) -> None:
-    before = versions(asked.root, "orders")
+    before = read_versions(asked.root, "orders")
     with pytest.raises(InvalidRequest) as refused:
-        asked.sql(text.format(silver=silver(asked)))
+        asked.sql(text.format(silver=get_silver_sql(asked)))
 
     assert refused.value.name in ("NOT_A_QUERY", "INVALID_QUERY")
     assert refused.value.name == "NOT_A_QUERY" or text.startswith(("SELECT 1)", "SHOW", "/* /*"))
     assert "\n" not in str(refused.value)
-    assert versions(asked.root, "orders") == before
+    assert read_versions(asked.root, "orders") == before
     assert [row["key"] for row in asked.sql("SELECT key FROM orders").collect()] == ["a"]
 
 
 def test_misspelled_keyword_gets_suggestion() -> None:
     with pytest.raises(InvalidRequest, match="A query cannot start with SELEC. Did you mean SELECT?"):
-        begun("-- ask\nselec 1")
+        classify_statement("-- ask\nselec 1")
     with pytest.raises(InvalidRequest, match="cannot start with DELETE. Nothing was run. Use a single SELECT, "):
-        begun("DELETE FROM x")
+        classify_statement("DELETE FROM x")
 
 
 def test_syntax_error_hides_generated_sql(asked: Lake) -> None:

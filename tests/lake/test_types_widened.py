@@ -12,12 +12,12 @@ from pyspark.sql.types import LongType, StructType
 from lakelog.errors import InvalidConfig, LogIncomplete
 from lakelog.latest import evolution
 from lakelog.log.state import change_state
-from lakelog.log.tail import log_end
+from lakelog.log.tail import read_log_end
 from lakelog.model.log_state import Intent
 from lakelog.operations import configure
 from lakelog.terminal import standing
-from tests.interleaving import late
-from tests.tables import versions
+from tests.interleaving import run_before_first_call
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -25,11 +25,11 @@ if TYPE_CHECKING:
 BY_V = {"compaction.strategy": "column", "compaction.strategy.column": "v"}
 
 
-def order(key: str, v: Any, **more: Any) -> dict[str, Any]:
+def make_order(key: str, v: Any, **more: Any) -> dict[str, Any]:
     return {"key": key, "value": {"v": v, **more}}
 
 
-def live(topic: Topic, column: str = "v") -> dict[str, Any]:
+def read_live(topic: Topic, column: str = "v") -> dict[str, Any]:
     return {row["key"]: row[column] for row in topic.latest().collect()}
 
 
@@ -43,21 +43,21 @@ def live(topic: Topic, column: str = "v") -> dict[str, Any]:
 )
 def test_version_column_widens_with_its_field(lake: Lake, old: str, new: str, low: Any, high: Any) -> None:
     topic = lake.create_topic("t", key="STRING", value=f"v {old}", config=BY_V)
-    topic.append([order("a", 1), order("b", 1)])
+    topic.append([make_order("a", 1), make_order("b", 1)])
     topic.merge()
     topic.configure(value=f"v {new}")
-    topic.append([order("a", high), order("b", low)])
+    topic.append([make_order("a", high), make_order("b", low)])
     topic.merge()
-    topic.append([order("a", low), order("b", high)])
+    topic.append([make_order("a", low), make_order("b", high)])
     merged = topic.merge()
-    assert (merged.late, merged.updated, live(topic)) == (1, 1, {"a": high, "b": high})
+    assert (merged.late, merged.updated, read_live(topic)) == (1, 1, {"a": high, "b": high})
     assert topic.verify().problems == []
 
 
 @pytest.mark.soak
 def test_open_topic_sees_added_columns(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="v INT")
-    topic.append([order("a", 1)])
+    topic.append([make_order("a", 1)])
     topic.merge()
     opened = [lake.topic("t") for _ in range(6)]
     topic.configure(value="v INT, more STRING")
@@ -92,45 +92,45 @@ def test_next_write_completes_interrupted_type_change(
         (configure.evolution, "apply"),
         (configure.table_properties, "change"),
         (configure.evolution, "reconcile"),
-        (configure.state, "close"),
+        (configure.state, "complete_intent"),
     )
     for number, (module, name) in enumerate(places):
         topic = lake.create_topic(f"t{number}", key="STRING", value="v INT", config=BY_V)
-        topic.append([order("a", 1)])
+        topic.append([make_order("a", 1)])
         topic.merge()
         with monkeypatch.context() as patch, pytest.raises(Cut):
             patch.setattr(module, name, cut)
             topic.configure(value="v BIGINT, note STRING")
         status = topic.status()
         assert status.intent == "configure"
-        standing.status([status])
+        standing.print_status([status])
         assert f"t{number}: the configure operation is unfinished" in capsys.readouterr().err
-        assert live(lake.topic(topic.name)) == {"a": 1}, "the topic stays readable"
-        topic.append([order("a", 2**40, note="x")])
+        assert read_live(lake.topic(topic.name)) == {"a": 1}, "the topic stays readable"
+        topic.append([make_order("a", 2**40, note="x")])
         assert topic.merge().updated == 1
-        assert (topic.status().intent, live(topic), live(topic, "note")) == (None, {"a": 2**40}, {"a": "x"})
+        assert (topic.status().intent, read_live(topic), read_live(topic, "note")) == (None, {"a": 2**40}, {"a": "x"})
         assert topic.types.value.simpleString() == "struct<v:bigint,note:string>"
 
 
 @pytest.mark.long
 def test_restored_latest_table_is_widened_again(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="v INT", config=BY_V)
-    topic.append([order("a", 1), order("b", 2)])
+    topic.append([make_order("a", 1), make_order("b", 2)])
     before = topic.merge().version
     topic.configure(value="v BIGINT, note STRING")
-    topic.append([order("a", 2**40, note="x")])
+    topic.append([make_order("a", 2**40, note="x")])
     topic.merge()
-    assert live(topic, "note") == {"a": "x", "b": None}
+    assert read_live(topic, "note") == {"a": "x", "b": None}
     old = topic.latest(at=before)
     assert (old.columns[:3], {row["key"]: (row["v"], row["note"]) for row in old.collect()}) == (
         ["key", "v", "note"],
         {"a": (1, None), "b": (2, None)},
     )
     lake.spark.sql(f"RESTORE TABLE {topic.silver.sql()} TO VERSION AS OF {before}")
-    assert live(topic, "note") == {"a": None, "b": None}
-    topic.append([order("b", 2**41, note="y")])
+    assert read_live(topic, "note") == {"a": None, "b": None}
+    topic.append([make_order("b", 2**41, note="y")])
     assert topic.merge().records == 2
-    assert (live(topic), live(topic, "note"), topic.verify().problems) == (
+    assert (read_live(topic), read_live(topic, "note"), topic.verify().problems) == (
         {"a": 2**40, "b": 2**41},
         {"a": "x", "b": "y"},
         [],
@@ -139,7 +139,7 @@ def test_restored_latest_table_is_widened_again(lake: Lake) -> None:
 
 def test_add_nested_fields_with_quoted_names(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="v INT, `a-b` STRUCT<c: INT>")
-    topic.append([order("a", 1)])
+    topic.append([make_order("a", 1)])
     topic.merge()
     added = (
         "`a-b` STRUCT<c: INT, `d.e`: ARRAY<STRUCT<`x-y`: INT>>>, more STRUCT<`x-y`: INT,"
@@ -147,7 +147,7 @@ def test_add_nested_fields_with_quoted_names(lake: Lake) -> None:
     )
     topic.configure(value=f"v INT, {added}")
     topic.append(
-        [order("b", 2, **{"a-b": {"c": 1, "d.e": [{"x-y": 7}]}, "more": {"x-y": 8, "select": {"m": {"1": 9}}}})]
+        [make_order("b", 2, **{"a-b": {"c": 1, "d.e": [{"x-y": 7}]}, "more": {"x-y": 8, "select": {"m": {"1": 9}}}})]
     )
     assert topic.merge().inserted == 1
     assert topic.status().intent is None
@@ -159,15 +159,15 @@ def test_rule_change_requires_complete_log(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1", "timestamp": 5}, {"key": "a", "value": "2", "timestamp": 4}])
     topic.merge()
-    end = log_end(topic.log)
+    end = read_log_end(topic.log)
     # Mark the log as cleaned.
     assert change_state(topic.log, end, {0: end.tails[0].state.next("x", cleaned=1)}, "clean", now=lake.clock())
-    before = versions(lake.root, "t") | versions(lake.root, "_lakelog")
+    before = read_versions(lake.root, "t") | read_versions(lake.root, "_lakelog")
     with pytest.raises(LogIncomplete, match="records below offset 1 were removed"):
         lake.configure({"log.cleaner.compaction.strategy": "timestamp"})
     with pytest.raises(LogIncomplete):
         topic.configure({"compaction.strategy": "timestamp"})
-    assert versions(lake.root, "t") | versions(lake.root, "_lakelog") == before
+    assert read_versions(lake.root, "t") | read_versions(lake.root, "_lakelog") == before
 
 
 @pytest.mark.long
@@ -199,14 +199,18 @@ def test_concurrent_type_change_is_revalidated(lake: Lake, monkeypatch: pytest.M
     topic = lake.create_topic("t", key="STRING", value="v INT")
     topic.append([{"key": "a", "value": {"v": 1}}])
     with monkeypatch.context() as patch:
-        late(patch, configure.state, "change_state", lambda: lake.topic("t").configure(value="v INT, g INT"))
+        run_before_first_call(
+            patch, configure.state, "change_state", lambda: lake.topic("t").configure(value="v INT, g INT")
+        )
         with pytest.raises(InvalidConfig, match="the field g is missing"):
             topic.configure(value="v INT, f INT")
     assert topic.status().intent is None
     assert topic.append([{"key": "b", "value": {"v": 1, "g": 2}}]).offsets == {0: (1, 2)}
     # Another command completes the change concurrently.
     with monkeypatch.context() as patch:
-        late(patch, evolution, "committing", lambda: lake.topic("t").append([{"key": "c", "value": {"v": 3}}]))
+        run_before_first_call(
+            patch, evolution, "lock_for_commit", lambda: lake.topic("t").append([{"key": "c", "value": {"v": 3}}])
+        )
         topic.configure(value="v BIGINT, g INT, f INT")
     topic.append([{"key": "d", "value": {"v": 1 << 40, "f": 5}}])
     topic.merge()
@@ -217,7 +221,7 @@ def test_concurrent_type_change_is_revalidated(lake: Lake, monkeypatch: pytest.M
         "d": (1 << 40, None, 5),
     }
     # An impossible pending change, left by an older version, is abandoned.
-    end = log_end(topic.log)
+    end = read_log_end(topic.log)
     impossible = Intent(
         "configure", "x", {"value": StructType().add("value", StructType().add("v", LongType())).jsonValue()}
     )

@@ -10,8 +10,8 @@ import pytest
 from lakelog.delta import tables
 from lakelog.latest import fill, fold
 from lakelog.latest.compare import compare
-from lakelog.latest.progress import progress
-from tests.tables import versions
+from lakelog.latest.progress import read_progress
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -29,7 +29,7 @@ RULES: dict[str, dict[str, Any]] = {
 COLUMN = RULES["barrier"]
 
 
-def history(seed: int, keys: int, records: int) -> list[dict[str, Any]]:
+def generate_history(seed: int, keys: int, records: int) -> list[dict[str, Any]]:
     """Generate two partitions with late records, ties, versioned and unversioned deletes, and invalid headers."""
     chance = random.Random(seed)
     found = []
@@ -57,9 +57,9 @@ def test_fast_path_matches_regular_merge(lake: Lake, monkeypatch: pytest.MonkeyP
         "t", key="STRING", value="version BIGINT, payload STRING", partitions=2, config=RULES[rule]
     )
     # Many keys with one record; then keys with many records.
-    topic.append(history(1, keys=60, records=60))
+    topic.append(generate_history(1, keys=60, records=60))
     first, middle = dict.fromkeys(range(2), 0), topic.ends()
-    topic.append(history(2, keys=4, records=90))
+    topic.append(generate_history(2, keys=4, records=90))
 
     def found(how: Any, start: dict[int, int], ends: dict[int, int]) -> tuple[Any, list[Any]]:
         compared = how(start, ends)
@@ -68,15 +68,18 @@ def test_fast_path_matches_regular_merge(lake: Lake, monkeypatch: pytest.MonkeyP
         )
         return compared.counts, sorted(rows.collect(), key=lambda row: (row["partition"], row["key"]))
 
-    version = tables.history(lake.spark, topic.bronze, 1)[0]["version"]
+    version = tables.read_history(lake.spark, topic.bronze, 1)[0]["version"]
     for start, ends in ((first, middle), (middle, topic.ends()), (first, topic.ends())):
         expected = found(
-            lambda low, high: compare(topic.log, fold.fold(topic.log, low, high, version), None), start, ends
+            lambda low, high: compare(topic.log, fold.rank_range(topic.log, low, high, version), None), start, ends
         )
         assert sum(counts["records"] for counts in expected[0].values()) == sum(ends.values()) - sum(start.values())
-        for broadcast in (fill.BROADCAST, 30, 0):
-            monkeypatch.setattr(fill, "BROADCAST", broadcast)
-            assert found(lambda low, high: fill.fill(topic.log, low, high, version), start, ends) == expected, broadcast
+        for broadcast in (fill.BROADCAST_MAX_ROWS, 30, 0):
+            monkeypatch.setattr(fill, "BROADCAST_MAX_ROWS", broadcast)
+            assert (
+                found(lambda low, high: fill.compute_initial_changes(topic.log, low, high, version), start, ends)
+                == expected
+            ), broadcast
         monkeypatch.undo()
 
 
@@ -84,10 +87,10 @@ def test_fast_path_matches_regular_merge(lake: Lake, monkeypatch: pytest.MonkeyP
 def test_fast_path_is_guarded_in_first_merge_and_rebuild(
     lake: Lake, monkeypatch: pytest.MonkeyPatch, vectors: bool
 ) -> None:
-    monkeypatch.setattr(fill, "SMALL", 10)
+    monkeypatch.setattr(fill, "SINGLE_TASK_MAX_RECORDS", 10)
     config = {**COLUMN, "silver.buckets": 3, "deletion.vectors": vectors}
     topic = lake.create_topic("t", key="STRING", value="version BIGINT, payload STRING", partitions=3, config=config)
-    topic.append(history(3, keys=20, records=50))
+    topic.append(generate_history(3, keys=20, records=50))
     other, write, raced = lake.topic("t"), tables.replace, []
 
     def overtaken(*given: Any, **more: Any) -> int | None:
@@ -99,14 +102,14 @@ def test_fast_path_is_guarded_in_first_merge_and_rebuild(
     monkeypatch.setattr(tables, "replace", overtaken)
     mine = topic.merge()
     assert (raced, mine.records, mine.version) == ([True, 50], 0, None), "the other merge left nothing to do"
-    assert progress(topic.log).totals()["records"] == 50
+    assert read_progress(topic.log).totals()["records"] == 50
     assert topic.verify().problems == []
 
-    topic.append(history(4, keys=30, records=50))
+    topic.append(generate_history(4, keys=30, records=50))
     topic.merge()
     before = topic.latest().orderBy("_partition", "key").collect()
     assert topic.verify().problems == []
     rebuilt = topic.merge(rebuild=True)
     assert (rebuilt.records, topic.latest().orderBy("_partition", "key").collect()) == (100, before)
     assert topic.verify().problems == []
-    assert versions(lake.root, "t")["silver"] == 3
+    assert read_versions(lake.root, "t")["silver"] == 3

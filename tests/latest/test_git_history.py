@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from tests.tables import versions
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -40,7 +40,7 @@ class History:
     points: list[tuple[int, dict[str, str]]]
 
 
-def _history(repository: str) -> History:
+def _load_history(repository: str) -> History:
     folder = DATA / repository
     with gzip.open(folder / "records.ndjson.gz", "rt", encoding="utf-8") as lines:
         records = [json.loads(line) for line in lines]
@@ -61,7 +61,7 @@ def _append(topic: Topic, folder: Path, by_partition: dict[int, list[dict[str, A
     topic.append(str(path))
 
 
-def _trees(topic: Topic, at: int | None = None) -> dict[int, dict[str, str]]:
+def _read_trees(topic: Topic, at: int | None = None) -> dict[int, dict[str, str]]:
     """Read the live rows as a file-to-blob mapping per partition."""
     found: dict[int, dict[str, str]] = {}
     for row in topic.latest(at).select("_partition", "key", "blob").collect():
@@ -73,26 +73,26 @@ def _trees(topic: Topic, at: int | None = None) -> dict[int, dict[str, str]]:
 def _merge_twice(lake: Lake, topic: Topic) -> int:
     """Merge twice, assert that the second merge writes nothing, and return the table version."""
     version = topic.merge().version
-    before = versions(lake.root, topic.name)
+    before = read_versions(lake.root, topic.name)
     assert topic.merge().version is None
-    assert versions(lake.root, topic.name) == before
+    assert read_versions(lake.root, topic.name) == before
     assert version is not None
     return version
 
 
 @pytest.mark.parametrize("repository", [SHORT, LONGEST])
 def test_single_merge_matches_git_trees(repository: str, lake: Lake, tmp_path: Path) -> None:
-    history = _history(repository)
+    history = _load_history(repository)
     topic = lake.create_topic("files", partitions=len(history.points), **TYPES)
     _append(topic, tmp_path, {index: history.records[:count] for index, (count, _) in enumerate(history.points)})
     _merge_twice(lake, topic)
-    assert _trees(topic) == {index: tree for index, (_, tree) in enumerate(history.points)}
+    assert _read_trees(topic) == {index: tree for index, (_, tree) in enumerate(history.points)}
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("repository", REPOSITORIES)
 def test_ten_uneven_merges_match_git_trees(repository: str, lake: Lake, tmp_path: Path) -> None:
-    history = _history(repository)
+    history = _load_history(repository)
     topic = lake.create_topic("files", partitions=len(history.points), **TYPES)
     for low, high in zip(UNEVEN, UNEVEN[1:], strict=False):
         pieces = {
@@ -101,14 +101,14 @@ def test_ten_uneven_merges_match_git_trees(repository: str, lake: Lake, tmp_path
         }
         _append(topic, tmp_path, {index: piece for index, piece in pieces.items() if piece})
         _merge_twice(lake, topic)
-    assert _trees(topic) == {index: tree for index, (_, tree) in enumerate(history.points)}
+    assert _read_trees(topic) == {index: tree for index, (_, tree) in enumerate(history.points)}
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("repository", NAMES)
 def test_time_travel_matches_git_trees(repository: str, lake: Lake, tmp_path: Path) -> None:
     """Each earlier table version still shows its tree after all later merges."""
-    history = _history(repository)
+    history = _load_history(repository)
     points = history.points
     topic = lake.create_topic("files", **TYPES)
     seen, done = [], 0
@@ -117,14 +117,14 @@ def test_time_travel_matches_git_trees(repository: str, lake: Lake, tmp_path: Pa
         seen.append(_merge_twice(lake, topic))
         done = count
     for version, (_, tree) in zip(seen, points, strict=True):
-        assert _trees(topic, version)[0] == tree
+        assert _read_trees(topic, version)[0] == tree
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("repository", REPOSITORIES)
 def test_timestamp_strategy_matches_plain_python(repository: str, lake: Lake) -> None:
     """Some commit times go backwards, and those late records must lose. The gzip file is appended directly."""
-    history = _history(repository)
+    history = _load_history(repository)
     expected: dict[str, tuple[int, int]] = {}
     late = 0
     for offset, record in enumerate(history.records):
@@ -150,7 +150,7 @@ def test_timestamp_strategy_matches_plain_python(repository: str, lake: Lake) ->
 @pytest.mark.parametrize("repository", [pytest.param("requests", id="requests", marks=pytest.mark.long), LONGEST])
 def test_shuffled_history_with_header_versions_matches_git_trees(repository: str, lake: Lake, tmp_path: Path) -> None:
     """With line numbers as header versions, the arrival order does not matter."""
-    history = _history(repository)
+    history = _load_history(repository)
     chance = random.Random(20260506)
     config = {"compaction.strategy": "header", "compaction.strategy.header": "line"}
     topic = lake.create_topic("files", partitions=len(history.points), config=config, **TYPES)
@@ -163,4 +163,4 @@ def test_shuffled_history_with_header_versions_matches_git_trees(repository: str
     for third in range(3):
         _append(topic, tmp_path, {index: records[third::3] for index, records in shuffled.items()})
         topic.merge()
-    assert _trees(topic) == {index: tree for index, (_, tree) in enumerate(history.points)}
+    assert _read_trees(topic) == {index: tree for index, (_, tree) in enumerate(history.points)}

@@ -12,28 +12,28 @@ from pyspark.sql import SparkSession
 
 from lakelog import Damaged, Lake, LogIncomplete, NotFound, Topic
 from lakelog.latest import rebuild
-from lakelog.latest.merge import places
-from lakelog.log.tail import log_end
-from tests.conftest import Answer, Clock
-from tests.native.damages import data_files
-from tests.tables import versions
+from lakelog.latest.merge import get_end_positions
+from lakelog.log.tail import read_log_end
+from tests.conftest import CliResult, Clock
+from tests.native.damages import list_data_files
+from tests.tables import read_versions
 
 
-def lose(lake: Lake, table: str) -> str:
+def delete_data_files(lake: Lake, table: str) -> str:
     """Delete the data files that hold records, and return the first file's name."""
     folder = Path(lake.root, "orders", table)
-    lost = [file for file in data_files(folder) if "=-" not in str(file.relative_to(folder))]
+    lost = [file for file in list_data_files(folder) if "=-" not in str(file.relative_to(folder))]
     for file in lost:
         file.unlink()
     return f"{lost[0].parent.name}/" if len(lost) > 1 else str(lost[0].relative_to(folder))
 
 
-def test_missing_file_is_reported_and_rebuild_fixes_it(lake: Lake, cli: Callable[..., Answer]) -> None:
+def test_missing_file_is_reported_and_rebuild_fixes_it(lake: Lake, cli: Callable[..., CliResult]) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": key, "value": "1"} for key in "abc"])
     topic.merge()
     topic.append([{"key": "b", "value": "2"}])
-    lost = lose(lake, "silver")
+    lost = delete_data_files(lake, "silver")
     verbs: list[Callable[[], object]] = [topic.merge, topic.verify]
     for verb in verbs:
         with pytest.raises(Damaged, match=r"rebuild the latest table with merge\(rebuild=True\)") as refused:
@@ -48,13 +48,13 @@ def test_missing_file_is_reported_and_rebuild_fixes_it(lake: Lake, cli: Callable
         assert (answer.code, "with `lakelog merge orders --rebuild`." in answer.err) == (70, True), answer
     assert topic.merge(rebuild=True).inserted == 3
     assert topic.verify().ok
-    again = lose(lake, "silver")
+    again = delete_data_files(lake, "silver")
     mended = topic.repair()
     assert again in mended.problems[0] and mended.done == ["the latest table was rebuilt"]
     assert topic.verify().ok
     assert sorted(row["value"] for row in topic.latest().collect()) == ["1", "1", "2"]
 
-    lost = lose(lake, "bronze")
+    lost = delete_data_files(lake, "bronze")
     before = sorted(str(file) for file in Path(lake.root).rglob("*") if file.is_file())
     for verb in (topic.verify, topic.repair):
         with pytest.raises(
@@ -87,12 +87,14 @@ def test_rebuild_recreates_missing_control_rows(lake: Lake) -> None:
 
     # Another writer rebuilds while this one reads the log. Its work must not be undone.
     lost()
-    known = rebuild.found(topic.log)
-    end = log_end(topic.log, pin=True)
+    known = rebuild.read_rebuild_baseline(topic.log)
+    end = read_log_end(topic.log, pin=True)
     lake.topic("orders").merge(rebuild=True)
-    before = versions(lake.root, "orders")
-    made, _ = rebuild.rebuild(topic.log, end.starts(), places(end), known, bronze_version=end.version, now=lake.clock())
-    assert (made, versions(lake.root, "orders")) == (None, before)
+    before = read_versions(lake.root, "orders")
+    made, _ = rebuild.rebuild(
+        topic.log, end.starts(), get_end_positions(end), known, bronze_version=end.version, now=lake.clock()
+    )
+    assert (made, read_versions(lake.root, "orders")) == (None, before)
 
 
 @pytest.mark.long
@@ -105,7 +107,7 @@ def test_missing_file_is_reported_without_a_usable_snapshot(lake: Lake) -> None:
     folder, aside = Path(lake.root, "orders", "silver"), Path(lake.root).parent / "aside"
     assert topic.verify().ok
     shutil.copytree(folder, aside)
-    lost = lose(lake, "silver")
+    lost = delete_data_files(lake, "silver")
     with pytest.raises(Damaged, match="is missing or corrupt. Restore it from a backup") as refused:
         topic.verify()
     assert lost in str(refused.value)
@@ -139,7 +141,7 @@ def test_missing_file_is_reported_without_a_usable_snapshot(lake: Lake) -> None:
 
 @pytest.mark.long
 def test_vacuumed_version_is_not_found_in_both_engines(
-    spark: SparkSession, tmp_path: Path, clock: Clock, cli: Callable[..., Answer]
+    spark: SparkSession, tmp_path: Path, clock: Clock, cli: Callable[..., CliResult]
 ) -> None:
     """Missing files are damage only in the current version. The log remains queryable.
 
@@ -152,7 +154,7 @@ def test_vacuumed_version_is_not_found_in_both_engines(
     topic.snapshot("first")
     topic.append([{"key": "b", "value": "2"}])
     newest = topic.merge().version
-    lose(lake, "silver")
+    delete_data_files(lake, "silver")
     root = ["--root", lake.root]
     for at, code, name in (
         ("first", 5, "SNAPSHOT_NOT_FOUND"),
@@ -185,10 +187,10 @@ def test_vacuumed_version_is_not_found_in_both_engines(
     # Missing files are still damage in the log, and in an external table whose path resembles a topic's.
     theirs = tmp_path / "orders" / "silver"
     spark.sql(f"CREATE TABLE delta.`{theirs}` USING delta AS SELECT 1 AS n")
-    for file in data_files(theirs):
+    for file in list_data_files(theirs):
         file.unlink()
     shutil.copytree(Path(lake.root, "orders", "bronze"), tmp_path / "bronze")
-    lose(lake, "bronze")
+    delete_data_files(lake, "bronze")
     for query, lost in (
         (f"SELECT count(n) AS n FROM orders JOIN delta.`{theirs}`", theirs),
         ("SELECT max(value) AS v FROM orders_log", "bronze/"),
@@ -204,13 +206,17 @@ def test_vacuumed_version_is_not_found_in_both_engines(
             assert answer.code == 0, (query, engine, answer)
 
 
-def test_missing_file_of_current_version_is_damage_at_any_version(lake: Lake, cli: Callable[..., Answer]) -> None:
+def test_missing_file_of_current_version_is_damage_at_any_version(lake: Lake, cli: Callable[..., CliResult]) -> None:
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
     older = topic.merge().version
     topic.append([{"key": "b", "value": "1"}])
     topic.merge()
-    (lost,) = [file for file in data_files(Path(lake.root, "orders", "silver")) if is_of(topic, file, older)]
+    (lost,) = [
+        file
+        for file in list_data_files(Path(lake.root, "orders", "silver"))
+        if is_shared_with_version(topic, file, older)
+    ]
     lost.unlink()
     asked = [["latest", "orders", "--at", str(older)], ["sql", "--at", str(older), "SELECT * FROM orders"]]
     commands = [
@@ -227,7 +233,7 @@ def test_missing_file_of_current_version_is_damage_at_any_version(lake: Lake, cl
         assert (answer.code, f"{lost.name} is missing" in answer.err) == (70, True), (command, answer)
 
 
-def is_of(topic: Topic, file: Path, version: int) -> bool:
+def is_shared_with_version(topic: Topic, file: Path, version: int) -> bool:
     """Return whether a data file belongs to both the given version and the current version of the latest table."""
     rows = [
         topic.spark.sql(f"SELECT * FROM {topic.silver.sql()}{at} WHERE bucket > -1")
@@ -237,7 +243,7 @@ def is_of(topic: Topic, file: Path, version: int) -> bool:
 
 
 @pytest.mark.long
-def test_missing_old_deletion_vector_is_not_damage(lake: Lake, cli: Callable[..., Answer]) -> None:
+def test_missing_old_deletion_vector_is_not_damage(lake: Lake, cli: Callable[..., CliResult]) -> None:
     """Spark's error names the data file, which still exists."""
     topic = lake.create_topic("orders", key="STRING", value="STRING", config={"deletion.vectors": True})
     topic.append([{"key": str(number), "value": "1"} for number in range(500)])

@@ -10,22 +10,22 @@ import pytest
 
 from lakelog import Lake
 from lakelog.delta import table_properties, tables
-from lakelog.delta.statement import during
+from lakelog.delta.statement import override_conf
 from lakelog.latest import fold, upsert
-from lakelog.latest.merge import places
-from lakelog.latest.progress import progress, stored
-from lakelog.latest.upsert import bitmap
-from lakelog.log.tail import log_end
-from lakelog.model.records import floor_of
+from lakelog.latest.merge import get_end_positions
+from lakelog.latest.progress import read_progress, read_stored_progress
+from lakelog.latest.upsert import build_bitmap_filter
+from lakelog.log.tail import read_log_end
+from lakelog.model.records import round_offset_down
 
 COLUMN = {"compaction.strategy": "column", "compaction.strategy.column": "version"}
 
 
-def records(*pairs: tuple[str, int]) -> list[dict[str, Any]]:
+def make_records(*pairs: tuple[str, int]) -> list[dict[str, Any]]:
     return [{"key": key, "value": {"payload": f"{key}{version}", "version": version}} for key, version in pairs]
 
 
-def data_files(lake: Lake, version: int) -> dict[str, set[str]]:
+def list_data_files(lake: Lake, version: int) -> dict[str, set[str]]:
     """Return the data files that a commit added and removed, excluding control rows."""
     actions = [
         json.loads(line)
@@ -42,22 +42,22 @@ def test_merge_rewrites_only_changed_files(lake: Lake, vectors: bool) -> None:
     topic = lake.create_topic(
         "t", key="STRING", value="payload STRING, version BIGINT", config={**COLUMN, "deletion.vectors": vectors}
     )
-    topic.append(records(*[(f"k{index}", 100 + index) for index in range(50)]))
+    topic.append(make_records(*[(f"k{index}", 100 + index) for index in range(50)]))
     first = topic.merge()
-    assert (first.inserted, data_files(lake, first.version)["remove"]) == (50, set())
+    assert (first.inserted, list_data_files(lake, first.version)["remove"]) == (50, set())
 
-    topic.append(records(*[(f"k{index}", 5) for index in range(50)]))
+    topic.append(make_records(*[(f"k{index}", 5) for index in range(50)]))
     late = topic.merge()
     assert late.late == 50
-    assert data_files(lake, late.version) == {"add": set(), "remove": set()}, (
+    assert list_data_files(lake, late.version) == {"add": set(), "remove": set()}, (
         "a batch of only late records touched data files"
     )
     assert topic.merge().version is None, "a merge with nothing to do made a commit"
 
-    topic.append([*records(("k1", 500), ("new", 1)), {"key": "k2", "value": {"version": 600}, "tombstone": True}])
+    topic.append([*make_records(("k1", 500), ("new", 1)), {"key": "k2", "value": {"version": 600}, "tombstone": True}])
     merged = topic.merge()
     assert (merged.inserted, merged.updated, merged.deleted, merged.late) == (1, 1, 1, 0)
-    touched = data_files(lake, merged.version)
+    touched = list_data_files(lake, merged.version)
     assert len(touched["remove"]) == 1
     assert bool(touched["add"] & touched["remove"]) == vectors, (
         "the old file is rewritten only without deletion vectors"
@@ -74,21 +74,26 @@ def test_merge_rewrites_only_changed_files(lake: Lake, vectors: bool) -> None:
 def test_stale_merge_writes_nothing(lake: Lake) -> None:
     """The guard is part of the statement, so it detects a concurrent merge regardless of cached state."""
     topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", partitions=2, config=COLUMN)
-    topic.append([{**record, "partition": index % 2} for index, record in enumerate(records(("a", 1), ("b", 1)))])
-    before = progress(topic.log)
+    topic.append([{**record, "partition": index % 2} for index, record in enumerate(make_records(("a", 1), ("b", 1)))])
+    before = read_progress(topic.log)
     done = topic.merge()
-    topic.append([{**records(("c", 1))[0], "partition": 0}])
-    end = log_end(topic.log)
-    version = upsert.prepare_upsert(topic.log, before, places(end), bronze_version=end.version, now=1).commit()
+    topic.append([{**make_records(("c", 1))[0], "partition": 0}])
+    end = read_log_end(topic.log)
+    version = upsert.prepare_upsert(
+        topic.log, before, get_end_positions(end), bronze_version=end.version, now=1
+    ).commit()
     assert version is None
-    assert tables.history(lake.spark, topic.silver, 1)[0]["version"] == done.version
+    assert tables.read_history(lake.spark, topic.silver, 1)[0]["version"] == done.version
     assert topic.merge().inserted == 1
     # A different rule or generation at the same offsets also stops it.
-    before = progress(topic.log)
+    before = read_progress(topic.log)
     topic.merge(rebuild=True)
-    topic.append([{**records(("d", 1))[0], "partition": 1}])
-    end = log_end(topic.log)
-    assert upsert.prepare_upsert(topic.log, before, places(end), bronze_version=end.version, now=1).commit() is None
+    topic.append([{**make_records(("d", 1))[0], "partition": 1}])
+    end = read_log_end(topic.log)
+    assert (
+        upsert.prepare_upsert(topic.log, before, get_end_positions(end), bronze_version=end.version, now=1).commit()
+        is None
+    )
     assert topic.merge().inserted == 1
 
 
@@ -98,15 +103,15 @@ def test_winners_are_broadcast_only_if_small(lake: Lake, monkeypatch: pytest.Mon
     topic = lake.create_topic(
         "t", key="STRING", value="payload STRING, version BIGINT", config={**COLUMN, "deletion.vectors": True}
     )
-    topic.append(records(*[(f"k{index}", 1) for index in range(20)]))
+    topic.append(make_records(*[(f"k{index}", 1) for index in range(20)]))
     topic.merge()
-    monkeypatch.setattr(fold, "BROADCAST_OCTETS", 10_000)
+    monkeypatch.setattr(fold, "BROADCAST_MAX_BYTES", 10_000)
     merge, plans = tables.merge, []
 
     def explained(source: Any, *given: Any, **more: Any) -> int | None:
         source.createOrReplaceTempView("source_of_merge")
         # Disable automatic broadcasts.
-        with during(
+        with override_conf(
             lake.spark,
             {"spark.sql.autoBroadcastJoinThreshold": "-1", "spark.sql.adaptive.autoBroadcastJoinThreshold": "-1"},
         ):
@@ -124,7 +129,7 @@ def test_winners_are_broadcast_only_if_small(lake: Lake, monkeypatch: pytest.Mon
     start = topic.ends()
     topic.append([{"key": key, "value": {"payload": "v" * 100_000, "version": 1}} for key in ("k1", "k1")])
     topic.append([{"key": "k1", "value": {"payload": "0123456789", "version": 9}, "headers": [["name", "four"]]}])
-    folded = fold.fold(topic.log, start, topic.ends(), log_end(topic.log).version)
+    folded = fold.rank_range(topic.log, start, topic.ends(), read_log_end(topic.log).version)
     assert folded.octets == {"key": 2, "value": 10 + 8 + 8}
     assert topic.merge().updated == 1
     assert plans == [True, True, False, True, True]
@@ -137,17 +142,17 @@ def test_merge_retries_if_overtaken_before_its_transaction(
     """Another merge commits between planning and execution. Both write paths must detect it."""
     config = {**COLUMN, "deletion.vectors": vectors}
     topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", config=config)
-    topic.append(records(("a", 1), ("b", 1), ("c", 1)))
+    topic.append(make_records(("a", 1), ("b", 1), ("c", 1)))
     topic.merge()
-    topic.append(records(("a", 2)))
-    monkeypatch.setattr(upsert, "MOSTLY", 0)
+    topic.append(make_records(("a", 2)))
+    monkeypatch.setattr(upsert, "OVERWRITE_THRESHOLD", 0)
     other, write, raced = lake.topic("t"), getattr(tables, way), []
 
     def overtaken(*given: Any, **more: Any) -> int | None:
         if not raced:
             raced.append(True)
             other.merge()
-            other.append(records(("b", 2)))
+            other.append(make_records(("b", 2)))
             raced.append(other.merge().updated)
         return write(*given, **more)
 
@@ -165,17 +170,20 @@ def test_commit_metadata_matches_control_rows(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", partitions=2, config=COLUMN)
     seen = {}
     for number in range(3):
-        noted = progress(topic.log)
-        assert noted.marks == stored(lake.spark, topic.silver).marks
+        noted = read_progress(topic.log)
+        assert noted.marks == read_stored_progress(lake.spark, topic.silver).marks
         seen[noted.version] = noted.marks
         topic.append(
-            [{**record, "partition": index % 2} for index, record in enumerate(records(("a", number), ("b", number)))]
+            [
+                {**record, "partition": index % 2}
+                for index, record in enumerate(make_records(("a", number), ("b", number)))
+            ]
         )
         topic.merge(rebuild=number == 1)
     table_properties.change(lake.spark, topic.silver, {"a.user": "was here"})
-    assert progress(topic.log).marks == stored(lake.spark, topic.silver).marks
+    assert read_progress(topic.log).marks == read_stored_progress(lake.spark, topic.silver).marks
     lake.spark.sql(f"RESTORE TABLE {topic.silver.sql()} TO VERSION AS OF 1")
-    assert progress(topic.log).marks == seen[1]
+    assert read_progress(topic.log).marks == seen[1]
     assert topic.merge().records == 4
 
 
@@ -184,7 +192,7 @@ def test_bitmap_has_few_false_positives(spark: Any) -> None:
     every = sorted({*range(-1, 100_000), *sets[2], *sets[4]})
     frame = spark.createDataFrame([(offset,) for offset in every], "o BIGINT")
     held = frame.selectExpr(
-        "o", *[f"{bitmap('o', offsets)} AS b{index}" for index, offsets in enumerate(sets)]
+        "o", *[f"{build_bitmap_filter('o', offsets)} AS b{index}" for index, offsets in enumerate(sets)]
     ).collect()
     for index, offsets in enumerate(sets):
         found = {row["o"] for row in held if row[f"b{index}"]}
@@ -193,7 +201,7 @@ def test_bitmap_has_few_false_positives(spark: Any) -> None:
 
 
 def test_rounded_offset_bounds_rarely_change() -> None:
-    assert [floor_of(offset) for offset in (0, 65_535, 65_536, 100_000, 131_072, 2**40 + 5)] == [
+    assert [round_offset_down(offset) for offset in (0, 65_535, 65_536, 100_000, 131_072, 2**40 + 5)] == [
         0,
         0,
         65_536,
@@ -202,9 +210,9 @@ def test_rounded_offset_bounds_rarely_change() -> None:
         2**40,
     ]
     offsets = [0, 5, 1023, 1024, 65_535, 65_536, 100_000, 2**40 + 5, *range(1_000_000, 1_100_000, 777)]
-    assert all(floor_of(offset) <= offset for offset in offsets)
-    assert all(floor_of(offset) > offset * 0.96 for offset in offsets if offset >= 65_536)
-    assert len({floor_of(offset) for offset in range(1_000_000, 1_100_000)}) <= 5
+    assert all(round_offset_down(offset) <= offset for offset in offsets)
+    assert all(round_offset_down(offset) > offset * 0.96 for offset in offsets if offset >= 65_536)
+    assert len({round_offset_down(offset) for offset in range(1_000_000, 1_100_000)}) <= 5
 
 
 @pytest.mark.long
@@ -214,18 +222,18 @@ def test_rebuild_keeps_partitioning(lake: Lake) -> None:
     topic.append([{"key": str(number), "value": {"v": 1, "w": 2}} for number in range(20)])
     topic.merge()
     topic.merge(rebuild=True)
-    assert tables.partition_columns(lake.spark, topic.silver) == ("bucket",)
+    assert tables.read_partition_columns(lake.spark, topic.silver) == ("bucket",)
     topic.configure({"compaction.strategy": "column", "compaction.strategy.column": "v, w"})
     topic.merge(rebuild=True)
-    assert tables.partition_columns(lake.spark, topic.silver) == ("bucket",)
-    identity = tables.identity(lake.spark, topic.silver)
+    assert tables.read_partition_columns(lake.spark, topic.silver) == ("bucket",)
+    identity = tables.read_table_id(lake.spark, topic.silver)
     lake.spark.read.table(topic.silver.sql()).write.format("delta").mode("overwrite").option(
         "overwriteSchema", "true"
     ).saveAsTable(topic.silver.sql())
-    assert tables.partition_columns(lake.spark, topic.silver) == ()
+    assert tables.read_partition_columns(lake.spark, topic.silver) == ()
     assert "silver" in topic.maintain().files, "an unpartitioned table is optimized in full"
     topic.merge(rebuild=True)
-    assert tables.partition_columns(lake.spark, topic.silver) == ("bucket",)
-    assert tables.identity(lake.spark, topic.silver) == identity
+    assert tables.read_partition_columns(lake.spark, topic.silver) == ("bucket",)
+    assert tables.read_table_id(lake.spark, topic.silver) == identity
     assert len(topic.latest().collect()) == 20
     assert topic.verify().problems == []

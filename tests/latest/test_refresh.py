@@ -31,18 +31,18 @@ class StaleContext:
         self.known = "new"
 
 
-class Opened(Topic):
+class FakeTopic(Topic):
     def __init__(self):
         self._context = StaleContext()
 
 
-class Frame:
+class FakeFrame:
     """A fake DataFrame that records the configuration it was read with."""
 
     def __init__(self, *read_by: Any) -> None:
         self.read_by = read_by
 
-    def toArrow(self) -> Frame:
+    def toArrow(self) -> FakeFrame:
         return self
 
     def createOrReplaceTempView(self, name: str) -> None:
@@ -50,7 +50,7 @@ class Frame:
 
 
 VIEWS: dict[str, Any] = {}
-VERBS: list[Callable[[Opened], Any]] = [
+VERBS: list[Callable[[FakeTopic], Any]] = [
     lambda topic: topic.rows(),
     lambda topic: topic.rows(3),
     lambda topic: topic.latest(),
@@ -67,22 +67,22 @@ def frames(monkeypatch: pytest.MonkeyPatch) -> None:
     def sound(log: Any) -> None:
         assert log == "new"
 
-    def shown(rows: Frame, types: Any) -> Frame:
-        return Frame(*rows.read_by, types)
+    def shown(rows: FakeFrame, types: Any) -> FakeFrame:
+        return FakeFrame(*rows.read_by, types)
 
-    monkeypatch.setattr(status, "require_sound", sound)
-    monkeypatch.setattr(point, "rows", lambda log, at: Frame(log))
-    monkeypatch.setattr(bronze, "records", Frame)
-    for name in ("live", "deleted"):
+    monkeypatch.setattr(status, "require_valid_progress", sound)
+    monkeypatch.setattr(point, "read_rows", lambda log, at: FakeFrame(log))
+    monkeypatch.setattr(bronze, "read_records", FakeFrame)
+    for name in ("select_live", "select_deleted"):
         monkeypatch.setattr(views, name, shown)
 
 
 @pytest.mark.parametrize("verb", VERBS)
-def test_reads_use_current_configuration(verb: Callable[[Opened], Frame]) -> None:
-    assert set(verb(Opened()).read_by) == {"new"}
+def test_reads_use_current_configuration(verb: Callable[[FakeTopic], FakeFrame]) -> None:
+    assert set(verb(FakeTopic()).read_by) == {"new"}
 
 
 def test_views_use_current_configuration() -> None:
     VIEWS.clear()
-    Opened().register()
+    FakeTopic().register()
     assert VIEWS == {"t": ("new", "new"), "t_deleted": ("new", "new"), "t_log": ("new",)}

@@ -20,13 +20,13 @@ pytestmark = pytest.mark.long
 CLEANED = {"min.cleanable.dirty.ratio": 0}
 
 
-def put(topic: Topic, **values: str | None) -> None:
+def append_records(topic: Topic, **values: str | None) -> None:
     topic.append(
         [{"key": key, "value": value} if value else {"key": key, "tombstone": True} for key, value in values.items()]
     )
 
 
-def live(topic: Topic, column: str = "value") -> dict[Any, Any]:
+def read_live(topic: Topic, column: str = "value") -> dict[Any, Any]:
     """Return the live rows as a key-to-value mapping. Fail on duplicate keys."""
     rows = topic.latest().collect()
     found = {row["key"]: row[column] for row in rows}
@@ -37,21 +37,21 @@ def live(topic: Topic, column: str = "value") -> dict[Any, Any]:
 @pytest.mark.parametrize("vectors", [False, True])
 def test_duplicate_key_is_reported_and_blocks_merges(lake: Lake, vectors: bool) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", config={"deletion.vectors": vectors})
-    put(topic, a="1", b="1")
+    append_records(topic, a="1", b="1")
     old = topic.merge().version
     silver = topic.silver.sql()
-    put(topic, b="2")
+    append_records(topic, b="2")
     topic.merge()
     # Insert a copy of a's current row and of b's previous row.
     lake.spark.sql(f"INSERT INTO {silver} SELECT * FROM {silver} VERSION AS OF {old} WHERE bucket >= 0")
     found = topic.verify()
     assert (found.problems, found.keys) == (["2 keys duplicated in the latest table"], 2)
     assert {one["key"]: one["difference"] for one in found.differences} == {"a": "twice", "b": "twice"}
-    put(topic, a="3", b="3")
+    append_records(topic, a="3", b="3")
     with pytest.raises(Damaged, match=r"has duplicate keys \(partition 0: 2 extra rows .*Run repair\(\)"):
         topic.merge()
     assert topic.repair().done == ["the latest table was rebuilt"]
-    assert (live(topic), topic.verify().problems) == ({"a": "3", "b": "3"}, [])
+    assert (read_live(topic), topic.verify().problems) == ({"a": "3", "b": "3"}, [])
 
 
 def test_repair_deduplicates_remembered_versions(lake: Lake) -> None:
@@ -92,7 +92,7 @@ def test_versions_and_timestamps_are_compared(lake: Lake) -> None:
     assert {one["key"]: one["difference"] for one in found.differences} == {"a": "version", "b": "time", "c": "time"}
     topic.repair()
     topic.append([{"key": "a", "value": {"v": 3}}])
-    assert (topic.merge().late, live(topic, "v")["a"], topic.verify().problems) == (1, 5, [])
+    assert (topic.merge().late, read_live(topic, "v")["a"], topic.verify().problems) == (1, 5, [])
 
 
 def test_microsecond_differences_are_detected(lake: Lake) -> None:
@@ -109,7 +109,7 @@ def test_microsecond_differences_are_detected(lake: Lake) -> None:
 
 def test_verify_reads_consistent_table_versions(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic, other = lake.create_topic("t", key="STRING", value="STRING"), lake.topic("t")
-    put(topic, a="1")
+    append_records(topic, a="1")
     topic.merge()
 
     def beside(module: Any, name: str, *, after: bool) -> None:
@@ -119,16 +119,16 @@ def test_verify_reads_consistent_table_versions(lake: Lake, monkeypatch: pytest.
         def called(*given: Any, **more: Any) -> Any:
             patch.setattr(module, name, original)
             found = original(*given, **more) if after else None
-            put(other, a="2", b="1")
+            append_records(other, a="2", b="1")
             other.merge()
             return found if after else original(*given, **more)
 
         patch.setattr(module, name, called)
 
     for module, name, after in (
-        (verify, "true_end", True),
-        (recompute, "winners", False),
-        (verify.tables, "newest_version", True),
+        (verify, "scan_log_end", True),
+        (recompute, "compute_winners", False),
+        (verify.tables, "read_latest_version", True),
     ):
         with monkeypatch.context() as patch:
             beside(module, name, after=after)
@@ -138,33 +138,33 @@ def test_verify_reads_consistent_table_versions(lake: Lake, monkeypatch: pytest.
 def test_diverged_epoch_is_detected_at_the_log_start(lake: Lake) -> None:
     """The last merged batch is gone from the log, so only its epoch reveals the divergence."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    put(topic, a="1")
+    append_records(topic, a="1")
     topic.snapshot("s")
-    put(topic, b="cut away")
+    append_records(topic, b="cut away")
     old = topic.merge().version
     topic.restore("s")
-    put(topic, c="of epoch 1")
+    append_records(topic, c="of epoch 1")
     topic.merge()
     topic.snapshot("s2")
     topic.delete_snapshot("s")
     topic.truncate("s2")
     assert topic.verify().problems == []
     lake.spark.sql(f"RESTORE TABLE {topic.silver.sql()} TO VERSION AS OF {old}").collect()
-    put(topic, d="1")
+    append_records(topic, d="1")
     with pytest.raises(Damaged, match=r"up to offset 2 in epoch 0, but the log diverged at offset 1 .*Run repair\(\)"):
         topic.merge()
     assert any("in epoch 0" in problem for problem in topic.verify().problems)
     topic.repair()
-    assert (live(topic), topic.verify().problems) == ({"a": "1", "c": "of epoch 1", "d": "1"}, [])
+    assert (read_live(topic), topic.verify().problems) == ({"a": "1", "c": "of epoch 1", "d": "1"}, [])
 
 
 @pytest.mark.parametrize("how", ["INSERT OVERWRITE {0} SELECT * FROM {0} VERSION AS OF {1}", "CREATE OR REPLACE TABLE"])
 def test_overwrite_with_old_version_counts_as_rollback(lake: Lake, how: str) -> None:
     """Key k was deleted, and its tombstone is no longer in the log."""
     topic = lake.create_topic("t", key="STRING", value="STRING", config={**CLEANED, "delete.retention.ms": 0})
-    put(topic, k="1", a="1")
+    append_records(topic, k="1", a="1")
     old = topic.merge().version
-    put(topic, k=None)
+    append_records(topic, k=None)
     topic.merge()
     topic.roll()
     for _ in range(3):
@@ -172,8 +172,8 @@ def test_overwrite_with_old_version_counts_as_rollback(lake: Lake, how: str) -> 
     silver = topic.silver.sql()
     # An external commit that leaves the progress unchanged is not a rollback.
     lake.spark.sql(f"UPDATE {silver} SET merged_at = NULL WHERE key = 'a'")
-    put(topic, x="1")
-    assert (topic.merge().inserted, live(topic)) == (1, {"a": "1", "x": "1"})
+    append_records(topic, x="1")
+    assert (topic.merge().inserted, read_live(topic)) == (1, {"a": "1", "x": "1"})
     if how.startswith("INSERT"):
         lake.spark.sql(how.format(silver, old))
     else:
@@ -181,21 +181,21 @@ def test_overwrite_with_old_version_counts_as_rollback(lake: Lake, how: str) -> 
         rows.write.format("delta").mode("overwrite").partitionBy("bucket").option("overwriteSchema", "true").save(
             topic.silver.path
         )
-    put(topic, y="1")
+    append_records(topic, y="1")
     with pytest.raises(Damaged, match="manually rolled back .* the log has all deletes only from offset 3"):
         topic.merge()
     topic.repair()
     topic.merge()
-    assert (live(topic), topic.verify().problems) == ({"a": "1", "x": "1", "y": "1"}, [])
+    assert (read_live(topic), topic.verify().problems) == ({"a": "1", "x": "1", "y": "1"}, [])
 
 
 @pytest.mark.parametrize("how", ["restore", "RESTORE"])
 def test_rollback_on_a_cleaned_log_verifies(lake: Lake, how: str) -> None:
     """The cleaner relied on records that the rollback removed from the latest table."""
     topic = lake.create_topic("t", key="STRING", value="STRING", config=CLEANED)
-    put(topic, a="1", b="1")
+    append_records(topic, a="1", b="1")
     topic.snapshot("s", keep="9 days")
-    put(topic, a="2")
+    append_records(topic, a="2")
     topic.merge()
     topic.roll()
     assert topic.clean(force=True).records == 1
@@ -205,9 +205,9 @@ def test_rollback_on_a_cleaned_log_verifies(lake: Lake, how: str) -> None:
         lake.spark.sql(
             f"RESTORE TABLE {topic.silver.sql()} TO VERSION AS OF {topic.describe_snapshot('s').version}"
         ).collect()
-    assert live(topic) == {"a": "1", "b": "1"}
+    assert read_live(topic) == {"a": "1", "b": "1"}
     assert (topic.verify().problems, topic.repair().problems) == ([], [])
-    assert live(topic) == {"a": "1", "b": "1"}, "nothing was undone"
+    assert read_live(topic) == {"a": "1", "b": "1"}, "nothing was undone"
     lake.spark.sql(f"UPDATE {topic.silver.sql()} SET key = 'z' WHERE key = 'b'")
     assert topic.verify().problems == [
         "1 key missing from the latest table",
@@ -215,17 +215,17 @@ def test_rollback_on_a_cleaned_log_verifies(lake: Lake, how: str) -> None:
     ]
     lake.spark.sql(f"UPDATE {topic.silver.sql()} SET key = 'b' WHERE key = 'z'")
     topic.merge()
-    assert (live(topic), topic.verify().problems) == ({"a": "2", "b": "1"}, [])
+    assert (read_live(topic), topic.verify().problems) == ({"a": "2", "b": "1"}, [])
 
 
 def test_snapshot_with_missing_files_is_not_used_as_base(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    put(topic, a="1", b="1")
+    append_records(topic, a="1", b="1")
     old = topic.snapshot("old").version
     topic.truncate("old")
-    put(topic, a="2", b="2")
+    append_records(topic, a="2", b="2")
     new = topic.snapshot("new").version
-    put(topic, c="1")
+    append_records(topic, c="1")
     topic.merge()
     assert "old" in str(topic.verify().base)
 
@@ -244,15 +244,15 @@ def test_snapshot_with_missing_files_is_not_used_as_base(lake: Lake) -> None:
 
 def test_externally_added_column_is_reported(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    put(topic, a="1")
+    append_records(topic, a="1")
     topic.merge()
     lake.spark.sql(f"ALTER TABLE {topic.silver.sql()} ADD COLUMNS (note STRING)")
-    put(topic, b="1")
+    append_records(topic, b="1")
     assert any("columns that are not lakelog's: note" in problem for problem in topic.verify().problems)
     with pytest.raises(Damaged, match=r"columns that are not lakelog's: note.*Run repair\(\)"):
         topic.merge()
     assert topic.repair().done == ["the latest table was rebuilt"]
-    assert (live(topic), topic.verify().problems) == ({"a": "1", "b": "1"}, [])
+    assert (read_live(topic), topic.verify().problems) == ({"a": "1", "b": "1"}, [])
 
 
 def test_out_of_range_keys_are_reported_as_strings(lake: Lake) -> None:
@@ -273,16 +273,16 @@ def test_out_of_range_keys_are_reported_as_strings(lake: Lake) -> None:
 def test_erased_key_is_not_reported_missing(lake: Lake) -> None:
     """The unnamed base snapshot still contains the key until its files are vacuumed."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    put(topic, k="secret", a="1")
+    append_records(topic, k="secret", a="1")
     first = topic.snapshot()
-    put(topic, b="1")
+    append_records(topic, b="1")
     topic.snapshot("named")
     topic.truncate(first.id)
     assert first.id in str(topic.verify().base)
     topic.erase("k")
     found = topic.verify()
     assert (found.problems, first.id in str(found.base)) == ([], True)
-    assert (topic.repair().problems, live(topic)) == ([], {"a": "1", "b": "1"})
+    assert (topic.repair().problems, read_live(topic)) == ([], {"a": "1", "b": "1"})
 
 
 @pytest.mark.parametrize("rule", ["offset", "column"])

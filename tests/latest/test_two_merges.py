@@ -12,7 +12,7 @@ import pytest
 
 from lakelog.errors import Damaged, LogIncomplete, VersionMismatch
 from lakelog.latest import rebuild, upsert
-from lakelog.latest.progress import progress, stored
+from lakelog.latest.progress import read_progress, read_stored_progress
 from lakelog.log import bronze, guard
 from lakelog.operations import repair
 
@@ -20,11 +20,11 @@ if TYPE_CHECKING:
     from lakelog import Lake, Topic
 
 
-def record(key: str, partition: int, value: str = "v") -> dict[str, Any]:
+def make_record(key: str, partition: int, value: str = "v") -> dict[str, Any]:
     return {"key": key, "value": value, "partition": partition}
 
 
-def overtaken_once(monkeypatch: pytest.MonkeyPatch, module: Any, name: str, act: Any) -> list[Any]:
+def inject_competing_write(monkeypatch: pytest.MonkeyPatch, module: Any, name: str, act: Any) -> list[Any]:
     """Run a competing action just before the first call of a function, and capture its result."""
     original, seen = getattr(module, name), []
 
@@ -38,7 +38,7 @@ def overtaken_once(monkeypatch: pytest.MonkeyPatch, module: Any, name: str, act:
     return seen
 
 
-def live(topic: Topic) -> dict[str, str]:
+def read_live(topic: Topic) -> dict[str, str]:
     return {row["key"]: row["value"] for row in topic.latest().collect()}
 
 
@@ -49,9 +49,9 @@ def test_merges_of_different_partitions_both_finish(lake: Lake, monkeypatch: pyt
     The two appends raced, so a bounded merge may take them in either order. The first merge saw only one of them.
     """
     topic, other = lake.create_topic("t", key="STRING", value="STRING", partitions=2), lake.topic("t")
-    topic.append([record("a", 0), record("b", 1)])
+    topic.append([make_record("a", 0), make_record("b", 1)])
     topic.merge()
-    monkeypatch.setattr(upsert, "MOSTLY", 0 if way == "replace" else 10)
+    monkeypatch.setattr(upsert, "OVERWRITE_THRESHOLD", 0 if way == "replace" else 10)
     first, go_on, answers = threading.Event(), threading.Event(), {}
     write = getattr(upsert.tables, way)
 
@@ -68,27 +68,29 @@ def test_merges_of_different_partitions_both_finish(lake: Lake, monkeypatch: pyt
     monkeypatch.setattr(upsert.tables, way, paused)
 
     def append_and_begin_to_merge() -> None:
-        other.append([record("b", 1, "w")])
+        other.append([make_record("b", 1, "w")])
         merging.start()
         assert first.wait(300)
 
-    overtaken_once(monkeypatch, guard, "insert", append_and_begin_to_merge)
-    topic.append([record("a", 0, "w")])
+    inject_competing_write(monkeypatch, guard, "insert", append_and_begin_to_merge)
+    topic.append([make_record("a", 0, "w")])
     mine = topic.merge(max_records=1)
     assert answers["other"].to_offsets == {0: 1, 1: 2}, "the other merge advanced only partition 1"
     assert mine.to_offsets == {0: 2, 1: 2}
-    assert progress(topic.log).marks == stored(lake.spark, topic.silver).marks, "the metadata matches the rows"
-    topic.append([record("d", 0), record("d", 1)])
+    assert read_progress(topic.log).marks == read_stored_progress(lake.spark, topic.silver).marks, (
+        "the metadata matches the rows"
+    )
+    topic.append([make_record("d", 0), make_record("d", 1)])
     topic.merge()
-    assert (topic.status().unmerged_records, live(topic)) == (0, {"a": "w", "b": "w", "d": "v"})
+    assert (topic.status().unmerged_records, read_live(topic)) == (0, {"a": "w", "b": "w", "d": "v"})
     assert topic.verify().problems == []
 
 
 def test_control_rows_override_stale_metadata(lake: Lake) -> None:
     """Older releases could write metadata that lags behind the rows. It must not block merges."""
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
-    note = progress(topic.log).to_commit_metadata()
-    topic.append([record("a", 0), record("b", 1)])
+    note = read_progress(topic.log).to_commit_metadata()
+    topic.append([make_record("a", 0), make_record("b", 1)])
     topic.merge()
     lake.spark.conf.set("spark.databricks.delta.commitInfo.userMetadata", note or "")
     try:
@@ -98,10 +100,10 @@ def test_control_rows_override_stale_metadata(lake: Lake) -> None:
         )
     finally:
         lake.spark.conf.unset("spark.databricks.delta.commitInfo.userMetadata")
-    assert progress(topic.log).marks != stored(lake.spark, topic.silver).marks
-    topic.append([record("c", 0)])
+    assert read_progress(topic.log).marks != read_stored_progress(lake.spark, topic.silver).marks
+    topic.append([make_record("c", 0)])
     assert topic.merge().inserted == 1
-    assert live(topic) == {"a": "v", "b": "v", "c": "v"}
+    assert read_live(topic) == {"a": "v", "b": "v", "c": "v"}
 
 
 @pytest.mark.parametrize(
@@ -114,55 +116,55 @@ def test_rebuild_does_not_move_progress_backwards(
 ) -> None:
     """If the version type changes, the schema is replaced too."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    topic.append([record("a", 0)])
+    topic.append([make_record("a", 0)])
     topic.merge()
     topic.configure(config)
     other = lake.topic("t")
 
     def merge_more() -> Any:
-        other.append([record("b", 0)])
+        other.append([make_record("b", 0)])
         return other.merge(rebuild=bool(config))
 
-    seen = overtaken_once(monkeypatch, upsert.tables, "overwrite", merge_more)
+    seen = inject_competing_write(monkeypatch, upsert.tables, "overwrite", merge_more)
     rebuilt = topic.merge(rebuild=True)
     assert seen[0].to_offsets == {0: 2}
-    assert (rebuilt.to_offsets, live(topic)) == ({0: 2}, {"a": "v", "b": "v"})
+    assert (rebuilt.to_offsets, read_live(topic)) == ({0: 2}, {"a": "v", "b": "v"})
 
 
 @pytest.mark.long
 def test_rebuild_does_not_undo_concurrent_changes(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """An erasure, restore or merge after the log end was read makes the rebuild retry or fail."""
     topic, other = lake.create_topic("t", key="STRING", value="STRING"), lake.topic("t")
-    topic.append([record("person", 0), record("b", 0)])
+    topic.append([make_record("person", 0), make_record("b", 0)])
     topic.merge()
     topic.snapshot("s")
-    topic.append([record("bad", 0)])
+    topic.append([make_record("bad", 0)])
     topic.merge()
     with monkeypatch.context() as patch:
-        overtaken_once(patch, rebuild, "prepare_rebuild", lambda: other.restore("s"))
+        inject_competing_write(patch, rebuild, "prepare_rebuild", lambda: other.restore("s"))
         topic.merge(rebuild=True)
-    assert live(topic) == {"person": "v", "b": "v"}
+    assert read_live(topic) == {"person": "v", "b": "v"}
 
     def merge_more() -> Any:
-        other.append([record("c", 0)])
+        other.append([make_record("c", 0)])
         return other.merge()
 
     version = topic.status().silver_version
     with monkeypatch.context() as patch:
-        overtaken_once(patch, rebuild, "prepare_rebuild", merge_more)
+        inject_competing_write(patch, rebuild, "prepare_rebuild", merge_more)
         with pytest.raises(VersionMismatch):
             topic.merge(rebuild=True, expected_version=version)
-    assert live(topic) == {"person": "v", "b": "v", "c": "v"}
+    assert read_live(topic) == {"person": "v", "b": "v", "c": "v"}
     with monkeypatch.context() as patch:
-        seen = overtaken_once(patch, rebuild, "prepare_rebuild", lambda: other.erase("person"))
+        seen = inject_competing_write(patch, rebuild, "prepare_rebuild", lambda: other.erase("person"))
         with pytest.raises(LogIncomplete):
             topic.merge(rebuild=True)
-    assert (seen[0].removed["silver"], live(topic)) == (1, {"b": "v", "c": "v"})
+    assert (seen[0].removed["silver"], read_live(topic)) == (1, {"b": "v", "c": "v"})
     with monkeypatch.context() as patch:
-        patch.setattr(repair, "_of_silver", lambda *given: (["something"], False))
-        overtaken_once(patch, rebuild, "prepare_rebuild", lambda: other.erase("b"))
+        patch.setattr(repair, "_check_silver", lambda *given: (["something"], False))
+        inject_competing_write(patch, rebuild, "prepare_rebuild", lambda: other.erase("b"))
         topic.repair()
-    assert (live(topic), topic.verify().problems) == ({"c": "v"}, [])
+    assert (read_live(topic), topic.verify().problems) == ({"c": "v"}, [])
 
 
 @pytest.mark.soak
@@ -172,7 +174,7 @@ def test_repair_of_missing_table_does_not_undo_concurrent_changes(
 ) -> None:
     """Another repair finishes first and writes continue, leaving the slower repair nothing to do."""
     topic, other = lake.create_topic("t", key="STRING", value="STRING"), lake.topic("t")
-    topic.append([record("a", 0)])
+    topic.append([make_record("a", 0)])
     topic.merge()
     shutil.rmtree(topic.silver.path or "")
     if lost == "another topic's":
@@ -181,12 +183,12 @@ def test_repair_of_missing_table_does_not_undo_concurrent_changes(
 
     def repair_and_go_on() -> None:
         assert other.repair().done == ["the latest table was rebuilt"]
-        other.append([record("b", 0)])
+        other.append([make_record("b", 0)])
         other.merge()
 
-    overtaken_once(monkeypatch, rebuild, "prepare_rebuild", repair_and_go_on)
+    inject_competing_write(monkeypatch, rebuild, "prepare_rebuild", repair_and_go_on)
     assert topic.repair().done == []
-    assert (topic.status().unmerged_records, live(topic), topic.verify().problems) == (0, {"a": "v", "b": "v"}, [])
+    assert (topic.status().unmerged_records, read_live(topic), topic.verify().problems) == (0, {"a": "v", "b": "v"}, [])
 
 
 @pytest.mark.long
@@ -228,16 +230,16 @@ def test_repair_during_pending_rule_change(lake: Lake, before: dict[str, str], a
 @pytest.mark.long
 def test_damaged_latest_table_is_never_rebuilt_silently(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    topic.append([record("a", 0), record("b", 0)])
+    topic.append([make_record("a", 0), make_record("b", 0)])
     topic.merge()
     shutil.rmtree(topic.silver.path or "")
     for verb in (lake.topic("t").merge, lambda: lake.create_topic("t", key="STRING", value="STRING")):
         with pytest.raises((Damaged, Exception)) as caught:
             verb()
         assert "Run repair()" in str(caught.value) or "already exists" in str(caught.value)
-        assert not silver_is_there(topic)
+        assert not has_silver(topic)
     assert lake.topic("t").merge(rebuild=True).inserted == 2
-    assert live(topic) == {"a": "v", "b": "v"}
+    assert read_live(topic) == {"a": "v", "b": "v"}
     # Control rows that were manually deleted or duplicated.
     for damage in (
         f"DELETE FROM {topic.silver.sql()} WHERE bucket = -1",
@@ -247,10 +249,10 @@ def test_damaged_latest_table_is_never_rebuilt_silently(lake: Lake) -> None:
         with pytest.raises(Damaged, match=r"Run repair\(\)"):
             topic.merge()
         assert topic.merge(rebuild=True).inserted == 2
-        assert (live(topic), topic.verify().problems) == ({"a": "v", "b": "v"}, [])
+        assert (read_live(topic), topic.verify().problems) == ({"a": "v", "b": "v"}, [])
 
 
-def silver_is_there(topic: Topic) -> bool:
+def has_silver(topic: Topic) -> bool:
     return Path(topic.silver.path or "", "_delta_log").is_dir()
 
 
@@ -262,8 +264,8 @@ def test_merge_reads_log_that_was_idle_beyond_retention(lake: Lake, monkeypatch:
         " seconds'"
     )
     lake.spark.sql(f"ALTER TABLE {topic.bronze.sql()} SET TBLPROPERTIES ({kept})").collect()
-    topic.append([record("a", 0)])
+    topic.append([make_record("a", 0)])
     time.sleep(3)
-    seen = overtaken_once(monkeypatch, bronze, "between", lambda: other.append([record("b", 0)]))
+    seen = inject_competing_write(monkeypatch, bronze, "read_range", lambda: other.append([make_record("b", 0)]))
     assert (topic.merge().to_offsets, seen[0].offsets) == ({0: 1}, {0: (1, 2)})
-    assert (topic.merge().to_offsets, live(topic)) == ({0: 2}, {"a": "v", "b": "v"})
+    assert (topic.merge().to_offsets, read_live(topic)) == ({0: 2}, {"a": "v", "b": "v"})

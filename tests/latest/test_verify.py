@@ -11,12 +11,12 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Damaged
-from lakelog.latest.verify import _wrong as wrong
+from lakelog.latest.verify import _check_partition
 from lakelog.log import inspection
 from lakelog.model.log_state import PartitionState
 from lakelog.model.segments import Tail
 from lakelog.snapshots import restore
-from tests.native.damages import UNREADABLE, deleted, rows_like
+from tests.native.damages import UNREADABLE, append_external_row, delete_rows
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -24,19 +24,21 @@ if TYPE_CHECKING:
 SIX = {"origin": 0, "start": 0, "cleaned": 0, "deletes_from": 0}
 
 
-def says(
+def list_state_problems(
     merged: int | None = 6, end: int = 6, epochs: tuple[tuple[int, int], ...] = ((0, 0),), epoch: int = 0, **state: int
 ) -> list[str]:
     """Return the problems of a fully merged six-record partition with the given state."""
-    return wrong(Tail(0, end, 0, 0, None, "b", PartitionState(0, 1, "b", epoch, epochs, **{**SIX, **state})), merged)
+    return _check_partition(
+        Tail(0, end, 0, 0, None, "b", PartitionState(0, 1, "b", epoch, epochs, **{**SIX, **state})), merged
+    )
 
 
 def test_inconsistent_partition_state_is_reported() -> None:
     assert (
-        says()
-        == says(merged=0)
-        == says(epochs=((0, 0), (2, 6)), epoch=2)
-        == says(start=6, cleaned=6, deletes_from=6)
+        list_state_problems()
+        == list_state_problems(merged=0)
+        == list_state_problems(epochs=((0, 0), (2, 6)), epoch=2)
+        == list_state_problems(start=6, cleaned=6, deletes_from=6)
         == []
     )
     for epochs, epoch in (
@@ -48,28 +50,30 @@ def test_inconsistent_partition_state_is_reported() -> None:
         (((0, 0), (1, 7)), 1),
     ):
         listed = [list(pair) for pair in epochs]
-        assert says(epochs=epochs, epoch=epoch) == [f"its epochs {listed} are not an ascending sequence up to {epoch}"]
-    assert says(start=7, merged=7)[0] == "the log start 7 lies outside [0, 6]"
-    assert says(origin=3, start=2) == ["the log start 2 lies outside [3, 6]"]
+        assert list_state_problems(epochs=epochs, epoch=epoch) == [
+            f"its epochs {listed} are not an ascending sequence up to {epoch}"
+        ]
+    assert list_state_problems(start=7, merged=7)[0] == "the log start 7 lies outside [0, 6]"
+    assert list_state_problems(origin=3, start=2) == ["the log start 2 lies outside [3, 6]"]
     assert (
-        says(cleaned=7)
-        == says(deletes_from=7)
-        == says(cleaned=3, deletes_from=7)
+        list_state_problems(cleaned=7)
+        == list_state_problems(deletes_from=7)
+        == list_state_problems(cleaned=3, deletes_from=7)
         == ["it was cleaned up to 7, beyond its end 6"]
     )
-    assert says(records_from=7) == ["it lacks records below 7, beyond its end 6"]
-    assert says(merged=None) == ["the latest table has no merge progress for it"]
-    assert says(merged=7) == ["it is merged up to 7, outside the log [0, 6)"]
-    assert says(merged=2, start=3) == ["it is merged up to 2, outside the log [3, 6)"]
-    assert len(says(epochs=((0, 9),), start=7, cleaned=8, merged=None)) == 4, "all problems are reported"
+    assert list_state_problems(records_from=7) == ["it lacks records below 7, beyond its end 6"]
+    assert list_state_problems(merged=None) == ["the latest table has no merge progress for it"]
+    assert list_state_problems(merged=7) == ["it is merged up to 7, outside the log [0, 6)"]
+    assert list_state_problems(merged=2, start=3) == ["it is merged up to 2, outside the log [3, 6)"]
+    assert len(list_state_problems(epochs=((0, 9),), start=7, cleaned=8, merged=None)) == 4, "all problems are reported"
 
 
-def put(topic: Topic, *keys: str) -> None:
+def append_records(topic: Topic, *keys: str) -> None:
     """Append a record of each of these keys to every partition."""
     topic.append([{"key": key, "value": "1", "partition": index} for index in range(topic.partitions) for key in keys])
 
 
-def batches(bronze: Path, partition: int) -> list[str]:
+def list_batch_ids(bronze: Path, partition: int) -> list[str]:
     """Return a partition's batch IDs in order."""
     rows = (
         DeltaTable(str(bronze))
@@ -82,18 +86,18 @@ def batches(bronze: Path, partition: int) -> list[str]:
 
 def damage(bronze: Path) -> None:
     """Damage every partition but the first in a different way. Each has batches of three, two and one records."""
-    first, second, third = batches(bronze, 0)
+    first, second, third = list_batch_ids(bronze, 0)
     # Use a record segment, not the state segment.
     one = {"segment": 0, "epoch": 0, "tombstone": False}
-    deleted(bronze, "partition = 1 AND segment = -1")
-    rows_like(bronze, **one, partition=2, offset=1, batch=first)
+    delete_rows(bronze, "partition = 1 AND segment = -1")
+    append_external_row(bronze, **one, partition=2, offset=1, batch=first)
     for offset in (6, 7):
-        rows_like(bronze, **one, partition=3, offset=offset, batch=third)
-    rows_like(bronze, **one, partition=4, offset=6)
-    rows_like(bronze, segment=0, tombstone=False, partition=4, offset=7, batch="no epoch")
-    deleted(bronze, f"partition = 5 AND batch = '{second}' AND control IS NOT NULL")
-    deleted(bronze, 'partition = 6 AND "offset" = 1')
-    deleted(bronze, f"partition = 7 AND batch = '{second}'")
+        append_external_row(bronze, **one, partition=3, offset=offset, batch=third)
+    append_external_row(bronze, **one, partition=4, offset=6)
+    append_external_row(bronze, segment=0, tombstone=False, partition=4, offset=7, batch="no epoch")
+    delete_rows(bronze, f"partition = 5 AND batch = '{second}' AND control IS NOT NULL")
+    delete_rows(bronze, 'partition = 6 AND "offset" = 1')
+    delete_rows(bronze, f"partition = 7 AND batch = '{second}'")
     control = {
         "type": "state",
         "sequence": 2,
@@ -103,11 +107,11 @@ def damage(bronze: Path) -> None:
         "cleaned": 2,
         "deletes_from": 2,
     }
-    rows_like(
+    append_external_row(
         bronze, segment=-1, partition=8, offset=-3, epoch=0, tombstone=True, batch="later", control=json.dumps(control)
     )
-    rows_like(bronze, **one, partition=9, offset=0, batch=first)
-    rows_like(bronze, **one, offset=0, batch=first)
+    append_external_row(bronze, **one, partition=9, offset=0, batch=first)
+    append_external_row(bronze, **one, offset=0, batch=first)
 
 
 FOUND = [
@@ -128,12 +132,12 @@ FOUND = [
 def test_log_damage_is_reported(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=9)
     for keys in ("abc", "de", "f"):
-        put(topic, *keys)
-    assert inspection.problems(topic.log) == (54, [])
+        append_records(topic, *keys)
+    assert inspection.check_log(topic.log) == (54, [])
     bronze = Path(topic.bronze.path or "")
     before = DeltaTable(str(bronze)).version()
     damage(bronze)
-    assert inspection.problems(topic.log) == (58, FOUND)
+    assert inspection.check_log(topic.log) == (58, FOUND)
 
     verified = topic.verify()
     commits = DeltaTable(str(bronze)).version() - before
@@ -151,9 +155,9 @@ def test_missing_records_are_located_above_the_cleaned_offset(lake: Lake) -> Non
     """Logs that begin at offset 3, or were cleaned up to 4: the appends are [0, 3), [3, 5) and [5, 6)."""
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=5)
     for keys in ("abc", "de", "f"):
-        put(topic, *keys)
+        append_records(topic, *keys)
     bronze = Path(topic.bronze.path or "")
-    first, second, _ = batches(bronze, 0)
+    first, second, _ = list_batch_ids(bronze, 0)
     state = {
         "type": "state",
         "sequence": 2,
@@ -164,7 +168,7 @@ def test_missing_records_are_located_above_the_cleaned_offset(lake: Lake) -> Non
         "deletes_from": 3,
     }
     for index, said in ((1, state), (2, state), (4, {**state, "start": 0, "cleaned": 4})):
-        rows_like(
+        append_external_row(
             bronze,
             segment=-1,
             partition=index,
@@ -174,34 +178,34 @@ def test_missing_records_are_located_above_the_cleaned_offset(lake: Lake) -> Non
             batch="later",
             control=json.dumps(said),
         )
-    deleted(bronze, f"partition IN (1, 2) AND batch = '{first}'")
-    assert inspection.problems(topic.log)[1] == []
-    deleted(bronze, 'partition = 1 AND "offset" = 3')
-    deleted(bronze, f"partition IN (2, 4) AND batch = '{second}'")
-    deleted(bronze, f"partition = 3 AND batch = '{second}' AND control IS NOT NULL")
-    assert inspection.problems(topic.log)[1] == [
+    delete_rows(bronze, f"partition IN (1, 2) AND batch = '{first}'")
+    assert inspection.check_log(topic.log)[1] == []
+    delete_rows(bronze, 'partition = 1 AND "offset" = 3')
+    delete_rows(bronze, f"partition IN (2, 4) AND batch = '{second}'")
+    delete_rows(bronze, f"partition = 3 AND batch = '{second}' AND control IS NOT NULL")
+    assert inspection.check_log(topic.log)[1] == [
         "partition 1: 1 record missing from committed batches",
         "partition 2: entire batches are missing (2 offsets)",
         "partition 3: 2 records without a batch row",
         "partition 4: entire batches are missing (1 offset)",
     ]
-    assert inspection.missing(topic.log) == {1: (3, 5), 2: (3, 5), 4: (4, 5)}
+    assert inspection.find_missing_ranges(topic.log) == {1: (3, 5), 2: (3, 5), 4: (4, 5)}
     # Offset 3 is in the second batch: incomplete in partition 1, missing in 2, and without a batch row in 3.
-    assert inspection.across(topic.log, dict.fromkeys(range(5), (3, "another"))) == [0, 1, 3]
-    assert inspection.across(topic.log, dict.fromkeys(range(5), (3, second))) == []
+    assert inspection.find_batch_mismatches(topic.log, dict.fromkeys(range(5), (3, "another"))) == [0, 1, 3]
+    assert inspection.find_batch_mismatches(topic.log, dict.fromkeys(range(5), (3, second))) == []
 
 
 @pytest.mark.long
 def test_latest_table_differences_are_reported_by_key(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     for keys in ("abcd", "ab"):
-        put(topic, *keys)
+        append_records(topic, *keys)
     topic.merge()
     silver = topic.silver.sql()
     lake.spark.sql(f"UPDATE {silver} SET offset = 0 WHERE key = 'a'")
     lake.spark.sql(f"UPDATE {silver} SET tombstone = true WHERE key = 'c'")
     lake.spark.sql(f"DELETE FROM {silver} WHERE key = 'd'")
-    rows_like(
+    append_external_row(
         Path(topic.silver.path or ""), bucket=0, partition=0, key="z", value="1", offset=9, epoch=0, tombstone=False
     )
     verified = topic.verify()
@@ -223,9 +227,9 @@ def test_latest_table_differences_are_reported_by_key(lake: Lake) -> None:
 @pytest.mark.soak
 def test_inconsistent_merge_progress_is_reported(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
-    put(topic, "a")
+    append_records(topic, "a")
     topic.snapshot("s")
-    put(topic, "b")
+    append_records(topic, "b")
     sound = topic.verify()
     assert (sound.problems, sound.keys, sound.commits) == ([], 2, 3), "unmerged records are not a problem"
     silver = topic.silver.sql()
@@ -248,7 +252,7 @@ def test_inconsistent_merge_progress_is_reported(lake: Lake, monkeypatch: pytest
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(restore, "carry_out", cut)
+        patch.setattr(restore, "finish", cut)
         topic.restore("s")
     begun = topic.verify()
     assert begun.problems == ["the operation restore is unfinished; the next write will complete it"]

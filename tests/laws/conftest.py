@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
-from tests.tables import append_notes
+from tests.tables import read_append_metadata
 
 
 @pytest.fixture(autouse=True)
@@ -20,4 +20,4 @@ def never_blind(request: pytest.FixtureRequest) -> Iterator[None]:
     lake: Lake = request.getfixturevalue("lake")
     yield
     logs = [bronze for bronze in Path(lake.root).glob("*/bronze") if bronze.parent.name != "_lakelog"]
-    assert sum(len(append_notes(bronze)) for bronze in logs) > 0, "this test appended nothing"
+    assert sum(len(read_append_metadata(bronze)) for bronze in logs) > 0, "this test appended nothing"

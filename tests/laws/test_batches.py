@@ -15,13 +15,13 @@ from hypothesis import given
 from lakelog.errors import InvalidRecords
 from tests.laws import topics
 from tests.oracle import Model, Record
-from tests.strategies import KINDS, Cut, cuts, dice, few, histories
-from tests.tables import versions
+from tests.strategies import RULE_CASES, Schedule, histories, limit_examples, random_generators, schedules
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake
 
-HEADER = next(kind for kind in KINDS if kind.name == "header")
+HEADER = next(kind for kind in RULE_CASES if kind.name == "header")
 STRICT = {
     "compaction.header.invalid": "reject",
     "tombstone.strict": True,
@@ -41,13 +41,13 @@ BAD: dict[str, tuple[str, dict[str, Any]]] = {
 }
 
 
-def _refused(lake: Lake, examples: int, *, derandomize: bool) -> None:
-    topic = topics.fresh(lake, HEADER, partitions=3, config=STRICT)
+def _assert_rejected(lake: Lake, examples: int, *, derandomize: bool) -> None:
+    topic = topics.create_topic(lake, HEADER, partitions=3, config=STRICT)
     topic.append([{**GOOD, "partition": 1}])
     topic.merge()
 
-    @few(examples, derandomize=derandomize)
-    @given(dice())
+    @limit_examples(examples, derandomize=derandomize)
+    @given(random_generators())
     def law(chance: random.Random) -> None:
         partitions = [chance.randint(0, 2) for _ in range(chance.randint(1, 6))]
         bad = chance.sample(range(len(partitions)), min(len(partitions), chance.randint(1, 3)))
@@ -56,7 +56,7 @@ def _refused(lake: Lake, examples: int, *, derandomize: bool) -> None:
             {**GOOD, "partition": partition, **(BAD[wrong[index]][1] if index in wrong else {})}
             for index, partition in enumerate(partitions)
         ]
-        before, ends = versions(lake.root, topic.name), topic.ends()
+        before, ends = read_versions(lake.root, topic.name), topic.ends()
         with pytest.raises(InvalidRecords) as refused:
             topic.append(records)
         names = {BAD[name][0] for name in wrong.values()}
@@ -64,7 +64,7 @@ def _refused(lake: Lake, examples: int, *, derandomize: bool) -> None:
             name for name in ("INVALID_TIMESTAMP", "INVALID_RECORD", "MESSAGE_TOO_LARGE") if name in names
         )
         assert (refused.value.records, refused.value.count) == (sorted(wrong), len(wrong))
-        assert versions(lake.root, topic.name) == before
+        assert read_versions(lake.root, topic.name) == before
         assert topic.ends() == ends
 
     law()
@@ -73,42 +73,43 @@ def _refused(lake: Lake, examples: int, *, derandomize: bool) -> None:
 
 def test_rejected_batch_changes_no_table(lake: Lake) -> None:
     """A producer can fix the record and resend the batch without checking what was written."""
-    _refused(lake, 6, derandomize=True)
+    _assert_rejected(lake, 6, derandomize=True)
 
 
 @pytest.mark.long
 def test_rejected_batch_changes_no_table_extended(lake: Lake) -> None:
     """The same with many more mixtures of good and bad records."""
-    _refused(lake, 60, derandomize=False)
+    _assert_rejected(lake, 60, derandomize=False)
 
 
-def _follow(lake: Lake, logs: list[list[Record]], cut: Cut) -> None:
-    topic, model = topics.fresh(lake, HEADER, partitions=len(logs)), Model(HEADER.rule)
+def _follow(lake: Lake, logs: list[list[Record]], cut: Schedule) -> None:
+    topic, model = topics.create_topic(lake, HEADER, partitions=len(logs)), Model(HEADER.rule)
     table = f"{lake.root}/{topic.name}/bronze"
     pieces = [cut.pieces(history, partition) for partition, history in enumerate(logs)]
     position = dict.fromkeys(range(len(logs)), 0)
     read: dict[int, list[Any]] = {partition: [] for partition in position}
     commits = [dict(position)]
-    first = version_of_bronze = versions(lake.root, topic.name)["bronze"]
+    first = version_of_bronze = read_versions(lake.root, topic.name)["bronze"]
     for index in range(cut.batches):
         batch = {partition: piece[index] for partition, piece in enumerate(pieces) if piece[index]}
         if not batch:
             continue
-        topic.append(topics.batch(batch, HEADER))
+        topic.append(topics.build_batch(batch, HEADER))
         model.append(batch)
         version_of_bronze += 1
-        assert versions(lake.root, topic.name)["bronze"] == version_of_bronze, "one commit covers all partitions"
+        assert read_versions(lake.root, topic.name)["bronze"] == version_of_bronze, "one commit covers all partitions"
         commits.append({partition: len(model.log.get(partition, [])) for partition in position})
         for partition in position:  # a consumer resumes each partition where it stopped
-            got = topics.log(topic.read(partition=partition, offset=position[partition])).get(partition, [])
+            got = topics.read_log(topic.read(partition=partition, offset=position[partition])).get(partition, [])
             read[partition] += got
             position[partition] = got[-1][0] + 1 if got else position[partition]
         assert position == commits[-1] == topic.ends()
     for partition, records in read.items():
         sent = [
-            (offset, record.key, *topics.seen(record)) for offset, record in enumerate(model.log.get(partition, []))
+            (offset, record.key, *topics.normalize_record(record))
+            for offset, record in enumerate(model.log.get(partition, []))
         ]
-        topics.same(topic, model, {partition: records}, {partition: sent})
+        topics.assert_same(topic, model, {partition: records}, {partition: sent})
     for index, ends in enumerate(commits[1:], 1):  # every table version contains only complete appends
         held = (
             lake.spark.read.format("delta")
@@ -124,7 +125,7 @@ def _follow(lake: Lake, logs: list[list[Record]], cut: Cut) -> None:
     _merge_in_steps(topic, model, commits, cut)
 
 
-def _merge_in_steps(topic: Any, model: Model, commits: list[dict[int, int]], cut: Cut) -> None:
+def _merge_in_steps(topic: Any, model: Model, commits: list[dict[int, int]], cut: Schedule) -> None:
     most = cut.max_records or 3
     at = commits[0]
     while at != commits[-1]:
@@ -136,16 +137,16 @@ def _merge_in_steps(topic: Any, model: Model, commits: list[dict[int, int]], cut
         assert taken == merged.records
         assert sum(before.values()) - sum(at.values()) < most, "rounded up to whole commits, and no further"
         assert merged.remaining == sum(commits[-1].values()) - sum(merged.to_offsets.values())
-        topics.same(topic, model, topics.silver(topic), topics.wanted(model, merged.to_offsets))
+        topics.assert_same(topic, model, topics.read_silver(topic), topics.compute_expected(model, merged.to_offsets))
         at = merged.to_offsets
 
 
 @pytest.mark.long
 def test_batches_are_atomic_and_consumers_miss_nothing(lake: Lake) -> None:
 
-    @few(1)
-    @given(histories(HEADER, count=4, longest=8), cuts(most=4))
-    def law(logs: list[list[Record]], cut: Cut) -> None:
+    @limit_examples(1)
+    @given(histories(HEADER, count=4, longest=8), schedules(most=4))
+    def law(logs: list[list[Record]], cut: Schedule) -> None:
         _follow(lake, logs, cut)
 
     law()
@@ -155,9 +156,9 @@ def test_batches_are_atomic_and_consumers_miss_nothing(lake: Lake) -> None:
 def test_batches_are_atomic_and_consumers_miss_nothing_extended(tries: int, lake: Lake) -> None:
     """The same with more partitions, batch sizes and histories."""
 
-    @few(tries, derandomize=False)
-    @given(histories(HEADER, count=6, longest=12), cuts(most=6))
-    def law(logs: list[list[Record]], cut: Cut) -> None:
+    @limit_examples(tries, derandomize=False)
+    @given(histories(HEADER, count=6, longest=12), schedules(most=6))
+    def law(logs: list[list[Record]], cut: Schedule) -> None:
         _follow(lake, logs, cut)
 
     law()

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING
 import pytest
 from pyspark.sql import functions as F
 
-from lakelog.latest.progress import progress
-from lakelog.log.tail import log_end
-from lakelog.model.positions import missed
+from lakelog.latest.progress import read_progress
+from lakelog.log.tail import read_log_end
+from lakelog.model.positions import would_miss_records
 from tests.conftest import Clock
 from tests.laws import topics
-from tests.laws.test_readers import Held, apply, loaded, shown
+from tests.laws.test_readers import Held, apply, load_state, normalize_state
 from tests.oracle import Model, Record
-from tests.strategies import CODES, KINDS, KINDS_BY_SUITE, Kind, decoded, oldest
+from tests.strategies import CODES, RULE_CASES, RULE_CASES_BY_SUITE, RuleCase, decode_record, make_oldest_record
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -25,13 +25,13 @@ if TYPE_CHECKING:
 HISTORIES, STEPS, DAY = 36, 5, 86_400_000
 
 
-class Cleaned:
+class CleaningHarness:
     """A topic with a history in each partition, and a reference model that is never cleaned."""
 
-    def __init__(self, lake: Lake, clock: Clock, kind: Kind) -> None:
+    def __init__(self, lake: Lake, clock: Clock, kind: RuleCase) -> None:
         config = {"segment.bytes": 14, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": DAY}
         self.kind, self.clock, self.model = kind, clock, Model(kind.rule)
-        self.topic = topics.fresh(lake, kind, partitions=HISTORIES, config=config)
+        self.topic = topics.create_topic(lake, kind, partitions=HISTORIES, config=config)
         self.cleans, self.expired, self.late = Counter[int](), set[int](), set[int]()
         self.held: Held = {}
         self.position: dict[int, int] = {}
@@ -39,20 +39,20 @@ class Cleaned:
     def append(self, dice: random.Random) -> None:
         """Append up to four more records to most partitions."""
         batch: dict[int, list[Record]] = {
-            index: [decoded(dice.randrange(CODES), struct=self.kind.struct) for _ in range(dice.randint(1, 4))]
+            index: [decode_record(dice.randrange(CODES), struct=self.kind.struct) for _ in range(dice.randint(1, 4))]
             for index in range(HISTORIES)
             if dice.random() < 0.8
         }
-        self.topic.append(topics.batch(batch, self.kind))
+        self.topic.append(topics.build_batch(batch, self.kind))
         self.model.append(batch)
 
     def append_late(self) -> None:
         """Append a record with the lowest possible version for every deleted key."""
         batch: dict[int, list[Record]] = {}
-        for (partition, key), row in topics.wanted(self.model).items():
+        for (partition, key), row in topics.compute_expected(self.model).items():
             if row[-1]:
-                batch.setdefault(partition, []).append(oldest(key, struct=self.kind.struct))
-        self.topic.append(topics.batch(batch, self.kind))
+                batch.setdefault(partition, []).append(make_oldest_record(key, struct=self.kind.struct))
+        self.topic.append(topics.build_batch(batch, self.kind))
         self.model.append(batch)
 
     def merge(self) -> None:
@@ -62,7 +62,7 @@ class Cleaned:
 
     def same(self) -> None:
         """Check that the live rows match the model. Deleted keys may still have a tombstone."""
-        rows, wanted = topics.silver(self.topic), topics.wanted(self.model)
+        rows, wanted = topics.read_silver(self.topic), topics.compute_expected(self.model)
         assert {key: row for key, row in rows.items() if not row[-1]} == {
             key: row for key, row in wanted.items() if not row[-1]
         }
@@ -79,30 +79,32 @@ class Cleaned:
             if one.total("expired"):
                 self.expired.add(one.partition)
         left = {(row["partition"], row["offset"]) for row in self.topic.read().select("partition", "offset").collect()}
-        assert {(index, row[0]) for (index, _), row in topics.wanted(self.model).items() if not row[-1]} <= left
+        assert {
+            (index, row[0]) for (index, _), row in topics.compute_expected(self.model).items() if not row[-1]
+        } <= left
         self.same()
 
     def begin_to_read(self) -> None:
         """Bootstrap a consumer from the current latest table."""
         begin = self.topic.bootstrap()
-        self.held, self.position = loaded(begin.rows, self.kind.rule), dict(begin.position.offsets)
+        self.held, self.position = load_state(begin.rows, self.kind.rule), dict(begin.position.offsets)
 
     def read_on(self) -> int:
         """Check a consumer against the model where the log is complete from its position. Count those partitions."""
-        tails = log_end(self.topic.log).tails
+        tails = read_log_end(self.topic.log).tails
         told = {
             index
             for index, tail in tails.items()
-            if not missed(tail.state, self.position[index], versioned=self.topic.log.rule.versioned)
+            if not would_miss_records(tail.state, self.position[index], versioned=self.topic.log.rule.versioned)
         }
-        log = topics.log(self.topic.read().filter(F.col("partition").isin(sorted(told))))
+        log = topics.read_log(self.topic.read().filter(F.col("partition").isin(sorted(told))))
         behind = {index: [one for one in records if one[0] >= self.position[index]] for index, records in log.items()}
         apply(self.model, self.held, behind)
         found, wanted = (
             {key: row for key, row in rows.items() if key[0] in told and not row[-1]}
-            for rows in (shown(self.held), topics.wanted(self.model))
+            for rows in (normalize_state(self.held), topics.compute_expected(self.model))
         )
-        topics.same(self.topic, self.model, found, wanted)
+        topics.assert_same(self.topic, self.model, found, wanted)
         return len(told)
 
     def end(self) -> None:
@@ -117,19 +119,19 @@ class Cleaned:
         self.topic.roll()
         self.clean()
         rows = self.topic.read().select("partition", "offset", "key", "tombstone").collect()
-        live = {place: row[0] for place, row in topics.wanted(self.model).items() if not row[-1]}
+        live = {place: row[0] for place, row in topics.compute_expected(self.model).items() if not row[-1]}
         found = {(row["partition"], bytes(row["key"])): row["offset"] for row in rows if row["key"] is not None}
         assert len(found) == len(rows) and found == live
-        counts = progress(self.topic.log, from_rows=True).controls
+        counts = read_progress(self.topic.log, from_rows=True).controls
         self.late = {index for index, control in counts.items() if control["counts"].get("late_after_delete")}
         assert self.topic.verify().problems == []
 
 
-@pytest.mark.parametrize("kind", KINDS_BY_SUITE)
+@pytest.mark.parametrize("kind", RULE_CASES_BY_SUITE)
 def test_cleaning_random_histories_preserves_the_latest_table(
-    kind: Kind, lake: Lake, clock: Clock, record_property: Callable[[str, object], None]
+    kind: RuleCase, lake: Lake, clock: Clock, record_property: Callable[[str, object], None]
 ) -> None:
-    dice, topic = random.Random(KINDS.index(kind)), Cleaned(lake, clock, kind)
+    dice, topic = random.Random(RULE_CASES.index(kind)), CleaningHarness(lake, clock, kind)
     for step in range(STEPS):
         if step == STEPS // 2:
             topic.begin_to_read()

@@ -13,8 +13,18 @@ from hypothesis import given
 from lakelog.latest import upsert
 from tests.laws import topics
 from tests.oracle import Model, Record
-from tests.strategies import KINDS, SHAPES, Cut, Kind, Shape, cuts, few, histories, shapes
-from tests.tables import versions
+from tests.strategies import (
+    LAYOUTS,
+    RULE_CASES,
+    Layout,
+    RuleCase,
+    Schedule,
+    histories,
+    layouts,
+    limit_examples,
+    schedules,
+)
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -23,12 +33,14 @@ HISTORIES, BESIDE = 200, 20
 COUNTED = ("late", "ignored_deletes", "invalid_versions")
 
 
-def _append_and_merge(topic: Topic, model: Model, kind: Kind, shape: Shape, logs: list[list[Record]], cut: Cut) -> None:
+def _append_and_merge(
+    topic: Topic, model: Model, kind: RuleCase, shape: Layout, logs: list[list[Record]], cut: Schedule
+) -> None:
     pieces = [cut.pieces(history, partition) for partition, history in enumerate(logs)]
     for index in range(cut.batches):
         batch = {partition: piece[index] for partition, piece in enumerate(pieces) if piece[index]}
         if batch:
-            topic.append(topics.batch(batch, kind, shape))
+            topic.append(topics.build_batch(batch, kind, shape))
             model.append(batch)
         if cut.merges[index]:
             topic.merge(max_records=cut.max_records)
@@ -36,50 +48,50 @@ def _append_and_merge(topic: Topic, model: Model, kind: Kind, shape: Shape, logs
         pass
 
 
-def _cut_up(lake: Lake, kind: Kind, shape: Shape, logs: list[list[Record]], cut: Cut) -> Model:
+def _merge_in_pieces(lake: Lake, kind: RuleCase, shape: Layout, logs: list[list[Record]], cut: Schedule) -> Model:
     """Append and merge the histories in pieces. The reference model is unaware of batches and merges."""
-    topic, model = topics.fresh(lake, kind, partitions=len(logs), shape=shape), Model(kind.rule)
+    topic, model = topics.create_topic(lake, kind, partitions=len(logs), shape=shape), Model(kind.rule)
     _append_and_merge(topic, model, kind, shape, logs, cut)
-    _as_the_model_says(lake, topic, shape, model)
+    _assert_matches_model(lake, topic, shape, model)
     return model
 
 
-def _in_one_go(lake: Lake, kind: Kind, shape: Shape, logs: list[list[Record]], model: Model) -> None:
-    topic = topics.fresh(lake, kind, partitions=len(logs), shape=shape)
+def _merge_at_once(lake: Lake, kind: RuleCase, shape: Layout, logs: list[list[Record]], model: Model) -> None:
+    topic = topics.create_topic(lake, kind, partitions=len(logs), shape=shape)
     if any(logs):
-        topic.append(topics.batch(dict(enumerate(logs)), kind, shape))
+        topic.append(topics.build_batch(dict(enumerate(logs)), kind, shape))
     topic.merge()
-    _as_the_model_says(lake, topic, shape, model)
+    _assert_matches_model(lake, topic, shape, model)
 
 
-def _as_the_model_says(lake: Lake, topic: Topic, shape: Shape, model: Model) -> None:
-    topics.same(topic, model, topics.silver(topic, shape=shape), topics.wanted(model))
+def _assert_matches_model(lake: Lake, topic: Topic, shape: Layout, model: Model) -> None:
+    topics.assert_same(topic, model, topics.read_silver(topic, shape=shape), topics.compute_expected(model))
     counts = topic.status().counts
     assert {name: counts[name] for name in COUNTED} == model.counts(), (
         "the counts of losing records do not depend on scheduling either"
     )
-    before = versions(lake.root, topic.name)
+    before = read_versions(lake.root, topic.name)
     again = topic.merge()
     assert (again.records, again.version) == (0, None)
-    assert versions(lake.root, topic.name) == before, "a merge without new records writes nothing"
+    assert read_versions(lake.root, topic.name) == before, "a merge without new records writes nothing"
 
 
-def _written(patch: pytest.MonkeyPatch, shape: Shape) -> None:
+def _force_write_path(patch: pytest.MonkeyPatch, shape: Layout) -> None:
     """Force the shape's write path, regardless of how much of the table a merge changes."""
-    patch.setattr(upsert, "MOSTLY", 0 if shape.overwrites else 10)
+    patch.setattr(upsert, "OVERWRITE_THRESHOLD", 0 if shape.overwrites else 10)
 
 
-@pytest.mark.parametrize(("kind", "shape"), zip(KINDS, SHAPES, strict=True), ids=str)
+@pytest.mark.parametrize(("kind", "shape"), zip(RULE_CASES, LAYOUTS, strict=True), ids=str)
 def test_latest_table_has_each_keys_winner(
-    kind: Kind, shape: Shape, lake: Lake, monkeypatch: pytest.MonkeyPatch
+    kind: RuleCase, shape: Layout, lake: Lake, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The result is independent of when the jobs ran and how the records were batched."""
-    _written(monkeypatch, shape)
+    _force_write_path(monkeypatch, shape)
 
-    @few(1)
-    @given(histories(kind, count=HISTORIES, beside=BESIDE), cuts(most=3))
-    def law(logs: list[list[Record]], cut: Cut) -> None:
-        _cut_up(lake, kind, shape, logs, cut)
+    @limit_examples(1)
+    @given(histories(kind, count=HISTORIES, beside=BESIDE), schedules(most=3))
+    def law(logs: list[list[Record]], cut: Schedule) -> None:
+        _merge_in_pieces(lake, kind, shape, logs, cut)
 
     law()
 
@@ -87,37 +99,37 @@ def test_latest_table_has_each_keys_winner(
 @pytest.mark.parametrize(
     ("tries", "kind"),
     [
-        *[pytest.param(1, kind, marks=pytest.mark.long, id=f"{kind}-1") for kind in KINDS[::2]],
-        *[pytest.param(3, kind, marks=pytest.mark.soak, id=f"{kind}-3") for kind in KINDS],
+        *[pytest.param(1, kind, marks=pytest.mark.long, id=f"{kind}-1") for kind in RULE_CASES[::2]],
+        *[pytest.param(3, kind, marks=pytest.mark.soak, id=f"{kind}-3") for kind in RULE_CASES],
     ],
 )
 def test_latest_table_has_each_keys_winner_extended(
-    tries: int, kind: Kind, lake: Lake, monkeypatch: pytest.MonkeyPatch
+    tries: int, kind: RuleCase, lake: Lake, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Rare ties, batch boundaries and shapes need many examples. A failure prints its seed."""
 
-    @few(tries, derandomize=False)
-    @given(histories(kind, count=300, longest=14, beside=30), cuts(most=5), shapes())
-    def law(logs: list[list[Record]], cut: Cut, shape: Shape) -> None:
-        _written(monkeypatch, shape)
-        _in_one_go(lake, kind, shape, logs, _cut_up(lake, kind, shape, logs, cut))
+    @limit_examples(tries, derandomize=False)
+    @given(histories(kind, count=300, longest=14, beside=30), schedules(most=5), layouts())
+    def law(logs: list[list[Record]], cut: Schedule, shape: Layout) -> None:
+        _force_write_path(monkeypatch, shape)
+        _merge_at_once(lake, kind, shape, logs, _merge_in_pieces(lake, kind, shape, logs, cut))
 
     law()
 
 
 def test_redelivered_batch_changes_no_value(lake: Lake) -> None:
     """Without a token, a redelivery adds new records. On equal versions the later copy wins."""
-    kind = next(kind for kind in KINDS if kind.name == "header")
+    kind = next(kind for kind in RULE_CASES if kind.name == "header")
 
-    @few(1)
+    @limit_examples(1)
     @given(histories(kind, count=60, beside=BESIDE))
     def law(logs: list[list[Record]]) -> None:
-        topic, model = topics.fresh(lake, kind, partitions=len(logs)), Model(kind.rule)
+        topic, model = topics.create_topic(lake, kind, partitions=len(logs)), Model(kind.rule)
         for _again in range(2):
             model.append(dict(enumerate(logs)))
-            topic.append(topics.batch(dict(enumerate(logs)), kind))
+            topic.append(topics.build_batch(dict(enumerate(logs)), kind))
             topic.merge()
-        topics.same(topic, model, topics.silver(topic), topics.wanted(model))
+        topics.assert_same(topic, model, topics.read_silver(topic), topics.compute_expected(model))
 
     law()
 
@@ -126,7 +138,7 @@ def test_reference_model_follows_the_rules() -> None:
     """A versioned record beats a later unversioned one, and a barrier beats both."""
     versioned, plain = Record(b"a", b"1", 0, (("seq", (5).to_bytes(8, "big")),)), Record(b"a", b"2", 0)
     delete = Record(b"a", None, 0)
-    kinds = {kind.name: kind.rule for kind in KINDS}
+    kinds = {kind.name: kind.rule for kind in RULE_CASES}
     for name, winner in (("offset", 2), ("header", 0), ("header-barriers", 2), ("timestamp", 2)):
         model = Model(kinds[name])
         model.append({0: [versioned, plain, delete]})

@@ -14,7 +14,7 @@ from hypothesis import given
 from lakelog import OffsetOutOfRange, Position
 from tests.laws import topics
 from tests.oracle import Model, Record, Rule
-from tests.strategies import KINDS, Kind, dice, few, histories
+from tests.strategies import RULE_CASES, RuleCase, histories, limit_examples, random_generators
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -32,14 +32,14 @@ def apply(model: Model, held: Held, log: dict[int, list[tuple[Any, ...]]]) -> No
                 held[partition, key] = (offset, record)
 
 
-def loaded(rows: Any, rule: Rule) -> Held:
+def load_state(rows: Any, rule: Rule) -> Held:
     """Convert table rows to consumer state, giving remembered versions the header or value the model needs."""
     versions = {
         (row["partition"], bytes(row["key"])): row["version"]
         for row in rows.select("partition", "key", "version").collect()
     }
     found = {}
-    for place, (offset, value, timestamp, headers, tombstone) in topics.stored(rows).items():
+    for place, (offset, value, timestamp, headers, tombstone) in topics.collect_latest(rows).items():
         version = versions[place]
         if tombstone and value is None and not headers and version is not None:
             if rule.strategy == "header":
@@ -50,16 +50,16 @@ def loaded(rows: Any, rule: Rule) -> Held:
     return found
 
 
-def shown(held: Held) -> dict[Any, Any]:
-    return {key: (offset, *topics.seen(record)) for key, (offset, record) in held.items()}
+def normalize_state(held: Held) -> dict[Any, Any]:
+    return {key: (offset, *topics.normalize_record(record)) for key, (offset, record) in held.items()}
 
 
-def caught_up(topic: Topic, model: Model, held: Held, position: Position, most: int | None) -> Held:
+def catch_up(topic: Topic, model: Model, held: Held, position: Position, most: int | None) -> Held:
     """Read the log from a position in batches and return the state, serializing the position after each batch."""
     batches = [topic.read(since=position)] if most is None else topic.follow(position, max_records=most)
     for batch in batches:
         assert batch.position == position
-        log = topics.log(batch.records)
+        log = topics.read_log(batch.records)
         for index, records in log.items():
             assert all(position.offsets[index] <= record[0] < batch.next.offsets[index] for record in records)
         apply(model, held, log)
@@ -68,9 +68,9 @@ def caught_up(topic: Topic, model: Model, held: Held, position: Position, most: 
     return held
 
 
-def _snapshot_and_tail(lake: Lake, kind: Kind, logs: list[list[Record]], chance: random.Random) -> None:
+def _check_snapshot_and_tail(lake: Lake, kind: RuleCase, logs: list[list[Record]], chance: random.Random) -> None:
     topic, model = (
-        topics.fresh(
+        topics.create_topic(
             lake,
             kind,
             partitions=len(logs),
@@ -90,13 +90,13 @@ def _snapshot_and_tail(lake: Lake, kind: Kind, logs: list[list[Record]], chance:
         }
         batch = {partition: records for partition, records in batch.items() if records}
         if batch:
-            topic.append(topics.batch(batch, kind))
+            topic.append(topics.build_batch(batch, kind))
             model.append(batch)
         if chance.random() < 0.6:
             topic.merge()
         # A consumer that keeps up sees every record, even if the log is truncated behind it.
         fetched = topic.read(since=position)
-        log = topics.log(fetched.records)
+        log = topics.read_log(fetched.records)
         for index, records in log.items():
             seen.setdefault(index, []).extend(records)
         apply(model, keeping_up, log)
@@ -107,13 +107,13 @@ def _snapshot_and_tail(lake: Lake, kind: Kind, logs: list[list[Record]], chance:
         if step and chance.random() < 0.7:
             topic.roll()
             cleaned += topic.clean().records
-    wanted = topics.wanted(model)
+    wanted = topics.compute_expected(model)
     everything = {
-        index: [(offset, record.key, *topics.seen(record)) for offset, record in enumerate(records)]
+        index: [(offset, record.key, *topics.normalize_record(record)) for offset, record in enumerate(records)]
         for index, records in model.log.items()
     }
-    topics.same(topic, model, seen, {index: records for index, records in everything.items() if records})
-    topics.same(topic, model, shown(keeping_up), wanted)
+    topics.assert_same(topic, model, seen, {index: records for index, records in everything.items() if records})
+    topics.assert_same(topic, model, normalize_state(keeping_up), wanted)
     starts = topic.start().offsets
     for name, ends in taken:
         cut = any(ends[index] < start for index, start in starts.items())
@@ -122,16 +122,21 @@ def _snapshot_and_tail(lake: Lake, kind: Kind, logs: list[list[Record]], chance:
         if not cut and not missed:
             begin = topic.bootstrap(name)
             assert begin.position.offsets == ends
-            held = caught_up(topic, model, loaded(begin.rows, kind.rule), begin.position, chance.choice([None, 3, 50]))
-            topics.same(topic, model, shown(held), wanted)
+            held = catch_up(
+                topic, model, load_state(begin.rows, kind.rule), begin.position, chance.choice([None, 3, 50])
+            )
+            topics.assert_same(topic, model, normalize_state(held), wanted)
         else:
             with pytest.raises(OffsetOutOfRange):
                 topic.bootstrap(name)
             with pytest.raises(OffsetOutOfRange, match="Load the snapshot s" if not cleaned else None):
                 topic.read(since=Position(ends, 0))
     begin = topic.bootstrap()
-    topics.same(
-        topic, model, shown(caught_up(topic, model, loaded(begin.rows, kind.rule), begin.position, None)), wanted
+    topics.assert_same(
+        topic,
+        model,
+        normalize_state(catch_up(topic, model, load_state(begin.rows, kind.rule), begin.position, None)),
+        wanted,
     )
     verified = topic.verify()
     assert verified.problems == []
@@ -140,27 +145,27 @@ def _snapshot_and_tail(lake: Lake, kind: Kind, logs: list[list[Record]], chance:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "kind", [kind for kind in KINDS if kind.name in ("offset", "header-barriers", "column")], ids=str
+    "kind", [kind for kind in RULE_CASES if kind.name in ("offset", "header-barriers", "column")], ids=str
 )
-def test_snapshot_plus_log_equals_latest_table(kind: Kind, lake: Lake) -> None:
+def test_snapshot_plus_log_equals_latest_table(kind: RuleCase, lake: Lake) -> None:
     """A consumer can start at any snapshot, pause and resume. It either converges or is told what to load."""
 
-    @few(1)
-    @given(histories(kind, count=40, longest=8, beside=10), dice())
+    @limit_examples(1)
+    @given(histories(kind, count=40, longest=8, beside=10), random_generators())
     def law(logs: list[list[Record]], chance: random.Random) -> None:
-        _snapshot_and_tail(lake, kind, logs, chance)
+        _check_snapshot_and_tail(lake, kind, logs, chance)
 
     law()
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("kind", KINDS, ids=str)
-def test_snapshot_plus_log_equals_latest_table_extended(kind: Kind, lake: Lake) -> None:
+@pytest.mark.parametrize("kind", RULE_CASES, ids=str)
+def test_snapshot_plus_log_equals_latest_table_extended(kind: RuleCase, lake: Lake) -> None:
     """The same with more histories, batch sizes and truncations."""
 
-    @few(2, derandomize=False)
-    @given(histories(kind, count=80, longest=12, beside=20), dice())
+    @limit_examples(2, derandomize=False)
+    @given(histories(kind, count=80, longest=12, beside=20), random_generators())
     def law(logs: list[list[Record]], chance: random.Random) -> None:
-        _snapshot_and_tail(lake, kind, logs, chance)
+        _check_snapshot_and_tail(lake, kind, logs, chance)
 
     law()

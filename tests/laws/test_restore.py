@@ -11,20 +11,20 @@ from hypothesis import given
 from lakelog.errors import LogIncomplete, OffsetOutOfRange
 from tests.laws import topics
 from tests.oracle import Model, Record
-from tests.strategies import KINDS, Kind, dice, few, histories
+from tests.strategies import RULE_CASES, RuleCase, histories, limit_examples, random_generators
 
 if TYPE_CHECKING:
     from lakelog import Lake
 
 
-class Past:
+class RestoreHarness:
     """A topic and a reference model that stores its log and each snapshot's end offsets and rows."""
 
-    def __init__(self, lake: Lake, kind: Kind, logs: list[list[Record]]) -> None:
+    def __init__(self, lake: Lake, kind: RuleCase, logs: list[list[Record]]) -> None:
         config = {"segment.bytes": 100, "min.cleanable.dirty.ratio": 0}
         self.kind, self.topic, self.model = (
             kind,
-            topics.fresh(lake, kind, partitions=len(logs), config=config),
+            topics.create_topic(lake, kind, partitions=len(logs), config=config),
             Model(kind.rule),
         )
         self.cleaned = False
@@ -39,15 +39,15 @@ class Past:
             if count:
                 batch[partition], self.left[partition] = records[:count], records[count:]
         if batch:
-            self.topic.append(topics.batch(batch, self.kind))
+            self.topic.append(topics.build_batch(batch, self.kind))
             self.model.append(batch)
 
     def snapshot(self) -> None:
         name = f"s{len(self.taken)}"
         taken = self.topic.snapshot(name, keep="9 days")
-        self.taken[name] = (taken.ends, topics.silver(self.topic, taken.version))
+        self.taken[name] = (taken.ends, topics.read_silver(self.topic, taken.version))
         self.logs[name] = {partition: list(records) for partition, records in self.model.log.items()}
-        topics.same(self.topic, self.model, self.taken[name][1], topics.wanted(self.model, taken.ends))
+        topics.assert_same(self.topic, self.model, self.taken[name][1], topics.compute_expected(self.model, taken.ends))
 
     def restore(self, name: str, mode: str) -> None:
         ends, rows = self.taken[name]
@@ -65,7 +65,7 @@ class Past:
             )
             return
         status = self.topic.status()
-        assert topics.silver(self.topic) == rows, "the rows match the snapshot"
+        assert topics.read_silver(self.topic) == rows, "the rows match the snapshot"
         assert {part.partition: part.merged_offset for part in status.partitions} == ends, "the progress matches too"
         if mode == "keep":
             assert (status.epoch, self.topic.ends()) == (epoch, log_ends)
@@ -82,11 +82,11 @@ class Past:
 
     def merge(self) -> None:
         self.topic.merge()
-        topics.same(self.topic, self.model, topics.silver(self.topic), topics.wanted(self.model))
+        topics.assert_same(self.topic, self.model, topics.read_silver(self.topic), topics.compute_expected(self.model))
 
 
-def _law(lake: Lake, kind: Kind, logs: list[list[Record]], chance: random.Random, steps: int) -> None:
-    past = Past(lake, kind, logs)
+def _check_restore(lake: Lake, kind: RuleCase, logs: list[list[Record]], chance: random.Random, steps: int) -> None:
+    past = RestoreHarness(lake, kind, logs)
     past.append(chance)
     past.snapshot()
     for _ in range(steps):
@@ -108,22 +108,22 @@ def _law(lake: Lake, kind: Kind, logs: list[list[Record]], chance: random.Random
 
 @pytest.mark.long
 def test_restore_matches_snapshot_and_writes_continue(lake: Lake) -> None:
-    kind = next(kind for kind in KINDS if kind.name == "header")
+    kind = next(kind for kind in RULE_CASES if kind.name == "header")
 
-    @few(1)
-    @given(histories(kind, count=8, longest=10, beside=4), dice())
+    @limit_examples(1)
+    @given(histories(kind, count=8, longest=10, beside=4), random_generators())
     def law(logs: list[list[Record]], chance: random.Random) -> None:
-        _law(lake, kind, logs, chance, 2)
+        _check_restore(lake, kind, logs, chance, 2)
 
     law()
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("kind", KINDS, ids=str)
-def test_restore_matches_snapshot_and_writes_continue_extended(kind: Kind, lake: Lake) -> None:
-    @few(1, derandomize=False)
-    @given(histories(kind, count=12, longest=14, beside=4), dice())
+@pytest.mark.parametrize("kind", RULE_CASES, ids=str)
+def test_restore_matches_snapshot_and_writes_continue_extended(kind: RuleCase, lake: Lake) -> None:
+    @limit_examples(1, derandomize=False)
+    @given(histories(kind, count=12, longest=14, beside=4), random_generators())
     def law(logs: list[list[Record]], chance: random.Random) -> None:
-        _law(lake, kind, logs, chance, 6)
+        _check_restore(lake, kind, logs, chance, 6)
 
     law()

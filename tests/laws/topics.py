@@ -6,18 +6,18 @@ import itertools
 from typing import TYPE_CHECKING, Any
 
 from tests.oracle import Model, Record
-from tests.strategies import Kind, Shape
+from tests.strategies import Layout, RuleCase
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
 
 _names = itertools.count(1)
 Winners = dict[tuple[int, bytes], tuple[int, Record]]
-PLAIN = Shape()
+PLAIN = Layout()
 
 
-def fresh(
-    lake: Lake, kind: Kind, *, partitions: int, shape: Shape = PLAIN, config: dict[str, Any] | None = None
+def create_topic(
+    lake: Lake, kind: RuleCase, *, partitions: int, shape: Layout = PLAIN, config: dict[str, Any] | None = None
 ) -> Topic:
     """Create a topic with the given rule and shape."""
     settings = {**kind.config, **shape.config, **(config or {})}
@@ -26,79 +26,79 @@ def fresh(
     )
 
 
-def _json(octets: bytes | None) -> Any:
+def _encode_bytes(octets: bytes | None) -> Any:
     return None if octets is None else {"hex": octets.hex()}
 
 
-def ndjson(record: Record, partition: int, kind: Kind, shape: Shape) -> dict[str, Any]:
+def to_ndjson(record: Record, partition: int, kind: RuleCase, shape: Layout) -> dict[str, Any]:
     """Convert a record to its NDJSON form."""
     value = record.value
     if kind.struct:
         value = None if value is None else {"v": value[0], "w": value[1]}
     else:
-        value = _json(value)
+        value = _encode_bytes(value)
     return {
         "key": shape.typed(record.key),
         "value": value,
         "timestamp": record.timestamp,
         "partition": partition,
         "tombstone": record.tombstone,
-        "headers": [[name, _json(octets)] for name, octets in record.headers],
+        "headers": [[name, _encode_bytes(octets)] for name, octets in record.headers],
     }
 
 
-def batch(pieces: dict[int, list[Record]], kind: Kind, shape: Shape = PLAIN) -> list[dict[str, Any]]:
+def build_batch(pieces: dict[int, list[Record]], kind: RuleCase, shape: Layout = PLAIN) -> list[dict[str, Any]]:
     """Combine the records of several partitions into one request."""
-    return [ndjson(record, partition, kind, shape) for partition, piece in pieces.items() for record in piece]
+    return [to_ndjson(record, partition, kind, shape) for partition, piece in pieces.items() for record in piece]
 
 
-def _octets(value: Any) -> Any:
+def _normalize_value(value: Any) -> Any:
     if isinstance(value, (bytearray, bytes)):
         return bytes(value)
     return tuple(value) if value is not None else None
 
 
-def _shown(row: Any) -> tuple[Any, ...]:
-    headers = tuple((header["key"], _octets(header["value"])) for header in row["headers"] or [])
-    return (_octets(row["value"]), row["ms"], headers, row["tombstone"])
+def _normalize_row(row: Any) -> tuple[Any, ...]:
+    headers = tuple((header["key"], _normalize_value(header["value"])) for header in row["headers"] or [])
+    return (_normalize_value(row["value"]), row["ms"], headers, row["tombstone"])
 
 
-def seen(record: Record) -> tuple[Any, ...]:
+def normalize_record(record: Record) -> tuple[Any, ...]:
     """Return a record as it would be stored. A null value sets the tombstone flag."""
     return (record.value, record.timestamp, record.headers, record.deletes)
 
 
-def silver(topic: Topic, at: int | None = None, shape: Shape = PLAIN) -> dict[tuple[int, bytes], tuple[Any, ...]]:
+def read_silver(topic: Topic, at: int | None = None, shape: Layout = PLAIN) -> dict[tuple[int, bytes], tuple[Any, ...]]:
     """Map (partition, key) to (offset, value, timestamp, headers, tombstone). Fail on duplicate keys."""
-    return stored(topic.rows(at), shape)
+    return collect_latest(topic.rows(at), shape)
 
 
-def stored(frame: Any, shape: Shape = PLAIN) -> dict[tuple[int, bytes], tuple[Any, ...]]:
-    """Convert a DataFrame of latest-table rows to the format of `silver`."""
+def collect_latest(frame: Any, shape: Layout = PLAIN) -> dict[tuple[int, bytes], tuple[Any, ...]]:
+    """Convert a DataFrame of latest-table rows to the format of `read_silver`."""
     from pyspark.sql import functions as F
 
     rows = frame.withColumn("ms", F.unix_millis("timestamp")).collect()
-    found = {(row["partition"], shape.plain(row["key"])): (row["offset"], *_shown(row)) for row in rows}
+    found = {(row["partition"], shape.plain(row["key"])): (row["offset"], *_normalize_row(row)) for row in rows}
     assert len(found) == len(rows), "silver holds one row per partition and key"
     return found
 
 
-def wanted(model: Model, ends: dict[int, int] | None = None) -> dict[tuple[int, bytes], tuple[Any, ...]]:
-    """Return the model's latest table in the format of `silver`."""
-    return {key: (offset, *seen(record)) for key, (offset, record) in model.latest(ends).items()}
+def compute_expected(model: Model, ends: dict[int, int] | None = None) -> dict[tuple[int, bytes], tuple[Any, ...]]:
+    """Return the model's latest table in the format of `read_silver`."""
+    return {key: (offset, *normalize_record(record)) for key, (offset, record) in model.latest(ends).items()}
 
 
-def log(frame: Any) -> dict[int, list[tuple[Any, ...]]]:
+def read_log(frame: Any) -> dict[int, list[tuple[Any, ...]]]:
     """List each partition's records as (offset, key, value, timestamp, headers, tombstone), in DataFrame order."""
     from pyspark.sql import functions as F
 
     found: dict[int, list[tuple[Any, ...]]] = {}
     for row in frame.withColumn("ms", F.unix_millis("timestamp")).collect():
-        found.setdefault(row["partition"], []).append((row["offset"], bytes(row["key"]), *_shown(row)))
+        found.setdefault(row["partition"], []).append((row["offset"], bytes(row["key"]), *_normalize_row(row)))
     return found
 
 
-def same(topic: Topic, model: Model, actual: dict[Any, Any], expected: dict[Any, Any]) -> None:
+def assert_same(topic: Topic, model: Model, actual: dict[Any, Any], expected: dict[Any, Any]) -> None:
     """Assert equality. On failure, show the history of the first differing key or partition as a reproducer."""
     if actual == expected:
         return

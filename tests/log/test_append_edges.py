@@ -13,7 +13,7 @@ from pyarrow import parquet
 
 from lakelog.errors import InvalidConfig, InvalidRecords, Refused
 from lakelog.log import append as append_module
-from tests.tables import versions, write
+from tests.tables import read_versions, write_lines
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -46,7 +46,7 @@ def test_file_replaced_after_validation_is_rejected(
         ]
     )
     parquet.write_table(pyarrow.table(full, schema=schema), path)
-    before = versions(lake.root, "swapped")
+    before = read_versions(lake.root, "swapped")
     write_batch = append_module.bronze.append
 
     def swap_first(*given: Any, **more: Any) -> Any:
@@ -57,7 +57,7 @@ def test_file_replaced_after_validation_is_rejected(
     with pytest.raises(Refused, match="source changed during the append") as caught:
         topic.append(str(path))
     assert caught.value.name == "SOURCE_CHANGED"
-    assert versions(lake.root, "swapped") == before
+    assert read_versions(lake.root, "swapped") == before
 
 
 def test_conditional_file_records_are_written_as_validated(
@@ -138,7 +138,7 @@ def test_field_names_allow_other_special_characters(lake: Lake, tmp_path: Path) 
     topic = lake.create_topic("names", key="`k.k` STRING", value=ddl)
     record = {"key": {"k.k": "1"}, "value": dict.fromkeys(names, "x")}
     topic.append([record])
-    topic.append(write(tmp_path / "a.ndjson", json.dumps(record | {"key": {"k.k": "2"}}, ensure_ascii=False)))
+    topic.append(write_lines(tmp_path / "a.ndjson", json.dumps(record | {"key": {"k.k": "2"}}, ensure_ascii=False)))
     parquet.write_table(pyarrow.table({"k.k": ["3"], **dict.fromkeys(names, ["x"])}), tmp_path / "a.parquet")
     topic.append(str(tmp_path / "a.parquet"))
     topic.merge()
@@ -147,7 +147,7 @@ def test_field_names_allow_other_special_characters(lake: Lake, tmp_path: Path) 
 
 def test_invalid_hex_and_all_null_keys_are_rejected(lake: Lake) -> None:
     topic = lake.create_topic("octets", key="a STRING, b STRUCT<c: INT>", value="BINARY")
-    before = versions(lake.root, "octets")
+    before = read_versions(lake.root, "octets")
     good = {"a": "x"}
     wrong: list[tuple[dict[str, Any], str]] = [
         ({"key": good, "value": {"hex": "abc"}}, "value should be binary"),
@@ -158,7 +158,7 @@ def test_invalid_hex_and_all_null_keys_are_rejected(lake: Lake) -> None:
     ]
     with pytest.raises(InvalidRecords) as caught:
         topic.append([record for record, _ in wrong])
-    assert versions(lake.root, "octets") == before
+    assert read_versions(lake.root, "octets") == before
     assert [word in problem["reason"] for problem, (_, word) in zip(caught.value.problems, wrong, strict=True)] == [
         True
     ] * len(wrong)
@@ -168,14 +168,14 @@ def test_invalid_hex_and_all_null_keys_are_rejected(lake: Lake) -> None:
 
 def test_out_of_range_dataframe_timestamps_are_rejected(lake: Lake) -> None:
     topic = lake.create_topic("years", key="STRING", value="STRING")
-    before = versions(lake.root, "years")
+    before = read_versions(lake.root, "years")
     frame = lake.spark.sql(
         "SELECT 'k' AS key, 'v' AS value, stack(3, TIMESTAMP '2020-01-01', TIMESTAMP '9999-12-31' + INTERVAL 1 DAY,"
         " TIMESTAMP '0001-01-01' - INTERVAL 1 SECOND) AS timestamp"
     )
     with pytest.raises(InvalidRecords) as caught:
         topic.append(frame)
-    assert (caught.value.name, caught.value.records, versions(lake.root, "years")) == (
+    assert (caught.value.name, caught.value.records, read_versions(lake.root, "years")) == (
         "INVALID_TIMESTAMP",
         [1, 2],
         before,

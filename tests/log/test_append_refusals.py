@@ -11,7 +11,7 @@ import pytest
 from lakelog import Lake
 from lakelog.errors import Invalid, InvalidConfig, InvalidRecords, InvalidRequest, LakelogError, NotFound, TopicNotFound
 from tests.conftest import NOON
-from tests.tables import versions, write
+from tests.tables import read_versions, write_lines
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -29,17 +29,17 @@ def text(house: Lake) -> Topic:
     return topic
 
 
-def _refuses(
+def _assert_rejected(
     topic: Topic, action: Callable[[], Any], kind: type[LakelogError], *words: str, name: str | None = None
 ) -> Any:
     """Assert that the action raises the error, the message contains all the words, and no table changed."""
-    before = versions(topic.root, topic.name)
+    before = read_versions(topic.root, topic.name)
     with pytest.raises(kind) as refused:
         action()
     for word in words:
         assert word in str(refused.value), f"{word!r} is missing in: {refused.value}"
     assert name is None or refused.value.name == name
-    assert versions(topic.root, topic.name) == before
+    assert read_versions(topic.root, topic.name) == before
     return refused.value
 
 
@@ -73,7 +73,7 @@ BAD_LINES = {
 def test_bad_line_is_reported_by_file_and_line(bad: str, text: Topic, tmp_path: Path) -> None:
     """Blank lines count, so the line number matches an editor's."""
     line, name, word = BAD_LINES[bad]
-    path = write(
+    path = write_lines(
         tmp_path / "batch.ndjson",
         '{"key": "a", "value": "x"}',
         "",
@@ -81,14 +81,14 @@ def test_bad_line_is_reported_by_file_and_line(bad: str, text: Topic, tmp_path: 
         line,
         '{"key": "c", "value": "z"}',
     )
-    error = _refuses(text, lambda: text.append(path), InvalidRecords, "batch.ndjson", "line 4", word, name=name)
+    error = _assert_rejected(text, lambda: text.append(path), InvalidRecords, "batch.ndjson", "line 4", word, name=name)
     assert (error.records, error.count) == ([2], 1)
     assert (error.problems[0]["line"], Path(error.problems[0]["file"]).name) == (4, "batch.ndjson")
 
 
 def test_bad_records_are_counted_and_first_twenty_listed(text: Topic) -> None:
     records = [{"key": None if index % 2 else "k", "value": "v"} for index in range(60)]
-    error = _refuses(text, lambda: text.append(records), InvalidRecords, "29 more")
+    error = _assert_rejected(text, lambda: text.append(records), InvalidRecords, "29 more")
     assert (error.records, error.count) == (list(range(1, 41, 2)), 30)
 
 
@@ -96,10 +96,10 @@ def test_line_number_is_correct_in_a_split_file(text: Topic, spark: SparkSession
     """The file name also contains characters that Spark could mistake for a glob."""
     lines = ['{"key": "k", "value": "v"}'] * 500
     lines[371] = '{"key": "k", "value": broken}'
-    path = write(tmp_path / "long[1].ndjson", *lines)
+    path = write_lines(tmp_path / "long[1].ndjson", *lines)
     spark.conf.set("spark.sql.files.maxPartitionBytes", "2000")
     try:
-        error = _refuses(text, lambda: text.append(path), InvalidRecords, "long[1].ndjson, line 372")
+        error = _assert_rejected(text, lambda: text.append(path), InvalidRecords, "long[1].ndjson, line 372")
     finally:
         spark.conf.unset("spark.sql.files.maxPartitionBytes")
     assert error.records == [371]
@@ -111,29 +111,29 @@ def test_line_number_is_correct_in_a_split_file(text: Topic, spark: SparkSession
 def test_unknown_column_is_rejected_with_a_suggestion(text: Topic, spark: SparkSession) -> None:
     """A misspelled column would otherwise be dropped silently."""
     frame = spark.sql("SELECT 'a' AS key, 'b' AS value, true AS tombstoned")
-    _refuses(text, lambda: text.append(frame), InvalidRequest, "tombstoned", "Did you mean tombstone?")
+    _assert_rejected(text, lambda: text.append(frame), InvalidRequest, "tombstoned", "Did you mean tombstone?")
 
 
 def test_column_of_wrong_type_is_rejected(text: Topic, spark: SparkSession) -> None:
     """Lossy casts are never applied."""
-    _refuses(
+    _assert_rejected(
         text, lambda: text.append(spark.sql("SELECT 'a' AS key, 5 AS value")), InvalidRequest, "value", "int", "string"
     )
 
 
 def test_dataframe_without_key_is_rejected(text: Topic, spark: SparkSession) -> None:
     """Every record of a compacted topic has a key."""
-    _refuses(text, lambda: text.append(spark.sql("SELECT 'b' AS value")), InvalidRequest, "key")
+    _assert_rejected(text, lambda: text.append(spark.sql("SELECT 'b' AS value")), InvalidRequest, "key")
 
 
 @pytest.mark.parametrize("ending", ["csv", "parquet"])
 def test_file_without_key_column_is_rejected(ending: str, text: Topic, spark: SparkSession, tmp_path: Path) -> None:
     path = tmp_path / f"batch.{ending}"
     if ending == "csv":
-        write(path, "value", "x")
+        write_lines(path, "value", "x")
     else:
         spark.sql("SELECT 'x' AS value").write.parquet(str(path))
-    _refuses(text, lambda: text.append(str(path)), InvalidRequest, "key")
+    _assert_rejected(text, lambda: text.append(str(path)), InvalidRequest, "key")
 
 
 def test_null_key_is_reported_by_position(text: Topic, spark: SparkSession) -> None:
@@ -141,24 +141,28 @@ def test_null_key_is_reported_by_position(text: Topic, spark: SparkSession) -> N
     frame = spark.createDataFrame(
         [("a", "1"), ("b", "2"), (None, "3"), ("c", "4")], "key STRING, value STRING"
     ).coalesce(1)
-    assert _refuses(text, lambda: text.append(frame), InvalidRecords, "key", name="INVALID_RECORD").records == [2]
+    assert _assert_rejected(text, lambda: text.append(frame), InvalidRecords, "key", name="INVALID_RECORD").records == [
+        2
+    ]
 
 
 def test_missing_file_or_unknown_format_is_rejected(text: Topic, tmp_path: Path) -> None:
-    _refuses(text, lambda: text.append(str(tmp_path / "absent.ndjson")), LakelogError, "absent.ndjson")
-    _refuses(text, lambda: text.append(write(tmp_path / "batch.xml", "<x/>")), InvalidRequest, "batch.xml", "ndjson")
-    _refuses(text, lambda: text.append([]) and text.append([1]), InvalidRequest)  # type: ignore[list-item]
+    _assert_rejected(text, lambda: text.append(str(tmp_path / "absent.ndjson")), LakelogError, "absent.ndjson")
+    _assert_rejected(
+        text, lambda: text.append(write_lines(tmp_path / "batch.xml", "<x/>")), InvalidRequest, "batch.xml", "ndjson"
+    )
+    _assert_rejected(text, lambda: text.append([]) and text.append([1]), InvalidRequest)  # type: ignore[list-item]
 
 
 def test_unknown_topic_error_lists_existing_topics(house: Lake, text: Topic) -> None:
-    error = _refuses(
+    error = _assert_rejected(
         text, lambda: house.topic("texd"), TopicNotFound, "texd", "Did you mean text?", name="UNKNOWN_TOPIC"
     )
     assert "text" in error.details["existing"]
 
 
 def test_existing_topic_is_not_recreated(house: Lake, text: Topic) -> None:
-    _refuses(text, lambda: house.create_topic("text"), Invalid, "text", name="TOPIC_ALREADY_EXISTS")
+    _assert_rejected(text, lambda: house.create_topic("text"), Invalid, "text", name="TOPIC_ALREADY_EXISTS")
 
 
 @pytest.mark.parametrize(
@@ -166,8 +170,8 @@ def test_existing_topic_is_not_recreated(house: Lake, text: Topic) -> None:
 )
 def test_unsafe_or_reserved_topic_name_is_rejected(name: str, house: Lake, text: Topic) -> None:
     """Topic names are used in paths and SQL, so they must not allow injection."""
-    _refuses(text, lambda: house.create_topic(name), Invalid)
-    _refuses(text, lambda: house.topic(name), TopicNotFound)
+    _assert_rejected(text, lambda: house.create_topic(name), Invalid)
+    _assert_rejected(text, lambda: house.topic(name), TopicNotFound)
     assert name not in house.topics()
 
 
@@ -182,20 +186,20 @@ def test_invalid_setting_is_rejected_before_creation(house: Lake, text: Topic) -
         ({"compaction.strategy": "header", "compaction.header.required": True}, "compaction.strategy.header"),
     ]
     for config, word in bad:
-        _refuses(
+        _assert_rejected(
             text,
             lambda config=config: house.create_topic("never", config=config),
             InvalidConfig,
             word,
             name="INVALID_CONFIG",
         )
-        _refuses(text, lambda config=config: text.configure(config), InvalidConfig, word)
+        _assert_rejected(text, lambda config=config: text.configure(config), InvalidConfig, word)
     assert "never" not in house.topics()
 
 
 def test_unrelated_directory_is_left_untouched(spark: SparkSession, tmp_path: Path) -> None:
     """It is neither read as a lake nor used for new tables."""
-    write(tmp_path / "thesis.txt", "do not touch")
+    write_lines(tmp_path / "thesis.txt", "do not touch")
     lake = Lake(spark, str(tmp_path))
     for action in (lake.topics, lambda: lake.topic("t")):
         with pytest.raises(NotFound, match="not a lake"):
@@ -209,14 +213,14 @@ def test_newer_format_is_rejected(spark: SparkSession, lake: Lake) -> None:
     topic = lake.create_topic("t")
     spark.sql(f"ALTER TABLE delta.`{lake.root}/t/bronze` SET TBLPROPERTIES ('lakelog.format' = '99')")
     for action in (lambda: topic.append([{"key": "a", "value": "b"}]), topic.merge, lambda: lake.topic("t")):
-        _refuses(topic, action, LakelogError, "newer lakelog")
+        _assert_rejected(topic, action, LakelogError, "newer lakelog")
     spark.sql(f"ALTER TABLE delta.`{lake.root}/_lakelog/runs` SET TBLPROPERTIES ('lakelog.format' = '99')")
     with pytest.raises(LakelogError, match="newer lakelog"):
         lake.topics()
 
 
 def test_empty_append_writes_nothing(text: Topic, spark: SparkSession) -> None:
-    before = versions(text.root, text.name)
+    before = read_versions(text.root, text.name)
     assert text.append(spark.createDataFrame([], "key STRING, value STRING")).offsets == {}
     assert text.append([]).records == 0
-    assert versions(text.root, text.name) == before
+    assert read_versions(text.root, text.name) == before

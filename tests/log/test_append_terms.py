@@ -24,10 +24,10 @@ from lakelog import (
     VersionMismatch,
 )
 from tests.conftest import Clock
-from tests.tables import versions
+from tests.tables import read_versions
 
 
-def records(*keys: str, **more: object) -> list[dict[str, object]]:
+def make_records(*keys: str, **more: object) -> list[dict[str, object]]:
     return [{"key": key, "value": f"v{key}", **more} for key in keys]
 
 
@@ -37,26 +37,29 @@ def topic(lake: Lake) -> Topic:
 
 
 def test_append_requires_the_expected_offset(lake: Lake, topic: Topic) -> None:
-    first = topic.append(records("a", "b", partition=0))
+    first = topic.append(make_records("a", "b", partition=0))
     assert (first.offsets, first.expected_offsets_checked) == ({0: (0, 2)}, None)
-    second = topic.append(records("c", partition=0), expected_offset={0: 2, 1: -1})
+    second = topic.append(make_records("c", partition=0), expected_offset={0: 2, 1: -1})
     assert (second.offsets, second.expected_offsets_checked) == ({0: (2, 3)}, True)
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
 
     with pytest.raises(ExpectedOffsetMismatch) as repeated:
-        topic.append(records("c", partition=0), expected_offset={0: 2})
+        topic.append(make_records("c", partition=0), expected_offset={0: 2})
     with pytest.raises(ExpectedOffsetMismatch) as other:
-        topic.append(records("x", partition=1) + records("d", partition=0), expected_offset={0: 9})
+        topic.append(make_records("x", partition=1) + make_records("d", partition=0), expected_offset={0: 9})
     with pytest.raises(ExpectedOffsetMismatch) as untouched:
-        topic.append(records("x", partition=1), expected_offset={0: 1})
+        topic.append(make_records("x", partition=1), expected_offset={0: 1})
     with pytest.raises(ExpectedOffsetMismatch) as of_a_record:
         topic.append(
-            [*records("x", partition=1, expected_offset=0), *records("d", "e", partition=0, expected_offset=3)]
+            [
+                *make_records("x", partition=1, expected_offset=0),
+                *make_records("d", "e", partition=0, expected_offset=3),
+            ]
         )
     with pytest.raises(InvalidRequest, match="below -1|0 or more"):
-        topic.append(records("d", partition=0), expected_offset={0: -2})
+        topic.append(make_records("d", partition=0), expected_offset={0: -2})
     with pytest.raises(InvalidRequest, match="partitions are 0 to 1"):
-        topic.append(records("d", partition=0), expected_offset={7: 1})
+        topic.append(make_records("d", partition=0), expected_offset={7: 1})
 
     error = repeated.value
     assert (error.partition, error.record, error.expected, error.actual, error.duplicate_of) == (0, 0, 2, 3, 2)
@@ -65,13 +68,13 @@ def test_append_requires_the_expected_offset(lake: Lake, topic: Topic) -> None:
     assert (untouched.value.partition, untouched.value.expected, untouched.value.actual) == (0, 1, 3)
     error = of_a_record.value
     assert (error.partition, error.record, error.expected, error.actual) == (0, 2, 3, 4)
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
 
 
 def test_token_deduplicates_until_it_expires(lake: Lake, topic: Topic, clock) -> None:
-    first = topic.append(records("a", partition=0) + records("b", partition=1), token="day 'one'")
-    topic.append(records("x", partition=0))
-    again = lake.topic("t").append(records("a", partition=0) + records("b", partition=1), token="day 'one'")
+    first = topic.append(make_records("a", partition=0) + make_records("b", partition=1), token="day 'one'")
+    topic.append(make_records("x", partition=0))
+    again = lake.topic("t").append(make_records("a", partition=0) + make_records("b", partition=1), token="day 'one'")
 
     assert (again.offsets, again.version, again.batch, again.repeated) == (
         first.offsets,
@@ -82,49 +85,49 @@ def test_token_deduplicates_until_it_expires(lake: Lake, topic: Topic, clock) ->
     assert topic.ends() == {0: 2, 1: 1}
 
     clock.tick(topic.config.number("producer.id.expiration.ms"))
-    forgotten = topic.append(records("a", partition=0), token="day 'one'")
+    forgotten = topic.append(make_records("a", partition=0), token="day 'one'")
 
     assert (forgotten.repeated, forgotten.offsets) == (False, {0: (2, 3)})
 
 
 def test_stale_or_unknown_epoch_is_rejected(lake: Lake, topic: Topic) -> None:
-    topic.append(records("a"), epoch=0)
-    before = versions(lake.root, "t")
+    topic.append(make_records("a"), epoch=0)
+    before = read_versions(lake.root, "t")
 
     with pytest.raises(InvalidRequest, match="beyond the topic's epoch 0"):
-        topic.append(records("a"), epoch=1)
+        topic.append(make_records("a"), epoch=1)
     with pytest.raises(FencedEpoch):
-        topic.append(records("a"), epoch=-1)
+        topic.append(make_records("a"), epoch=-1)
 
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
 
 
 def test_merge_requires_the_expected_version(lake: Lake, topic: Topic) -> None:
-    topic.append(records("a"))
-    before = versions(lake.root, "t")
+    topic.append(make_records("a"))
+    before = read_versions(lake.root, "t")
 
     with pytest.raises(VersionMismatch) as mismatch:
         topic.merge(expected_version=7)
 
     assert (mismatch.value.expected, mismatch.value.actual) == (7, 0)
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
     assert topic.merge(expected_version=0).version == 1
 
 
 def test_competing_commit_log_leaders_catch_up(topic: Topic) -> None:
     one, two = CommitLog(topic), CommitLog(topic)
     with pytest.raises(InvalidRequest, match="bootstrap"):
-        one.append(records("a"))
+        one.append(make_records("a"))
     assert one.bootstrap().count() == two.bootstrap().count() == 0
-    one.append(records("a", "b"))
+    one.append(make_records("a", "b"))
 
     with pytest.raises(ExpectedOffsetMismatch, match=r"offsets \[0, 2\) of partition 0"):
-        two.append(records("c"))
+        two.append(make_records("c"))
     assert [row["key"] for row in two.catch_up().collect()] == ["a", "b"]
-    two.append(records("c"))
+    two.append(make_records("c"))
 
     with pytest.raises(ExpectedOffsetMismatch, match=r"offsets \[2, 3\)"):
-        one.append(records("d"))
+        one.append(make_records("d"))
     assert [row["key"] for row in one.catch_up().collect()] == ["c"]
     assert [row["key"] for row in topic.read(0).collect()] == ["a", "b", "c"]
 
@@ -132,14 +135,14 @@ def test_competing_commit_log_leaders_catch_up(topic: Topic) -> None:
 @pytest.mark.long
 def test_commit_log_bootstraps_again_after_restore(topic: Topic) -> None:
     """Records that reuse offsets it has already read must not be skipped."""
-    topic.append(records("a", partition=0))
+    topic.append(make_records("a", partition=0))
     topic.snapshot("s")
-    topic.append(records("b", "c", partition=0))
+    topic.append(make_records("b", "c", partition=0))
     log = CommitLog(topic)
     assert log.bootstrap().count() == 3
     topic.restore("s")
-    topic.append(records("x", "y", "z", partition=0))
-    for verb in (lambda: log.append(records("d")), log.catch_up):
+    topic.append(make_records("x", "y", "z", partition=0))
+    for verb in (lambda: log.append(make_records("d")), log.catch_up):
         with pytest.raises(FencedEpoch):
             verb()
     assert log.position == 3
@@ -154,15 +157,15 @@ def test_bulk_load_resumes_unless_another_writer_intervenes(lake: Lake, topic: T
             for index in range(25)
         )
     )
-    topic.append(records("first", partition=0))
+    topic.append(make_records("first", partition=0))
     loaded = topic.load(str(file), identity="long", chunk=10)
     assert (loaded.offsets, loaded.records, loaded.chunks, loaded.found) == ({0: (1, 14), 1: (0, 12)}, 25, 3, 0)
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
 
     again = lake.topic("t").load(str(file), identity="long", chunk=10)
 
     assert (again.offsets, again.found) == (loaded.offsets, 3)
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
     assert [row["value"] for row in topic.read(1).collect()] == [str(index) for index in range(1, 25, 2)]
 
     # Another writer appends between two chunks of a second file. The load stops and keeps its earlier chunks.
@@ -174,13 +177,13 @@ def test_bulk_load_resumes_unless_another_writer_intervenes(lake: Lake, topic: T
 
     def intrude(done: int, total: int) -> None:
         seen.append(done)
-        lake.topic("t").append(records("intruder", partition=0))
+        lake.topic("t").append(make_records("intruder", partition=0))
 
     stated = tmp_path / "stated.ndjson"
     stated.write_text(json.dumps({"key": "a", "partition": 0, "expected_offset": 0}) + "\n")
     with pytest.raises(InvalidRequest, match="sets expected offsets itself"):
         topic.load(str(stated), identity="stated")
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
     with pytest.raises(ExpectedOffsetMismatch):
         topic.load(str(other), identity="other", chunk=2, tell=intrude)
     assert seen == [2]
@@ -205,11 +208,11 @@ def test_bulk_load_never_duplicates_records(lake: Lake, topic: Topic, tmp_path: 
             topic.load(str(file), identity="long", chunk=chunk, tell=killed)
         assert sum(topic.ends().values()) == at
         clock.tick(400_000_000)
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
 
     with pytest.raises(Refused, match=r"17 of 25 records of bulk load long .*producer\.id\.expiration\.ms") as refused:
         topic.load(str(file), identity="long", chunk=10, tell=killed)
-    assert (refused.value.name, versions(lake.root, "t")) == ("LOAD_EXPIRED", before)
+    assert (refused.value.name, read_versions(lake.root, "t")) == ("LOAD_EXPIRED", before)
 
     topic.configure({"producer.id.expiration.ms": 2_000_000_000})
     loaded = topic.load(str(file), identity="long", chunk=100)
@@ -222,61 +225,61 @@ def test_bulk_load_never_duplicates_records(lake: Lake, topic: Topic, tmp_path: 
     shorter = tmp_path / "shorter.ndjson"
     shorter.write_text(json.dumps({"key": "k0", "value": "0"}) + "\n")
     clock.tick(2_000_000_000)
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     with pytest.raises(Refused, match="a different input"):
         topic.load(str(shorter), identity="long")
     with pytest.raises(Refused, match="25 of 25 records"):
         topic.load(str(file), identity="long", chunk=10)
     with pytest.raises(InvalidRequest, match="identity"):
         topic.load(str(file), identity="")
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
     assert topic.load(str(shorter), identity="shorter").records == 1
 
 
 def test_external_writer_is_reported(spark, lake: Lake, topic: Topic) -> None:
-    topic.append(records("a", "b"))
+    topic.append(make_records("a", "b"))
     bronze = f"{lake.root}/t/bronze"
     copied = spark.read.format("delta").load(bronze).filter("control IS NULL").limit(1)
     copied.write.format("delta").mode("append").save(bronze)
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
 
     with pytest.raises(Damaged, match=r"version 2 .*WRITE by Apache-Spark"):
-        topic.append(records("c"))
+        topic.append(make_records("c"))
     with pytest.raises(Damaged):
         topic.merge()
     found = topic.verify()
 
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
     assert [problem.split(":")[0] for problem in found.problems][0] == "another writer changed the log"
     assert any("given twice" in problem for problem in found.problems)
 
     spark.sql(f"RESTORE TABLE delta.`{bronze}` TO VERSION AS OF 1")
-    assert topic.append(records("c", partition=0)).offsets == {0: (1, 2)}
+    assert topic.append(make_records("c", partition=0)).offsets == {0: (1, 2)}
     topic.merge()
     assert topic.verify().ok
     spark.sql(f"RESTORE TABLE delta.`{bronze}` TO VERSION AS OF 1")
-    before = versions(lake.root, "t")
-    for verb in (topic.merge, lambda: topic.append(records("d"))):
+    before = read_versions(lake.root, "t")
+    for verb in (topic.merge, lambda: topic.append(make_records("d"))):
         with pytest.raises(Damaged, match="restored manually: version 5 .*RESTORE"):
             verb()
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
 
 
 def test_conditional_append_settings(lake: Lake) -> None:
     off = lake.create_topic("off", key="STRING", value="STRING", config={"check.expected.offsets": False})
-    appended = off.append(records("a", expected_offset=77), expected_offset={0: 99})
+    appended = off.append(make_records("a", expected_offset=77), expected_offset={0: 99})
     assert (appended.offsets, appended.expected_offsets_checked) == ({0: (0, 1)}, False)
     with pytest.raises(InvalidRequest, match=r"check\.expected\.offsets"):
         CommitLog(off)
     per_key = lake.create_topic("keys", key="STRING", value="STRING", config={"check.expected.offsets.scope": "key"})
-    per_key.append(records("a", "b"))
-    before = versions(lake.root, "keys")
+    per_key.append(make_records("a", "b"))
+    before = read_versions(lake.root, "keys")
     with pytest.raises(
         ExpectedOffsetMismatch, match="record 0 expected offset 1 of partition 0, but would get 2"
     ) as mismatch:
-        per_key.append(records("c", expected_offset=7), expected_offset={0: 1})
-    assert (mismatch.value.expected, mismatch.value.actual, versions(lake.root, "keys")) == (1, 2, before)
-    assert per_key.append(records("c", expected_offset=7), expected_offset={0: 2}).offsets == {0: (2, 3)}
+        per_key.append(make_records("c", expected_offset=7), expected_offset={0: 1})
+    assert (mismatch.value.expected, mismatch.value.actual, read_versions(lake.root, "keys")) == (1, 2, before)
+    assert per_key.append(make_records("c", expected_offset=7), expected_offset={0: 2}).offsets == {0: (2, 3)}
     with pytest.raises(InvalidConfig, match="partition, key"):
         lake.create_topic("bad", config={"check.expected.offsets.scope": "table"})
     with pytest.raises(OffsetOutOfRange):
@@ -288,11 +291,11 @@ def test_late_record_counts_for_per_key_check_until_cleaned(lake: Lake) -> None:
     """The request fails before cleaning and succeeds afterwards. The record at offset 0 wins throughout."""
     config = {"compaction.strategy": "timestamp", "check.expected.offsets.scope": "key"}
     topic = lake.create_topic("t", key="STRING", value="STRING", config=config)
-    topic.append(records("a", timestamp=2000))
-    topic.append([*records("a", timestamp=1000), *records("z", timestamp=1000)])
+    topic.append(make_records("a", timestamp=2000))
+    topic.append([*make_records("a", timestamp=1000), *make_records("z", timestamp=1000)])
     topic.merge()
     topic.roll()
-    request = records("a", timestamp=3000, expected_offset=1)
+    request = make_records("a", timestamp=3000, expected_offset=1)
     with pytest.raises(
         ExpectedOffsetMismatch, match="offset 1, which must be greater than its key's last offset, 1"
     ) as mismatch:

@@ -6,12 +6,12 @@ import pytest
 
 from lakelog import CommitLog, ExpectedOffsetMismatch, FencedEpoch, InvalidRequest, Lake, OffsetOutOfRange
 from tests.conftest import Clock
-from tests.tables import versions
+from tests.tables import read_versions
 
 DAY = 86_400_000
 
 
-def records(*keys: str, **more: object) -> list[dict[str, object]]:
+def make_records(*keys: str, **more: object) -> list[dict[str, object]]:
     return [{"key": key, "value": "1", **more} for key in keys]
 
 
@@ -21,20 +21,20 @@ def test_truncated_position_keeps_failing(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     log, other = CommitLog(topic), CommitLog(topic, 1)
     assert log.bootstrap().count() == other.bootstrap().count() == 0
-    topic.append(records("a", "b", "c", partition=0))
+    topic.append(make_records("a", "b", "c", partition=0))
     topic.snapshot("s")
     topic.truncate("s")
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     for _ in range(2):
         with pytest.raises(OffsetOutOfRange, match="holds offsets"):
             log.catch_up()
         assert log.position == 0
     with pytest.raises(ExpectedOffsetMismatch):
-        log.append(records("d"))
-    assert (versions(lake.root, "t"), log.position) == (before, 0)
+        log.append(make_records("d"))
+    assert (read_versions(lake.root, "t"), log.position) == (before, 0)
     assert log.bootstrap().count() == 0
-    assert log.append(records("d")).offsets == {0: (3, 4)}
-    assert (other.catch_up().count(), other.append(records("e")).offsets) == (0, {1: (0, 1)})
+    assert log.append(make_records("d")).offsets == {0: (3, 4)}
+    assert (other.catch_up().count(), other.append(make_records("e")).offsets) == (0, {1: (0, 1)})
 
 
 @pytest.mark.long
@@ -42,12 +42,12 @@ def test_expired_delete_is_not_skipped(lake: Lake, clock: Clock) -> None:
     topic = lake.create_topic(
         "t", key="STRING", value="STRING", config={"min.cleanable.dirty.ratio": 0, "delete.retention.ms": DAY}
     )
-    topic.append(records("k"))
+    topic.append(make_records("k"))
     log = CommitLog(topic)
     assert [row["key"] for row in log.bootstrap().collect()] == ["k"]
     topic.append([{"key": "k", "value": None}])
     topic.roll()
-    topic.append(records("z"))
+    topic.append(make_records("z"))
     topic.clean(force=True)
     clock.tick(2 * DAY)
     topic.clean(force=True)
@@ -63,37 +63,37 @@ def test_append_fails_once_offset_checks_are_disabled(lake: Lake) -> None:
     log = CommitLog(topic)
     assert log.bootstrap().count() == 0
     other = lake.topic("t")
-    other.append(records("missed"))
+    other.append(make_records("missed"))
     for setting in (
         {"check.expected.offsets": False},
         {"check.expected.offsets": None, "check.expected.offsets.scope": "key"},
     ):
         other.configure(setting)
-        before = versions(lake.root, "t")
+        before = read_versions(lake.root, "t")
         with pytest.raises(InvalidRequest, match=r"check\.expected\.offsets"):
-            log.append(records("mine"))
-        assert (versions(lake.root, "t"), log.position) == (before, 0)
+            log.append(make_records("mine"))
+        assert (read_versions(lake.root, "t"), log.position) == (before, 0)
     other.configure({"check.expected.offsets.scope": None})
     assert [row["key"] for row in log.catch_up().collect()] == ["missed"]
-    assert log.append(records("mine")).offsets == {0: (1, 2)}
+    assert log.append(make_records("mine")).offsets == {0: (1, 2)}
 
 
 def test_recreated_topic_is_detected(lake: Lake) -> None:
     """The new topic may have the same end offset and epoch."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    topic.append(records("a"))
+    topic.append(make_records("a"))
     log = CommitLog(topic)
     assert log.bootstrap().count() == 1
     other = Lake(lake.spark, lake.root, clock=lake.clock)
     other.delete_topic("t")
-    other.create_topic("t", key="STRING", value="STRING").append(records("x"))
-    before = versions(lake.root, "t")
-    for verb in (log.catch_up, lambda: log.append(records("b"))):
+    other.create_topic("t", key="STRING", value="STRING").append(make_records("x"))
+    before = read_versions(lake.root, "t")
+    for verb in (log.catch_up, lambda: log.append(make_records("b"))):
         with pytest.raises(FencedEpoch, match="deleted and recreated since it was read"):
             verb()
-    assert (versions(lake.root, "t"), log.position) == (before, 1)
+    assert (read_versions(lake.root, "t"), log.position) == (before, 1)
     assert [row["key"] for row in log.bootstrap().collect()] == ["x"]
-    assert log.append(records("b")).offsets == {0: (1, 2)}
+    assert log.append(make_records("b")).offsets == {0: (1, 2)}
 
 
 def test_invalid_partition_or_records_are_rejected(lake: Lake) -> None:

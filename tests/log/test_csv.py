@@ -16,10 +16,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lakelog.errors import Invalid, InvalidRecords, InvalidRequest
-from tests.conftest import Answer
+from tests.conftest import CliResult
 from tests.quality.folders import rows, write
-from tests.strategies import few
-from tests.tables import versions
+from tests.strategies import limit_examples
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -36,30 +36,32 @@ def text(house: Lake) -> Topic:
     return house.create_topic("text", key="STRING", value="STRING")
 
 
-def _file(path: Path, content: str | bytes) -> str:
+def _write_file(path: Path, content: str | bytes) -> str:
     path.write_bytes(content if isinstance(content, bytes) else content.encode())
     return str(path)
 
 
-def _appended(topic: Topic, source: Any, **options: Any) -> list[tuple[Any, ...]]:
+def _append_files(topic: Topic, source: Any, **options: Any) -> list[tuple[Any, ...]]:
     """Append the files and return the (key, value, tombstone) of the new records, in order."""
     start = topic.ends()[0]
     topic.append(source, **options)
     return [(row["key"], row["value"], row["tombstone"]) for row in topic.read(0, start).collect()]
 
 
-def _refused(topic: Topic, source: Any, *words: str, kind: type[Invalid] = InvalidRecords, **options: Any) -> Any:
-    before = versions(topic.root, topic.name)
+def _assert_rejected(
+    topic: Topic, source: Any, *words: str, kind: type[Invalid] = InvalidRecords, **options: Any
+) -> Any:
+    before = read_versions(topic.root, topic.name)
     with pytest.raises(kind) as caught:
         topic.append(source, **options)
     assert [word for word in words if word not in str(caught.value)] == [], str(caught.value)
-    assert versions(topic.root, topic.name) == before
+    assert read_versions(topic.root, topic.name) == before
     return caught.value
 
 
 @pytest.mark.long
 @given(st.lists(TEXTS, min_size=150, max_size=150))
-@few(2)
+@limit_examples(2)
 def test_files_from_other_tools_round_trip(
     house: Lake, tmp_path_factory: pytest.TempPathFactory, texts: list[str]
 ) -> None:
@@ -82,25 +84,31 @@ def test_files_from_other_tools_round_trip(
     polars.DataFrame({"key": [key for key, _ in rows], "value": texts}).write_csv(folder / "e_polars.csv")
     topic = house.create_topic(f"writers{next(NUMBERS)}", key="STRING", value="STRING")
     paths = [str(path) for path in sorted(folder.iterdir())]
-    found = [(key, value) for key, value, _ in _appended(topic, paths)]
+    found = [(key, value) for key, value, _ in _append_files(topic, paths)]
     assert found == [*rows, *rows, *filled, *rows, *rows]
 
 
 def test_empty_field_is_never_an_implicit_delete(text: Topic, tmp_path: Path) -> None:
-    path = _file(tmp_path / "a.csv", 'key,value\na,1\n"b",""\nc,\n')
-    error = _refused(text, path, "a.csv", "line 4", "empty, which is ambiguous", "specify the NULL text: null=''")
+    path = _write_file(tmp_path / "a.csv", 'key,value\na,1\n"b",""\nc,\n')
+    error = _assert_rejected(
+        text, path, "a.csv", "line 4", "empty, which is ambiguous", "specify the NULL text: null=''"
+    )
     assert (error.count, error.problems[0]["line"]) == (1, 4)
-    assert _appended(text, path, null="") == [("a", "1", False), ("b", "", False), ("c", None, True)]
-    assert _appended(text, path, null="1") == [("a", None, True), ("b", "", False), ("c", "", False)]
-    flagged = _file(tmp_path / "b.csv", 'key,value,tombstone\na,"",false\nb,,true\n')
-    assert _appended(text, flagged) == [("a", "", False), ("b", None, True)]
-    _refused(text, _file(tmp_path / "c.csv", "key,value,tombstone\na,,false\n"), "line 2", "delete")
-    _refused(text, _file(tmp_path / "d.csv", "key\na\n"), "every record would be a delete", kind=InvalidRequest)
+    assert _append_files(text, path, null="") == [("a", "1", False), ("b", "", False), ("c", None, True)]
+    assert _append_files(text, path, null="1") == [("a", None, True), ("b", "", False), ("c", "", False)]
+    flagged = _write_file(tmp_path / "b.csv", 'key,value,tombstone\na,"",false\nb,,true\n')
+    assert _append_files(text, flagged) == [("a", "", False), ("b", None, True)]
+    _assert_rejected(text, _write_file(tmp_path / "c.csv", "key,value,tombstone\na,,false\n"), "line 2", "delete")
+    _assert_rejected(
+        text, _write_file(tmp_path / "d.csv", "key\na\n"), "every record would be a delete", kind=InvalidRequest
+    )
 
 
 def test_fields_with_delimiters_line_breaks_and_doubled_quotes(text: Topic, tmp_path: Path) -> None:
-    path = _file(tmp_path / "a.csv", '\ufeffkey,value\r\n1,"12"" pipe"\r\n\r\n2,"a,b\r\nc\n"\r\n3,x"y\r\n4,"last"')
-    assert _appended(text, path) == [
+    path = _write_file(
+        tmp_path / "a.csv", '\ufeffkey,value\r\n1,"12"" pipe"\r\n\r\n2,"a,b\r\nc\n"\r\n3,x"y\r\n4,"last"'
+    )
+    assert _append_files(text, path) == [
         ("1", '12" pipe', False),
         ("2", "a,b\r\nc\n", False),
         ("3", 'x"y', False),
@@ -124,26 +132,29 @@ WRONG: dict[str, tuple[str | bytes, tuple[str, ...]]] = {
 @pytest.mark.parametrize("what", WRONG)
 def test_malformed_csv_is_reported_by_file_and_line(what: str, text: Topic, tmp_path: Path) -> None:
     content, words = WRONG[what]
-    _refused(text, _file(tmp_path / "some file.csv", content), "some file.csv", *words)
+    _assert_rejected(text, _write_file(tmp_path / "some file.csv", content), "some file.csv", *words)
 
 
 def test_files_with_different_headers_are_rejected(text: Topic, tmp_path: Path) -> None:
-    one, other = _file(tmp_path / "a.csv", "key,value\n" + "a,1\n" * 9), _file(tmp_path / "b.csv", "value,key\n1,a\n")
-    _refused(text, [one, other], "b.csv", "line 1", "has the columns value, key")
+    one, other = (
+        _write_file(tmp_path / "a.csv", "key,value\n" + "a,1\n" * 9),
+        _write_file(tmp_path / "b.csv", "value,key\n1,a\n"),
+    )
+    _assert_rejected(text, [one, other], "b.csv", "line 1", "has the columns value, key")
 
 
 def test_quarantine_keeps_bad_lines_but_rejects_unreadable_files(house: Lake, tmp_path: Path) -> None:
     suites = write(tmp_path / "suites", "sifted", append=[rows("any", "true")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     topic = house.create_topic("sifted", key="STRING", value="STRING", config=config)
-    one = _file(tmp_path / "a.csv", b"key,value\nk1,v1\nk2,v2,and more\nk3,caf\xe9\nk4,v4\n")
+    one = _write_file(tmp_path / "a.csv", b"key,value\nk1,v1\nk2,v2,and more\nk3,caf\xe9\nk4,v4\n")
     for content, *words in (
         (WRONG["text after a closing quote"][0], "line 5", "doubled"),
         (WRONG["a quote that is not closed"][0], "line 4", "not closed"),
         ("value,key\n1,a\n", "line 1", "has the columns value, key"),
     ):
-        error = _refused(
-            topic, [one, _file(tmp_path / "b.csv", content)], "b.csv", *words, "Fix the file, or leave it out"
+        error = _assert_rejected(
+            topic, [one, _write_file(tmp_path / "b.csv", content)], "b.csv", *words, "Fix the file, or leave it out"
         )
         assert (error.count, len(error.problems), error.name) == (1, 1, "INVALID_RECORD")
     done = topic.append(one)
@@ -154,25 +165,31 @@ def test_quarantine_keeps_bad_lines_but_rejects_unreadable_files(house: Lake, tm
 
 
 def test_wrong_delimiter_encoding_or_header_gets_a_hint(text: Topic, tmp_path: Path) -> None:
-    semicolons = _file(tmp_path / "a.csv", "key;value\né;1\n".encode("cp1252"))
-    assert _appended(text, semicolons, delimiter=";", encoding="cp1252") == [("é", "1", False)]
-    assert _appended(
-        text, _file(tmp_path / "b.csv", "key\tvalue\né\t1\n".encode("utf-16")), delimiter="\t", encoding="utf-16"
+    semicolons = _write_file(tmp_path / "a.csv", "key;value\né;1\n".encode("cp1252"))
+    assert _append_files(text, semicolons, delimiter=";", encoding="cp1252") == [("é", "1", False)]
+    assert _append_files(
+        text, _write_file(tmp_path / "b.csv", "key\tvalue\né\t1\n".encode("utf-16")), delimiter="\t", encoding="utf-16"
     ) == [("é", "1", False)]
-    _refused(text, semicolons, "another delimiter", "delimiter=';'", kind=InvalidRequest)
-    _refused(text, semicolons, "line 2", "is not utf-8 text", delimiter=";")
-    _refused(
+    _assert_rejected(text, semicolons, "another delimiter", "delimiter=';'", kind=InvalidRequest)
+    _assert_rejected(text, semicolons, "line 2", "is not utf-8 text", delimiter=";")
+    _assert_rejected(
         text,
-        _file(tmp_path / "c.csv", "Key,value\na,1\n"),
+        _write_file(tmp_path / "c.csv", "Key,value\na,1\n"),
         "The column 'Key' must be called 'key'",
         kind=InvalidRequest,
     )
-    _refused(text, _file(tmp_path / "d.csv", "key, value\na,1\n"), "Did you mean value?", kind=InvalidRequest)
-    _refused(text, _file(tmp_path / "e.csv", "key,value,value\na,1,2\n"), "named twice", kind=InvalidRequest)
-    _refused(text, semicolons, "one character", kind=InvalidRequest, delimiter=";;")
-    _refused(text, semicolons, "no such text encoding", kind=InvalidRequest, encoding="klingon")
-    _refused(text, _file(tmp_path / "f.ndjson", "{}"), "CSV", kind=InvalidRequest, delimiter=";")
-    _refused(text, _file(tmp_path / "g.csv", "key,headers,value\na,[],1\n"), "headers", "NDJSON", kind=InvalidRequest)
+    _assert_rejected(
+        text, _write_file(tmp_path / "d.csv", "key, value\na,1\n"), "Did you mean value?", kind=InvalidRequest
+    )
+    _assert_rejected(
+        text, _write_file(tmp_path / "e.csv", "key,value,value\na,1,2\n"), "named twice", kind=InvalidRequest
+    )
+    _assert_rejected(text, semicolons, "one character", kind=InvalidRequest, delimiter=";;")
+    _assert_rejected(text, semicolons, "no such text encoding", kind=InvalidRequest, encoding="klingon")
+    _assert_rejected(text, _write_file(tmp_path / "f.ndjson", "{}"), "CSV", kind=InvalidRequest, delimiter=";")
+    _assert_rejected(
+        text, _write_file(tmp_path / "g.csv", "key,headers,value\na,[],1\n"), "headers", "NDJSON", kind=InvalidRequest
+    )
 
 
 def test_directories_and_compressed_files_are_read(text: Topic, tmp_path: Path) -> None:
@@ -180,29 +197,29 @@ def test_directories_and_compressed_files_are_read(text: Topic, tmp_path: Path) 
 
     (tmp_path / "in").mkdir()
     (tmp_path / "in" / "b%20 é.csv.gz").write_bytes(gzip.compress(b"key,value\nb,2\n"))
-    _file(tmp_path / "in" / "a.csv", "key,value\na,1\n")
-    assert _appended(text, str(tmp_path / "in"), format="csv") == [("a", "1", False), ("b", "2", False)]
+    _write_file(tmp_path / "in" / "a.csv", "key,value\na,1\n")
+    assert _append_files(text, str(tmp_path / "in"), format="csv") == [("a", "1", False), ("b", "2", False)]
     whole = gzip.compress("".join(f"{index},{uuid.uuid4()}\n" for index in range(5000)).encode())
-    broken = _file(tmp_path / "broken.csv.gz", gzip.compress(b"key,value\n") + whole[: len(whole) // 2])
-    _refused(text, broken, "broken.csv.gz", "cannot be read")
+    broken = _write_file(tmp_path / "broken.csv.gz", gzip.compress(b"key,value\n") + whole[: len(whole) // 2])
+    _assert_rejected(text, broken, "broken.csv.gz", "cannot be read")
 
 
 def test_large_file_is_read_in_batches(house: Lake, tmp_path: Path) -> None:
     topic = house.create_topic("large", key="id BIGINT", value="note STRING")
     lines = [f'{index},"note\n{index}"\n' for index in range(50_000)]
-    assert topic.append(_file(tmp_path / "a.csv", "id,note\n" + "".join(lines))).records == 50_000
+    assert topic.append(_write_file(tmp_path / "a.csv", "id,note\n" + "".join(lines))).records == 50_000
     assert topic.read().filter("offset <> key.id OR value.note <> 'note\n' || key.id").count() == 0
     lines[49_000] = 'x,"note"\n'
-    _refused(
+    _assert_rejected(
         topic,
-        _file(tmp_path / "b.csv", "id,note\n" + "".join(lines)),
+        _write_file(tmp_path / "b.csv", "id,note\n" + "".join(lines)),
         f"line {2 * 49_000 + 2}",
         "id should be bigint but is x",
     )
 
 
-def test_cli_accepts_the_csv_options(house: Lake, text: Topic, cli: Callable[..., Answer], tmp_path: Path) -> None:
-    path = _file(tmp_path / "a.csv", "key\tvalue\né\tNA\n".encode("cp1252"))
+def test_cli_accepts_the_csv_options(house: Lake, text: Topic, cli: Callable[..., CliResult], tmp_path: Path) -> None:
+    path = _write_file(tmp_path / "a.csv", "key\tvalue\né\tNA\n".encode("cp1252"))
     start = text.ends()[0]
     answer = cli(
         ["--root", house.root, "append", "text", path, "--delimiter", "\\t", "--encoding", "cp1252", "--null", "NA"]
@@ -219,8 +236,8 @@ def test_executors_do_not_need_lakelog_installed(tmp_path: Path) -> None:
 
     for one in (module, files):
         cloudpickle.register_pickle_by_value(one)
-    (tmp_path / "f").write_bytes(cloudpickle.dumps((module.batches, files.stream)))
-    _file(tmp_path / "a.csv", 'k,v\n"a",""\nb,\n')
+    (tmp_path / "f").write_bytes(cloudpickle.dumps((module.read_batches, files.open_stream)))
+    _write_file(tmp_path / "a.csv", 'k,v\n"a",""\nb,\n')
     program = (
         "import sys, types, pickle; sys.modules['lakelog'] = None\n"
         "batches, stream = pickle.load(open(sys.argv[1], 'rb'))\n"

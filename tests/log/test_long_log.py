@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog.errors import ExpectedOffsetMismatch
-from tests.benchmarks.append import long_log
+from tests.benchmarks.append import write_long_log
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -20,7 +20,7 @@ COMMITS = 150
 def test_append_and_merge_read_only_the_log_tail(lake: Lake) -> None:
     lake.create_topic("long", key="STRING", value="STRING")
     table = Path(lake.root) / "long" / "bronze"
-    long_log(table, COMMITS, lake.clock() - COMMITS)
+    write_long_log(table, COMMITS, lake.clock() - COMMITS)
     topic = lake.topic("long")
     assert topic.merge().inserted == COMMITS
     # From here on, reading any record or token file older than the last commit fails. The state file is kept.

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog.errors import InvalidRecords
-from tests.tables import versions
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -45,7 +45,7 @@ RIGHT = {
 
 def test_line_must_be_one_valid_object(lake: Lake, tmp_path: Path) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     path = tmp_path / "a.ndjson"
     path.write_bytes(b"\n".join([GOOD, b"", *WRONG, GOOD]))
     with pytest.raises(InvalidRecords) as caught:
@@ -55,7 +55,7 @@ def test_line_must_be_one_valid_object(lake: Lake, tmp_path: Path) -> None:
     assert [
         (line, said) for line, said, says in zip(found, found.values(), WRONG.values(), strict=True) if says not in said
     ] == []
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
     path.write_bytes(b"\n".join(RIGHT))
     topic.append(str(path))
     assert [row["key"] for row in topic.read().collect()] == list(RIGHT.values())
@@ -74,7 +74,7 @@ def test_non_json_numbers_are_accepted_as_strings(lake: Lake) -> None:
 @pytest.mark.long
 def test_variant_null_becomes_sql_null(lake: Lake) -> None:
     """SQL treats a VARIANT null as a value. Printing the record must still give the original JSON."""
-    from lakelog.terminal.rows import records
+    from lakelog.terminal.rows import iter_records
 
     topic = lake.create_topic("t", key="STRING", value="VARIANT")
     topic.append([{"key": key, "value": {"x": 1}} for key in "ab"])
@@ -86,7 +86,7 @@ def test_variant_null_becomes_sql_null(lake: Lake) -> None:
     ]
     topic.merge()
     assert [row["key"] for row in topic.latest().collect()] == ["c"]
-    told = list(records(topic.read().filter("offset = 4")))
+    told = list(iter_records(topic.read().filter("offset = 4")))
     assert [one["value"] for one in told] == [{"n": None, "d": 1.5, "s": "1"}]
     topic.append(told)
     assert topic.read().filter("offset >= 4").selectExpr("count(DISTINCT to_json(value)) AS n").collect()[0]["n"] == 1

@@ -12,8 +12,8 @@ from lakelog.errors import Conflict, Damaged, InvalidRecords
 from lakelog.inputs import staging
 from lakelog.log import guard
 from lakelog.log.tokens import Token
-from tests.interleaving import late
-from tests.tables import versions, write
+from tests.interleaving import run_before_first_call
+from tests.tables import read_versions, write_lines
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -23,14 +23,14 @@ if TYPE_CHECKING:
 USER_METADATA = "spark.databricks.delta.commitInfo.userMetadata"
 
 
-def record(key: str) -> dict[str, str]:
+def make_record(key: str) -> dict[str, str]:
     return {"key": key, "value": "1"}
 
 
 @pytest.mark.parametrize("text", ["nightly 7", "7", '["a list"]', '{"lakelog": "append"}'])
 def test_non_data_commit_with_user_metadata_is_ignored(text: str, lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    topic.append([record("a")])
+    topic.append([make_record("a")])
 
     def tag() -> None:
         lake.spark.conf.set(USER_METADATA, text)
@@ -40,12 +40,12 @@ def test_non_data_commit_with_user_metadata_is_ignored(text: str, lake: Lake, mo
             lake.spark.conf.unset(USER_METADATA)
 
     with monkeypatch.context() as patch:
-        late(patch, staging, "staged", tag)
-        assert topic.append([record("b")]).offsets == {0: (1, 2)}
-    assert topic.append([record("c")]).offsets == {0: (2, 3)}
+        run_before_first_call(patch, staging, "stage_request", tag)
+        assert topic.append([make_record("b")]).offsets == {0: (1, 2)}
+    assert topic.append([make_record("c")]).offsets == {0: (2, 3)}
 
 
-def overwritten(lake: Lake, topic: Topic, condition: str) -> None:
+def overwrite_log(lake: Lake, topic: Topic, condition: str) -> None:
     """Overwrite the log, as a user would to remove a record with Spark."""
     rows = lake.spark.read.table(topic.bronze.sql()).filter(condition)
     writer = (
@@ -59,40 +59,42 @@ def overwritten(lake: Lake, topic: Topic, condition: str) -> None:
 
 def test_overwritten_log_is_reported(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    topic.append([record(key) for key in "abc"])
-    overwritten(lake, topic, "NOT (segment >= 0 AND offset = 1 AND control IS NULL)")
-    before = versions(lake.root, "t")
-    for verb in (lambda: lake.topic("t").append([record("d")]), lambda: lake.topic("t").merge()):
+    topic.append([make_record(key) for key in "abc"])
+    overwrite_log(lake, topic, "NOT (segment >= 0 AND offset = 1 AND control IS NULL)")
+    before = read_versions(lake.root, "t")
+    for verb in (lambda: lake.topic("t").append([make_record("d")]), lambda: lake.topic("t").merge()):
         with pytest.raises(Damaged, match=r"another writer changed the log: version 2 .*REPLACE.*RESTORE to version 1"):
             verb()
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
 
 
 def test_validation_setting_change_aborts_append(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", config={"check.expected.offsets": False})
     for setting, append in (
-        ("check.expected.offsets", lambda: topic.append([record("a")], expected_offset={0: 7})),
+        ("check.expected.offsets", lambda: topic.append([make_record("a")], expected_offset={0: 7})),
         ("tombstone.strict", lambda: topic.append([{"key": "a", "value": None}])),
     ):
         with monkeypatch.context() as patch:
-            late(patch, staging, "staged", lambda setting=setting: lake.topic("t").configure({setting: True}))  # type: ignore[misc]
+            run_before_first_call(
+                patch, staging, "stage_request", lambda setting=setting: lake.topic("t").configure({setting: True})
+            )  # type: ignore[misc]
             with pytest.raises(Conflict, match=f"settings changed during the append: {setting}"):
                 append()
     # A setting that does not affect validation does not abort the append.
     with monkeypatch.context() as patch:
-        late(patch, staging, "staged", lambda: lake.topic("t").configure({"retention.ms": 1}))
-        assert topic.append([record("a")]).offsets == {0: (0, 1)}
+        run_before_first_call(patch, staging, "stage_request", lambda: lake.topic("t").configure({"retention.ms": 1}))
+        assert topic.append([make_record("a")]).offsets == {0: (0, 1)}
 
 
 @pytest.mark.parametrize(
-    ("owner", "name", "refusal"), [(Token, "remembered", Conflict), (context, "log_end", InvalidRecords)]
+    ("owner", "name", "refusal"), [(Token, "remembered", Conflict), (context, "read_log_end", InvalidRecords)]
 )
 def test_append_sees_settings_changed_before_it_reads_the_log(
     owner: Any, name: str, refusal: type[Exception], lake: Lake, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The change happens after the topic is loaded: during the token lookup, or before the log end is read."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    late(monkeypatch, owner, name, lambda: lake.topic("t").configure({"tombstone.strict": True}))
+    run_before_first_call(monkeypatch, owner, name, lambda: lake.topic("t").configure({"tombstone.strict": True}))
     with pytest.raises(refusal, match=r"tombstone\.strict"):
         topic.append([{"key": "a", "value": None}], token="one")
     assert topic.ends() == {0: 0}
@@ -101,9 +103,11 @@ def test_append_sees_settings_changed_before_it_reads_the_log(
 def test_header_encoding_change_aborts_append(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     config = {"compaction.strategy": "header", "compaction.strategy.header": "v", "compaction.header.invalid": "reject"}
     topic = lake.create_topic("t", key="STRING", value="STRING", config=config)
-    late(monkeypatch, staging, "staged", lambda: lake.topic("t").configure({"compaction.header.encoding": "text"}))
+    run_before_first_call(
+        monkeypatch, staging, "stage_request", lambda: lake.topic("t").configure({"compaction.header.encoding": "text"})
+    )
     with pytest.raises(Conflict, match=r"settings changed during the append: compaction\.header\.encoding"):
-        topic.append([{**record("a"), "headers": [["v", 1]]}])
+        topic.append([{**make_record("a"), "headers": [["v", 1]]}])
     assert topic.ends() == {0: 0}
 
 
@@ -112,13 +116,13 @@ def test_validation_setting_change_aborts_bulk_load(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
-    path = write(tmp_path / "long.ndjson", *(json.dumps({**record(key), "partition": 0}) for key in "abcd"))
+    path = write_lines(tmp_path / "long.ndjson", *(json.dumps({**make_record(key), "partition": 0}) for key in "abcd"))
 
     def changed(setting: dict[str, object]) -> None:
         lake.topic("t").configure(setting)
 
     with monkeypatch.context() as patch:
-        late(patch, staging, "staged", lambda: changed({"tombstone.strict": True}))
+        run_before_first_call(patch, staging, "stage_request", lambda: changed({"tombstone.strict": True}))
         with pytest.raises(
             Conflict, match=r"changed during the append: tombstone\.strict\. Nothing was written\. Try again\.$"
         ):
@@ -128,7 +132,9 @@ def test_validation_setting_change_aborts_bulk_load(
     for beside, bound, done in ((True, 900, 1), (False, 901, 2)):
         with monkeypatch.context() as patch:
             if beside:
-                late(patch, guard, "insert", lambda: lake.topic("t").append([{**record("x"), "partition": 1}]))
+                run_before_first_call(
+                    patch, guard, "insert", lambda: lake.topic("t").append([{**make_record("x"), "partition": 1}])
+                )
             with pytest.raises(
                 Conflict,
                 match=rf"This chunk was not written\. Try again\. {done} of 4 records .* again resumes it\.$",

@@ -35,13 +35,13 @@ HEALTHY = {
 )
 def test_repair_ignores_wording(monkeypatch, stats, expected):
     monkeypatch.setattr(inspection.PartitionState, "from_row", lambda *row: Mock(start=5))
-    monkeypatch.setattr(inspection, "missing", lambda log: {0: (5, 6)})
-    [problem] = inspection.told([HEALTHY | stats], 1)
+    monkeypatch.setattr(inspection, "find_missing_ranges", lambda log: {0: (5, 6)})
+    [problem] = inspection.describe_problems([HEALTHY | stats], 1)
     problems = [replace(problem, message="missing, or added by another writer")]
     try:
-        repair._refuse_foreign(Mock(), problems)
+        repair._reject_external_records(Mock(), problems)
     except Damaged:
         action = "reject"
     else:
-        action = "locate gaps" if missing.spans(Mock(), Mock(tails={}), problems).counted else "rebuild"
+        action = "locate gaps" if missing.find_missing_ranges(Mock(), Mock(tails={}), problems).counted else "rebuild"
     assert action == expected

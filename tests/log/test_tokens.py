@@ -11,7 +11,7 @@ import pytest
 from lakelog.errors import ExpectedOffsetMismatch, FencedEpoch
 from lakelog.inputs import staging
 from lakelog.log import bulk
-from tests.interleaving import late
+from tests.interleaving import run_before_first_call
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -24,11 +24,11 @@ def topic(lake: Lake) -> Topic:
     return lake.create_topic("t", key="STRING", value="STRING")
 
 
-def values(topic: Topic) -> list[int]:
+def read_values(topic: Topic) -> list[int]:
     return sorted(int(row["value"]) for row in topic.read().collect())
 
 
-def numbered(folder: Path, count: int) -> str:
+def write_numbered_records(folder: Path, count: int) -> str:
     """Write a file with the given number of records."""
     file = folder / "long.ndjson"
     file.write_text("".join(json.dumps({"key": f"k{index}", "value": str(index)}) + "\n" for index in range(count)))
@@ -42,21 +42,21 @@ def take_snapshot(lake: Lake) -> None:
     other.snapshot("first")
 
 
-def while_staging(monkeypatch: pytest.MonkeyPatch, what: Callable[[], Any]) -> None:
+def run_during_staging(monkeypatch: pytest.MonkeyPatch, what: Callable[[], Any]) -> None:
     """Run an action once, while the next append reads its records."""
-    staged = staging.staged
+    staged = staging.stage_request
 
     def slow(*given: Any, **more: Any) -> Any:
-        monkeypatch.setattr(staging, "staged", staged)
+        monkeypatch.setattr(staging, "stage_request", staged)
         what()
         return staged(*given, **more)
 
-    monkeypatch.setattr(staging, "staged", slow)
+    monkeypatch.setattr(staging, "stage_request", slow)
 
 
 @pytest.mark.long
 def test_restore_keeps_tokens_of_surviving_chunks(lake: Lake, topic: Topic, tmp_path: Path) -> None:
-    file = numbered(tmp_path, 30)
+    file = write_numbered_records(tmp_path, 30)
 
     def tell(done: int, total: int) -> None:
         if done == 10:
@@ -68,7 +68,7 @@ def test_restore_keeps_tokens_of_surviving_chunks(lake: Lake, topic: Topic, tmp_
 
     again = topic.load(file, identity="long", chunk=10)
 
-    assert (again.found, again.chunks, again.offsets, values(topic)) == (1, 3, {0: (0, 30)}, list(range(30)))
+    assert (again.found, again.chunks, again.offsets, read_values(topic)) == (1, 3, {0: (0, 30)}, list(range(30)))
 
 
 @pytest.mark.long
@@ -76,7 +76,7 @@ def test_load_does_not_resume_after_removed_chunks(
     lake: Lake, topic: Topic, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The restore happens after the load has looked up its chunks and before it writes the next one."""
-    file = numbered(tmp_path, 6)
+    file = write_numbered_records(tmp_path, 6)
 
     def tell(done: int, total: int) -> None:
         if done == 2:
@@ -90,10 +90,10 @@ def test_load_does_not_resume_after_removed_chunks(
         monkeypatch.context() as patch,
         pytest.raises(FencedEpoch, match=r"the log was restored during the load \(expected epoch 0, found 1\)"),
     ):
-        late(patch, bulk, "_part", lambda: lake.topic("t").restore("first"))
+        run_before_first_call(patch, bulk, "_slice_batch", lambda: lake.topic("t").restore("first"))
         topic.load(file, identity="long", chunk=2)
-    assert values(topic) == [0, 1]
-    assert (topic.load(file, identity="long", chunk=2).found, values(topic)) == (1, list(range(6)))
+    assert read_values(topic) == [0, 1]
+    assert (topic.load(file, identity="long", chunk=2).found, read_values(topic)) == (1, list(range(6)))
 
 
 def test_concurrent_token_takes_precedence_over_expected_offset(
@@ -101,20 +101,20 @@ def test_concurrent_token_takes_precedence_over_expected_offset(
 ) -> None:
     records = [{"key": "a", "value": "1"}]
     first = []
-    while_staging(
+    run_during_staging(
         monkeypatch, lambda: first.append(lake.topic("t").append(records, token="one", expected_offset={0: 0}))
     )
 
     again = topic.append(records, token="one", expected_offset={0: 0})
 
     assert (again.repeated, again.offsets, again.batch, topic.ends()) == (True, {0: (0, 1)}, first[0].batch, {0: 1})
-    while_staging(monkeypatch, lambda: lake.topic("t").append(records, token="two"))
+    run_during_staging(monkeypatch, lambda: lake.topic("t").append(records, token="two"))
     with pytest.raises(ExpectedOffsetMismatch):
         topic.append(records, token="three", expected_offset={0: 1})
 
 
 def test_two_processes_share_one_bulk_load(lake: Lake, topic: Topic, tmp_path: Path) -> None:
-    file = numbered(tmp_path, 3)
+    file = write_numbered_records(tmp_path, 3)
 
     def beside(done: int, total: int) -> None:
         if done == 1:
@@ -122,7 +122,7 @@ def test_two_processes_share_one_bulk_load(lake: Lake, topic: Topic, tmp_path: P
 
     loaded = topic.load(file, identity="long", chunk=1, tell=beside)
 
-    assert (loaded.found, loaded.chunks, loaded.offsets, values(topic)) == (0, 3, {0: (0, 3)}, [0, 1, 2])
+    assert (loaded.found, loaded.chunks, loaded.offsets, read_values(topic)) == (0, 3, {0: (0, 3)}, [0, 1, 2])
 
 
 @pytest.mark.soak
@@ -138,11 +138,11 @@ def test_surviving_token_takes_precedence_over_concurrent_restore(
         other.snapshot("s")
         other.restore("s")
 
-    while_staging(monkeypatch, first)
+    run_during_staging(monkeypatch, first)
     assert topic.append(records, token="one", epoch=0).repeated
     with pytest.raises(FencedEpoch):
         topic.append(records, token="two", epoch=0)
-    assert values(topic) == [1]
+    assert read_values(topic) == [1]
 
 
 def test_token_may_equal_a_load_identity(topic: Topic, tmp_path: Path) -> None:
@@ -152,4 +152,4 @@ def test_token_may_equal_a_load_identity(topic: Topic, tmp_path: Path) -> None:
     assert topic.append([{"key": "b", "value": "2"}], token="orders").offsets == {0: (1, 2)}
     assert topic.append([{"key": "b", "value": "2"}], token="orders").repeated
     assert topic.load(str(file), identity="orders").found == 1
-    assert values(topic) == [1, 2]
+    assert read_values(topic) == [1, 2]

@@ -4,9 +4,9 @@ import pytest
 
 from lakelog import InvalidConfig
 from lakelog.job.parameters import parse
-from lakelog.job.verbs import _sources
+from lakelog.job.verbs import _resolve_sources
 from lakelog.model.mapping import RowMapping, find_references, split_conjuncts
-from lakelog.sources.configured import parsed
+from lakelog.sources.configured import parse_sources
 from lakelog.terminal.settings import Settings
 
 
@@ -51,13 +51,15 @@ def test_condition_splits_at_top_level_and(terms):
 )
 def test_invalid_source_setting(setting, message):
     with pytest.raises(InvalidConfig, match=message):
-        parsed([{"directory": "in", **setting}], where="sources", folder="/")
+        parse_sources([{"directory": "in", **setting}], where="sources", folder="/")
 
 
 def test_job_options_override_the_mapping_of_every_source():
     entries = [{"directory": "in"}, {"table": "./t"}, {"kafka": "t", "bootstrap_servers": "localhost:9092"}]
-    sources = parsed([{**entry, "select": ["a"], "where": "b"} for entry in entries], where="sources", folder="/")
+    sources = parse_sources(
+        [{**entry, "select": ["a"], "where": "b"} for entry in entries], where="sources", folder="/"
+    )
     arguments = parse(["append", "--topic", "t", "--where", "c", "--delete-when", "d", "--decode", "json"])
-    resolved = _sources(arguments, Settings(root="/lake", sources={"t": sources}))
+    resolved = _resolve_sources(arguments, Settings(root="/lake", sources={"t": sources}))
     assert [source.mapping for source in resolved] == [RowMapping(("a",), "c", "d")] * 3
     assert (resolved[0].decode, resolved[2].decode) == (None, {"key": "json", "value": "json"})

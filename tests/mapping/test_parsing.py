@@ -12,7 +12,7 @@ from lakelog.inputs.mapping import apply_mapping, translate_mapping_errors
 from lakelog.inputs.sources import FileOptions, open_input
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types
-from lakelog.model.widening import shaped, shaped_in_sql
+from lakelog.model.widening import build_widening_sql, widen_column
 
 VALUE = "item STRING, price DECIMAL(6,2)"
 PRICE = Decimal("9.50")
@@ -26,7 +26,7 @@ def parse(spark, tmp_path):
         if isinstance(source, str):
             (tmp_path / "in.csv").write_text(source)
             source = tmp_path / "in.csv"
-        types = Types(frames.declared(spark, key, what="key"), frames.declared(spark, value, what="value"))
+        types = Types(frames.parse_type(spark, key, what="key"), frames.parse_type(spark, value, what="value"))
         opened, mapping = open_input(spark, source, FileOptions(decode=decode), types), RowMapping.of(**options)
         with translate_mapping_errors(mapping):
             if mapping:
@@ -94,7 +94,7 @@ def test_messages_are_mapped_and_placeholder_deletes_pass_where(parse, spark):
         (json.dumps({"no": no}), json.dumps({"op": op, "before" if op == "d" else "after": {"no": no, "name": name}}))
         for op, no, name in changes
     ]
-    frame = frames.small_frame(spark, "key STRING, value STRING", messages).coalesce(1)
+    frame = frames.create_local_frame(spark, "key STRING, value STRING", messages).coalesce(1)
     for source in (frame, frame.select("value")):
         mapped = parse(source, decode="debezium", select="no AS id, name AS item", where="name = 'a' AND no < 9")
         assert [(key.id, deleted or value.item) for key, value, deleted in mapped] == [(1, "a"), (1, True)]
@@ -146,8 +146,8 @@ def test_nested_fields_match_by_name(parse, spark):
     old_rows, old = parse.request.rows, parse.types.value
     assert parse(frame, value=value, policy="add") == [((1,), ([(2, 50, 1), None], {"k": (2, 50, 1)}), False)]
     new, widened = parse.types.value, ([(2, 50, None), None], {"k": (2, 50, None)})
-    assert old_rows.select(shaped(old_rows.value, old, new)).first()[0] == widened
-    assert old_rows.selectExpr(shaped_in_sql("value", old, new)).first()[0] == widened
+    assert old_rows.select(widen_column(old_rows.value, old, new)).first()[0] == widened
+    assert old_rows.selectExpr(build_widening_sql("value", old, new)).first()[0] == widened
 
 
 def test_ignore_never_drops_key_fields(parse):

@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from lakelog.model.json_values import plain
-from lakelog.model.kinds import Kind
-from lakelog.terminal.output import cell
-from lakelog.terminal.rows import spelled
+from lakelog.model.json_values import to_json_value
+from lakelog.model.kinds import DeltaType
+from lakelog.terminal.output import format_cell
+from lakelog.terminal.rows import to_display_value
 
-TEXT = Kind("string")
+TEXT = DeltaType("string")
 
 
 @pytest.mark.parametrize(
@@ -33,19 +33,23 @@ TEXT = Kind("string")
     ],
 )
 def test_decimal_uses_declared_scale(value: str, kind: str, text: str) -> None:
-    number, of = Decimal(value), Kind("decimal", kind)
-    assert (plain(number, of), cell(spelled(number, of)), type(spelled(number, of))) == (text, text, Decimal)
-    assert plain([number], Kind("array", elementType=of)) == [text]
+    number, of = Decimal(value), DeltaType("decimal", kind)
+    assert (
+        to_json_value(number, of),
+        format_cell(to_display_value(number, of)),
+        type(to_display_value(number, of)),
+    ) == (text, text, Decimal)
+    assert to_json_value([number], DeltaType("array", elementType=of)) == [text]
 
 
 def test_undeclared_decimal_keeps_its_scale() -> None:
     """For example, a member of a DuckDB UNION."""
-    assert plain(Decimal("1.50"), Kind("sparse_union<a: decimal128(3, 2)=0>")) == "1.50"
+    assert to_json_value(Decimal("1.50"), DeltaType("sparse_union<a: decimal128(3, 2)=0>")) == "1.50"
 
 
 @pytest.mark.parametrize(("number", "text"), [(math.nan, "NaN"), (math.inf, "Infinity"), (-math.inf, "-Infinity")])
 def test_non_finite_numbers_become_strings(number: float, text: str) -> None:
-    assert (plain(number, Kind("double")), spelled(number, Kind("float"))) == (text, text)
+    assert (to_json_value(number, DeltaType("double")), to_display_value(number, DeltaType("float"))) == (text, text)
 
 
 @pytest.mark.parametrize(
@@ -58,22 +62,22 @@ def test_non_finite_numbers_become_strings(number: float, text: str) -> None:
     ],
 )
 def test_timestamp_is_formatted_in_utc(time: Any, text: str) -> None:
-    assert plain(time, Kind("timestamp")) == text
+    assert to_json_value(time, DeltaType("timestamp")) == text
 
 
 @pytest.mark.parametrize(
     ("value", "kind", "keys"),
     [
         ({"k": 1, "n": None, "": 3}, TEXT, ["", "k", "n"]),
-        ({10: 1, 9: None, -1: 2}, Kind("integer"), ["-1", "10", "9"]),
-        ({True: 1, False: 2}, Kind("boolean"), ["false", "true"]),
-        ({b"b": 1, b"\xff": 2, b"a": 3}, Kind("binary"), ["a", "b", '{"hex": "ff"}']),
-        ([((2, None), 1), ((1,), 2)], Kind("array", elementType=Kind("integer")), ["[1]", "[2, null]"]),
+        ({10: 1, 9: None, -1: 2}, DeltaType("integer"), ["-1", "10", "9"]),
+        ({True: 1, False: 2}, DeltaType("boolean"), ["false", "true"]),
+        ({b"b": 1, b"\xff": 2, b"a": 3}, DeltaType("binary"), ["a", "b", '{"hex": "ff"}']),
+        ([((2, None), 1), ((1,), 2)], DeltaType("array", elementType=DeltaType("integer")), ["[1]", "[2, null]"]),
     ],
 )
-def test_map_entries_are_sorted(value: Any, kind: Kind, keys: list[str]) -> None:
+def test_map_entries_are_sorted(value: Any, kind: DeltaType, keys: list[str]) -> None:
     """Arrow returns entries in storage order, and Spark in hash order."""
-    shown = plain(value, Kind("map", keyType=kind, valueType=Kind("integer")))
+    shown = to_json_value(value, DeltaType("map", keyType=kind, valueType=DeltaType("integer")))
     assert list(shown) == keys
 
 
@@ -94,7 +98,7 @@ def test_map_entries_are_sorted(value: Any, kind: Kind, keys: list[str]) -> None
 )
 def test_variant_is_unwrapped(value: Any, shown: Any) -> None:
     """The result can be appended again. A number that JSON parsers would round becomes a string."""
-    assert plain(SimpleNamespace(toPython=lambda: value), Kind("variant")) == shown
+    assert to_json_value(SimpleNamespace(toPython=lambda: value), DeltaType("variant")) == shown
 
 
 @pytest.mark.parametrize(
@@ -112,4 +116,4 @@ def test_variant_decimal_keeps_all_digits(unscaled: int, scale: int, shown: Any)
 
     # A 16-byte decimal primitive, with empty metadata.
     value = bytes([10 << 2, scale]) + unscaled.to_bytes(16, "little", signed=True)
-    assert plain(VariantVal(value, b"\x01\x00\x00"), Kind("variant")) == shown
+    assert to_json_value(VariantVal(value, b"\x01\x00\x00"), DeltaType("variant")) == shown

@@ -7,12 +7,22 @@ import datetime
 import pytest
 
 from lakelog.errors import InvalidRequest
-from lakelog.model.snapshot_id import FOREVER, Kept, SnapshotId, common_end, expired, is_due, is_on, keep_ms, until
+from lakelog.model.snapshot_id import (
+    FOREVER,
+    RetainedSnapshot,
+    SnapshotId,
+    compute_expiry,
+    find_common_end,
+    find_expired,
+    is_due,
+    is_on_epoch_history,
+    parse_duration_ms,
+)
 
 
-def held(*created: int, kept: dict[int, int] | None = None) -> list[Kept]:
+def make_snapshots(*created: int, kept: dict[int, int] | None = None) -> list[RetainedSnapshot]:
     """Snapshots taken at these times; those in ``kept`` have names."""
-    return [Kept(str(one), SnapshotId(0, {0: one}), one, (kept or {}).get(one)) for one in created]
+    return [RetainedSnapshot(str(one), SnapshotId(0, {0: one}), one, (kept or {}).get(one)) for one in created]
 
 
 @pytest.mark.parametrize(
@@ -33,14 +43,14 @@ def held(*created: int, kept: dict[int, int] | None = None) -> list[Kept]:
     ],
 )
 def test_expired_snapshots(now: int, retention: int, count: int, kept: dict[int, int], gone: str) -> None:
-    found = expired(held(10, 20, 30, 40, kept=kept), "40", now=now, retention_ms=retention, count=count)
+    found = find_expired(make_snapshots(10, 20, 30, 40, kept=kept), "40", now=now, retention_ms=retention, count=count)
     assert " ".join(sorted(found)) == gone
 
 
 def test_retention_keeps_newest_and_stops_at_first_survivor() -> None:
-    assert expired(held(10, 20, 30), "20", now=1000, retention_ms=1, count=-1) == ["10", "30"]
-    assert expired(held(10, 990, 20), "990", now=1000, retention_ms=100, count=-1) == ["10", "20"]
-    assert expired(held(990, 995), None, now=1000, retention_ms=100, count=-1) == []
+    assert find_expired(make_snapshots(10, 20, 30), "20", now=1000, retention_ms=1, count=-1) == ["10", "30"]
+    assert find_expired(make_snapshots(10, 990, 20), "990", now=1000, retention_ms=100, count=-1) == ["10", "20"]
+    assert find_expired(make_snapshots(990, 995), None, now=1000, retention_ms=100, count=-1) == []
 
 
 def test_ids_are_ordered_epoch_first() -> None:
@@ -57,12 +67,13 @@ def test_ids_are_ordered_epoch_first() -> None:
 
 def test_parse_keep_duration() -> None:
     assert [
-        keep_ms(keep) for keep in (None, 5, "90 days", " 1 Week", "12 hours", "3 minutes", datetime.timedelta(days=2))
+        parse_duration_ms(keep)
+        for keep in (None, 5, "90 days", " 1 Week", "12 hours", "3 minutes", datetime.timedelta(days=2))
     ] == [None, 5, 7_776_000_000, 604_800_000, 43_200_000, 180_000, 172_800_000]
-    assert until(1000, FOREVER) == FOREVER == until(FOREVER, 5)
+    assert compute_expiry(1000, FOREVER) == FOREVER == compute_expiry(FOREVER, 5)
     for wrong in ("1 month", "90", "days", -1, datetime.timedelta(days=-1)):
         with pytest.raises(InvalidRequest):
-            keep_ms(wrong)
+            parse_duration_ms(wrong)
 
 
 def test_automatic_snapshot_triggers() -> None:
@@ -74,7 +85,10 @@ def test_automatic_snapshot_triggers() -> None:
 
 def test_snapshot_on_epoch_history() -> None:
     history = [(0, 0), (1, 4), (3, 6)]  # epoch 2 began at or beyond 6 and was restored away
-    assert [is_on(history, epoch, end) for epoch, end in ((0, 4), (0, 5), (1, 6), (1, 7), (2, 6), (2, 7), (3, 99))] == [
+    assert [
+        is_on_epoch_history(history, epoch, end)
+        for epoch, end in ((0, 4), (0, 5), (1, 6), (1, 7), (2, 6), (2, 7), (3, 99))
+    ] == [
         True,
         False,
         True,
@@ -83,6 +97,6 @@ def test_snapshot_on_epoch_history() -> None:
         False,
         True,
     ]
-    assert common_end(history, 0, 9) == 4
+    assert find_common_end(history, 0, 9) == 4
     # The log restarted at 6 from a snapshot of epoch 1, discarding epoch 2's records below 6.
-    assert [is_on(history, epoch, 6, forgotten=6) for epoch in (1, 2, 3)] == [True, False, True]
+    assert [is_on_epoch_history(history, epoch, 6, forgotten=6) for epoch in (1, 2, 3)] == [True, False, True]

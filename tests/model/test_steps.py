@@ -6,13 +6,13 @@ import random
 
 from hypothesis import given
 
-from lakelog.model.steps import BatchEnd, step_ends
-from tests.strategies import dice, few
+from lakelog.model.steps import BatchEnd, plan_step_ends
+from tests.strategies import limit_examples, random_generators
 
 PARTITIONS = 4
 
 
-def commits(chance: random.Random, *, racing: bool) -> list[list[BatchEnd]]:
+def generate_commits(chance: random.Random, *, racing: bool) -> list[list[BatchEnd]]:
     """Generate appends in commit order. A racing writer has not seen the latest commits to other partitions."""
     ends, made = dict.fromkeys(range(PARTITIONS), 0), list[list[BatchEnd]]()
     for version in range(chance.randint(1, 12)):
@@ -32,14 +32,14 @@ def commits(chance: random.Random, *, racing: bool) -> list[list[BatchEnd]]:
     return made
 
 
-def taken(made: list[list[BatchEnd]], ends: dict[int, int]) -> list[bool]:
+def check_included(made: list[list[BatchEnd]], ends: dict[int, int]) -> list[bool]:
     """Return whether each commit is within ``ends``, and assert that none is split."""
     within = [{one.end <= ends[one.partition] for one in commit} for commit in made]
     assert all(len(found) == 1 for found in within), "a commit is split"
     return [found == {True} for found in within]
 
 
-def steps(made: list[list[BatchEnd]], most: int) -> list[dict[int, int]]:
+def list_steps(made: list[list[BatchEnd]], most: int) -> list[dict[int, int]]:
     """Return the end offsets of every step needed to merge the log."""
     at, found = dict.fromkeys(range(PARTITIONS), 0), list[dict[int, int]]()
     last = {
@@ -51,27 +51,27 @@ def steps(made: list[list[BatchEnd]], most: int) -> list[dict[int, int]]:
             (one for commit in made for one in commit if one.end > at[one.partition]),
             key=lambda one: (one.partition, one.end),
         )
-        before, at = at, step_ends(at, beyond, most)
+        before, at = at, plan_step_ends(at, beyond, most)
         assert sum(at.values()) - sum(before.values()) >= min(most, sum(last.values()) - sum(before.values()))
         found.append(at)
     return found
 
 
-@few(300)
-@given(dice())
+@limit_examples(300)
+@given(random_generators())
 def test_sequential_commits_keep_their_order(chance: random.Random) -> None:
-    made, most = commits(chance, racing=False), chance.choice([1, 3, 10])
-    for ends in steps(made, most):
-        inside = taken(made, ends)
+    made, most = generate_commits(chance, racing=False), chance.choice([1, 3, 10])
+    for ends in list_steps(made, most):
+        inside = check_included(made, ends)
         assert inside == sorted(inside, reverse=True), "the log never ended here"
 
 
-@few(300)
-@given(dice())
+@limit_examples(300)
+@given(random_generators())
 def test_concurrent_commits_keep_causal_order(chance: random.Random) -> None:
-    made, most = commits(chance, racing=True), chance.choice([1, 3, 10])
-    for ends in steps(made, most):
-        inside = taken(made, ends)
+    made, most = generate_commits(chance, racing=True), chance.choice([1, 3, 10])
+    for ends in list_steps(made, most):
+        inside = check_included(made, ends)
         for version, commit in enumerate(made):
             assert not inside[version] or all(inside[: commit[0].after + 1]), (
                 "a commit was taken before one that its writer had seen"
@@ -81,11 +81,11 @@ def test_concurrent_commits_keep_causal_order(chance: random.Random) -> None:
 def test_step_takes_no_extra_commits() -> None:
     made = [BatchEnd("a", 0, 3, 0), BatchEnd("c", 0, 4, 2), BatchEnd("b", 1, 2, 1), BatchEnd("c", 1, 5, 2)]
     nothing = {0: 0, 1: 0}
-    assert step_ends(nothing, made, 1) == step_ends(nothing, made, 3) == {0: 3, 1: 0}
-    assert step_ends(nothing, made, 4) == {0: 3, 1: 2}
-    assert step_ends(nothing, made, 6) == {0: 4, 1: 5}
+    assert plan_step_ends(nothing, made, 1) == plan_step_ends(nothing, made, 3) == {0: 3, 1: 0}
+    assert plan_step_ends(nothing, made, 4) == {0: 3, 1: 2}
+    assert plan_step_ends(nothing, made, 6) == {0: 4, 1: 5}
 
 
 def test_commits_without_versions_are_not_split() -> None:
     made = [BatchEnd("a", 0, 3), BatchEnd("b", 0, 4), BatchEnd("b", 1, 2), BatchEnd("c", 1, 5)]
-    assert step_ends({0: 0, 1: 0}, made, 4) == {0: 4, 1: 2}
+    assert plan_step_ends({0: 0, 1: 0}, made, 4) == {0: 4, 1: 2}

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog.errors import InvalidRecords
-from tests.tables import versions
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -98,7 +98,7 @@ def test_values_round_trip_exactly_or_are_rejected(lake: Lake, tmp_path: Path) -
             "f": Decimal("1e-20"),
         },
     ]
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     with pytest.raises(InvalidRecords) as caught:
         topic.append([{"key": "x", "value": value} for value, _ in WRONG])
     assert [problem["reason"] for problem in caught.value.details["problems"]] == [message for _, message in WRONG]
@@ -115,4 +115,4 @@ def test_values_round_trip_exactly_or_are_rejected(lake: Lake, tmp_path: Path) -
     file.write_text("sku,price\na,1.239\n")
     with pytest.raises(InvalidRecords, match=r"price should be decimal\(10,2\) but is 1.239"):
         prices.append(str(file))
-    assert (versions(lake.root, "t"), prices.ends()) == (before, {0: 3})
+    assert (read_versions(lake.root, "t"), prices.ends()) == (before, {0: 3})

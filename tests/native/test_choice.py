@@ -12,9 +12,9 @@ import typer
 
 from lakelog.cli.main import app
 from lakelog.errors import UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
-from lakelog.terminal.root import chosen_engine
+from lakelog.terminal.root import choose_engine
 from lakelog.terminal.settings import Settings
-from tests.conftest import Answer
+from tests.conftest import CliResult
 
 ELSEWHERE = {"spark.hadoop.fs.defaultFS": "hdfs://names:8020"}
 CATALOG, UNKNOWN = "catalog tables require Spark", "delta-rs does not support {}://"
@@ -51,13 +51,13 @@ READING = (
 @pytest.mark.parametrize(("root", "spark", "auto", "why"), ROOTS)
 def test_root_determines_engine(root: str, spark: dict[str, str], auto: str, why: str) -> None:
     settings = Settings(root=root, spark=spark)
-    assert chosen_engine(settings, "auto") == auto
-    assert chosen_engine(settings, "spark") == "spark"
+    assert choose_engine(settings, "auto") == auto
+    assert choose_engine(settings, "spark") == "spark"
     if not why:
-        assert chosen_engine(settings, "native") == "native"
+        assert choose_engine(settings, "native") == "native"
         return
     with pytest.raises(NotReady) as refused:
-        chosen_engine(settings, "native")
+        choose_engine(settings, "native")
     assert str(refused.value).startswith(f"{root} cannot be read without Spark: ") and why in str(refused.value)
     assert str(refused.value).endswith(" Use --engine spark.")
 
@@ -65,9 +65,9 @@ def test_root_determines_engine(root: str, spark: dict[str, str], auto: str, why
 @pytest.mark.parametrize("engine", ["auto", "native", "spark"])
 def test_invalid_root_or_engine_is_rejected(engine: str) -> None:
     with pytest.raises(InvalidRequest, match="is not a valid root"):
-        chosen_engine(Settings(root="my lake"), engine)
+        choose_engine(Settings(root="my lake"), engine)
     with pytest.raises(InvalidRequest, match="--engine fast: must be one of auto, native, spark"):
-        chosen_engine(Settings(root="/data/lake"), "fast")
+        choose_engine(Settings(root="/data/lake"), "fast")
 
 
 def test_spark_is_used_without_delta_rs(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -76,12 +76,12 @@ def test_spark_is_used_without_delta_rs(monkeypatch: pytest.MonkeyPatch) -> None
         importlib.util, "find_spec", lambda name, *more: None if name == "deltalake" else found(name, *more)
     )
     settings = Settings(root="/data/lake")
-    assert chosen_engine(settings, "auto") == "spark"
+    assert choose_engine(settings, "auto") == "spark"
     with pytest.raises(NotReady, match=r"deltalake is not installed \(run `pip install '\.\[native\]'`"):
-        chosen_engine(settings, "native")
+        choose_engine(settings, "native")
 
 
-class Opened(LakelogError):
+class EngineSelected(LakelogError):
     """Raised by the stubs to reveal which engine was selected."""
 
 
@@ -96,17 +96,17 @@ def beyond(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[list[str
     def natively(settings: Settings) -> NoReturn:
         if why:
             raise NotReady(why[0], name=UNSUPPORTED_FEATURE)
-        raise Opened("", name="NATIVE")
+        raise EngineSelected("", name="NATIVE")
 
     def by_spark(settings: Settings) -> NoReturn:
-        raise Opened("", name="SPARK")
+        raise EngineSelected("", name="SPARK")
 
     monkeypatch.setattr(Settings, "open_native", natively)
     monkeypatch.setattr(Settings, "open_lake", by_spark)
     yield why
 
 
-def with_engine() -> set[str]:
+def list_engine_commands() -> set[str]:
     """List the CLI commands that have an --engine option with the default auto."""
 
     def below(group: Any, names: tuple[str, ...] = ()) -> Iterator[str]:
@@ -119,10 +119,10 @@ def with_engine() -> set[str]:
     return set(below(typer.main.get_group(app)))
 
 
-def test_commands_use_selected_engine(cli: Callable[..., Answer], beyond: list[str]) -> None:
+def test_commands_use_selected_engine(cli: Callable[..., CliResult], beyond: list[str]) -> None:
     assert {
-        next(one for one in with_engine() if f"{command} ".startswith(f"{one} ")) for command in READING
-    } == with_engine()
+        next(one for one in list_engine_commands() if f"{command} ".startswith(f"{one} ")) for command in READING
+    } == list_engine_commands()
 
     def opened(command: str) -> str:
         answer = cli(f"--root ./lake {command}")
@@ -152,7 +152,7 @@ def test_commands_use_selected_engine(cli: Callable[..., Answer], beyond: list[s
         assert opened(f"status --root {root}") == "NOT_READY"
 
 
-def test_auto_falls_back_on_unsupported_feature(cli: Callable[..., Answer], beyond: list[str]) -> None:
+def test_auto_falls_back_on_unsupported_feature(cli: Callable[..., CliResult], beyond: list[str]) -> None:
     beyond.append("a feature")
     for command in READING:
         found = [

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.conftest import Answer, Clock
+from tests.conftest import CliResult, Clock
 from tests.native import topics
-from tests.native.damages import DAMAGES, damaged, part
+from tests.native.damages import DAMAGES, copy_and_damage, copy_topics
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -103,50 +103,50 @@ def many_topics(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -
 def sound(many_topics: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The same lake without the topic that delta-rs cannot read."""
     names = [folder.name for folder in many_topics.iterdir() if folder.name not in ("_lakelog", WIDENED)]
-    return part(many_topics, tmp_path_factory.mktemp("sound") / "lake", *names)
+    return copy_topics(many_topics, tmp_path_factory.mktemp("sound") / "lake", *names)
 
 
-def both(cli: Callable[..., Answer], root: Path, command: str) -> tuple[Answer, Answer]:
+def run_on_both_engines(cli: Callable[..., CliResult], root: Path, command: str) -> tuple[CliResult, CliResult]:
     """Run a command with the native engine and with Spark."""
     found = [cli(f"--root {root} {command} --engine {engine}") for engine in ("native", "spark")]
     return found[0], found[1]
 
 
-def told(answer: Answer) -> tuple[int, str, str]:
+def normalize_output(answer: CliResult) -> tuple[int, str, str]:
     return answer.code, WAITING.sub("…", answer.out), WAITING.sub("…", answer.err)
 
 
-def named(answer: Answer) -> tuple[int, str]:
+def parse_outcome(answer: CliResult) -> tuple[int, str]:
     """Return the exit code and the error name, if any."""
     found = re.search(r'"error": "(\w+)"', answer.out)
     return answer.code, found[1] if found else ""
 
 
-def lacks(name: str, command: str) -> bool:
+def lacks_data(name: str, command: str) -> bool:
     """Return whether a topic lacks the records or snapshot that a command needs."""
     no_records = name in topics.EMPTY and OF_RECORDS.search(command) is not None
     return no_records or (name not in topics.WITH_SNAPSHOTS and OF_SNAPSHOTS.search(command) is not None)
 
 
-def test_engines_print_same_output(cli: Callable[..., Answer], sound: Path) -> None:
+def test_engines_print_same_output(cli: Callable[..., CliResult], sound: Path) -> None:
     names = cli(f"--root {sound} topic list").out.split()
     assert len(names) > 12
     asked = [(command, True) for command in ALL]
-    asked += [(command.format(name), not lacks(name, command)) for name in names for command in EACH]
+    asked += [(command.format(name), not lacks_data(name, command)) for name in names for command in EACH]
     asked += [(command.format("every"), False) for command in REFUSED]
     wrong = []
     for command, answered in asked:
-        native, through_spark = both(cli, sound, command)
+        native, through_spark = run_on_both_engines(cli, sound, command)
         if (
-            told(native) != told(through_spark)
+            normalize_output(native) != normalize_output(through_spark)
             or (through_spark.code in (2, 5)) == answered
             or (through_spark.code == 0) != answered
         ):
-            wrong.append(f"{command}\n  native {told(native)}\n  spark  {told(through_spark)}")
+            wrong.append(f"{command}\n  native {normalize_output(native)}\n  spark  {normalize_output(through_spark)}")
     assert not wrong, "\n".join(wrong)[:20_000]
 
 
-def test_widened_types_fall_back_to_spark(cli: Callable[..., Answer], many_topics: Path) -> None:
+def test_widened_types_fall_back_to_spark(cli: Callable[..., CliResult], many_topics: Path) -> None:
     """delta-rs does not support type widening, so native fails and auto uses Spark."""
     for command in (
         "status {0} --json",
@@ -155,26 +155,28 @@ def test_widened_types_fall_back_to_spark(cli: Callable[..., Answer], many_topic
         "read {0} --format json",
         "read {0} --format csv",
     ):
-        native, through_spark = both(cli, many_topics, command.format(WIDENED))
+        native, through_spark = run_on_both_engines(cli, many_topics, command.format(WIDENED))
         assert native.code == 2 and "UNSUPPORTED_FEATURE" in native.out + native.err
         assert "--json" in command or native.out == ""
-        assert told(cli(f"--root {many_topics} {command.format(WIDENED)}")) == told(through_spark)
+        assert normalize_output(cli(f"--root {many_topics} {command.format(WIDENED)}")) == normalize_output(
+            through_spark
+        )
 
 
-def test_engines_agree_on_time_travel(cli: Callable[..., Answer], many_topics: Path) -> None:
+def test_engines_agree_on_time_travel(cli: Callable[..., CliResult], many_topics: Path) -> None:
     for name in ("every", "many", "vectors"):
         log = many_topics / name / "silver" / "_delta_log"
         for file in sorted(log.glob("*.json")):
             at = file.stat().st_mtime_ns // 1_000_000 + 1
             text = datetime.fromtimestamp(at / 1000, tz=timezone.utc).isoformat()
-            native, through_spark = both(cli, many_topics, f"latest {name} --at {text} --json")
-            assert told(native) == told(through_spark)
+            native, through_spark = run_on_both_engines(cli, many_topics, f"latest {name} --at {text} --json")
+            assert normalize_output(native) == normalize_output(through_spark)
 
 
 @pytest.mark.parametrize("topic", ["every", "grown", "many"])
-def test_engines_agree_on_views(cli: Callable[..., Answer], many_topics: Path, tmp_path: Path, topic: str) -> None:
+def test_engines_agree_on_views(cli: Callable[..., CliResult], many_topics: Path, tmp_path: Path, topic: str) -> None:
     """Compare all three views now, at a version, snapshot and timestamp, and at points that do not exist."""
-    root = part(many_topics, tmp_path / "lake", topic)
+    root = copy_topics(many_topics, tmp_path / "lake", topic)
     first = root / topic / "silver" / "_delta_log" / f"{1:020}.json"
     time = datetime.fromtimestamp(first.stat().st_mtime_ns // 1_000_000 / 1000 + 0.001, tz=timezone.utc).isoformat()
     points = ["", "--at 0", "--at 1", f"--at {time}", *(["--at first"] if topic in topics.WITH_SNAPSHOTS else [])]
@@ -192,21 +194,21 @@ def test_engines_agree_on_views(cli: Callable[..., Answer], many_topics: Path, t
                 cli(f'--root {root} sql "SELECT * FROM {view}" --json {point} --engine {engine}')
                 for engine in ("duckdb", "spark")
             )
-            assert named(native) == named(through_spark) == (5, "SNAPSHOT_NOT_FOUND"), (view, point)
+            assert parse_outcome(native) == parse_outcome(through_spark) == (5, "SNAPSHOT_NOT_FOUND"), (view, point)
     assert rows[topic, ""] != rows[topic, "--at 1"] == rows[topic, f"--at {time}"] != rows[topic, "--at 0"] == []
     assert len(rows[f"{topic}_deleted", ""]) > 0 and len({tuple(rows[f"{topic}_log", point]) for point in points}) == 1
 
 
-def test_engines_agree_on_missing_version(cli: Callable[..., Answer], many_topics: Path) -> None:
+def test_engines_agree_on_missing_version(cli: Callable[..., CliResult], many_topics: Path) -> None:
     for command in UNREADABLE:
-        native, through_spark = both(cli, many_topics, command.format("every"))
-        assert told(native) == told(through_spark)
-        assert named(native) == (5, "SNAPSHOT_NOT_FOUND")
+        native, through_spark = run_on_both_engines(cli, many_topics, command.format("every"))
+        assert normalize_output(native) == normalize_output(through_spark)
+        assert parse_outcome(native) == (5, "SNAPSHOT_NOT_FOUND")
 
 
 @pytest.mark.parametrize("damage", DAMAGES)
-def test_engines_agree_on_damage(cli: Callable[..., Answer], many_topics: Path, tmp_path: Path, damage: str) -> None:
-    root = damaged(many_topics, tmp_path / "lake", "many", damage)
+def test_engines_agree_on_damage(cli: Callable[..., CliResult], many_topics: Path, tmp_path: Path, damage: str) -> None:
+    root = copy_and_damage(many_topics, tmp_path / "lake", "many", damage)
     wrong = []
     for command in (
         "status many --json",
@@ -215,13 +217,13 @@ def test_engines_agree_on_damage(cli: Callable[..., Answer], many_topics: Path, 
         "topic describe many --json",
         "topic list --json",
     ):
-        native, through_spark = both(cli, root, command)
-        if named(native) != named(through_spark) or native.code not in (0, 2, 5, 70):
+        native, through_spark = run_on_both_engines(cli, root, command)
+        if parse_outcome(native) != parse_outcome(through_spark) or native.code not in (0, 2, 5, 70):
             wrong.append(
-                f"{command}: native {named(native)} {native.out[:300]},"
-                f" spark {named(through_spark)} {through_spark.out[:300]}"
+                f"{command}: native {parse_outcome(native)} {native.out[:300]},"
+                f" spark {parse_outcome(through_spark)} {through_spark.out[:300]}"
             )
-        elif native.code == 0 and told(native) != told(through_spark):
+        elif native.code == 0 and normalize_output(native) != normalize_output(through_spark):
             wrong.append(
                 f"{command}: native {json.dumps(native.out[:300])}, spark {json.dumps(through_spark.out[:300])}"
             )

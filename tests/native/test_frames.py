@@ -14,10 +14,10 @@ import pytest
 from hypothesis import given
 
 from lakelog import Lake
-from lakelog.model.json_values import plain
+from lakelog.model.json_values import to_json_value
 from lakelog.model.records import ATOMIC
-from tests.conftest import NOON, Answer
-from tests.strategies import dice, few
+from tests.conftest import NOON, CliResult
+from tests.strategies import limit_examples, random_generators
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -51,7 +51,7 @@ EDGES: Mapping[str, tuple[Any, ...]] = {
 }
 
 
-def atomic(word: str, chance: random.Random) -> tuple[str, Maker]:
+def make_atomic(word: str, chance: random.Random) -> tuple[str, Maker]:
     """Return an atomic SQL type and a value generator that favors edge cases."""
     if word == "decimal":
         precision = chance.choice((1, 5, 9, 10, 18, 19, 38))
@@ -68,46 +68,46 @@ def atomic(word: str, chance: random.Random) -> tuple[str, Maker]:
     return word, lambda: chance.choice(EDGES[word])
 
 
-def at_times(maker: Maker, chance: random.Random) -> Maker:
+def make_nullable(maker: Maker, chance: random.Random) -> Maker:
     """Wrap a generator so that it sometimes returns NULL."""
     return lambda: None if chance.random() < 0.2 else maker()
 
 
 def array(inner: tuple[str, Maker], chance: random.Random) -> tuple[str, Maker]:
-    kind, maker = inner[0], at_times(inner[1], chance)
+    kind, maker = inner[0], make_nullable(inner[1], chance)
     return f"array<{kind}>", lambda: [maker() for _ in range(chance.randint(0, 3))]
 
 
 def mapping(inner: tuple[str, Maker], chance: random.Random) -> tuple[str, Maker]:
     """Build a map type with string keys, the only kind that dict records support."""
-    key_kind, key = atomic("string", chance)
-    maker = at_times(inner[1], chance)
+    key_kind, key = make_atomic("string", chance)
+    maker = make_nullable(inner[1], chance)
     return f"map<{key_kind}, {inner[0]}>", lambda: {key(): maker() for _ in range(chance.randint(0, 3))}
 
 
 def struct(inner: tuple[str, Maker], chance: random.Random) -> tuple[str, Maker]:
-    first, more = atomic(chance.choice(ATOMIC), chance), at_times(inner[1], chance)
-    maker = at_times(first[1], chance)
+    first, more = make_atomic(chance.choice(ATOMIC), chance), make_nullable(inner[1], chance)
+    maker = make_nullable(first[1], chance)
     return f"struct<a: {first[0]}, b: {inner[0]}>", lambda: {"a": maker(), "b": more()}
 
 
-def fields(kinds: Mapping[str, tuple[str, Maker]], chance: random.Random) -> tuple[str, Maker]:
+def make_fields(kinds: Mapping[str, tuple[str, Maker]], chance: random.Random) -> tuple[str, Maker]:
     """Return a DDL field list and its value generator."""
-    makers = {name: at_times(maker, chance) for name, (_, maker) in kinds.items()}
+    makers = {name: make_nullable(maker, chance) for name, (_, maker) in kinds.items()}
     return ", ".join(f"{name} {kind}" for name, (kind, _) in kinds.items()), lambda: {
         name: maker() for name, maker in makers.items()
     }
 
 
-def types(chance: random.Random) -> tuple[tuple[str, Maker], tuple[str, Maker]]:
+def make_types(chance: random.Random) -> tuple[tuple[str, Maker], tuple[str, Maker]]:
     """Build key and value types with every atomic type. Values also nest arrays, maps and structs in each other."""
-    key = fields({f"k{place}": atomic(word, chance) for place, word in enumerate(ATOMIC)}, chance)
-    made = {f"v{place}": atomic(word, chance) for place, word in enumerate(ATOMIC)}
+    key = make_fields({f"k{place}": make_atomic(word, chance) for place, word in enumerate(ATOMIC)}, chance)
+    made = {f"v{place}": make_atomic(word, chance) for place, word in enumerate(ATOMIC)}
     for outer, inner in itertools.product((array, mapping, struct), repeat=2):
         made[f"{outer.__name__}_of_{inner.__name__}"] = outer(
-            inner(atomic(chance.choice(ATOMIC), chance), chance), chance
+            inner(make_atomic(chance.choice(ATOMIC), chance), chance), chance
         )
-    return key, fields(made, chance)
+    return key, make_fields(made, chance)
 
 
 @pytest.fixture(scope="module")
@@ -116,21 +116,21 @@ def lake(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> Lake:
     return Lake(spark, str(tmp_path_factory.mktemp("frames") / "lake"), clock=lambda: NOON)
 
 
-def seen(rows: Any, order: tuple[str, str]) -> tuple[list[str], list[str]]:
+def format_rows(rows: Any, order: tuple[str, str]) -> tuple[list[str], list[str]]:
     """Format rows from Arrow and as printed JSON. Strings are compared because NaN does not equal itself."""
     ordered = rows.orderBy(*order)
     kinds = [field.dataType for field in ordered.schema.fields]
     printed = [
-        json.dumps([plain(value, kind) for value, kind in zip(row, kinds, strict=True)], sort_keys=True)
+        json.dumps([to_json_value(value, kind) for value, kind in zip(row, kinds, strict=True)], sort_keys=True)
         for row in ordered.collect()
     ]
     return [repr(row) for row in ordered.toArrow().to_pylist()], printed
 
 
-@given(dice())
-@few(3)
+@given(random_generators())
+@limit_examples(3)
 def test_engines_agree_on_random_rows(lake: Lake, chance: random.Random) -> None:
-    (key_type, key), (value_type, value) = types(chance)
+    (key_type, key), (value_type, value) = make_types(chance)
     topic = lake.create_topic(f"t{next(NUMBERS)}", key=key_type, value=value_type, partitions=2)
     keys = [key() for _ in range(KEYS)]
 
@@ -150,17 +150,20 @@ def test_engines_agree_on_random_rows(lake: Lake, chance: random.Random) -> None
     native = Lake(lake.root).topic(topic.name)
 
     place = ("_partition", "_offset")
-    found = {name: seen(getattr(topic, name)(), place) for name in ("latest", "deleted")}
-    found |= {"first": seen(topic.latest(at=1), place), "log": seen(topic.read(), ("partition", "offset"))}
+    found = {name: format_rows(getattr(topic, name)(), place) for name in ("latest", "deleted")}
+    found |= {
+        "first": format_rows(topic.latest(at=1), place),
+        "log": format_rows(topic.read(), ("partition", "offset")),
+    }
     assert (len(found["log"][0]), len(found["first"][0]) > 0, len(found["deleted"][0]) > 0) == (
         RECORDS + RECORDS // 3,
         True,
         True,
     )
-    assert seen(native.latest(), place) == found["latest"]
-    assert seen(native.deleted(), place) == found["deleted"]
-    assert seen(native.latest(at=1), place) == found["first"]
-    assert seen(native.read(), ("partition", "offset")) == found["log"]
+    assert format_rows(native.latest(), place) == found["latest"]
+    assert format_rows(native.deleted(), place) == found["deleted"]
+    assert format_rows(native.latest(at=1), place) == found["first"]
+    assert format_rows(native.read(), ("partition", "offset")) == found["log"]
     assert native.describe() == topic.describe()
     assert [field.name for field in native.latest().schema.fields] == [
         field.name for field in topic.latest().schema.fields
@@ -173,7 +176,7 @@ DIFFERENT = (
 )
 
 
-def test_engines_agree_on_edge_case_values(lake: Lake, cli: Callable[..., Answer]) -> None:
+def test_engines_agree_on_edge_case_values(lake: Lake, cli: Callable[..., CliResult]) -> None:
     """Covers decimals in scientific notation, unhashable map keys, and limits beyond Py4J's 32 bits."""
     topic = lake.create_topic(f"t{next(NUMBERS)}", key="k INT", value=DIFFERENT)
     topic.append(

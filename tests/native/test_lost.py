@@ -18,21 +18,28 @@ import pytest
 from deltalake import write_deltalake
 
 from lakelog import Damaged, Lake, TopicNotFound
-from lakelog.delta.errors import damaged
+from lakelog.delta.errors import build_damaged_file_error
 from lakelog.log import inspection as through_spark
 from lakelog.model.names import TableRef
 from lakelog.native import inspection
 from lakelog.native.table import Table
 from tests.cli.test_roots import NO_SPARK
-from tests.conftest import Answer
-from tests.native.damages import UNREADABLE, commits, data_files, deleted, restored_to_now, rows_like
+from tests.conftest import CliResult
+from tests.native.damages import (
+    UNREADABLE,
+    append_external_row,
+    delete_rows,
+    list_commits,
+    list_data_files,
+    restore_to_latest,
+)
 from tests.native.test_native import root  # noqa: F401
 from tests.races.processes import REPOSITORY
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-Cli = Callable[..., Answer]
+Cli = Callable[..., CliResult]
 
 
 @pytest.fixture
@@ -41,13 +48,13 @@ def lake(root: str, tmp_path: Path) -> Iterator[Path]:  # noqa: F811
     yield Path(shutil.copytree(root, tmp_path / "lake"))
 
 
-def checks(cli: Cli, lake: Path) -> dict[str, tuple[str, str]]:
+def run_checks(cli: Cli, lake: Path) -> dict[str, tuple[str, str]]:
     told = json.loads(cli(f"--root {lake} doctor --json").out)["checks"]
     return {one["name"]: (one["state"], f"{one['found']}. {one['todo']}") for one in told}
 
 
 def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
-    assert checks(cli, lake)["topics"] == ("ok", "1 topic. ")
+    assert run_checks(cli, lake)["topics"] == ("ok", "1 topic. ")
     shutil.rmtree(lake / "orders" / "bronze")
     assert cli(f"--root {lake} topic list").out == "orders\n"
     for command in (
@@ -75,14 +82,14 @@ def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
         assert (entry["topic"], entry["error"]) == ("orders", "UNKNOWN_TOPIC")
     with pytest.raises(TopicNotFound, match="is listed in"):
         Lake(str(lake)).topic("orders")
-    state, told = checks(cli, lake)["topic orders"]
+    state, told = run_checks(cli, lake)["topic orders"]
     assert state == "fail" and "is listed in" in told and "Restore it from a backup" in told
     assert cli(f"--root {lake} doctor").code == 2
 
 
 @pytest.mark.parametrize(("table", "remedy"), [("bronze", ""), ("silver", "with `lakelog merge orders --rebuild`")])
 def test_missing_data_file_is_reported_with_advice(lake: Path, table: str, remedy: str, cli: Cli) -> None:
-    lost = [file for file in data_files(lake / "orders" / table) if "=-" not in file.parent.name][0]
+    lost = [file for file in list_data_files(lake / "orders" / table) if "=-" not in file.parent.name][0]
     lost.unlink()
     verb = "read" if table == "bronze" else "latest"
     answer = cli(f"--root {lake} {verb} orders")
@@ -94,25 +101,25 @@ def test_missing_data_file_is_reported_with_advice(lake: Path, table: str, remed
     assert "Restore it from a backup before continuing." in answer.err and remedy in answer.err
     with pytest.raises(Damaged, match="is missing"):
         Lake(str(lake)).topic("orders").require_whole()  # type: ignore[attr-defined]
-    state, told = checks(cli, lake)["topic orders"]
+    state, told = run_checks(cli, lake)["topic orders"]
     assert state == "fail" and lost.name in told and remedy in told
 
 
 def test_doctor_finds_corrupt_file_and_truncated_log(lake: Path, cli: Cli) -> None:
-    (broken,) = [file for file in data_files(lake / "orders" / "silver") if "=-" not in file.parent.name][:1]
+    (broken,) = [file for file in list_data_files(lake / "orders" / "silver") if "=-" not in file.parent.name][:1]
     whole = broken.read_bytes()
     broken.write_bytes(whole[:-1])
-    state, told = checks(cli, lake)["topic orders"]
+    state, told = run_checks(cli, lake)["topic orders"]
     assert (state, f"{broken.name} is corrupt: expected {len(whole)} bytes, found {len(whole) - 1}" in told) == (
         "fail",
         True,
     ), told
     broken.write_bytes(whole)
-    assert checks(cli, lake)["topics"][0] == "ok"
+    assert run_checks(cli, lake)["topics"][0] == "ok"
     # Remove both appends, including the one that is already merged.
-    for file in commits(lake / "orders" / "bronze")[1:]:
+    for file in list_commits(lake / "orders" / "bronze")[1:]:
         file.unlink()
-    state, told = checks(cli, Path(f"file://{lake}"))["topic orders"]
+    state, told = run_checks(cli, Path(f"file://{lake}"))["topic orders"]
     assert (state, "log ends at 0: the log lost records. Run `lakelog verify orders --repair`" in told) == (
         "fail",
         True,
@@ -120,7 +127,7 @@ def test_doctor_finds_corrupt_file_and_truncated_log(lake: Path, cli: Cli) -> No
 
 
 def test_lag_and_status_report_damage_per_topic(lake: Path, cli: Cli) -> None:
-    commits(lake / "orders" / "bronze")[0].write_text("{")
+    list_commits(lake / "orders" / "bronze")[0].write_text("{")
     for command in ("lag", "status"):
         answer = cli(f"--root {lake} {command} --json")
         assert (answer.code, [one["error"] for one in json.loads(answer.out)["topics"]]) == (70, ["DAMAGED"])
@@ -207,7 +214,7 @@ def test_non_lake_directory_gets_specific_advice(lake: Path, cli: Cli) -> None:
     ):
         answer = cli(f"--root {folder} topic list")
         assert (answer.code, answer.err) == (5, f"Error (NOT_A_LAKE): {folder} {message}\n")
-    assert checks(cli, lake.parent)["root"] == (
+    assert run_checks(cli, lake.parent)["root"] == (
         "fail",
         f"{lake.parent} is not a lake, but its subdirectory lake is. Use {lake} as the root.",
     )
@@ -234,37 +241,37 @@ def test_rebuild_advice_depends_on_table_not_path() -> None:
         ("/data/silver", "x", False),
         ("orders", "/data/bronze/orders/silver/bucket=0/x.parquet is missing", True),
     ):
-        assert ("merge(rebuild=True)" in str(damaged(table, found))) is advised, table
+        assert ("merge(rebuild=True)" in str(build_damaged_file_error(table, found))) is advised, table
 
 
 # External changes to the log before a RESTORE to a timestamp, and the problem that each causes.
 BY_HAND: dict[str, tuple[Callable[[Path], None], str]] = {
     "nothing": (lambda bronze: None, ""),
     "a record is gone": (
-        lambda bronze: deleted(bronze, 'partition = 0 AND "offset" = 1 AND control IS NULL'),
+        lambda bronze: delete_rows(bronze, 'partition = 0 AND "offset" = 1 AND control IS NULL'),
         "missing from committed batches",
     ),
     "an append is gone": (
-        lambda bronze: deleted(bronze, 'partition = 1 AND segment >= 0 AND "offset" = 0'),
+        lambda bronze: delete_rows(bronze, 'partition = 1 AND segment >= 0 AND "offset" = 0'),
         "entire batches are missing",
     ),
     "a batch row is gone": (
-        lambda bronze: deleted(bronze, 'partition = 1 AND "offset" = 0 AND control IS NOT NULL'),
+        lambda bronze: delete_rows(bronze, 'partition = 1 AND "offset" = 0 AND control IS NOT NULL'),
         "without a batch row",
     ),
     "a record without a batch": (
-        lambda bronze: rows_like(bronze, partition=0, segment=0, offset=1, tombstone=False),
+        lambda bronze: append_external_row(bronze, partition=0, segment=0, offset=1, tombstone=False),
         "added by another writer",
     ),
     "an offset given twice": (
-        lambda bronze: rows_like(bronze, partition=0, segment=0, offset=1, epoch=0, batch="x"),
+        lambda bronze: append_external_row(bronze, partition=0, segment=0, offset=1, epoch=0, batch="x"),
         "1 offset given twice",
     ),
     "another partition": (
-        lambda bronze: rows_like(bronze, partition=7, segment=0, offset=0, epoch=0, batch="x"),
+        lambda bronze: append_external_row(bronze, partition=7, segment=0, offset=0, epoch=0, batch="x"),
         "the topic has no such partition",
     ),
-    "no state": (lambda bronze: deleted(bronze, "partition = 1 AND segment = -1"), "there is no state row"),
+    "no state": (lambda bronze: delete_rows(bronze, "partition = 1 AND segment = -1"), "there is no state row"),
 }
 
 
@@ -277,10 +284,10 @@ LEFT = (
 def test_restore_to_timestamp_does_not_hide_damage(lake: Path, cli: Cli) -> None:
     """The RESTORE undoes no append, but leaves an earlier external DELETE in place."""
     bronze = lake / "orders" / "bronze"
-    restored_to_now(bronze)
+    restore_to_latest(bronze)
     assert Lake(str(lake)).topic("orders").ends() == {0: 3, 1: 2}
-    deleted(bronze, '"offset" = 0 AND control IS NULL')
-    restored_to_now(bronze)
+    delete_rows(bronze, '"offset" = 0 AND control IS NULL')
+    restore_to_latest(bronze)
     for command in ("status", "read", "lag"):
         answer = cli(f"--root {lake} {command} orders{' --offset 0' if command == 'read' else ''} --engine native")
         assert answer.code == 70 and re.search(LEFT, answer.err), (command, answer)
@@ -292,10 +299,10 @@ def test_engines_agree_on_log_problems(root: str, tmp_path: Path, spark: SparkSe
         copy = Path(shutil.copytree(root, tmp_path / f"lake{number}"))
         topic = Lake(spark, str(copy)).topic("orders")
         damage(copy / "orders" / "bronze")
-        found = inspection.problems(Table(TableRef(str(copy / "orders" / "bronze"))), topic.partitions)
-        assert found == through_spark.problems(topic.log)[1]
+        found = inspection.find_problems(Table(TableRef(str(copy / "orders" / "bronze"))), topic.partitions)
+        assert found == through_spark.check_log(topic.log)[1]
         assert wrong in "; ".join(found) and bool(wrong) == bool(found), (wrong, found)
-        restored_to_now(copy / "orders" / "bronze")
+        restore_to_latest(copy / "orders" / "bronze")
         for one in (Lake(str(copy)), Lake(spark, str(copy))):
             if wrong:
                 with pytest.raises(Damaged, match=LEFT):

@@ -23,9 +23,9 @@ from deltalake import DeltaTable
 from lakelog import Damaged, InvalidRequest, Lake, NotFound, NotReady, TopicNotFound
 from lakelog.model.names import TableRef
 from lakelog.native import log, table
-from lakelog.native.query import connection as duckdb_connection
-from tests.conftest import NOON, Answer
-from tests.native.damages import commits, data_files
+from lakelog.native.query import connect_duckdb
+from tests.conftest import NOON, CliResult
+from tests.native.damages import list_commits, list_data_files
 from tests.races.processes import REPOSITORY
 
 if TYPE_CHECKING:
@@ -177,7 +177,7 @@ def test_expired_version_is_rejected_but_snapshot_is_readable(root: str, tmp_pat
     shutil.copytree(root, tmp_path / "lake")
     silver = tmp_path / "lake/orders/silver"
     DeltaTable(str(silver)).alter.set_table_properties({"delta.deletedFileRetentionDuration": "interval 1 days"})
-    for file in commits(silver):
+    for file in list_commits(silver):
         os.utime(file, (time.time() - 2 * 86_400,) * 2)
     newest = DeltaTable(str(silver)).version()
     lake = Lake(str(tmp_path / "lake"))
@@ -193,7 +193,7 @@ def test_expired_version_is_rejected_but_snapshot_is_readable(root: str, tmp_pat
                 read(at=point)
             assert refused.value.name == "SNAPSHOT_NOT_FOUND"
     assert topic.latest(at=newest).count() == topic.latest().count() == topic.latest(at="first").count() == 2
-    for file in data_files(silver):
+    for file in list_data_files(silver):
         if file.parent.name != "bucket=-1":
             file.unlink()
     # The current version needs these files too.
@@ -231,15 +231,15 @@ def test_reading_commands_start_no_java(root: str, tmp_path: Path) -> None:
     assert re.search(r"\nn\n─+\n5\n", out.read_text()), out.read_text()[-2000:]
 
 
-def test_engine_option_is_validated(cli: Callable[..., Answer], root: str) -> None:
+def test_engine_option_is_validated(cli: Callable[..., CliResult], root: str) -> None:
     assert cli(f"--root {root} topic list --engine fast").code == 2
     assert cli("--root main.lakelog topic list --engine native").code == 2
     assert cli(f"--root {root} sql --engine native 'SELECT 1'").code == 2
     assert re.search(r"its\s+own\s+dialect", cli("sql --help").out)
 
 
-def test_sql_in_duckdb(cli: Callable[..., Answer], root: str) -> None:
-    def asked(query: str, *more: str) -> Answer:
+def test_sql_in_duckdb(cli: Callable[..., CliResult], root: str) -> None:
+    def asked(query: str, *more: str) -> CliResult:
         return cli(["--root", root, "sql", "--engine", "duckdb", *more, query])
 
     counted = asked(
@@ -308,7 +308,7 @@ def test_show_and_describe_read_no_rows(root: str, tmp_path: Path) -> None:
     for rows in (topic.latest(), topic.deleted(), topic.read()):
         assert rows.limit(0).toArrow().schema == rows.toArrow().schema
     shutil.copytree(root, tmp_path / "lake")
-    for file in [*data_files(tmp_path / "lake/orders/bronze"), *data_files(tmp_path / "lake/orders/silver")]:
+    for file in [*list_data_files(tmp_path / "lake/orders/bronze"), *list_data_files(tmp_path / "lake/orders/silver")]:
         if file.parent.name != "bucket=-1":
             file.unlink()
     lake = Lake(str(tmp_path / "lake"))
@@ -341,8 +341,8 @@ def test_latest_views_share_one_version(root: str, monkeypatch: pytest.MonkeyPat
         opened.append((str(ref), version))
         return open_table(ref, version)
 
-    open_table = table.opened
-    monkeypatch.setattr(table, "opened", counted)
+    open_table = table.open_table
+    monkeypatch.setattr(table, "open_table", counted)
     query = "SELECT (SELECT count(*) FROM orders) + 10 * (SELECT count(*) FROM orders_deleted)"
     assert Lake(root).sql(query, engine="duckdb", at=at).collect() == [(12,)]
     assert opened.count((f"{root}/orders/silver", None if at is None else 1)) == 1
@@ -350,13 +350,13 @@ def test_latest_views_share_one_version(root: str, monkeypatch: pytest.MonkeyPat
 
 def test_slices_cover_log_once_and_in_order() -> None:
     """This holds for overlapping files too, and a small limit reads only the start of a long log."""
-    connection = duckdb_connection()
+    connection = connect_duckdb()
     for seed in range(40):
         dice = random.Random(seed)
         files = sorted(
             (dice.randrange(3), dice.randrange(60), dice.randrange(1, 9), 1) for _ in range(dice.randrange(0, 30))
         )
-        parts = list(log.slices(files, dice.randrange(1, 9)))
+        parts = list(log.plan_slices(files, dice.randrange(1, 9)))
         connection.execute(
             'CREATE OR REPLACE TABLE t AS SELECT p.range AS partition, o.range AS "offset" FROM range(3) p, range(70) o'
         )
@@ -368,8 +368,8 @@ def test_slices_cover_log_once_and_in_order() -> None:
             (partition, offset) for partition in range(3) for offset in range(70)
         ]
         assert len(parts) > 1 or sum(rows for _, _, rows, _ in files) < 40
-    assert len(list(log.slices([(0, number, 1, 1) for number in range(10_000)], 20))) < 8
-    assert next(iter(log.slices([(0, number, 1, 1) for number in range(10_000)], 20))).endswith('"offset" < 40))')
-    assert len(list(log.slices([(0, number, 1, 40 << 20) for number in range(10)], None))) == 5, (
+    assert len(list(log.plan_slices([(0, number, 1, 1) for number in range(10_000)], 20))) < 8
+    assert next(iter(log.plan_slices([(0, number, 1, 1) for number in range(10_000)], 20))).endswith('"offset" < 40))')
+    assert len(list(log.plan_slices([(0, number, 1, 40 << 20) for number in range(10)], None))) == 5, (
         "slices are also limited by size"
     )

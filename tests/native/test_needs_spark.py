@@ -15,7 +15,7 @@ from pyspark.sql.types import StringType, StructType
 
 from lakelog import InvalidRequest, Lake, NotReady, Topic
 from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, PREFIX
-from lakelog.lake.lake_table import LISTED
+from lakelog.lake.lake_table import TOPIC_PROPERTY_PREFIX
 from lakelog.native.topic import NativeTopic
 from lakelog.reader_results import Position
 
@@ -42,7 +42,7 @@ NEEDS_SPARK: dict[str, list[Callable[[Any], Any]]] = {
 ANSWERED = {"clock", "describe", "has_session", "is_lake", "reading", "root", "snapshots", "topic", "topics"}
 
 
-def public(owner: Any) -> set[str]:
+def list_public_names(owner: Any) -> set[str]:
     return {name for name in dir(owner) if not name.startswith("_")}
 
 
@@ -51,7 +51,7 @@ def lake(tmp_path: Path) -> Lake:
     """A lake with one topic, built from table properties without Spark."""
     types = StructType().add("key", StringType()).add("value", StringType()).json()
     of_topic = {IDENTITY: "u", f"{PREFIX}topic.types": types, f"{PREFIX}topic.partitions": "1"}
-    kept = {"_lakelog/runs": {f"{LISTED}t": "u"}, "t/bronze": of_topic}
+    kept = {"_lakelog/runs": {f"{TOPIC_PROPERTY_PREFIX}t": "u"}, "t/bronze": of_topic}
     for table, properties in kept.items():
         schema = pyarrow.schema([("partition", pyarrow.int32())])
         DeltaTable.create(
@@ -63,7 +63,7 @@ def lake(tmp_path: Path) -> Lake:
     return Lake(str(tmp_path / "lake"))
 
 
-def refusal(call: Callable[[], Any]) -> NotReady:
+def capture_error(call: Callable[[], Any]) -> NotReady:
     with pytest.raises(NotReady) as refused:
         call()
     assert refused.value.name == "NEEDS_SPARK", str(refused.value)
@@ -72,7 +72,7 @@ def refusal(call: Callable[[], Any]) -> NotReady:
 
 
 def test_every_lake_method_is_covered() -> None:
-    assert public(Lake) == {*NEEDS_SPARK, *ANSWERED}
+    assert list_public_names(Lake) == {*NEEDS_SPARK, *ANSWERED}
 
 
 @pytest.mark.parametrize(
@@ -81,7 +81,7 @@ def test_every_lake_method_is_covered() -> None:
 def test_lake_methods_raise_needs_spark_first(lake: Lake, tmp_path: Path, verb: str, number: int) -> None:
     """This holds for existing and missing lakes, and nothing is created."""
     for one in (lake, Lake(str(tmp_path / "none"))):
-        said = str(refusal(lambda one=one: NEEDS_SPARK[verb][number](one)))
+        said = str(capture_error(lambda one=one: NEEDS_SPARK[verb][number](one)))
         assert said.startswith("This operation" if verb == "spark" else f"lake.{verb}"), said
     assert not (tmp_path / "none").exists()
 
@@ -89,10 +89,10 @@ def test_lake_methods_raise_needs_spark_first(lake: Lake, tmp_path: Path, verb: 
 def test_topic_methods_work_or_raise_needs_spark(lake: Lake) -> None:
     topic = lake.topic("t")
     assert isinstance(topic, NativeTopic)
-    verbs = public(Topic) | {"spark"}
-    for verb in sorted(verbs - public(topic)):
-        assert str(refusal(lambda verb=verb: getattr(topic, verb))).startswith(f"topic.{verb} needs Spark"), verb
-    for verb in sorted(name for name in verbs & public(NativeTopic) if callable(getattr(Topic, name))):
+    verbs = list_public_names(Topic) | {"spark"}
+    for verb in sorted(verbs - list_public_names(topic)):
+        assert str(capture_error(lambda verb=verb: getattr(topic, verb))).startswith(f"topic.{verb} needs Spark"), verb
+    for verb in sorted(name for name in verbs & list_public_names(NativeTopic) if callable(getattr(Topic, name))):
         mine, other = (inspect.signature(getattr(one, verb)).parameters for one in (NativeTopic, Topic))
         assert list(mine) == list(other), f"{verb}: the signatures must match, including arguments that need Spark"
     with pytest.raises(AttributeError, match="'Topic' object has no attribute 'no_such_verb'"):
@@ -106,7 +106,7 @@ def test_read_since_position_needs_spark(lake: Lake) -> None:
         {"since": Position({0: 0}, 0, "u"), "max_records": 1},
         {"max_records": 1},
     ):
-        assert str(refusal(lambda more=more: topic.read(**more))).startswith(
+        assert str(capture_error(lambda more=more: topic.read(**more))).startswith(
             "topic.read from a position (since=) needs Spark"
         )
 

@@ -11,19 +11,19 @@ import pytest
 from deltalake import write_deltalake
 
 from lakelog import InvalidRequest
-from lakelog.model.kinds import Kind, struct
+from lakelog.model.kinds import DeltaType, build_struct
 from lakelog.model.names import TableRef
 from lakelog.native import latest, log
-from lakelog.native.query import asked, connection
+from lakelog.native.query import connect_duckdb, execute_query
 from lakelog.native.rows import Rows
 from lakelog.native.table import Table
 
 EARLY, LATE = (datetime.datetime(2026, 5, day, tzinfo=datetime.timezone.utc) for day in (1, 9))
 TIME = pyarrow.timestamp("us", "UTC")
-LONG, INT, TEXT = Kind("long"), Kind("integer"), Kind("string")
+LONG, INT, TEXT = DeltaType("long"), DeltaType("integer"), DeltaType("string")
 KEY, VALUE = (
-    struct([("id", INT)]),
-    struct([("status", TEXT), ("tags", Kind("array", elementType=TEXT)), ("later", TEXT)]),
+    build_struct([("id", INT)]),
+    build_struct([("status", TEXT), ("tags", DeltaType("array", elementType=TEXT)), ("later", TEXT)]),
 )
 
 
@@ -54,7 +54,7 @@ def silver(tmp_path_factory: pytest.TempPathFactory) -> Table:
 
 @pytest.fixture
 def live(silver: Table) -> Rows:
-    return latest.shown(silver, KEY, VALUE, deleted=False)
+    return latest.read_flat_rows(silver, KEY, VALUE, deleted=False)
 
 
 @pytest.fixture(scope="module")
@@ -102,7 +102,7 @@ def bronze(tmp_path_factory: pytest.TempPathFactory) -> Table:
 
 @pytest.fixture
 def records(bronze: Table) -> Rows:
-    return log.records(bronze, TEXT).orderBy("partition", "offset")
+    return log.read_records(bronze, TEXT).orderBy("partition", "offset")
 
 
 def test_order_latest_by_any_column(live: Rows) -> None:
@@ -138,15 +138,15 @@ def test_limit_applies_before_later_sort(records: Rows) -> None:
 
 
 def test_duckdb_rows_sort_null_first_and_nan_last() -> None:
-    found = asked(
-        connection(),
+    found = execute_query(
+        connect_duckdb(),
         "SELECT * FROM (VALUES ('nan'::DOUBLE, 1), (NULL, 2), (1.5, NULL), ('-inf'::DOUBLE, 4), (1.5, 0)) t(a, b)",
         (),
     )
     assert [repr(row["a"]) for row in found.orderBy("a").collect()] == ["None", "-inf", "1.5", "1.5", "nan"]
     assert [row["b"] for row in found.orderBy("a", "b").collect()] == [2, 4, None, 0, 1]
     assert [row["b"] for row in found.orderBy("b").limit(2).collect()] == [None, 0]
-    nothing = asked(connection(), "SELECT NULL AS n, 'a' AS t UNION ALL SELECT NULL, NULL", ())
+    nothing = execute_query(connect_duckdb(), "SELECT NULL AS n, 'a' AS t UNION ALL SELECT NULL, NULL", ())
     assert nothing.orderBy("n", "t").collect() == [(None, None), (None, "a")]
 
 
@@ -159,18 +159,18 @@ def test_log_is_sorted_slice_by_slice(bronze: Table, records: Rows, monkeypatch:
 
     read = Table.query_batches
     monkeypatch.setattr(Table, "query_batches", batches)
-    monkeypatch.setattr(log, "SLICE", 2)
+    monkeypatch.setattr(log, "SLICE_ROWS", 2)
     found = [(row["partition"], row["offset"]) for row in records.collect()]
     assert found == [(partition, offset) for partition in (0, 1) for offset in range(6)]
     assert len(asked_for) == 6, "one query per slice"
     asked_for.clear()
     assert [
         row["offset"]
-        for row in log.records(bronze, TEXT, partition=1, offset=2).orderBy("partition", "offset").collect()
+        for row in log.read_records(bronze, TEXT, partition=1, offset=2).orderBy("partition", "offset").collect()
     ] == [2, 3, 4, 5]
     assert len(asked_for) == 2
     asked_for.clear()
     assert (len(records.orderBy("offset").collect()), len(asked_for)) == (12, 1), "any other order uses a single query"
-    monkeypatch.setattr(log, "SLICE", 1_000_000)
+    monkeypatch.setattr(log, "SLICE_ROWS", 1_000_000)
     asked_for.clear()
     assert (len(records.collect()), len(asked_for)) == (12, 1)

@@ -19,10 +19,10 @@ from lakelog import Damaged, Lake, NotFound
 from lakelog.model.names import TableRef
 from lakelog.native import past
 from lakelog.native.table import Table
-from tests.conftest import Answer
-from tests.native.damages import commits, configured, data_files, three_versions
-from tests.snapshots.test_kept import aged
-from tests.snapshots.test_snapshots import DAY, put, topic
+from tests.conftest import CliResult
+from tests.native.damages import create_three_versions, list_commits, list_data_files, set_property
+from tests.snapshots.test_kept import copy_backdated
+from tests.snapshots.test_snapshots import DAY, append_records, create_topic
 
 if TYPE_CHECKING:
     from tests.conftest import Clock
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def table(tmp_path: Path) -> TableRef:
-    return three_versions(tmp_path / "table")
+    return create_three_versions(tmp_path / "table")
 
 
 def now() -> int:
@@ -50,26 +50,26 @@ def now() -> int:
     ],
 )
 def test_parse_interval(text: str, expected: int | None) -> None:
-    assert past.seconds(text) == expected
+    assert past.parse_interval(text) == expected
 
 
 def test_past_version_beyond_retention_is_rejected(table: TableRef) -> None:
     day_and_more = datetime.datetime.now(datetime.timezone.utc) - datetime.timedelta(hours=30)
     for point in (0, 1, day_and_more):
         with pytest.raises(NotFound, match="cannot be read any more or does not exist.*86400 seconds") as refused:
-            past.table_at(table, point, now=now())
+            past.open_table_at(table, point, now=now())
         assert refused.value.name == "SNAPSHOT_NOT_FOUND"
-    assert past.table_at(table, 1, now=now() - 3 * DAY // 2).query_rows("SELECT n FROM t") == [{"n": 1}], (
+    assert past.open_table_at(table, 1, now=now() - 3 * DAY // 2).query_rows("SELECT n FROM t") == [{"n": 1}], (
         "still readable half a day after the commit"
     )
     for point in (2, datetime.datetime.now(datetime.timezone.utc)):
-        assert past.table_at(table, point, now=now() + 90 * DAY).version == 2
+        assert past.open_table_at(table, point, now=now() + 90 * DAY).version == 2
     # Registered snapshots are opened like this, without the retention check.
     assert Table(table, 0).query_rows("SELECT n FROM t") == [{"n": 0}]
 
 
 def test_missing_file_is_damage_only_in_current_version(table: TableRef) -> None:
-    for file in data_files(Path(table.path or "")):
+    for file in list_data_files(Path(table.path or "")):
         file.unlink()
     for at in (0, 1):
         with pytest.raises(
@@ -84,7 +84,7 @@ def test_missing_file_is_damage_only_in_current_version(table: TableRef) -> None
 
 def test_missing_file_shared_with_current_version_is_damage(table: TableRef) -> None:
     write_deltalake(table.path or "", pyarrow.table({"n": [3]}), mode="append")
-    for file in data_files(Path(table.path or "")):
+    for file in list_data_files(Path(table.path or "")):
         file.unlink()
     for at, wrong in ((1, NotFound), (2, Damaged)):
         with pytest.raises(wrong, match="files of version 1 were removed" if at == 1 else "is missing"):
@@ -95,7 +95,7 @@ def test_version_without_commit_file_uses_checkpoint(table: TableRef) -> None:
     DeltaTable(table.path or "", version=1).create_checkpoint()
     for version in (0, 1):
         Path(table.path or "", "_delta_log", f"{version:020}.json").unlink()
-    assert past.table_at(table, 1, now=now()).query_rows("SELECT n FROM t") == [{"n": 1}], (
+    assert past.open_table_at(table, 1, now=now()).query_rows("SELECT n FROM t") == [{"n": 1}], (
         "the commit time is unknown, so retention does not apply"
     )
 
@@ -105,7 +105,7 @@ def test_in_commit_timestamps_override_file_times(table: TableRef, begun: int | 
     """They apply from the version that enabled them. The file times simulate a copied table."""
     path, now = Path(table.path or ""), round(1000 * time.time())
     times = {version: now - (3 - version) * DAY + 7 for version in range(3)}
-    for file in commits(path):
+    for file in list_commits(path):
         version = int(file.stem)
         lines = [json.loads(line) for line in file.read_text().splitlines()]
         for line in lines:
@@ -114,11 +114,11 @@ def test_in_commit_timestamps_override_file_times(table: TableRef, begun: int | 
         file.write_text(
             "".join(json.dumps(line) + "\n" for line in sorted(lines, key=lambda line: "commitInfo" not in line))
         )
-    configured(path, "delta.enableInCommitTimestamps", "true")
+    set_property(path, "delta.enableInCommitTimestamps", "true")
     if begun is not None:
-        configured(path, "delta.inCommitTimestampEnablementVersion", str(begun))
-        configured(path, "delta.inCommitTimestampEnablementTimestamp", str(times[begun]))
-    for file in commits(path):
+        set_property(path, "delta.inCommitTimestampEnablementVersion", str(begun))
+        set_property(path, "delta.inCommitTimestampEnablementTimestamp", str(times[begun]))
+    for file in list_commits(path):
         when = times[0] / 1000 if int(file.stem) < (begun or 0) else now / 1000 + 60
         os.utime(file, (when, when))
     for version, when in times.items():
@@ -127,24 +127,24 @@ def test_in_commit_timestamps_override_file_times(table: TableRef, begun: int | 
             assert Table(table).find_version_at(at) == version, (version, later)
     with pytest.raises(NotFound, match="its versions go back to"):
         Table(table).find_version_at(datetime.datetime.fromtimestamp((times[0] - 2) / 1000, tz=datetime.timezone.utc))
-    configured(path, "delta.enableInCommitTimestamps", "false")
-    for file in commits(path):
+    set_property(path, "delta.enableInCommitTimestamps", "false")
+    for file in list_commits(path):
         os.utime(file, (now / 1000 + 60, now / 1000 + 60))
     with pytest.raises(NotFound, match="its versions go back to"):
         Table(table).find_version_at(datetime.datetime.fromtimestamp(times[2] / 1000, tz=datetime.timezone.utc))
 
 
 @pytest.mark.long
-def test_engines_agree_on_in_commit_timestamps(lake: Lake, cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_engines_agree_on_in_commit_timestamps(lake: Lake, cli: Callable[..., CliResult], tmp_path: Path) -> None:
     """The feature is enabled mid-history, and the lake is copied with new file times."""
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     orders.merge()
     lake.spark.sql(f"ALTER TABLE {orders.silver.sql()} SET TBLPROPERTIES ('delta.enableInCommitTimestamps' = 'true')")
-    put(orders, a="2")
+    append_records(orders, a="2")
     orders.merge()
     copied = Path(shutil.copytree(lake.root, tmp_path / "copied"))
-    files = commits(copied / "t" / "silver")
+    files = list_commits(copied / "t" / "silver")
     begun = next(int(file.stem) for file in files if "delta.inCommitTimestampEnablementVersion" in file.read_text())
     first, last = (
         json.loads(files[place].read_text().splitlines()[0])["commitInfo"]["inCommitTimestamp"] for place in (begun, -1)
@@ -163,15 +163,15 @@ def test_engines_agree_on_in_commit_timestamps(lake: Lake, cli: Callable[..., An
 
 
 @pytest.mark.long
-def test_engines_agree_on_expired_versions(lake: Lake, clock: Clock, cli: Callable[..., Answer]) -> None:
-    orders = topic(lake, **{"snapshot.retention.ms": DAY})
-    put(orders, a="1")
+def test_engines_agree_on_expired_versions(lake: Lake, clock: Clock, cli: Callable[..., CliResult]) -> None:
+    orders = create_topic(lake, **{"snapshot.retention.ms": DAY})
+    append_records(orders, a="1")
     orders.snapshot("kept", keep="9000 days")
-    put(orders, a="2")
+    append_records(orders, a="2")
     orders.merge()
     short = "'delta.logRetentionDuration' = 'interval 1 days', 'delta.deletedFileRetentionDuration' = 'interval 1 days'"
     lake.spark.sql(f"ALTER TABLE {orders.silver.sql()} SET TBLPROPERTIES ({short})")
-    lake = aged(lake, clock, 30)
+    lake = copy_backdated(lake, clock, 30)
     newest = Table(lake.topic("t").silver).version
     old = (datetime.datetime.now(datetime.timezone.utc) - datetime.timedelta(days=29)).isoformat()
     for at, code in (("1", 5), (str(newest - 1), 5), (str(newest), 0), ("kept", 0), (old, 0), ("2001-01-01", 5)):

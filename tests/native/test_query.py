@@ -10,7 +10,7 @@ import duckdb
 import pytest
 
 from lakelog import InvalidRequest, NotFound
-from lakelog.native.query import ask
+from lakelog.native.query import query_topics
 from lakelog.native.rows import Rows
 
 COPY = "COPY (SELECT 1 AS a) TO '{file}'"
@@ -52,18 +52,18 @@ QUERIES = [
 ]
 
 
-def asked(query: str) -> Rows:
+def execute_query(query: str) -> Rows:
     def opened(name: str) -> Any:
         raise AssertionError(name)
 
-    return ask([], opened, query, None)
+    return query_topics([], opened, query, None)
 
 
 @pytest.mark.parametrize("text", [*WRITES, *UNREADABLE])
 def test_writes_are_rejected(text: str, tmp_path: Path) -> None:
     file = tmp_path / "written.csv"
     with pytest.raises(InvalidRequest) as refused:
-        asked(text.format(file=file))
+        execute_query(text.format(file=file))
     not_understood = text in UNREADABLE or (text in WITHIN and duckdb.__version__.startswith("1."))
     assert refused.value.name == "NOT_A_QUERY" or not_understood
     assert refused.value.exit_code == 2
@@ -73,7 +73,7 @@ def test_writes_are_rejected(text: str, tmp_path: Path) -> None:
 def test_nested_comment_cannot_hide_write(tmp_path: Path) -> None:
     """DuckDB nests comments, so it would parse this text as EXPLAIN (ANALYZE) COPY."""
     file = tmp_path / "written.csv"
-    asked(f"EXPLAIN /* /* */ SELECT 1 -- */ (ANALYZE) {COPY.format(file=file)}")
+    execute_query(f"EXPLAIN /* /* */ SELECT 1 -- */ (ANALYZE) {COPY.format(file=file)}")
     assert not file.exists()
 
 
@@ -84,36 +84,43 @@ OF_DUCKDB = ("duckdb_columns", "duckdb_databases", "duckdb_tables", "duckdb_view
 @pytest.mark.parametrize("query", ["SHOW TABLES", "SHOW ALL TABLES", "DESCRIBE", "SHOW DATABASES"])
 def test_topics_may_share_duckdb_view_names(query: str) -> None:
     def opened(name: str) -> Any:
-        return SimpleNamespace(read_views=lambda names, at: {one: asked(f"SELECT 1 AS of_{name}") for one in names})
+        return SimpleNamespace(
+            read_views=lambda names, at: {one: execute_query(f"SELECT 1 AS of_{name}") for one in names}
+        )
 
     listed = sorted(view for name in (*OF_DUCKDB, "orders") for view in (name, f"{name}_deleted", f"{name}_log"))
-    found = ask((*OF_DUCKDB, "orders"), opened, query, None).collect()
+    found = query_topics((*OF_DUCKDB, "orders"), opened, query, None).collect()
     if "TABLES" in query or query == "DESCRIBE":
         assert sorted(row["name"] for row in found) == listed
     for name in (*OF_DUCKDB, "orders"):
-        assert ask((*OF_DUCKDB, "orders"), opened, f"DESCRIBE {name}", None).collect()[0]["column_name"] == f"of_{name}"
-        assert ask((*OF_DUCKDB, "orders"), opened, f"SELECT * FROM {name}", None).columns == [f"of_{name}"]
+        assert (
+            query_topics((*OF_DUCKDB, "orders"), opened, f"DESCRIBE {name}", None).collect()[0]["column_name"]
+            == f"of_{name}"
+        )
+        assert query_topics((*OF_DUCKDB, "orders"), opened, f"SELECT * FROM {name}", None).columns == [f"of_{name}"]
 
 
 def test_show_lists_topic_named_in_statement() -> None:
     def opened(name: str) -> Any:
-        return SimpleNamespace(read_views=lambda names, at: {one: asked("SELECT 1 AS n") for one in names})
+        return SimpleNamespace(read_views=lambda names, at: {one: execute_query("SELECT 1 AS n") for one in names})
 
     for query in ("SHOW TABLES", "SHOW ALL TABLES", "SHOW TABLES -- orders", "/* tables_log */ SHOW TABLES"):
-        found = ask(("orders", "tables"), opened, query, None).collect()
+        found = query_topics(("orders", "tables"), opened, query, None).collect()
         assert sorted(row["name"] for row in found) == [
             f"{name}{kind}" for name in ("orders", "tables") for kind in ("", "_deleted", "_log")
         ], query
 
 
 def test_computed_view_names_resolve() -> None:
-    topic = SimpleNamespace(read_views=lambda names, at: {one: asked(f"SELECT '{one}' AS name") for one in names})
+    topic = SimpleNamespace(
+        read_views=lambda names, at: {one: execute_query(f"SELECT '{one}' AS name") for one in names}
+    )
     for table in (
         "query_table('orders' || '_log')",
         "query_table('ord' || 'ers_log')",
         "query('FROM orders' || '_log')",
     ):
-        found = ask(
+        found = query_topics(
             ("orders",),
             lambda _: topic,
             f"SELECT o.name, p.name AS other FROM {table} o, query_table('Or' || 'ders') p",
@@ -121,9 +128,9 @@ def test_computed_view_names_resolve() -> None:
         )
         assert [row.asDict() for row in found.collect()] == [{"name": "orders_log", "other": "orders"}], table
     with pytest.raises(NotFound, match="Did you mean orders_log"):
-        ask(("orders",), lambda _: topic, "SELECT * FROM query_table('orders' || '_lok')", None)
+        query_topics(("orders",), lambda _: topic, "SELECT * FROM query_table('orders' || '_lok')", None)
 
 
 @pytest.mark.parametrize("text", QUERIES)
 def test_read_only_statements_run(text: str) -> None:
-    assert asked(text).columns
+    assert execute_query(text).columns

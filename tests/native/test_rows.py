@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from lakelog.errors import UNSUPPORTED_FEATURE, InvalidRequest, NotReady
-from lakelog.model.kinds import Kind, struct
-from lakelog.native.query import asked, connection
+from lakelog.model.kinds import DeltaType, build_struct
+from lakelog.native.query import connect_duckdb, execute_query
 from lakelog.native.rows import Rows
-from lakelog.terminal.rows import frame
+from lakelog.terminal.rows import print_frame
 
 AT = datetime.datetime(2026, 5, 6, 10, 0, 0, 250_000)
 WHOLE = AT.replace(microsecond=0)
@@ -27,7 +27,7 @@ def test_timestamp_in_any_unit(kind: str) -> None:
         f"SELECT t AS a, {{'t': t}} AS s, [t, NULL] AS l, MAP {{'k': t}} AS m,"
         f" NULL::{kind} AS n FROM (SELECT '{AT}'::{kind} AS t)"
     )
-    found = asked(connection(), query, ()).collect()
+    found = execute_query(connect_duckdb(), query, ()).collect()
     at = WHOLE if kind == "TIMESTAMP_S" else AT
     at = at.replace(tzinfo=datetime.timezone.utc) if kind == "TIMESTAMPTZ" else at
     assert found == [(at, (at,), [at, None], {"k": at}, None)]
@@ -38,10 +38,10 @@ def test_unsupported_types_become_strings() -> None:
         'SELECT INTERVAL 90 MINUTE AS "a "" b", \'10:00:00+02\'::TIMETZ AS z,'
         " '101'::BIT AS b, [1, 2]::INT[2] AS l, 1 AS n"
     )
-    assert asked(connection(), query, ()).collect() == [("01:30:00", "10:00:00+02", "101", [1, 2], 1)]
-    assert asked(connection(), f"SELECT {2**128 - 1}::UHUGEINT AS a, {2**127 - 1}::HUGEINT AS b", ()).collect() == [
-        (str(2**128 - 1), 2**127 - 1)
-    ]
+    assert execute_query(connect_duckdb(), query, ()).collect() == [("01:30:00", "10:00:00+02", "101", [1, 2], 1)]
+    assert execute_query(
+        connect_duckdb(), f"SELECT {2**128 - 1}::UHUGEINT AS a, {2**127 - 1}::HUGEINT AS b", ()
+    ).collect() == [(str(2**128 - 1), 2**127 - 1)]
 
 
 @pytest.mark.parametrize(
@@ -62,26 +62,26 @@ def test_nested_unsupported_types_become_strings(value: str, text: str) -> None:
         [v]::{kind}[1] AS f,
         ['b'::ENUM('a', 'b')] AS e, {{'bit': 1, 'j': '{{}}'::JSON}} AS j,
         union_value(u := v) AS u FROM (SELECT {value} AS v)"""
-    assert asked(connection(), query, ()).collect() == [
+    assert execute_query(connect_duckdb(), query, ()).collect() == [
         ([text, None], (1, [text]), {text: (text,)}, [text], ["b"], (1, "{}"), text)
     ]
 
 
 def test_nested_map_keys_become_tuples(capsys: pytest.CaptureFixture[str]) -> None:
     query = "SELECT MAP {[2, NULL]: 1, [1]: 2} AS a, MAP {{'x': [1]}: 3} AS b, MAP {MAP {[1]: 2}: 4} AS c"
-    rows = asked(connection(), query, ())
+    rows = execute_query(connect_duckdb(), query, ())
     assert rows.collect() == [({(2, None): 1, (1,): 2}, {((1,),): 3}, {(((1,), 2),): 4})]
     for form, shown in (
         ("json", '{"a": {"[1]": 2, "[2, null]": 1}, "b": {"{\\"x\\": [1]}": 3}, "c": {"{\\"[1]\\": 2}": 4}}'),
         ("table", '{"[1]": 2, "[2, null]": 1}'),
         ("csv", '"{""[1]"": 2, ""[2, null]"": 1}"'),
     ):
-        frame(rows, form)  # type: ignore[arg-type]
+        print_frame(rows, form)  # type: ignore[arg-type]
         assert shown in capsys.readouterr().out, form
 
 
 def test_limit_must_be_non_negative_integer() -> None:
-    rows = asked(connection(), "SELECT * FROM range(3)", ())
+    rows = execute_query(connect_duckdb(), "SELECT * FROM range(3)", ())
     assert [rows.limit(number).count() for number in (0, 2, 2**63, 10**30)] == [0, 2, 3, 3]
     for wrong in (-1, 1.5, True, "1 OFFSET 2"):
         with pytest.raises(InvalidRequest, match=": must be an integer, at least 0"):
@@ -89,7 +89,7 @@ def test_limit_must_be_non_negative_integer() -> None:
 
 
 def test_record_can_be_copied_and_pickled() -> None:
-    (row,) = asked(connection(), "SELECT 1 AS a, {'b': 2} AS s", ()).collect()
+    (row,) = execute_query(connect_duckdb(), "SELECT 1 AS a, {'b': 2} AS s", ()).collect()
     for again in (copy.copy(row), copy.deepcopy(row), pickle.loads(pickle.dumps(row))):
         assert (again, again.a, again["s"].b, again.asDict()) == (row, 1, 2, row.asDict())
 
@@ -97,7 +97,7 @@ def test_record_can_be_copied_and_pickled() -> None:
 def test_nanoseconds_are_truncated() -> None:
     query = "SELECT t, [t] AS l FROM (SELECT '2026-05-06 10:00:00.123456789'::TIMESTAMP_NS AS t)"
     at = datetime.datetime(2026, 5, 6, 10, 0, 0, 123456)
-    assert asked(connection(), query, ()).collect() == [(at, [at])]
+    assert execute_query(connect_duckdb(), query, ()).collect() == [(at, [at])]
 
 
 def test_limit_is_clamped_for_spark(capsys: pytest.CaptureFixture[str]) -> None:
@@ -109,9 +109,9 @@ def test_limit_is_clamped_for_spark(capsys: pytest.CaptureFixture[str]) -> None:
             taken.append(number)
             return super().limit(number)
 
-    rows = Limited(struct([("a", Kind("long"))]), lambda *_: iter(()))
+    rows = Limited(build_struct([("a", DeltaType("long"))]), lambda *_: iter(()))
     for limit in (3, 2**31 - 1, 2**31, 10**30):
-        frame(rows, "csv", limit=limit)  # type: ignore[arg-type]
+        print_frame(rows, "csv", limit=limit)  # type: ignore[arg-type]
     assert taken == [3, 2**31 - 1, 2**31 - 1, 2**31 - 1]
     assert capsys.readouterr().out == "a\n" * 4
 
@@ -125,12 +125,12 @@ def test_unreadable_rows_print_nothing(form: str, capsys: pytest.CaptureFixture[
         yield
 
     with pytest.raises(NotReady):
-        frame(Rows(struct([("a", Kind("long"))]), read), form)  # type: ignore[arg-type]
+        print_frame(Rows(build_struct([("a", DeltaType("long"))]), read), form)  # type: ignore[arg-type]
     assert capsys.readouterr().out == ""
 
 
 def test_empty_csv_has_header(capsys: pytest.CaptureFixture[str]) -> None:
-    frame(Rows(struct([("a", Kind("long")), ("b", Kind("long"))]), lambda *_: iter(())), "csv")  # type: ignore[arg-type]
+    print_frame(Rows(build_struct([("a", DeltaType("long")), ("b", DeltaType("long"))]), lambda *_: iter(())), "csv")  # type: ignore[arg-type]
     assert capsys.readouterr().out == "a,b\n"
 
 
@@ -145,7 +145,11 @@ def test_empty_csv_has_header(capsys: pytest.CaptureFixture[str]) -> None:
 )
 def test_empty_result_keeps_its_schema(columns: str) -> None:
     query = f"SELECT 1 AS id, {columns}"
-    rows = asked(connection(), query, ())
-    for empty in (asked(connection(), f"{query} WHERE false", ()), rows.limit(0), rows.limit(0).orderBy("id")):
+    rows = execute_query(connect_duckdb(), query, ())
+    for empty in (
+        execute_query(connect_duckdb(), f"{query} WHERE false", ()),
+        rows.limit(0),
+        rows.limit(0).orderBy("id"),
+    ):
         assert (empty.toArrow().num_rows, empty.toArrow().schema) == (0, rows.toArrow().schema)
         assert list(empty.toPandas().columns) == list(rows.toPandas().columns) == rows.columns

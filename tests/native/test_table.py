@@ -20,9 +20,9 @@ from lakelog.errors import UNSUPPORTED_FEATURE, Damaged, NotFound, NotReady
 from lakelog.log.extent import count_in_ranges
 from lakelog.model.names import TableRef
 from lakelog.native.rows import Record
-from lakelog.native.stores import why_not
+from lakelog.native.stores import explain_unreadable
 from lakelog.native.table import Table
-from tests.conftest import Answer
+from tests.conftest import CliResult
 
 BEGUN = datetime.datetime(2026, 5, 6, tzinfo=datetime.timezone.utc)
 
@@ -41,11 +41,11 @@ def ref(tmp_path: Path) -> TableRef:
     return TableRef(path)
 
 
-def file_of(ref: TableRef, version: int) -> Path:
+def get_commit_path(ref: TableRef, version: int) -> Path:
     return Path(ref.path or "", "_delta_log", f"{version:020}.json")
 
 
-def notes(table: Table, limit: int) -> list[tuple[int, str | None]]:
+def read_commit_metadata(table: Table, limit: int) -> list[tuple[int, str | None]]:
     return [(one["version"], one["userMetadata"]) for one in table.history(limit)]
 
 
@@ -53,17 +53,22 @@ def test_history_versions_come_from_file_names(ref: TableRef) -> None:
     """Commits after the opened version must not shift the numbering."""
     newest, older = Table(ref), Table(ref, 1)
     commit(ref.path or "", 4)
-    assert notes(newest, 2) == [(3, "note 3"), (2, "note 2")] and notes(older, 9) == [(1, "note 1"), (0, "note 0")]
-    file_of(ref, 5).write_text(json.dumps({"txn": {"appId": "another", "version": 1}}) + "\n")
+    assert read_commit_metadata(newest, 2) == [(3, "note 3"), (2, "note 2")] and read_commit_metadata(older, 9) == [
+        (1, "note 1"),
+        (0, "note 0"),
+    ]
+    get_commit_path(ref, 5).write_text(json.dumps({"txn": {"appId": "another", "version": 1}}) + "\n")
     silent = Table(ref)
-    assert notes(silent, 2) == [(5, None), (4, "note 4")], "commitInfo is optional"
+    assert read_commit_metadata(silent, 2) == [(5, None), (4, "note 4")], "commitInfo is optional"
     assert (silent.history(1)[0]["operation"], silent.read_commit_time()) == (
         "",
-        file_of(ref, 5).stat().st_mtime_ns // 1_000_000 / 1000,
+        get_commit_path(ref, 5).stat().st_mtime_ns // 1_000_000 / 1000,
     )
     DeltaTable(ref.path or "").create_checkpoint()
-    file_of(ref, 5).unlink()
-    assert (notes(Table(ref), 3), Table(ref).read_commit_time()) == ([(5, None)], None), "only the checkpoint remains"
+    get_commit_path(ref, 5).unlink()
+    assert (read_commit_metadata(Table(ref), 3), Table(ref).read_commit_time()) == ([(5, None)], None), (
+        "only the checkpoint remains"
+    )
 
 
 @pytest.mark.parametrize("version", [4, 1_795_725_600, 2**70])
@@ -78,10 +83,10 @@ def test_future_version_is_rejected_immediately(ref: TableRef, version: int) -> 
 def test_orphan_checksum_is_not_damage(ref: TableRef) -> None:
     """A listing can show this briefly during a commit, or permanently if the commit file was removed."""
     info = DeltaTable(ref.path or "")
-    lines = [json.loads(line) for line in file_of(ref, 0).read_text().splitlines()]
+    lines = [json.loads(line) for line in get_commit_path(ref, 0).read_text().splitlines()]
     said = {name: next(line[name] for line in lines if name in line) for name in ("metaData", "protocol")}
     sizes = {"tableSizeBytes": 1, "numFiles": 4, "numMetadata": 1, "numProtocol": 1}
-    file_of(ref, 4).with_suffix(".crc").write_text(
+    get_commit_path(ref, 4).with_suffix(".crc").write_text(
         json.dumps({**sizes, "metadata": said["metaData"], "protocol": said["protocol"]})
     )
     assert info.version() == Table(ref).version == 3
@@ -98,14 +103,14 @@ def test_missing_checkpoint_needs_spark_and_corrupt_one_is_damage(ref: TableRef)
     with pytest.raises(NotReady, match="_last_checkpoint in its Delta log refers to a missing checkpoint") as refused:
         Table(ref)
     assert refused.value.name == UNSUPPORTED_FEATURE
-    file_of(ref, 2).unlink()
+    get_commit_path(ref, 2).unlink()
     Path(ref.path or "", "_delta_log", "_last_checkpoint").unlink()
     with pytest.raises(Damaged):
         Table(ref)
 
 
 @pytest.mark.long
-def test_cli_falls_back_to_spark(lake: Lake, cli: Callable[..., Answer]) -> None:
+def test_cli_falls_back_to_spark(lake: Lake, cli: Callable[..., CliResult]) -> None:
     """Covers a missing checkpoint, and invalid UTF-8 in a string column."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1"}])
@@ -165,7 +170,7 @@ def test_count_in_thousands_of_ranges(tmp_path: Path) -> None:
 def test_symlink_target_is_checked(tmp_path: Path) -> None:
     (tmp_path / "a%20b").mkdir()
     (tmp_path / "link").symlink_to(tmp_path / "a%20b")
-    assert why_not(str(tmp_path / "link")).startswith("delta-rs interprets % in a directory name")
+    assert explain_unreadable(str(tmp_path / "link")).startswith("delta-rs interprets % in a directory name")
 
 
 @pytest.mark.parametrize("name", ["v%31", "b\\s"])
@@ -183,15 +188,15 @@ def test_symlink_to_url_like_path_needs_spark(tmp_path: Path, name: str) -> None
 
 @pytest.mark.parametrize("sign", ["#", "?", "%20", "\\"])
 def test_url_characters_in_path_need_spark(sign: str) -> None:
-    assert why_not(f"/lakes/a{sign}b").startswith(f"delta-rs interprets {sign[0]} in a directory name")
-    assert why_not(f"s3://bucket/a{sign}b") == why_not("/lakes/a b") == ""
+    assert explain_unreadable(f"/lakes/a{sign}b").startswith(f"delta-rs interprets {sign[0]} in a directory name")
+    assert explain_unreadable(f"s3://bucket/a{sign}b") == explain_unreadable("/lakes/a b") == ""
 
 
 def test_unrelated_error_does_not_import_spark(monkeypatch: pytest.MonkeyPatch) -> None:
     """For example, a closed output pipe."""
     for name in ("delta", "delta.exceptions", "pyspark"):
         monkeypatch.setitem(sys.modules, name, None)
-    with pytest.raises(BrokenPipeError), errors.door("table"):
+    with pytest.raises(BrokenPipeError), errors.translate_errors("table"):
         raise BrokenPipeError
 
 

@@ -17,9 +17,9 @@ from deltalake import write_deltalake
 from lakelog import Lake
 from lakelog.model.names import TableRef
 from lakelog.native.table import EPOCH, Table
-from tests.conftest import Answer, Clock
-from tests.native.damages import data_files
-from tests.tables import with_times_of_96_bits
+from tests.conftest import CliResult, Clock
+from tests.native.damages import list_data_files
+from tests.tables import find_int96_files
 
 UTC = datetime.timezone.utc
 # The extremes, and values that overflow 64-bit nanoseconds.
@@ -45,9 +45,9 @@ def test_int96_timestamps(tmp_path: Path) -> None:
         }
     )
     write_deltalake(str(tmp_path / "t"), rows)
-    (file,) = data_files(tmp_path / "t")
+    (file,) = list_data_files(tmp_path / "t")
     pyarrow.parquet.write_table(rows, file, use_deprecated_int96_timestamps=True, store_schema=False)
-    assert with_times_of_96_bits(tmp_path) == [file]
+    assert find_int96_files(tmp_path) == [file]
     commit = tmp_path / "t/_delta_log" / f"{0:020}.json"
     lines = [json.loads(line) for line in commit.read_text().splitlines()]
     for line in lines:
@@ -60,7 +60,7 @@ def test_int96_timestamps(tmp_path: Path) -> None:
 
 
 def test_read_output_round_trips_in_any_time_zone(
-    lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    lake: Lake, cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     topic = lake.create_topic("contracts", key="INT", value=f"{NESTED}, n DOUBLE, f ARRAY<FLOAT>")
     numbers = (math.nan, math.inf, -math.inf, 1.5, None)
@@ -102,7 +102,7 @@ def test_read_output_round_trips_in_any_time_zone(
 
 @pytest.mark.long
 def test_engines_agree_on_timestamps_after_optimize(
-    lake: Lake, clock: Clock, cli: Callable[..., Answer], tmp_path: Path
+    lake: Lake, clock: Clock, cli: Callable[..., CliResult], tmp_path: Path
 ) -> None:
     """Spark writes INT96 by default. lakelog always writes INT64."""
     config = {
@@ -131,7 +131,7 @@ def test_engines_agree_on_timestamps_after_optimize(
     topic.erase("gone1")
     clock.tick(3_600_000)
     topic.maintain()
-    assert with_times_of_96_bits(tmp_path) == []
+    assert find_int96_files(tmp_path) == []
 
     topic.append([{"key": "late", "value": {"z": TIMES[-1]}}])
     topic.merge()
@@ -149,7 +149,7 @@ def test_engines_agree_on_timestamps_after_optimize(
 
     lake.spark.sql(f"OPTIMIZE {topic.silver.sql()}")
     lake.spark.sql(f"OPTIMIZE {topic.bronze.sql()}")
-    assert {file.relative_to(lake.root).parts[1] for file in with_times_of_96_bits(Path(lake.root))} == {
+    assert {file.relative_to(lake.root).parts[1] for file in find_int96_files(Path(lake.root))} == {
         "bronze",
         "silver",
     }

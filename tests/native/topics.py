@@ -13,7 +13,7 @@ import pytest
 from lakelog import Lake
 from lakelog.model.config import TopicConfig
 from lakelog.snapshots import maintain
-from tests.native.damages import commits
+from tests.native.damages import list_commits
 
 UTC = datetime.timezone.utc
 EVERY = (
@@ -102,14 +102,14 @@ def build(lake: Lake, clock: Any) -> None:
         topic = lake.create_topic(f"kind_{number}", key=kind, value=kind)
         topic.append([{"key": one, "value": one} for one in values] + [{"key": values[0], "tombstone": True}])
         topic.merge()
-    _rules(lake, clock)
-    _layouts(lake, clock)
+    _add_ordering_topics(lake, clock)
+    _add_layout_topics(lake, clock)
     lake.create_topic("empty", value="STRING")
-    _registered(lake, clock)
+    _add_snapshots_and_groups(lake, clock)
     lake.configure({"log.roll.ms": 86400000})
 
 
-def _registered(lake: Lake, clock: Any) -> None:
+def _add_snapshots_and_groups(lake: Lake, clock: Any) -> None:
     """Add snapshots in both storage forms, and consumer groups."""
     many = lake.topic("many")
     many.commit("started", many.start())
@@ -124,7 +124,7 @@ def _registered(lake: Lake, clock: Any) -> None:
     assert [one.form for one in many.snapshots()] == ["table", "version"], "both forms exist"
 
 
-def _rules(lake: Lake, clock: Any) -> None:
+def _add_ordering_topics(lake: Lake, clock: Any) -> None:
     headed = lake.create_topic(
         "headed",
         key="STRING",
@@ -158,7 +158,7 @@ def _rules(lake: Lake, clock: Any) -> None:
     timed.merge()
 
 
-def _grown(lake: Lake) -> None:
+def _add_evolved_topic(lake: Lake) -> None:
     """Add a topic whose value gained fields at two depths, before and after the existing ones."""
     grown = lake.create_topic(
         "grown", key="INT", value="n INT, s STRUCT<u: STRING, t: STRUCT<x: INT>>, l ARRAY<STRUCT<y: INT>>", partitions=2
@@ -187,7 +187,7 @@ def _grown(lake: Lake) -> None:
     grown.append([{"key": 0, "value": new, "partition": 0}])
 
 
-def _layouts(lake: Lake, clock: Any) -> None:
+def _add_layout_topics(lake: Lake, clock: Any) -> None:
     vectors = lake.create_topic(
         "vectors", key="BIGINT", value="x STRING", partitions=2, config={"deletion.vectors": True, "silver.buckets": 3}
     )
@@ -200,10 +200,10 @@ def _layouts(lake: Lake, clock: Any) -> None:
             + [{"key": 150 + turn, "tombstone": True}]
         )
         vectors.merge()
-    assert any('"deletionVector":{' in file.read_text() for file in commits(Path(lake.root, "vectors", "silver"))), (
-        "it has deletion vectors"
-    )
-    _grown(lake)
+    assert any(
+        '"deletionVector":{' in file.read_text() for file in list_commits(Path(lake.root, "vectors", "silver"))
+    ), "it has deletion vectors"
+    _add_evolved_topic(lake)
     wide = lake.create_topic(
         "wide", key="INT", value="n INT, d DECIMAL(5,2), s STRUCT<u: SMALLINT>", config={"segment.bytes": 14}
     )

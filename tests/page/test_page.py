@@ -13,7 +13,7 @@ import pytest
 from lakelog.errors import Damaged, InvalidRequest
 from lakelog.page import charts, growth, page
 from lakelog.page.growth import Commit
-from lakelog.page.overview import Overview, Reader, SnapshotLife, TopicView
+from lakelog.page.overview import ConsumerGroup, Overview, SnapshotLifetime, TopicView
 from lakelog.quality import pages
 from lakelog.quality_results import Finding, Verdict
 from lakelog.status_results import CleaningStatus, PartitionStatus, TopicStatus
@@ -81,8 +81,8 @@ def shown(**changes: Any) -> Overview:
         None,
         runs,
         [
-            SnapshotLife(HOSTILE, "0@1", 1, day(0), None, True, "version", False, HOSTILE),
-            SnapshotLife("0@20", "0@20", 2, day(1), day(12), False, "version", True, ""),
+            SnapshotLifetime(HOSTILE, "0@1", 1, day(0), None, True, "version", False, HOSTILE),
+            SnapshotLifetime("0@20", "0@20", 2, day(1), day(12), False, "version", True, ""),
         ],
         [
             {
@@ -96,7 +96,7 @@ def shown(**changes: Any) -> Overview:
                 "warnings": 2,
             }
         ],
-        [Reader(HOSTILE, 5, day(1), False)],
+        [ConsumerGroup(HOSTILE, 5, day(1), False)],
         {"bronze": [(day(1), 10.0), (day(2), 2e6)], "silver": []},
         [HOSTILE],
     )
@@ -150,7 +150,7 @@ def looked_at(text: str) -> Looked:
 
 
 def test_status_page_is_self_contained_and_escaped() -> None:
-    text = page.page(shown())
+    text = page.render(shown())
     looked = looked_at(text)
     said = " ".join(looked.words)
     assert said.count("<script src=//evil>") > 10
@@ -171,7 +171,7 @@ def test_status_page_is_self_contained_and_escaped() -> None:
     assert len(drawings) == 7 and all(
         one["role"] == "img" and (one["aria-label"] or "").startswith("orders") for one in drawings
     )
-    assert page.page(shown()) == text, "the same lake gives the same page"
+    assert page.render(shown()) == text, "the same lake gives the same page"
     assert len(text) < 250_000
 
 
@@ -197,7 +197,7 @@ def test_verdict_page_is_self_contained_and_escaped() -> None:
         )
         for index in range(2)
     ]
-    text = pages.page(HOSTILE, verdicts)
+    text = pages.render_page(HOSTILE, verdicts)
     looked = looked_at(text)
     said = " ".join(looked.words)
     # Each run shows it 13 times: twice in its summary row, four times in its heading and seven times in its rule.
@@ -208,11 +208,11 @@ def test_verdict_page_is_self_contained_and_escaped() -> None:
     ]
     for table in re.findall(r"<table>.*?</table>", text, re.DOTALL):
         assert {row.count("<td") + row.count("<th>") for row in table.split("<tr>")[1:]} == {table.count("<th>")}, table
-    assert "There are no verdicts yet." in looked_at(pages.page("orders", [])).words
+    assert "There are no verdicts yet." in looked_at(pages.render_page("orders", [])).words
 
 
 def test_empty_lake_and_topic(tmp_path: Path) -> None:
-    assert "There are no topics" in page.page(Overview("main.sales", NOON, []))
+    assert "There are no topics" in page.render(Overview("main.sales", NOON, []))
     page.write(str(tmp_path / "s.html"), Overview("main.sales", NOON, [TopicView("new")]))
     assert "No runs yet" in (tmp_path / "s.html").read_text()
     with pytest.raises(InvalidRequest, match="cannot be written"):
@@ -222,10 +222,16 @@ def test_empty_lake_and_topic(tmp_path: Path) -> None:
 def test_run_series() -> None:
     runs = [report(1), report(2), {**report(3), "after": {}, "octets": {}, "steps": []}]
     nine = datetime.timedelta(seconds=9)
-    assert growth.waiting(runs) == [(day(1), 0), (day(1) + nine, 10), (day(2), 0), (day(2) + nine, 10), (day(3), 0)]
-    assert growth.log_end(runs) == [(day(1) + nine, 25.0), (day(2) + nine, 35.0)]
-    assert growth.log_octets(runs) == [(day(1) + nine, 1000.0), (day(2) + nine, 2000.0)]
-    assert growth.dirty_ratio(runs) == [(day(1), 0.5), (day(2), 0.5)]
+    assert growth.build_lag_series(runs) == [
+        (day(1), 0),
+        (day(1) + nine, 10),
+        (day(2), 0),
+        (day(2) + nine, 10),
+        (day(3), 0),
+    ]
+    assert growth.build_log_end_series(runs) == [(day(1) + nine, 25.0), (day(2) + nine, 35.0)]
+    assert growth.build_log_size_series(runs) == [(day(1) + nine, 1000.0), (day(2) + nine, 2000.0)]
+    assert growth.build_dirty_ratio_series(runs) == [(day(1), 0.5), (day(2), 0.5)]
 
 
 def test_sizes_are_computed_backwards() -> None:
@@ -241,7 +247,7 @@ def test_sizes_are_computed_backwards() -> None:
         commit(1, "MYSTERY"),
         commit(0, "CREATE TABLE"),
     ]
-    found = [(int(at.timestamp()), octets) for at, octets in growth.sizes(commits, 60)]
+    found = [(int(at.timestamp()), octets) for at, octets in growth.build_size_series(commits, 60)]
     assert found == [(1, 0), (2, 60), (3, 70), (4, 100), (5, 100), (6, 60)]
 
 
@@ -258,7 +264,7 @@ def test_sizes_are_computed_backwards() -> None:
     ],
 )
 def test_size_ticks(number: float, told: str) -> None:
-    assert charts.octets(number) == told
+    assert charts.format_bytes(number) == told
 
 
 @pytest.mark.parametrize(("last_expiry", "axis_end"), [(4000, 12), (7, 7)])
@@ -267,9 +273,9 @@ def test_timeline_axis_is_clamped(last_expiry: int, axis_end: int, monkeypatch: 
     from matplotlib.dates import date2num
 
     figures = []
-    monkeypatch.setattr(charts, "_saved", lambda figure, *_: figures.append(figure))
+    monkeypatch.setattr(charts, "_save_svg", lambda figure, *_: figures.append(figure))
     rows = [("a", day(0), None, True), ("b", day(1), day(last_expiry), True), ("c", day(2), day(5), False)]
-    charts.lives(rows, day(3), alt_text="x")
+    charts.draw_lifetimes(rows, day(3), alt_text="x")
     (axes,) = figures[0].axes
     assert axes.get_xlim()[1] - date2num(day(0)) == pytest.approx(axis_end + 0.24)
     assert [text.get_text() for text in axes.texts] == ["now"]

@@ -17,7 +17,7 @@ def rows(name: str, expression: str, severity: str = "critical", **more: Any) ->
     }
 
 
-def figure(name: str, of: str, **bounds: float) -> dict[str, Any]:
+def make_metric_rule(name: str, of: str, **bounds: float) -> dict[str, Any]:
     """Build a metric rule."""
     return {
         "type": "expect_figure_to_be_between",

@@ -13,8 +13,8 @@ from lakelog import Conflict, ExpectedOffsetMismatch, GateFailed, InvalidConfig,
 from lakelog.inputs import staging
 from lakelog.quality import quarantine, verdicts
 from tests.conftest import Clock
-from tests.quality.folders import figure, rows, stock, write
-from tests.tables import versions
+from tests.quality.folders import make_metric_rule, rows, stock, write
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -26,24 +26,24 @@ RULES = [
 ]
 
 
-def record(key: int | None, status: str | None = "new", amount: Any = 1, **more: Any) -> dict[str, Any]:
+def make_record(key: int | None, status: str | None = "new", amount: Any = 1, **more: Any) -> dict[str, Any]:
     return {"key": key, "value": {"status": status, "amount": amount}, **more}
 
 
 FRESH = "SELECT max(_timestamp) FROM {batch} HAVING max(_timestamp) < '2020-01-01'"
-GOOD = [record(1), record(2, "shipped", 2000), record(3)]
+GOOD = [make_record(1), make_record(2, "shipped", 2000), make_record(3)]
 MIXED = [
-    record(1),
-    record(2, "lost"),
-    record(3, amount=-1),
-    record(None),
-    record(4, "lost", -2),
-    record(5, amount="x"),
-    record(6),
+    make_record(1),
+    make_record(2, "lost"),
+    make_record(3, amount=-1),
+    make_record(None),
+    make_record(4, "lost", -2),
+    make_record(5, amount="x"),
+    make_record(6),
 ]
 
 
-def topic(lake: Lake, folder: Path, *append: dict[str, Any], name: str = "orders", **config: Any) -> Topic:
+def create_topic(lake: Lake, folder: Path, *append: dict[str, Any], name: str = "orders", **config: Any) -> Topic:
     suites = write(folder / "suites", name, append=[*append] or RULES)
     return lake.create_topic(
         name,
@@ -53,7 +53,7 @@ def topic(lake: Lake, folder: Path, *append: dict[str, Any], name: str = "orders
     )
 
 
-def aside(found: Topic) -> list[tuple[Any, ...]]:
+def read_quarantine(found: Topic) -> list[tuple[Any, ...]]:
     listed = found.quarantined().collect()
     return sorted(
         ((row["key"], tuple(row["rules"]), row["reason"].split(":")[0], row["token"]) for row in listed), key=repr
@@ -62,11 +62,11 @@ def aside(found: Topic) -> list[tuple[Any, ...]]:
 
 def test_failing_records_are_quarantined(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """Warnings are only counted, offsets have no gaps, and a repeated token quarantines nothing new."""
-    orders = topic(lake, tmp_path)
+    orders = create_topic(lake, tmp_path)
     done = orders.append(MIXED, token="day-1")
     assert (done.offsets, done.records, done.quarantined) == ({0: (0, 2)}, 2, 5)
     between = "column_values_to_be_between(amount)"
-    assert aside(orders) == sorted(
+    assert read_quarantine(orders) == sorted(
         [
             (2, ("status_known",), "GATE_FAILED", "day-1"),
             (3, (between,), "GATE_FAILED", "day-1"),
@@ -78,10 +78,10 @@ def test_failing_records_are_quarantined(lake: Lake, tmp_path: Path, clock: Cloc
     )
     raw = [json.loads(row["raw"]) for row in orders.quarantined().filter("raw IS NOT NULL").collect()]
     assert [one["key"] for one in raw] == [5], "only an unparseable line keeps its raw input"
-    before = versions(lake.root, "orders")
+    before = read_versions(lake.root, "orders")
     again = orders.append(MIXED, token="day-1")
     assert (again.repeated, again.records, again.quarantined) == (True, 2, 5)
-    assert versions(lake.root, "orders") == before
+    assert read_versions(lake.root, "orders") == before
     assert [row["key"] for row in orders.read().collect()] == [1, 6]
 
     clock.tick(1)
@@ -99,9 +99,9 @@ def test_failing_records_are_quarantined(lake: Lake, tmp_path: Path, clock: Cloc
 
 
 def test_refuse_mode_and_expected_offsets_reject_entire_batch(lake: Lake, tmp_path: Path) -> None:
-    orders = topic(lake, tmp_path)
+    orders = create_topic(lake, tmp_path)
     orders.append(GOOD)
-    before = versions(lake.root, "orders")
+    before = read_versions(lake.root, "orders")
     with pytest.raises(GateFailed) as error:
         orders.append(MIXED[:3], expected_offset={0: 3})
     assert (error.value.name, error.value.exit_code) == ("GATE_FAILED", 3)
@@ -112,11 +112,11 @@ def test_refuse_mode_and_expected_offsets_reject_entire_batch(lake: Lake, tmp_pa
         "breaks column_values_to_be_between(amount)",
     ]
     with pytest.raises(GateFailed):
-        orders.append([*GOOD, record(9, "lost", expected_offset=6)])
+        orders.append([*GOOD, make_record(9, "lost", expected_offset=6)])
     with pytest.raises(ExpectedOffsetMismatch):
         orders.append(GOOD, expected_offset={0: 1})
     with pytest.raises(InvalidRecords):
-        orders.append([record(None)], expected_offset={0: 3})
+        orders.append([make_record(None)], expected_offset={0: 3})
     orders.configure({"quality.on.failure": "refuse"})
     before |= {"bronze": before["bronze"] + 1}
     for refused, kind in ((MIXED[:2], GateFailed), (MIXED, InvalidRecords)):
@@ -132,7 +132,7 @@ def test_refuse_mode_and_expected_offsets_reject_entire_batch(lake: Lake, tmp_pa
         orders.append(source)
     assert [one["reason"] for one in error.value.details["problems"]] == ["breaks status_known"]
     assert "set quality.on.failure=quarantine to quarantine failing records" in str(error.value)
-    assert (versions(lake.root, "orders"), orders.quarantined().count()) == (before, 0)
+    assert (read_versions(lake.root, "orders"), orders.quarantined().count()) == (before, 0)
     done = orders.append(GOOD, token="day-2")
     assert (done.offsets, done.warnings) == ({0: (3, 6)}, {"amount_usual": 1})
     assert [one.outcome for one in orders.verdicts(door="append")].count("passed") == 2
@@ -140,17 +140,21 @@ def test_refuse_mode_and_expected_offsets_reject_entire_batch(lake: Lake, tmp_pa
 
 def test_mostly_counts_only_applicable_rows(lake: Lake, tmp_path: Path) -> None:
     """As in Great Expectations, NULL values are skipped and a NULL in a value set matches nothing."""
-    orders = topic(
+    orders = create_topic(
         lake,
         tmp_path,
         stock("expect_column_values_to_be_between", column="amount", min_value=0, mostly=0.9),
         stock("expect_column_values_to_not_be_in_set", column="status", value_set=["lost", None]),
     )
     with pytest.raises(GateFailed) as error:
-        orders.append([*[record(number, amount=None) for number in range(8)], record(8), record(9, amount=-1)])
+        orders.append(
+            [*[make_record(number, amount=None) for number in range(8)], make_record(8), make_record(9, amount=-1)]
+        )
     assert "1 of 2 break it" in str(error.value)
     assert (
-        orders.append([*[record(number) for number in range(9)], record(9, amount=-1), record(10, "lost")]).quarantined
+        orders.append(
+            [*[make_record(number) for number in range(9)], make_record(9, amount=-1), make_record(10, "lost")]
+        ).quarantined
         == 1
     )
     assert orders.quarantined().select("rules").collect()[0]["rules"] == ["column_values_to_not_be_in_set(status)"]
@@ -159,12 +163,12 @@ def test_mostly_counts_only_applicable_rows(lake: Lake, tmp_path: Path) -> None:
 @pytest.mark.long
 def test_batch_level_rules_reject_batch(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """Count, uniqueness, query and quarantined-share rules neither append nor quarantine anything."""
-    orders = topic(
+    orders = create_topic(
         lake,
         tmp_path,
         *RULES,
-        figure("few_aside", "quarantined_share", max_value=0.2),
-        figure("some", "records", min_value=1),
+        make_metric_rule("few_aside", "quarantined_share", max_value=0.2),
+        make_metric_rule("some", "records", min_value=1),
         {
             "type": "expect_groups_to_be_unique",
             "kwargs": {"columns": ["key"], "name": "keys_once"},
@@ -177,21 +181,26 @@ def test_batch_level_rules_reject_batch(lake: Lake, tmp_path: Path, clock: Clock
         },
         stock("expect_table_row_count_to_be_between", max_value=4),
     )
-    before = versions(lake.root, "orders")
+    before = read_versions(lake.root, "orders")
     for batch, rules in (
         (MIXED, ["few_aside"]),
         ([], ["some"]),
-        ([record(1), record(1)], ["keys_once"]),
-        ([record(1, timestamp=1_000_000_000_000)], ["fresh"]),
-        ([record(number) for number in range(5)], ["table_row_count_to_be_between"]),
+        ([make_record(1), make_record(1)], ["keys_once"]),
+        ([make_record(1, timestamp=1_000_000_000_000)], ["fresh"]),
+        ([make_record(number) for number in range(5)], ["table_row_count_to_be_between"]),
     ):
         with pytest.raises(GateFailed) as error:
             orders.append(batch)
         assert error.value.details["rules"] == rules
         assert "so no record can be quarantined. Correct the batch or the suite" in str(error.value)
-    assert versions(lake.root, "orders") == before
+    assert read_versions(lake.root, "orders") == before
     clock.tick(1)
-    assert orders.append([record(1), record(2), record(3), record(4), record(5, "lost")]).quarantined == 1
+    assert (
+        orders.append(
+            [make_record(1), make_record(2), make_record(3), make_record(4), make_record(5, "lost")]
+        ).quarantined
+        == 1
+    )
     assert {one.rule: one.outcome for one in orders.verdicts(limit=1)[0].findings}["keys_once"] == "passed"
 
 
@@ -199,7 +208,7 @@ def test_transient_error_is_not_a_broken_rule(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, clock: Clock
 ) -> None:
     """For example, the source was briefly unavailable."""
-    orders, stage, tries = topic(lake, tmp_path), staging.staged, []
+    orders, stage, tries = create_topic(lake, tmp_path), staging.stage_request, []
 
     def once(*given: Any, **more: Any) -> Any:
         tries.append(more)
@@ -207,13 +216,13 @@ def test_transient_error_is_not_a_broken_rule(
             raise RuntimeError("a broker did not answer")
         return stage(*given, **more)
 
-    monkeypatch.setattr(staging, "staged", once)
+    monkeypatch.setattr(staging, "stage_request", once)
     assert (orders.append(GOOD).records, len(tries)) == (3, 1 + 1 + 5 + 1), (
         "retried without rules, with each of the five, and with all"
     )
     assert [one.outcome for one in orders.verdicts()] == ["passed"]
     tries.clear()
-    assert orders.append([*GOOD, record(None)]).quarantined == 1, "a malformed record is still quarantined"
+    assert orders.append([*GOOD, make_record(None)]).quarantined == 1, "a malformed record is still quarantined"
 
 
 BROKEN = [
@@ -250,13 +259,13 @@ BROKEN = [
 
 def test_broken_and_unknown_rules_stop_append(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """At any severity, only the verdict is written. A missing suites directory is an error too."""
-    orders = topic(lake, tmp_path)
-    before = versions(lake.root, "orders")
+    orders = create_topic(lake, tmp_path)
+    before = read_versions(lake.root, "orders")
     for rule, name, message in BROKEN:
         write(tmp_path / "suites", "orders", append=[RULES[0], {**rule, "severity": "warning"}])
         clock.tick(1)
         with pytest.raises((GateFailed, InvalidConfig)) as refused:
-            orders.append([*GOOD, record(None)])
+            orders.append([*GOOD, make_record(None)])
         assert (refused.value.name, message in str(refused.value)) == (name, True), str(refused.value)
         if name == "GATE_BROKEN":
             assert (refused.value.exit_code, "Correct the suite, then append again" in str(refused.value)) == (3, True)
@@ -270,14 +279,14 @@ def test_broken_and_unknown_rules_stop_append(lake: Lake, tmp_path: Path, clock:
     shutil.rmtree(tmp_path / "suites")
     with pytest.raises(InvalidConfig, match="there is no such folder"):
         orders.append(GOOD)
-    assert versions(lake.root, "orders") == before
+    assert read_versions(lake.root, "orders") == before
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("kept", [False, True])
 def test_multi_task_batch_has_contiguous_offsets(kept: bool, lake: Lake, tmp_path: Path) -> None:
     """Input order and positions are kept both for files, which are reread, and for a materialized DataFrame."""
-    orders = topic(lake, tmp_path, rows("not_seventh", "key % 7 <> 3"))
+    orders = create_topic(lake, tmp_path, rows("not_seventh", "key % 7 <> 3"))
     frame = lake.spark.range(1, 1001, 1, 5).selectExpr(
         "CAST(id AS INT) AS key", "'new' AS status", "CAST(id AS INT) AS amount"
     )
@@ -290,7 +299,7 @@ def test_multi_task_batch_has_contiguous_offsets(kept: bool, lake: Lake, tmp_pat
     good = [key for key in range(1, 1001) if key % 7 != 3]
     held = [row["key"] for row in orders.read().orderBy("offset").collect()]
     assert (sorted(held), orders.ends()) == (good, {0: len(good)})
-    found = quarantine.rows(orders.log).select("key", "record", "position").orderBy("record").collect()
+    found = quarantine.read_rows(orders.log).select("key", "record", "position").orderBy("record").collect()
     assert sorted(row["key"] for row in found) == [key for key in range(1, 1001) if key % 7 == 3]
     assert len({row["record"] for row in found}) == len(found)
     for row in found:
@@ -308,8 +317,8 @@ def test_multi_task_batch_has_contiguous_offsets(kept: bool, lake: Lake, tmp_pat
 @pytest.mark.long
 def test_bulk_load_is_validated_like_append(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """The latest verdict describes the successful load. Repeating the load records no new verdict."""
-    orders = topic(lake, tmp_path)
-    for name, records in (("bad", [record(1), record(2, "lost")]), ("good", GOOD)):
+    orders = create_topic(lake, tmp_path)
+    for name, records in (("bad", [make_record(1), make_record(2, "lost")]), ("good", GOOD)):
         (tmp_path / f"{name}.ndjson").write_text("\n".join(map(json.dumps, records)), encoding="utf-8")
     with pytest.raises(GateFailed):
         orders.load(str(tmp_path / "bad.ndjson"), identity="bad")
@@ -327,7 +336,7 @@ def test_bulk_load_is_validated_like_append(lake: Lake, tmp_path: Path, clock: C
 def test_append_succeeds_if_verdict_cannot_be_recorded(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    orders = topic(lake, tmp_path)
+    orders = create_topic(lake, tmp_path)
 
     def full(*_: object, **__: object) -> None:
         raise Conflict("Nothing was written; try again.")
@@ -340,9 +349,9 @@ def test_append_succeeds_if_verdict_cannot_be_recorded(
 
 @pytest.mark.long
 def test_expectation_without_result_details(lake: Lake, tmp_path: Path, clock: Clock) -> None:
-    orders = topic(lake, tmp_path, stock("expect_column_to_exist", column="key"))
+    orders = create_topic(lake, tmp_path, stock("expect_column_to_exist", column="key"))
     assert orders.append(GOOD).records == 3
-    orders = topic(lake, tmp_path, stock("expect_column_to_exist", column="sku"), name="others")
+    orders = create_topic(lake, tmp_path, stock("expect_column_to_exist", column="sku"), name="others")
     with pytest.raises(GateFailed) as refused:
         orders.append(GOOD)
     assert (refused.value.name, orders.verdicts()[0].outcome) == ("GATE_FAILED", "failed")

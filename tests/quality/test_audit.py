@@ -11,8 +11,8 @@ import pytest
 from lakelog import Lake
 from lakelog.quality import audit, engine
 from tests.conftest import Clock
-from tests.interleaving import late
-from tests.quality.folders import figure, rows, stock, write
+from tests.interleaving import run_before_first_call
+from tests.quality.folders import make_metric_rule, rows, stock, write
 
 if TYPE_CHECKING:
     from lakelog import Topic
@@ -21,15 +21,15 @@ if TYPE_CHECKING:
 TABLE = [
     rows("positive", "_tombstone OR value > 0"),
     stock("expect_column_max_to_be_between", column="value", max_value=9),
-    figure("few", "live", max_value=2),
+    make_metric_rule("few", "live", max_value=2),
 ]
 
 
-def some(**values: int | None) -> list[dict[str, Any]]:
+def make_records(**values: int | None) -> list[dict[str, Any]]:
     return [{"key": key, "value": value, "tombstone": value is None} for key, value in values.items()]
 
 
-def outcomes(verdict: Verdict) -> dict[str, str]:
+def collect_failures(verdict: Verdict) -> dict[str, str]:
     return {one.rule: one.outcome for one in verdict.findings if one.outcome != "passed"}
 
 
@@ -45,20 +45,20 @@ def test_audit_ignores_concurrent_merge(
 
     def merges(**values: int | None) -> Callable[[], None]:
         def merge() -> None:
-            other.append(some(**values))
+            other.append(make_records(**values))
             other.merge()
 
         return merge
 
     merges(a=1, b=2)()
-    late(monkeypatch, audit.silver, "rows", merges(a=-1, b=20, c=3))
+    run_before_first_call(monkeypatch, audit.silver, "read_rows", merges(a=-1, b=20, c=3))
     first = topic.check()
-    assert (first.version, first.outcome, outcomes(first)) == (1, "passed", {})
+    assert (first.version, first.outcome, collect_failures(first)) == (1, "passed", {})
     monkeypatch.undo()
     wrong = {"positive": "failed", "column_max_to_be_between(value)": "failed", "few": "failed"}
-    late(monkeypatch, engine, "run", merges(a=1, b=2, c=None))
+    run_before_first_call(monkeypatch, engine, "run", merges(a=1, b=2, c=None))
     second = topic.check()
-    assert (second.version, second.outcome, outcomes(second)) == (2, "failed", wrong)
+    assert (second.version, second.outcome, collect_failures(second)) == (2, "failed", wrong)
     assert {one.rule: one.failing for one in second.findings}["positive"] == 1
     third = topic.check()
     assert (third.version, third.outcome) == (3, "passed")
@@ -83,7 +83,7 @@ def test_default_append_rules_only_warn(lake: Lake, tmp_path: Path) -> None:
     )
     done = topic.append(frame)
     assert (done.records, done.quarantined, done.warnings) == (4, 0, {"header_names": 1, "timestamp_plausible": 2})
-    assert topic.append(some(e=5)).warnings == {}
+    assert topic.append(make_records(e=5)).warnings == {}
 
 
 def damage(topic: Topic, statement: str) -> None:
@@ -106,10 +106,10 @@ def test_audit_detects_external_changes(lake: Lake, tmp_path: Path, clock: Clock
         ("shared", "UPDATE {silver} SET offset = 0 WHERE key IN ('a', 'b')", {"one_row_per_record"}, {"a", "b"}),
     ):
         topic = lake.create_topic(name, key="STRING", value="INT")
-        topic.append(some(a=1, b=2, c=None))
+        topic.append(make_records(a=1, b=2, c=None))
         topic.merge()
         assert topic.check().ok
         damage(topic, statement)
         verdict = topic.check()
-        assert (verdict.outcome, set(outcomes(verdict))) == ("failed", rules), name
+        assert (verdict.outcome, set(collect_failures(verdict))) == ("failed", rules), name
         assert {key for one in verdict.of("failed") for key in one.keys} == keys, name

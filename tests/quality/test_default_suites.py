@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog.quality import conditions, engine
-from lakelog.quality.folder import shipped
-from lakelog.quality.suites import DOORS, suite
+from lakelog.quality.folder import read_builtin_suite
+from lakelog.quality.suites import STAGES, parse_suite
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -31,7 +31,7 @@ def test_default_rules_pass_good_rows_and_fail_bad_rows(lake: Lake) -> None:
         (0, -1, None, "a", "1", datetime.datetime(1970, 1, 1), False, None),
     ]
     for rows, outcome in ((good, "passed"), (good + bad, "failed")):
-        frame = conditions.flat_rows(log, lake.spark.createDataFrame(rows, DDL), 0)
-        for door in DOORS:
-            found = engine.run(suite("orders", door, [shipped(door)]).checks, frame, parameters={})
+        frame = conditions.flatten_rows(log, lake.spark.createDataFrame(rows, DDL), 0)
+        for door in STAGES:
+            found = engine.run(parse_suite("orders", door, [read_builtin_suite(door)]).checks, frame, parameters={})
             assert {(one.rule, one.outcome) for one in found if one.outcome != outcome} == set(), door

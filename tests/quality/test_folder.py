@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from lakelog.errors import InvalidConfig
-from lakelog.model.config import TopicConfig, changed, parse
+from lakelog.model.config import TopicConfig, apply_changes, parse
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.topic_log import TopicLog
@@ -23,7 +23,7 @@ from tests.quality.folders import rows, write
 ROOT = Path(__file__).parent.parent.parent
 
 
-def log(suites: str, name: str = "orders") -> TopicLog:
+def make_log(suites: str, name: str = "orders") -> TopicLog:
     config = TopicConfig({"quality.suites": suites})
     nothing: Any = None
     table = TableRef(path="/lake/orders/bronze")
@@ -31,21 +31,25 @@ def log(suites: str, name: str = "orders") -> TopicLog:
 
 
 def test_gates_need_a_topic_suite_but_audits_do_not(tmp_path: Path) -> None:
-    assert folder.gating(log(""), "append") is None
-    assert [one.name for one in folder.auditing(log("")).checks][0] == "one_row_per_key", "the built-in suite"
+    assert folder.load_gate_suite(make_log(""), "append") is None
+    assert [one.name for one in folder.load_audit_suite(make_log("")).checks][0] == "one_row_per_key", (
+        "the built-in suite"
+    )
     suites = write(tmp_path, "orders", append=[rows("own", "true")])
-    gate = folder.gating(log(suites), "append")
+    gate = folder.load_gate_suite(make_log(suites), "append")
     assert gate is not None
     assert [one.name for one in gate.checks] == ["header_names", "timestamp_plausible", "own"]
-    assert folder.gating(log(suites), "merge") is None
-    assert len(folder.auditing(log(suites)).checks) == len(json.loads(folder.shipped("table")[1])["expectations"])
+    assert folder.load_gate_suite(make_log(suites), "merge") is None
+    assert len(folder.load_audit_suite(make_log(suites)).checks) == len(
+        json.loads(folder.read_builtin_suite("table")[1])["expectations"]
+    )
     write(tmp_path, "default", append=[rows("common", "true")])
     for name, names in (("orders", ["common", "own"]), ("default", ["common"])):
-        gate = folder.gating(log(suites, name), "append")
+        gate = folder.load_gate_suite(make_log(suites, name), "append")
         assert gate is not None
         assert [one.name for one in gate.checks] == names
     with pytest.raises(InvalidConfig, match="no such folder"):
-        folder.gating(log(f"{suites}/missing"), "append")
+        folder.load_gate_suite(make_log(f"{suites}/missing"), "append")
 
 
 def test_relative_folder_is_stored_as_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -68,7 +72,7 @@ def test_relative_folder_is_stored_as_absolute(tmp_path: Path, monkeypatch: pyte
     ):
         for lake in (False, True):
             assert parse({"quality.suites": text}, lake=lake) == {"quality.suites": kept}
-    after, stored = changed({"quality.suites": "expectations"}, {"quality.suites": "expectations"})
+    after, stored = apply_changes({"quality.suites": "expectations"}, {"quality.suites": "expectations"})
     assert (after.text("quality.suites"), stored) == (
         f"{tmp_path}/expectations",
         {"quality.suites": f"{tmp_path}/expectations"},
@@ -80,17 +84,17 @@ def test_legacy_relative_folder_never_disables_gate(tmp_path: Path, monkeypatch:
     write(tmp_path / "expectations", "orders", append=[rows("own", "true")])
     (tmp_path / "elsewhere" / "expectations" / "default").mkdir(parents=True)
     monkeypatch.chdir(tmp_path)
-    assert folder.gating(log("expectations"), "append") is not None
-    assert folder.gating(log("expectations"), "merge") is None
+    assert folder.load_gate_suite(make_log("expectations"), "append") is not None
+    assert folder.load_gate_suite(make_log("expectations"), "merge") is None
     monkeypatch.chdir(tmp_path / "elsewhere")
     for door in ("append", "merge"):
         with pytest.raises(
             InvalidConfig, match=f"{tmp_path}/elsewhere/expectations contains no suites for orders.* Set it again"
         ):
-            folder.gating(log("expectations"), door)
+            folder.load_gate_suite(make_log("expectations"), door)
     with pytest.raises(InvalidConfig, match="contains no suites for orders"):
-        folder.auditing(log("expectations"))
-    assert folder.gating(log(f"{tmp_path}/elsewhere/expectations"), "append") is None
+        folder.load_audit_suite(make_log("expectations"))
+    assert folder.load_gate_suite(make_log(f"{tmp_path}/elsewhere/expectations"), "append") is None
 
 
 def test_builtin_suites_load_from_zip(tmp_path: Path) -> None:

@@ -14,9 +14,9 @@ import pytest
 
 from lakelog import GateFailed, Refused
 from tests.conftest import Clock
-from tests.latest.test_git_history import TYPES, _history, _trees
+from tests.latest.test_git_history import TYPES, _load_history, _read_trees
 from tests.quality.folders import rows, stock, write
-from tests.tables import versions
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -38,7 +38,7 @@ BLOB, MODE = "column_values_to_match_regex(blob)", "column_values_to_be_in_set(m
 INVALID, STAMP = "INVALID_RECORD", "INVALID_TIMESTAMP"
 
 
-def valued(**changes: Any) -> Callable[[Record], None]:
+def make_value_update(**changes: Any) -> Callable[[Record], None]:
     return lambda record: record["value"].update(changes)
 
 
@@ -46,19 +46,19 @@ def valued(**changes: Any) -> Callable[[Record], None]:
 DAMAGES: list[tuple[Callable[[Record], None], set[str]]] = [
     (lambda record: record.update(key=None), {INVALID}),
     (lambda record: record.update(key=f"/{record['key']}"), {"key_form"}),
-    (valued(blob="G" * 40), {BLOB}),
+    (make_value_update(blob="G" * 40), {BLOB}),
     (lambda record: record.update(timestamp=884_541_394_800_000), {STAMP}),
-    (valued(blob="0" * 40), {"tombstone_empty"}),
+    (make_value_update(blob="0" * 40), {"tombstone_empty"}),
     (lambda record: record["headers"].append(record["headers"][0]), {"headers_once"}),
-    (valued(mode="100666"), {MODE}),
-    (valued(commit=None), {"column_values_to_not_be_null(commit)"}),
-    (valued(blob=40), {INVALID}),
-    (valued(blob=None, mode="100777"), {"blob_present", MODE}),
+    (make_value_update(mode="100666"), {MODE}),
+    (make_value_update(commit=None), {"column_values_to_not_be_null(commit)"}),
+    (make_value_update(blob=40), {INVALID}),
+    (make_value_update(blob=None, mode="100777"), {"blob_present", MODE}),
 ]
 OF_TOMBSTONES = 4
 
 
-def damaged(records: list[Record], chance: random.Random) -> tuple[list[Record], dict[int, int]]:
+def corrupt_history(records: list[Record], chance: random.Random) -> tuple[list[Record], dict[int, int]]:
     """Corrupt 1% of a history. Return the records, and the index into `DAMAGES` for each corrupted line.
 
     Records that share a key and timestamp are skipped, because their winner depends on arrival order.
@@ -83,7 +83,7 @@ def damaged(records: list[Record], chance: random.Random) -> tuple[list[Record],
     return found, wrong
 
 
-def appended(topic: Topic, records: list[Record], clock: Clock, folder: Path, steps: int = 3) -> list[int]:
+def append_history(topic: Topic, records: list[Record], clock: Clock, folder: Path, steps: int = 3) -> list[int]:
     """Append a history as several files, and return the first line of each."""
     size = -(-len(records) // steps)
     starts = list(range(0, len(records), size))
@@ -113,13 +113,13 @@ def appended(topic: Topic, records: list[Record], clock: Clock, folder: Path, st
 def test_corrupted_history_is_quarantined_and_requeued(
     repository: str, strategy: str, lake: Lake, clock: Clock, tmp_path: Path
 ) -> None:
-    history = _history(repository)
+    history = _load_history(repository)
     true = [{**record, "headers": [*record["headers"], ["line", line]]} for line, record in enumerate(history.records)]
-    records, wrong = damaged(true, random.Random(20260506))
+    records, wrong = corrupt_history(true, random.Random(20260506))
     config = {"quality.suites": write(tmp_path / "suites", "history", append=RULES), "quality.on.failure": "quarantine"}
     config |= {"compaction.strategy": strategy, "compaction.strategy.header": "line" if strategy == "header" else ""}
     topic = lake.create_topic("history", config=config, **TYPES)
-    starts = appended(topic, records, clock, tmp_path)
+    starts = append_history(topic, records, clock, tmp_path)
 
     by_time = {row["time"]: None for row in topic.quarantined().select("time").distinct().orderBy("time").collect()}
     begin = dict(zip(by_time, starts, strict=True))
@@ -131,7 +131,7 @@ def test_corrupted_history_is_quarantined_and_requeued(
     assert (len(aside), topic.ends()) == (len(wrong), {0: len(records) - len(wrong)})
     topic.merge()
     good = [record for line, record in enumerate(records) if line not in wrong]
-    assert _trees(topic)[0] == tree(good, strategy)
+    assert _read_trees(topic)[0] == compute_tree(good, strategy)
 
     corrected = [true[line] for line in sorted(wrong)]
     if strategy == "offset":
@@ -146,14 +146,14 @@ def test_corrupted_history_is_quarantined_and_requeued(
         assert topic.requeue(corrected=corrected).records == len(wrong)
     topic.merge()
     assert topic.quarantined().count() == 0
-    assert _trees(topic)[0] == tree([*good, *corrected] if strategy == "offset" else true, strategy)
+    assert _read_trees(topic)[0] == compute_tree([*good, *corrected] if strategy == "offset" else true, strategy)
     if strategy == "header":
-        assert _trees(topic)[0] == history.points[-1][1], "git's own tree"
+        assert _read_trees(topic)[0] == history.points[-1][1], "git's own tree"
     if strategy != "offset":
         plain = lake.create_topic("plain", config={**config, "quality.suites": ""}, **TYPES)
-        appended(plain, true, clock, tmp_path)
+        append_history(plain, true, clock, tmp_path)
         plain.merge()
-        mine, theirs = held(lake, topic), held(lake, plain)
+        mine, theirs = select_rows(lake, topic), select_rows(lake, plain)
         assert (mine.count(), mine.exceptAll(theirs).count(), theirs.exceptAll(mine).count()) == (
             len({one["key"] for one in true}),
             0,
@@ -161,7 +161,7 @@ def test_corrupted_history_is_quarantined_and_requeued(
         )
 
 
-def held(lake: Lake, topic: Topic) -> DataFrame:
+def select_rows(lake: Lake, topic: Topic) -> DataFrame:
     """Select all live rows and tombstones, without their log positions."""
     said = "key, commit, blob, mode, _timestamp"
     return lake.sql(
@@ -172,7 +172,7 @@ def held(lake: Lake, topic: Topic) -> DataFrame:
 @pytest.mark.long
 def test_duplicates_fail_only_a_uniqueness_rule(lake: Lake, clock: Clock, tmp_path: Path) -> None:
     """Row rules accept a duplicate record. A uniqueness rule rejects its batch."""
-    records = _history("requests").records[:40]
+    records = _load_history("requests").records[:40]
     twice = [*records[:20], records[7], *records[20:], records[7]]
     config = {"quality.suites": write(tmp_path / "suites", "history", append=RULES), "quality.on.failure": "quarantine"}
     topic = lake.create_topic("history", config=config, **TYPES)
@@ -180,24 +180,24 @@ def test_duplicates_fail_only_a_uniqueness_rule(lake: Lake, clock: Clock, tmp_pa
     assert topic.append(twice).quarantined == 0
     assert topic.ends() == {0: 62}
     topic.merge()
-    expected = tree([*twice[:20], *twice], "offset")
-    assert _trees(topic)[0] == expected
+    expected = compute_tree([*twice[:20], *twice], "offset")
+    assert _read_trees(topic)[0] == expected
     once = {
         "type": "expect_groups_to_be_unique",
         "kwargs": {"name": "once", "columns": ["key", "_timestamp", "commit"]},
         "description": "once",
     }
     write(tmp_path / "suites", "history", append=[*RULES, once])
-    before = versions(lake.root, "history")
+    before = read_versions(lake.root, "history")
     with pytest.raises(GateFailed) as error:
         topic.append(twice)
     assert (error.value.details["rules"], error.value.details["keys"]) == (["once"], [records[7]["key"]])
     assert "once (1 groups have several rows: " in str(error.value)
-    assert (versions(lake.root, "history"), topic.quarantined().count()) == (before, 0)
+    assert (read_versions(lake.root, "history"), topic.quarantined().count()) == (before, 0)
     assert topic.append(records).records == 40, "uniqueness is checked only within a batch"
 
 
-def tree(records: list[Record], strategy: str) -> dict[str, str]:
+def compute_tree(records: list[Record], strategy: str) -> dict[str, str]:
     """Compute the expected live files of a history in plain Python."""
     best: dict[str, tuple[Any, Record]] = {}
     for place, record in enumerate(records):

@@ -12,46 +12,62 @@ from lakelog.quality_results import Finding, Verdict
 NOW = datetime.datetime(2026, 5, 6, 12, tzinfo=datetime.timezone.utc)
 
 
-def check(name: str = "rule", severity: str = "critical", mostly: float = 1.0, **kwargs: Any) -> Check:
+def make_check(name: str = "rule", severity: str = "critical", mostly: float = 1.0, **kwargs: Any) -> Check:
     return Check(name, "expect_rows_to_satisfy", kwargs, severity, f"{name} holds", "true", mostly)
 
 
-def verdict(*findings: Finding, outcome: str | None = None, door: str = "append") -> Verdict:
-    return Verdict("f" * 32, "orders", door, outcome or judgement.outcome(findings), list(findings), "d" * 64, NOW, 7)
+def make_verdict(*findings: Finding, outcome: str | None = None, door: str = "append") -> Verdict:
+    return Verdict(
+        "f" * 32, "orders", door, outcome or judgement.decide_outcome(findings), list(findings), "d" * 64, NOW, 7
+    )
 
 
 def test_row_rule_outcomes() -> None:
-    assert judgement.of_rows(check(), checked=10, failing=0, aside=False).outcome == "passed"
-    assert judgement.of_rows(check(), checked=0, failing=0, aside=False).outcome == "passed"
-    assert judgement.of_rows(check(), checked=10, failing=1, aside=False).outcome == "failed"
-    assert judgement.of_rows(check(), checked=10, failing=1, aside=True).outcome == "quarantined"
-    assert judgement.of_rows(check(severity="warning"), checked=10, failing=1, aside=True).outcome == "failed"
-    assert judgement.of_rows(check(mostly=0.9), checked=10, failing=1, aside=True).outcome == "passed"
-    assert judgement.of_rows(check(mostly=0.9), checked=10, failing=2, aside=True).outcome == "failed"
+    assert judgement.build_row_finding(make_check(), checked=10, failing=0, aside=False).outcome == "passed"
+    assert judgement.build_row_finding(make_check(), checked=0, failing=0, aside=False).outcome == "passed"
+    assert judgement.build_row_finding(make_check(), checked=10, failing=1, aside=False).outcome == "failed"
+    assert judgement.build_row_finding(make_check(), checked=10, failing=1, aside=True).outcome == "quarantined"
+    assert (
+        judgement.build_row_finding(make_check(severity="warning"), checked=10, failing=1, aside=True).outcome
+        == "failed"
+    )
+    assert judgement.build_row_finding(make_check(mostly=0.9), checked=10, failing=1, aside=True).outcome == "passed"
+    assert judgement.build_row_finding(make_check(mostly=0.9), checked=10, failing=2, aside=True).outcome == "failed"
 
 
 def test_metric_rule_outcomes() -> None:
-    few = check(figure="deleted", max_value=3)
-    assert judgement.of_figure(few, {"deleted": 3}).outcome == "passed"
-    failed = judgement.of_figure(few, {"deleted": 4})
+    few = make_check(figure="deleted", max_value=3)
+    assert judgement.build_metric_finding(few, {"deleted": 3}).outcome == "passed"
+    failed = judgement.build_metric_finding(few, {"deleted": 4})
     assert (failed.outcome, failed.observed) == ("failed", "deleted is 4, it must be at most 3")
-    assert judgement.of_figure(few, {}).outcome == "broken"
+    assert judgement.build_metric_finding(few, {}).outcome == "broken"
 
 
 def test_broken_rule_stops_run_but_warning_does_not() -> None:
-    good, warned = judgement.of_rows(check("a"), checked=1, failing=0, aside=False), check("w", "warning")
-    assert judgement.outcome([good]) == "passed"
-    assert judgement.outcome([good, judgement.of_rows(warned, checked=1, failing=1, aside=False)]) == "passed"
-    assert judgement.outcome([good], quarantined=1) == "quarantined"
-    assert judgement.outcome([good, judgement.of_rows(check(), checked=1, failing=1, aside=False)]) == "failed"
-    assert judgement.outcome([good, judgement.broken(warned, "why")]) == "broken"
+    good, warned = (
+        judgement.build_row_finding(make_check("a"), checked=1, failing=0, aside=False),
+        make_check("w", "warning"),
+    )
+    assert judgement.decide_outcome([good]) == "passed"
+    assert (
+        judgement.decide_outcome([good, judgement.build_row_finding(warned, checked=1, failing=1, aside=False)])
+        == "passed"
+    )
+    assert judgement.decide_outcome([good], quarantined=1) == "quarantined"
+    assert (
+        judgement.decide_outcome([good, judgement.build_row_finding(make_check(), checked=1, failing=1, aside=False)])
+        == "failed"
+    )
+    assert judgement.decide_outcome([good, judgement.build_broken_finding(warned, "why")]) == "broken"
 
 
 def test_gate_error_lists_rules_and_keys() -> None:
     finding = Finding(
         "few_deletes", "expect_figure_to_be_between", "critical", "failed", "few", "deleted is 4", keys=["a", "b"]
     )
-    error = judgement.refusal(verdict(finding), what="the latest table was not changed", remedy="Do this.")
+    error = judgement.build_gate_error(
+        make_verdict(finding), what="the latest table was not changed", remedy="Do this."
+    )
     assert (error.name, error.exit_code, error.details["rules"], error.details["keys"]) == (
         "GATE_FAILED",
         3,
@@ -62,18 +78,28 @@ def test_gate_error_lists_rules_and_keys() -> None:
         str(error)
         == "orders: the latest table was not changed: few_deletes (deleted is 4) failed. Keys: a, b. Do this."
     )
-    assert judgement.refusal(verdict(judgement.broken(check(), "no column")), what="", remedy="").name == "GATE_BROKEN"
+    assert (
+        judgement.build_gate_error(
+            make_verdict(judgement.build_broken_finding(make_check(), "no column")), what="", remedy=""
+        ).name
+        == "GATE_BROKEN"
+    )
 
 
 def test_page_is_escaped_and_self_contained() -> None:
     bad = Finding(
         "<b>", "expect_rows_to_satisfy", "critical", "failed", 'it\'s "so"', "5 of 9 break it", 9, 5, ["k<1>"]
     )
-    text = pages.page(
-        "orders", [verdict(bad, judgement.of_rows(check("fine", "warning"), checked=9, failing=0, aside=False))]
+    text = pages.render_page(
+        "orders",
+        [
+            make_verdict(
+                bad, judgement.build_row_finding(make_check("fine", "warning"), checked=9, failing=0, aside=False)
+            )
+        ],
     )
     marks = [f"class='mark {word}'>{word}" for word in ("failed", "critical", "warning")]
     for told in (*marks, ">9<", ">5<", "&lt;b&gt;", "k&lt;1&gt;"):
         assert told in text
     assert "://" not in text and "<script" not in text and "src=" not in text
-    assert "There are no verdicts yet." in pages.page("orders", [])
+    assert "There are no verdicts yet." in pages.render_page("orders", [])

@@ -10,29 +10,29 @@ import pytest
 from lakelog import Conflict, GateFailed, InvalidConfig, InvalidRequest, NotFound, Refused
 from lakelog.quality import verdicts
 from tests.conftest import Clock
-from tests.quality.folders import figure, rows, stock, write
-from tests.tables import versions
+from tests.quality.folders import make_metric_rule, rows, stock, write
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake
 
 MERGE = [
-    figure("few_deletes", "deleted_share", max_value=0.5),
+    make_metric_rule("few_deletes", "deleted_share", max_value=0.5),
     rows("mostly_amounts", "_tombstone OR amount IS NOT NULL", mostly=0.5),
 ]
 TABLE = [
     rows("amount_positive", "_tombstone OR amount > 0"),
     stock("expect_column_values_to_be_in_set", "warning", column="status", value_set=["new"]),
     stock("expect_column_values_to_be_between", column="amount", min_value=0, max_value=1000),
-    figure("some_rows", "live", min_value=1),
+    make_metric_rule("some_rows", "live", min_value=1),
 ]
 
 
-def record(key: int, status: str = "new", amount: int | None = 1) -> dict[str, Any]:
+def make_record(key: int, status: str = "new", amount: int | None = 1) -> dict[str, Any]:
     return {"key": key, "value": {"status": status, "amount": amount}}
 
 
-def gone(key: int) -> dict[str, Any]:
+def make_tombstone(key: int) -> dict[str, Any]:
     return {"key": key, "tombstone": True}
 
 
@@ -41,15 +41,15 @@ def test_failed_merge_can_be_corrected_or_accepted(lake: Lake, tmp_path: Path, c
     orders = lake.create_topic(
         "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
     )
-    orders.append([record(number) for number in range(4)])
+    orders.append([make_record(number) for number in range(4)])
     assert orders.merge().run == orders.verdicts()[0].run
-    orders.append([gone(0), gone(1), gone(2), record(9, "new")])
-    before = versions(lake.root, "orders")
+    orders.append([make_tombstone(0), make_tombstone(1), make_tombstone(2), make_record(9, "new")])
+    before = read_versions(lake.root, "orders")
     clock.tick(1)
     with pytest.raises(GateFailed) as error:
         orders.merge()
     assert (error.value.details["rules"], error.value.details["keys"]) == (["few_deletes"], ["0", "1", "2"])
-    assert versions(lake.root, "orders") == before
+    assert read_versions(lake.root, "orders") == before
     failed = orders.verdicts(limit=1)[0]
     assert (failed.run, failed.outcome, failed.from_offsets, failed.to_offsets) == (
         error.value.details["run"],
@@ -59,7 +59,7 @@ def test_failed_merge_can_be_corrected_or_accepted(lake: Lake, tmp_path: Path, c
     )
 
     # After corrected records are appended, the merge resumes from the same offsets.
-    orders.append([record(1), record(2)])
+    orders.append([make_record(1), make_record(2)])
     merged = orders.merge()
     assert (merged.from_offsets, merged.to_offsets, merged.deleted) == ({0: 4}, {0: 10}, 1)
     with pytest.raises(Refused) as outdated:
@@ -67,12 +67,12 @@ def test_failed_merge_can_be_corrected_or_accepted(lake: Lake, tmp_path: Path, c
     assert outdated.value.name == "RUN_OUTDATED"
 
     # Delete all keys and accept that run. A later record without an amount must still fail.
-    orders.append([gone(1), gone(2), gone(3), gone(9)])
+    orders.append([make_tombstone(1), make_tombstone(2), make_tombstone(3), make_tombstone(9)])
     clock.tick(1)
     with pytest.raises(GateFailed) as error:
         orders.merge()
     run = error.value.details["run"]
-    orders.append([record(7, amount=None)])
+    orders.append([make_record(7, amount=None)])
     with pytest.raises(InvalidRequest):
         orders.merge(accept=run)
     with pytest.raises(NotFound):
@@ -87,33 +87,33 @@ def test_failed_merge_can_be_corrected_or_accepted(lake: Lake, tmp_path: Path, c
     assert (verdict.accepts, verdict.reason, verdict.version) == (run, "the shop closed", accepted.version)
 
 
-def unique(name: str, *columns: str) -> dict[str, Any]:
+def make_unique_rule(name: str, *columns: str) -> dict[str, Any]:
     return {"type": "expect_groups_to_be_unique", "kwargs": {"name": name, "columns": [*columns]}, "description": name}
 
 
-def query(name: str, text: str) -> dict[str, Any]:
+def make_query_rule(name: str, text: str) -> dict[str, Any]:
     return {"type": "expect_query_to_return_no_rows", "kwargs": {"name": name, "query": text}, "description": name}
 
 
 # (rule, message, keys) for a merge that deletes keys 0 to 2, clears the amount of key 3 and inserts key 9.
 FAILING: list[tuple[dict[str, Any], str, list[str]]] = [
     (
-        figure("few_lost", "drop_share", max_value=0.4),
+        make_metric_rule("few_lost", "drop_share", max_value=0.4),
         "few_lost (drop_share is 0.5, it must be at most 0.4) failed",
         ["0", "1", "2"],
     ),
     (
-        figure("many_before", "live_before", min_value=5),
+        make_metric_rule("many_before", "live_before", min_value=5),
         "many_before (live_before is 4, it must be at least 5) failed",
         [],
     ),
     (
-        figure("many_after", "live_after", min_value=3, max_value=9),
+        make_metric_rule("many_after", "live_after", min_value=3, max_value=9),
         "live_after is 2, it must be at least 3 and at most 9",
         ["0", "1", "2"],
     ),
-    (figure("few_records", "records", max_value=4), "records is 5, it must be at most 4", []),
-    (figure("few_new", "inserted", max_value=0), "inserted is 1, it must be at most 0", []),
+    (make_metric_rule("few_records", "records", max_value=4), "records is 5, it must be at most 4", []),
+    (make_metric_rule("few_new", "inserted", max_value=0), "inserted is 1, it must be at most 0", []),
     (
         rows("amount_there", "_tombstone OR amount IS NOT NULL"),
         "amount_there (1 of 5 break it) failed. Keys: 3. ",
@@ -131,17 +131,17 @@ FAILING: list[tuple[dict[str, Any], str, list[str]]] = [
         ["3"],
     ),
     (
-        unique("status_once", "status"),
+        make_unique_rule("status_once", "status"),
         'status_once (2 groups have several rows: {"lakelog_rows":3}, {"status":"same","lakelog_rows":2})',
         ["0", "2", "3", "9"],
     ),
     (
-        query("cheap", "SELECT _key, amount FROM {batch} WHERE amount > 10"),
+        make_query_rule("cheap", "SELECT _key, amount FROM {batch} WHERE amount > 10"),
         'cheap (the query gives 1 rows: {"_key":9,"amount":50}) failed',
         ["9"],
     ),
     (
-        query("cheap_sum", "SELECT sum(amount) FROM {batch} HAVING sum(amount) > 10"),
+        make_query_rule("cheap_sum", "SELECT sum(amount) FROM {batch} HAVING sum(amount) > 10"),
         "cheap_sum (the query gives 1 rows",
         [],
     ),
@@ -153,7 +153,7 @@ FAILING: list[tuple[dict[str, Any], str, list[str]]] = [
 ]
 BROKEN = [
     (rows("raises", "CAST(status AS INT) > 0"), "CAST_INVALID_INPUT"),
-    (query("query_raises", "SELECT * FROM {batch} WHERE CAST(status AS INT) > 0"), "CAST_INVALID_INPUT"),
+    (make_query_rule("query_raises", "SELECT * FROM {batch} WHERE CAST(status AS INT) > 0"), "CAST_INVALID_INPUT"),
     (rows("column", "statsu = 'new'"), "statsu"),
     (
         stock("expect_column_max_to_be_between", column="sku", max_value=1),
@@ -169,10 +169,18 @@ def test_merge_failures_report_rule_and_keys(lake: Lake, tmp_path: Path, clock: 
     orders = lake.create_topic(
         "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
     )
-    orders.append([record(number) for number in range(4)])
+    orders.append([make_record(number) for number in range(4)])
     orders.merge()
-    orders.append([gone(0), gone(1), gone(2), record(3, "same", None), record(9, "same", 50)])
-    before, runs = versions(lake.root, "orders"), []
+    orders.append(
+        [
+            make_tombstone(0),
+            make_tombstone(1),
+            make_tombstone(2),
+            make_record(3, "same", None),
+            make_record(9, "same", 50),
+        ]
+    )
+    before, runs = read_versions(lake.root, "orders"), []
     for rule, says, keys in FAILING:
         write(tmp_path / "suites", "orders", merge=[rule])
         with pytest.raises(GateFailed) as error:
@@ -208,7 +216,7 @@ def test_merge_failures_report_rule_and_keys(lake: Lake, tmp_path: Path, clock: 
         ) as mistake:
             orders.merge()
         assert mistake.value.exit_code == 2
-    assert versions(lake.root, "orders") == before
+    assert read_versions(lake.root, "orders") == before
     assert {one.run for one in orders.verdicts(door="merge") if one.outcome == "failed"} == set(runs)
     # As warnings, the same rules let the merge proceed.
     write(tmp_path / "suites", "orders", merge=[{**rule, "severity": "warning"} for rule, _, _ in FAILING])
@@ -221,31 +229,34 @@ def test_merge_failures_report_rule_and_keys(lake: Lake, tmp_path: Path, clock: 
 @pytest.mark.long
 def test_rebuild_that_loses_keys_is_rejected(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """The older deletes win under the new ordering rule. A rebuild is compared with the table it replaces."""
-    suites = write(tmp_path / "suites", "orders", merge=[figure("few_lost", "drop_share", max_value=0.5)])
+    suites = write(tmp_path / "suites", "orders", merge=[make_metric_rule("few_lost", "drop_share", max_value=0.5)])
     config = {"quality.suites": suites, "compaction.strategy": "timestamp"}
     orders = lake.create_topic("orders", key="INT", value="status STRING, amount INT", config=config)
-    orders.append([{**record(number), "timestamp": clock.now} for number in range(4)])
-    orders.append([{**gone(number), "timestamp": clock.now - 1000} for number in (3, 1, 2)])
+    orders.append([{**make_record(number), "timestamp": clock.now} for number in range(4)])
+    orders.append([{**make_tombstone(number), "timestamp": clock.now - 1000} for number in (3, 1, 2)])
     orders.merge()
     assert orders.latest().count() == 4
     orders.configure({"compaction.strategy": "offset"})
-    before = versions(lake.root, "orders")
+    before = read_versions(lake.root, "orders")
     clock.tick(1)
     with pytest.raises(GateFailed) as error:
         orders.merge(rebuild=True)
     assert (error.value.name, error.value.exit_code, error.value.details["keys"]) == ("GATE_FAILED", 3, ["1", "2", "3"])
     assert "few_lost (drop_share is 0.75, it must be at most 0.5) failed. Keys: 1, 2, 3. " in str(error.value)
-    assert versions(lake.root, "orders") == before
+    assert read_versions(lake.root, "orders") == before
     write(
         tmp_path / "suites",
         "orders",
-        merge=[figure("few_deletes", "deleted_share", max_value=0.5), figure("kept", "live_after", min_value=2)],
+        merge=[
+            make_metric_rule("few_deletes", "deleted_share", max_value=0.5),
+            make_metric_rule("kept", "live_after", min_value=2),
+        ],
     )
     with pytest.raises(GateFailed) as error:
         orders.merge(rebuild=True)
     assert (error.value.details["rules"], error.value.details["keys"]) == (["few_deletes", "kept"], ["1", "2", "3"])
     # The rebuild passes once the missing keys are appended again.
-    orders.append([record(1), record(2)])
+    orders.append([make_record(1), make_record(2)])
     assert orders.merge(rebuild=True).version == before["silver"] + 1
     assert sorted(row["key"] for row in orders.latest().collect()) == [0, 1, 2]
 
@@ -258,19 +269,19 @@ def test_acceptance_covers_only_the_rejected_records(
     orders = lake.create_topic(
         "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
     )
-    orders.append([record(number) for number in range(4)])
+    orders.append([make_record(number) for number in range(4)])
     orders.snapshot("s")
-    orders.append([gone(0), gone(1), gone(2)])
+    orders.append([make_tombstone(0), make_tombstone(1), make_tombstone(2)])
     with pytest.raises(GateFailed) as error:
         orders.merge()
     # Editing the rule also invalidates the acceptance.
-    write(tmp_path / "suites", "orders", merge=[figure("few_deletes", "deleted", max_value=0)])
+    write(tmp_path / "suites", "orders", merge=[make_metric_rule("few_deletes", "deleted", max_value=0)])
     clock.tick(1)
     with pytest.raises(GateFailed, match="does not cover this failure: other rules fail, or the suite was edited"):
         orders.merge(accept=error.value.details["run"], reason="these three")
     write(tmp_path / "suites", "orders", merge=MERGE)
     orders.restore("s")
-    orders.append([gone(0), gone(1), gone(3)])
+    orders.append([make_tombstone(0), make_tombstone(1), make_tombstone(3)])
     with pytest.raises(Refused) as outdated:
         orders.merge(accept=error.value.details["run"], reason="these three")
     assert outdated.value.name == "RUN_OUTDATED"
@@ -279,7 +290,7 @@ def test_acceptance_covers_only_the_rejected_records(
     def full(*_: object, **__: object) -> None:
         raise Conflict("Nothing was written; try again.")
 
-    orders.append([record(0), record(1), record(3)])
+    orders.append([make_record(0), make_record(1), make_record(3)])
     monkeypatch.setattr(verdicts, "record", full)
     done = orders.merge()
     assert (done.records, done.run) == (6, None), "the merge succeeds even if its verdict cannot be recorded"
@@ -291,7 +302,7 @@ def test_audit_result_appears_in_status(lake: Lake, tmp_path: Path, clock: Clock
         "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
     )
     assert orders.status().last_verdict is None
-    orders.append([record(1), record(2, "shipped"), gone(3)])
+    orders.append([make_record(1), make_record(2, "shipped"), make_tombstone(3)])
     orders.merge()
     good = orders.check()
     found = {one.rule: (one.outcome, one.failing) for one in good.findings}
@@ -300,7 +311,7 @@ def test_audit_result_appears_in_status(lake: Lake, tmp_path: Path, clock: Clock
     assert found["column_values_to_be_in_set(status)"] == ("failed", 1)
     assert (found["one_row_per_key"], good.warnings()) == (("passed", 0), {"column_values_to_be_in_set(status)": 1})
     clock.tick(1)
-    orders.append([record(4, amount=-5)])
+    orders.append([make_record(4, amount=-5)])
     orders.merge()
     bad = orders.check(page=str(tmp_path / "page.html"))
     assert (bad.outcome, bad.version) == ("failed", 2)

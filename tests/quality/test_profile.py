@@ -11,10 +11,10 @@ import pytest
 
 from lakelog import GateFailed, InvalidConfig, InvalidRequest
 from lakelog.quality import profile
-from lakelog.quality.folder import shipped
+from lakelog.quality.folder import read_builtin_suite
 from lakelog.quality.profile import Proposal
-from lakelog.quality.suites import DOORS, Suite, suite
-from tests.conftest import Answer, Clock
+from lakelog.quality.suites import STAGES, Suite, parse_suite
+from tests.conftest import CliResult, Clock
 from tests.quality.folders import rows, write
 
 if TYPE_CHECKING:
@@ -39,32 +39,35 @@ FOUND = {
 }
 
 
-def common(**own: list[dict[str, Any]]) -> dict[str, Suite]:
+def parse_default_suites(**own: list[dict[str, Any]]) -> dict[str, Suite]:
     """Parse the default suites, with optional replacements for the built-in ones."""
     texts = {
-        door: json.dumps({"name": door, "expectations": own[door]}) if door in own else shipped(door)[1]
-        for door in DOORS
+        door: json.dumps({"name": door, "expectations": own[door]}) if door in own else read_builtin_suite(door)[1]
+        for door in STAGES
     }
-    return {door: suite("orders", door, [(f"default/{door}", text)]) for door, text in texts.items()}
+    return {door: parse_suite("orders", door, [(f"default/{door}", text)]) for door, text in texts.items()}
 
 
-def proposed(columns: Columns, found: dict[str, Any], **own: list[dict[str, Any]]) -> Proposal:
-    return profile.proposed("orders", columns, found, common(**own))
+def propose(columns: Columns, found: dict[str, Any], **own: list[dict[str, Any]]) -> Proposal:
+    return profile.propose_suites("orders", columns, found, parse_default_suites(**own))
 
 
-def loaded(made: Proposal) -> dict[str, Suite]:
+def parse_proposed(made: Proposal) -> dict[str, Suite]:
     """Parse each proposed suite together with the built-in one."""
-    return {door: suite("orders", door, [shipped(door), (door, json.dumps(made.documents[door]))]) for door in DOORS}
+    return {
+        door: parse_suite("orders", door, [read_builtin_suite(door), (door, json.dumps(made.documents[door]))])
+        for door in STAGES
+    }
 
 
-def own_rules(made: Proposal, door: str) -> list[str]:
+def list_row_rules(made: Proposal, door: str) -> list[str]:
     listed = made.documents[door]["expectations"]
     return [one["kwargs"]["name"] for one in listed if "expression" in one["kwargs"]]
 
 
 def test_proposed_rules_reflect_profile() -> None:
-    made = proposed(COLUMNS, FOUND)
-    suites = loaded(made)
+    made = propose(COLUMNS, FOUND)
+    suites = parse_proposed(made)
     assert {one.name: one.condition for one in suites["append"].row_checks if one.where.startswith("append,")} == {
         "order_id_present": "`order_id` IS NOT NULL",
         "order_id_not_negative": "`order_id` IS NULL OR `order_id` >= 0",
@@ -75,58 +78,58 @@ def test_proposed_rules_reflect_profile() -> None:
         "sum_present": "_tombstone OR `sum` IS NOT NULL",
     }
     assert [one.name for one in suites["merge"].checks if not one.condition] == ["few_deletes", "no_drop"]
-    assert own_rules(made, "table") == own_rules(made, "append")
+    assert list_row_rules(made, "table") == list_row_rules(made, "append")
     assert made.left_out == []
 
 
 def test_empty_table_gets_no_column_rules() -> None:
-    made = proposed(COLUMNS, {"rows": 0, "columns": {}})
+    made = propose(COLUMNS, {"rows": 0, "columns": {}})
     assert [one["kwargs"]["name"] for one in made.documents["append"]["expectations"]] == [
         "key_present",
         "few_quarantined",
     ]
-    assert own_rules(made, "table") == ["key_present"]
+    assert list_row_rules(made, "table") == ["key_present"]
 
 
 def test_wide_table_keeps_highest_priority_rules() -> None:
     """A stage allows 60 row rules, including the two built-in ones."""
     columns: Columns = {f"f{number}": ("value", "int") for number in range(39)} | {"id": ("key", "int")}
     found = {"rows": 9, "columns": dict.fromkeys(columns, {"nulls": 0, "least": 0.0})}
-    made = proposed(columns, found)
+    made = propose(columns, found)
     for one in ("append", "table"):
-        written = own_rules(made, one)
-        assert (len(written), len(loaded(made)[one].row_checks)) == (58, 60), one
+        written = list_row_rules(made, one)
+        assert (len(written), len(parse_proposed(made)[one].row_checks)) == (58, 60), one
         assert {f"{name}_present" for name in columns} <= set(written), "not-null rules come first"
         assert "id_not_negative" in written, "key columns come before value columns"
         assert written == sorted(written, key=lambda name: list(columns).index(name.split("_")[0])), (
             "in the order of the columns"
         )
     assert set(made.left_out) == {f"{name}_{what}" for name in columns for what in ("present", "not_negative")} - set(
-        own_rules(made, "append")
+        list_row_rules(made, "append")
     )
     assert len(made.left_out) == 80 - 58
     # Custom default suites reduce the capacity. A rule with `mostly` counts twice.
     mine = [rows("mine", "true"), {**rows("share", "true"), "type": "expect_column_values_to_be_between"}]
     mine[1]["kwargs"] = {"column": "f1", "min_value": 0, "mostly": 0.5}
-    assert len(own_rules(proposed(columns, found, append=mine), "append")) == 57
+    assert len(list_row_rules(propose(columns, found, append=mine), "append")) == 57
     with pytest.raises(InvalidConfig, match="at most 60"):
-        proposed(columns, found, append=[rows(f"rule_{number}", "true") for number in range(61)])
+        propose(columns, found, append=[rows(f"rule_{number}", "true") for number in range(61)])
 
 
 def test_rule_names_avoid_default_names() -> None:
     """A column named ``position`` must not produce a second position_present."""
     columns: Columns = {"position": ("value", "int"), "rows": ("value", "int"), "id": ("key", "int")}
     found = {"rows": 9, "columns": dict.fromkeys(columns, {"nulls": 0, "least": 0.0})}
-    made = proposed(columns, found)
-    names = [one.name for one in loaded(made)["table"].row_checks]
+    made = propose(columns, found)
+    names = [one.name for one in parse_proposed(made)["table"].row_checks]
     assert set(names) >= {"position_present", "position_present_2", "position_not_negative", "rows_present"}
-    assert own_rules(made, "append") == own_rules(made, "table"), "a rule has the same name at every stage"
+    assert list_row_rules(made, "append") == list_row_rules(made, "table"), "a rule has the same name at every stage"
     mine = [rows("id_present", "true"), rows("id_present_2", "true"), rows("few_quarantined", "true")]
-    made = proposed(columns, found, append=mine)
+    made = propose(columns, found, append=mine)
     taken = {"name": "d", "expectations": mine}
     names = [
         one.name
-        for one in suite(
+        for one in parse_suite(
             "orders", "append", [("d", json.dumps(taken)), ("o", json.dumps(made.documents["append"]))]
         ).checks
     ]
@@ -137,7 +140,7 @@ def test_rule_names_avoid_default_names() -> None:
 HEX = "0123456789abcdef" * 2
 
 
-def order(number: int) -> dict[str, Any]:
+def make_order(number: int) -> dict[str, Any]:
     value = {
         "rows": number,
         "position": number % 3,
@@ -150,18 +153,18 @@ def order(number: int) -> dict[str, Any]:
 
 @pytest.mark.long
 def test_generated_suites_accept_their_source_data(
-    lake: Lake, tmp_path: Path, clock: Clock, cli: Callable[..., Answer], monkeypatch: pytest.MonkeyPatch
+    lake: Lake, tmp_path: Path, clock: Clock, cli: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They also reject bad records, and a second run keeps existing files."""
     value = "rows INT, position INT, status STRING, digest STRING, word STRING, note STRING"
     orders = lake.create_topic("orders", key="INT", value=value)
-    records = [*map(order, range(12)), {"key": 3, "tombstone": True}]
+    records = [*map(make_order, range(12)), {"key": 3, "tombstone": True}]
     orders.append(records)
     orders.merge()
     folder = tmp_path / "suites"
     made = orders.init_suites(str(folder))
     assert sorted(made.files) == sorted(
-        str(folder / who / f"{door}.json") for who in ("orders", "default") for door in DOORS
+        str(folder / who / f"{door}.json") for who in ("orders", "default") for door in STAGES
     )
     assert (made.kept, made.left_out, made.profile["rows"]) == ([], [], 11)
     written = json.loads((folder / "orders" / "append.json").read_text(encoding="utf-8"))["expectations"]
@@ -195,9 +198,9 @@ def test_generated_suites_accept_their_source_data(
         ({"note": ""}, "note_not_empty"),
         ({"position": None}, "position_present_2"),
     ):
-        bad = order(1)
+        bad = make_order(1)
         with pytest.raises(GateFailed) as error:
-            orders.append([order(2), {**bad, "value": {**bad["value"], **change}}])
+            orders.append([make_order(2), {**bad, "value": {**bad["value"], **change}}])
         assert (error.value.name, error.value.details["rules"], error.value.details["records"]) == (
             "GATE_FAILED",
             [rule],

@@ -11,7 +11,7 @@ from lakelog.errors import Conflict, Refused
 from lakelog.log import append
 from lakelog.quality.gate import AppendGate
 from tests.conftest import Clock
-from tests.interleaving import late
+from tests.interleaving import run_before_first_call
 from tests.quality.folders import rows, write
 
 if TYPE_CHECKING:
@@ -20,59 +20,61 @@ if TYPE_CHECKING:
 POSITIVE = rows("positive", "_tombstone OR value > 0")
 
 
-class CutOff(BaseException):
+class SimulatedCrash(BaseException):
     """Simulates the process being killed."""
 
 
-def gated(lake: Lake, folder: Path, name: str = "t", **config: Any) -> Topic:
+def create_gated_topic(lake: Lake, folder: Path, name: str = "t", **config: Any) -> Topic:
     suites = write(folder / "suites", name, append=[POSITIVE])
     return lake.create_topic(
         name, key="STRING", value="INT", config={"quality.suites": suites, "quality.on.failure": "quarantine", **config}
     )
 
 
-def some(**values: int) -> list[dict[str, Any]]:
+def make_records(**values: int) -> list[dict[str, Any]]:
     return [{"key": key, "value": value} for key, value in values.items()]
 
 
-def aside(topic: Topic) -> list[str]:
+def read_quarantine(topic: Topic) -> list[str]:
     return sorted(row["key"] for row in topic.quarantined().select("key").collect())
 
 
-def cut_off(topic: Topic, patch: pytest.MonkeyPatch, records: list[dict[str, Any]], token: str | None = None) -> None:
+def interrupt_append(
+    topic: Topic, patch: pytest.MonkeyPatch, records: list[dict[str, Any]], token: str | None = None
+) -> None:
     """Interrupt an append between its quarantine commit and its log commit."""
 
     def gone(*_: Any) -> Any:
-        raise CutOff
+        raise SimulatedCrash
 
-    with patch.context() as patched, pytest.raises(CutOff):
-        patched.setattr(append, "_written", gone)
+    with patch.context() as patched, pytest.raises(SimulatedCrash):
+        patched.setattr(append, "_commit_batch", gone)
         topic.append(records, token=token)
 
 
 @pytest.mark.long
 def test_identical_batch_is_not_a_retry(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """This holds whether the first batch was fully quarantined, dropped, or removed by a restore."""
-    topic = gated(lake, tmp_path)
-    assert topic.append(some(pear=-5)).quarantined == 1
-    assert topic.append(some(pear=-5)).quarantined == 1
-    assert aside(topic) == ["pear", "pear"]
+    topic = create_gated_topic(lake, tmp_path)
+    assert topic.append(make_records(pear=-5)).quarantined == 1
+    assert topic.append(make_records(pear=-5)).quarantined == 1
+    assert read_quarantine(topic) == ["pear", "pear"]
     topic.drop("known")
-    assert topic.append(some(pear=-5)).quarantined == 1
-    assert (aside(topic), topic.ends()) == (["pear"], {0: 0})
+    assert topic.append(make_records(pear=-5)).quarantined == 1
+    assert (read_quarantine(topic), topic.ends()) == (["pear"], {0: 0})
 
-    topic.append([*some(p=-5), *some(p=-5)])
-    topic.append([*some(q=-7), *some(q=-7)])
-    assert aside(topic) == ["p", "p", "pear", "q", "q"]
+    topic.append([*make_records(p=-5), *make_records(p=-5)])
+    topic.append([*make_records(q=-7), *make_records(q=-7)])
+    assert read_quarantine(topic) == ["p", "p", "pear", "q", "q"]
     topic.drop("known")
 
     # Same failing record, different accepted ones. Then empty the log and repeat the first batch.
     topic.snapshot("empty")
-    topic.append(some(a=1, bad=-1))
-    topic.append(some(b=1, bad=-1))
+    topic.append(make_records(a=1, bad=-1))
+    topic.append(make_records(b=1, bad=-1))
     topic.restore("empty")
-    topic.append(some(a=1, bad=-1))
-    assert aside(topic) == ["a", "b", "bad", "bad", "bad"]
+    topic.append(make_records(a=1, bad=-1))
+    assert read_quarantine(topic) == ["a", "b", "bad", "bad", "bad"]
     assert (topic.ends(), topic.verify().problems) == ({0: 1}, [])
 
 
@@ -81,28 +83,28 @@ def test_retry_does_not_quarantine_twice(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With a token, a record requeued in between stays closed. Without one, it is quarantined again."""
-    topic = gated(lake, tmp_path)
-    cut_off(topic, monkeypatch, some(bad=-1))
-    assert (topic.append(some(bad=-1)).quarantined, aside(topic)) == (1, ["bad"])
-    assert (topic.append(some(bad=-1)).quarantined, aside(topic)) == (1, ["bad", "bad"])
+    topic = create_gated_topic(lake, tmp_path)
+    interrupt_append(topic, monkeypatch, make_records(bad=-1))
+    assert (topic.append(make_records(bad=-1)).quarantined, read_quarantine(topic)) == (1, ["bad"])
+    assert (topic.append(make_records(bad=-1)).quarantined, read_quarantine(topic)) == (1, ["bad", "bad"])
     topic.drop("known")
 
-    cut_off(topic, monkeypatch, some(good=1, bad=-1))
+    interrupt_append(topic, monkeypatch, make_records(good=1, bad=-1))
     assert topic.requeue(fix={"value": "abs(value)"}).records == 1
-    done = topic.append(some(good=1, bad=-1))
-    assert (done.offsets, done.token, aside(topic)) == ({0: (1, 2)}, None, ["bad"])
+    done = topic.append(make_records(good=1, bad=-1))
+    assert (done.offsets, done.token, read_quarantine(topic)) == ({0: (1, 2)}, None, ["bad"])
 
-    cut_off(topic, monkeypatch, some(good=1, worse=-1, mended=-2), "day")
+    interrupt_append(topic, monkeypatch, make_records(good=1, worse=-1, mended=-2), "day")
     assert topic.requeue(key="worse", fix={"value": "abs(value)"}).records == 1
-    assert topic.append(some(good=1, worse=-1, mended=2), token="day").offsets == {0: (3, 5)}
-    assert aside(topic) == ["bad"], "one was requeued and the other now passes"
-    cut_off(topic, monkeypatch, some(fine=1, late=-3), "night")
-    assert aside(topic) == ["bad", "late"]
-    assert topic.append(some(fine=1, late=3), token="night").offsets == {0: (5, 7)}
-    assert aside(topic) == ["bad"], "the earlier attempt's record is removed"
+    assert topic.append(make_records(good=1, worse=-1, mended=2), token="day").offsets == {0: (3, 5)}
+    assert read_quarantine(topic) == ["bad"], "one was requeued and the other now passes"
+    interrupt_append(topic, monkeypatch, make_records(fine=1, late=-3), "night")
+    assert read_quarantine(topic) == ["bad", "late"]
+    assert topic.append(make_records(fine=1, late=3), token="night").offsets == {0: (5, 7)}
+    assert read_quarantine(topic) == ["bad"], "the earlier attempt's record is removed"
     clock.tick(topic.config.number("producer.id.expiration.ms"))
-    topic.append(some(bad=-2), token="day")
-    assert aside(topic) == ["bad", "bad"], "an expired token starts a new batch"
+    topic.append(make_records(bad=-2), token="day")
+    assert read_quarantine(topic) == ["bad", "bad"], "an expired token starts a new batch"
 
 
 @pytest.mark.long
@@ -110,13 +112,16 @@ def test_retry_updates_position_and_rules(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The position determines whether a requeue would overwrite a newer record."""
-    topic = gated(lake, tmp_path)
-    for token, first in (("day", [*some(k=1), *some(k=-2)]), (None, [*some(k=3), *some(k=-2)])):
-        cut_off(topic, monkeypatch, first, token)
+    topic = create_gated_topic(lake, tmp_path)
+    for token, first in (
+        ("day", [*make_records(k=1), *make_records(k=-2)]),
+        (None, [*make_records(k=3), *make_records(k=-2)]),
+    ):
+        interrupt_append(topic, monkeypatch, first, token)
         [since] = topic.quarantined().select("time").collect()
         clock.tick(1)
         write(tmp_path / "suites", "t", append=[rows(f"above_{token}", POSITIVE["kwargs"]["expression"])])
-        topic.append([*some(k=-2), *some(k=3)], token=token)
+        topic.append([*make_records(k=-2), *make_records(k=3)], token=token)
         [found] = topic.quarantined().select("record", "rules", "time").collect()
         assert (found["record"], found["rules"], found["time"]) == (0, [f"above_{token}"], since["time"])
         with pytest.raises(Refused) as refused:
@@ -130,18 +135,18 @@ def test_passing_retry_clears_quarantine(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The retry runs in refuse mode, with expected offsets, or after the suite was removed."""
-    records = some(good=1, bad=-1)
+    records = make_records(good=1, bad=-1)
     for name, ends in (("refuses", None), ("expects", {0: 0}), ("open", None)):
-        topic = gated(lake, tmp_path, name)
-        cut_off(topic, monkeypatch, records, "day")
+        topic = create_gated_topic(lake, tmp_path, name)
+        interrupt_append(topic, monkeypatch, records, "day")
         write(tmp_path / "suites", name, append=[rows("positive", "value > -10")])
         if name == "refuses":
             topic.configure({"quality.on.failure": "refuse"})
         elif name == "open":
             (tmp_path / "suites" / name / "append.json").unlink()
-        assert aside(topic) == ["bad"]
+        assert read_quarantine(topic) == ["bad"]
         done = topic.append(records, token="day", expected_offset=ends)
-        assert (done.offsets, aside(topic), topic.verify().problems) == ({0: (0, 2)}, [], []), name
+        assert (done.offsets, read_quarantine(topic), topic.verify().problems) == ({0: (0, 2)}, [], []), name
         assert topic.append(records, token="day").repeated
 
 
@@ -150,16 +155,16 @@ def test_slow_append_remains_a_separate_batch(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An identical append adopts its quarantined records and commits first."""
-    topic, other, written = gated(lake, tmp_path), lake.topic("t"), append._written
+    topic, other, written = create_gated_topic(lake, tmp_path), lake.topic("t"), append._commit_batch
 
     def slow(*given: Any) -> Any:
-        monkeypatch.setattr(append, "_written", written)
-        other.append(some(good=1, bad=-1))
+        monkeypatch.setattr(append, "_commit_batch", written)
+        other.append(make_records(good=1, bad=-1))
         return written(*given)
 
-    monkeypatch.setattr(append, "_written", slow)
-    topic.append(some(good=1, bad=-1))
-    assert (topic.ends(), aside(topic)) == ({0: 2}, ["bad", "bad"])
+    monkeypatch.setattr(append, "_commit_batch", slow)
+    topic.append(make_records(good=1, bad=-1))
+    assert (topic.ends(), read_quarantine(topic)) == ({0: 2}, ["bad", "bad"])
 
 
 @pytest.mark.soak
@@ -168,7 +173,7 @@ def test_adopted_records_survive_first_attempts_failure(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch, token: str | None
 ) -> None:
     """The first attempt fails between the second one's two commits, or after both."""
-    topic, other, records = gated(lake, tmp_path), lake.topic("t"), some(good=1, bad=-1)
+    topic, other, records = create_gated_topic(lake, tmp_path), lake.topic("t"), make_records(good=1, bad=-1)
     failed: list[tuple[AppendGate, str]] = []
 
     def fails(*_: Any) -> Any:
@@ -176,19 +181,19 @@ def test_adopted_records_survive_first_attempts_failure(
 
     def failing(*, slow: bool) -> None:
         with monkeypatch.context() as patched, pytest.raises(Conflict):
-            patched.setattr(append, "_written", fails)
+            patched.setattr(append, "_commit_batch", fails)
             if slow:
                 patched.setattr(AppendGate, "withdraw", lambda gate, batch_id: failed.append((gate, batch_id)))
             topic.append(records, token=token)
 
     failing(slow=False)
-    assert aside(topic) == [], "no other attempt adopted the record"
+    assert read_quarantine(topic) == [], "no other attempt adopted the record"
     failing(slow=True)
     [(gate, batch_id)] = failed
-    late(monkeypatch, append, "_written", lambda: gate.withdraw(batch_id))
-    assert (other.append(records, token=token).quarantined, aside(topic)) == (1, ["bad"])
+    run_before_first_call(monkeypatch, append, "_commit_batch", lambda: gate.withdraw(batch_id))
+    assert (other.append(records, token=token).quarantined, read_quarantine(topic)) == (1, ["bad"])
     gate.withdraw(batch_id)
-    assert (topic.ends(), aside(topic)) == ({0: 1}, ["bad"])
+    assert (topic.ends(), read_quarantine(topic)) == ({0: 1}, ["bad"])
 
 
 @pytest.mark.long
@@ -196,13 +201,13 @@ def test_retry_recognizes_record_with_invalid_timestamp(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The quarantine reason contains the append time, which differs between attempts."""
-    topic = gated(lake, tmp_path, **{"message.timestamp.after.max.ms": 3_600_000})
+    topic = create_gated_topic(lake, tmp_path, **{"message.timestamp.after.max.ms": 3_600_000})
     times = (clock.now + 7_200_000, clock.now + 7_200_001)
-    batch = [*some(good=1), *({"key": "early", "value": 2, "timestamp": time} for time in times)]
+    batch = [*make_records(good=1), *({"key": "early", "value": 2, "timestamp": time} for time in times)]
     for token in (None, "day"):
-        cut_off(topic, monkeypatch, batch, token)
+        interrupt_append(topic, monkeypatch, batch, token)
         clock.tick(1)
-        assert (topic.append(batch, token=token).quarantined, aside(topic)) == (2, ["early", "early"])
+        assert (topic.append(batch, token=token).quarantined, read_quarantine(topic)) == (2, ["early", "early"])
         topic.drop("known")
 
 
@@ -211,25 +216,40 @@ def test_slow_append_survives_retry_with_other_records(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The retry has the same token and removes a quarantined record. It is then interrupted, or commits first."""
-    topic, other = gated(lake, tmp_path), lake.topic("t")
-    late(monkeypatch, append, "_written", lambda: cut_off(other, monkeypatch, some(good=1, mended=1, bad=-2), "day"))
-    done = topic.append(some(good=1, mended=-1, bad=-2), token="day")
-    assert (done.quarantined, done.repeated, topic.ends(), aside(topic)) == (2, False, {0: 1}, ["bad", "mended"])
-    late(monkeypatch, append, "_written", lambda: other.append(some(fine=1, mended=1, worse=-3), token="night"))
-    done = topic.append(some(fine=1, mended=-1, worse=-3), token="night")
-    assert (done.quarantined, done.repeated, topic.ends(), aside(topic)) == (
+    topic, other = create_gated_topic(lake, tmp_path), lake.topic("t")
+    run_before_first_call(
+        monkeypatch,
+        append,
+        "_commit_batch",
+        lambda: interrupt_append(other, monkeypatch, make_records(good=1, mended=1, bad=-2), "day"),
+    )
+    done = topic.append(make_records(good=1, mended=-1, bad=-2), token="day")
+    assert (done.quarantined, done.repeated, topic.ends(), read_quarantine(topic)) == (
+        2,
+        False,
+        {0: 1},
+        ["bad", "mended"],
+    )
+    run_before_first_call(
+        monkeypatch,
+        append,
+        "_commit_batch",
+        lambda: other.append(make_records(fine=1, mended=1, worse=-3), token="night"),
+    )
+    done = topic.append(make_records(fine=1, mended=-1, worse=-3), token="night")
+    assert (done.quarantined, done.repeated, topic.ends(), read_quarantine(topic)) == (
         1,
         True,
         {0: 3},
         ["bad", "mended", "worse"],
     )
     # A fully quarantined batch commits while the other attempt is reading its input.
-    late(monkeypatch, AppendGate, "admit", lambda: other.append(some(worst=-4), token="dawn"))
-    done = topic.append(some(worst=-4), token="dawn")
-    assert (done.quarantined, done.repeated, aside(topic)) == (1, True, ["bad", "mended", "worse", "worst"])
-    late(monkeypatch, AppendGate, "admit", lambda: other.append(some(last=-5), token="noon"))
-    done = topic.append(some(last=5), token="noon")
-    assert (done.quarantined, done.repeated, topic.ends(), aside(topic)) == (
+    run_before_first_call(monkeypatch, AppendGate, "admit", lambda: other.append(make_records(worst=-4), token="dawn"))
+    done = topic.append(make_records(worst=-4), token="dawn")
+    assert (done.quarantined, done.repeated, read_quarantine(topic)) == (1, True, ["bad", "mended", "worse", "worst"])
+    run_before_first_call(monkeypatch, AppendGate, "admit", lambda: other.append(make_records(last=-5), token="noon"))
+    done = topic.append(make_records(last=5), token="noon")
+    assert (done.quarantined, done.repeated, topic.ends(), read_quarantine(topic)) == (
         1,
         True,
         {0: 3},

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import InvalidRequest
-from tests.conftest import NOON, Answer, Clock
+from tests.conftest import NOON, CliResult, Clock
 from tests.quality.folders import rows, write
-from tests.tables import write as lines
+from tests.tables import write_lines
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -22,24 +22,24 @@ if TYPE_CHECKING:
 DAY = 86_400_000
 
 
-def gated(lake: Lake, folder: Path, **config: Any) -> Topic:
+def create_gated_topic(lake: Lake, folder: Path, **config: Any) -> Topic:
     suites = write(folder / "suites", "t", append=[rows("positive", "_tombstone OR n > 0")])
     config |= {"quality.suites": suites, "quality.on.failure": "quarantine"}
     return lake.create_topic("t", key="STRING", value="n INT, text STRING", config=config)
 
 
-def record(key: str, n: int, text: str = "x") -> dict[str, Any]:
+def make_record(key: str, n: int, text: str = "x") -> dict[str, Any]:
     return {"key": key, "value": {"n": n, "text": text}}
 
 
-def at(ms: int) -> datetime.datetime:
+def to_datetime(ms: int) -> datetime.datetime:
     return datetime.datetime.fromtimestamp(ms / 1000, datetime.timezone.utc)
 
 
 @pytest.fixture
 def answer(
-    lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Callable[[str], Answer]:
+    lake: Lake, cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Callable[[str], CliResult]:
     """The CLI, using the test's lake and clock."""
     monkeypatch.setattr("lakelog.terminal.settings.Settings.open_lake", lambda self: lake)
     monkeypatch.setenv("LAKELOG_ROOT", lake.root)
@@ -49,30 +49,30 @@ def answer(
 
 @pytest.mark.long
 def test_list_filters_by_quarantine_time(
-    lake: Lake, tmp_path: Path, clock: Clock, answer: Callable[[str], Answer], monkeypatch: pytest.MonkeyPatch
+    lake: Lake, tmp_path: Path, clock: Clock, answer: Callable[[str], CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The range is [since, until), to the millisecond, in any time zone."""
-    topic = gated(lake, tmp_path)
+    topic = create_gated_topic(lake, tmp_path)
     for day in range(3):
-        topic.append([record(f"day-{day}", -day)])
+        topic.append([make_record(f"day-{day}", -day)])
         clock.tick(DAY)
     first, second, third = (NOON + day * DAY for day in range(3))
 
     def keys(**bounds: datetime.datetime) -> list[str]:
         return sorted(row["key"] for row in topic.quarantined(**bounds).select("key").collect())
 
-    assert keys() == keys(since=at(first)) == keys(until=at(third + 1)) == ["day-0", "day-1", "day-2"]
-    assert keys(since=at(second)) == ["day-1", "day-2"]
-    assert keys(since=at(second + 1)) == ["day-2"]
-    assert keys(until=at(second)) == ["day-0"]
-    assert keys(since=at(second), until=at(third)) == ["day-1"]
-    assert keys(since=at(third), until=at(second)) == []
-    there = at(second).astimezone(datetime.timezone(datetime.timedelta(hours=-5)))
+    assert keys() == keys(since=to_datetime(first)) == keys(until=to_datetime(third + 1)) == ["day-0", "day-1", "day-2"]
+    assert keys(since=to_datetime(second)) == ["day-1", "day-2"]
+    assert keys(since=to_datetime(second + 1)) == ["day-2"]
+    assert keys(until=to_datetime(second)) == ["day-0"]
+    assert keys(since=to_datetime(second), until=to_datetime(third)) == ["day-1"]
+    assert keys(since=to_datetime(third), until=to_datetime(second)) == []
+    there = to_datetime(second).astimezone(datetime.timezone(datetime.timedelta(hours=-5)))
     assert keys(since=there, until=there + datetime.timedelta(milliseconds=1)) == ["day-1"]
     with monkeypatch.context() as patched:
         patched.setenv("TZ", "America/New_York")
         time.tzset()
-        naive = at(second).replace(tzinfo=None)
+        naive = to_datetime(second).replace(tzinfo=None)
         assert keys(since=naive, until=naive + datetime.timedelta(milliseconds=1)) == ["day-1"], (
             "a naive datetime means UTC"
         )
@@ -96,25 +96,31 @@ def test_list_filters_by_quarantine_time(
 
 @pytest.mark.long
 def test_corrected_file_replaces_selected_records(
-    lake: Lake, tmp_path: Path, clock: Clock, answer: Callable[[str], Answer]
+    lake: Lake, tmp_path: Path, clock: Clock, answer: Callable[[str], CliResult]
 ) -> None:
     """The file needs one record per selected record, in listing order. Its path is recorded."""
-    topic = gated(lake, tmp_path)
-    topic.append([record("a", -1), record("b", 2), record("c", -3), {"key": "d", "value": {"n": "many"}}])
+    topic = create_gated_topic(lake, tmp_path)
+    topic.append(
+        [make_record("a", -1), make_record("b", 2), make_record("c", -3), {"key": "d", "value": {"n": "many"}}]
+    )
     clock.tick(1)
-    topic.append([record("e", -5)])
+    topic.append([make_record("e", -5)])
 
     def file(name: str, *records: dict[str, Any]) -> str:
-        return lines(tmp_path / f"{name}.ndjson", *map(json.dumps, records))
+        return write_lines(tmp_path / f"{name}.ndjson", *map(json.dumps, records))
 
     for named, code, message in (
         (
-            file("few", record("a", 1), record("c", 3)),
+            file("few", make_record("a", 1), make_record("c", 3)),
             2,
             "2 corrected records for 3 selected records. Nothing was written. Supply one for each",
         ),
-        (file("bad", record("a", 1), record("c", 0), record("e", 5)), 3, "positive (1 of 3 break it) failed"),
-        (file("none", record("a", 1), {"key": None, "value": None}, record("e", 5)), 2, "line 2"),
+        (
+            file("bad", make_record("a", 1), make_record("c", 0), make_record("e", 5)),
+            3,
+            "positive (1 of 3 break it) failed",
+        ),
+        (file("none", make_record("a", 1), {"key": None, "value": None}, make_record("e", 5)), 2, "line 2"),
         (str(tmp_path / "missing.ndjson"), 5, "missing.ndjson"),
     ):
         refused = answer(f"quarantine requeue t --rule positive --corrected {named}")
@@ -122,9 +128,9 @@ def test_corrected_file_replaces_selected_records(
     with pytest.raises(InvalidRequest, match="2 corrected records for 3 selected records"):
         topic.requeue(rule="positive", corrected=str(tmp_path / "few.ndjson"))
     assert (topic.ends(), topic.quarantined().count()) == ({0: 1}, 4)
-    mended = file("all", record("a", 1, "first"), record("c", 3), record("e", 5))
+    mended = file("all", make_record("a", 1, "first"), make_record("c", 3), make_record("e", 5))
     assert topic.requeue(rule="positive", corrected=mended).offsets == {0: (1, 4)}
-    done = answer(f"quarantine requeue t --corrected {file('d', record('d', 4))}")
+    done = answer(f"quarantine requeue t --corrected {file('d', make_record('d', 4))}")
     assert (done.code, done.out) == (0, "t: requeued 1 record: offsets [4, 5) of partition 0\n"), done.err
     topic.merge()
     assert {row["key"]: (row["n"], row["text"]) for row in topic.latest().collect()} == {
@@ -138,9 +144,9 @@ def test_corrected_file_replaces_selected_records(
     assert sorted(notes) == sorted([f"corrected by {mended}"] * 3 + [f"corrected by {tmp_path / 'd.ndjson'}"])
 
 
-def test_drop_requires_reason(lake: Lake, tmp_path: Path, answer: Callable[[str], Answer]) -> None:
-    topic = gated(lake, tmp_path)
-    topic.append([record("a", -1)])
+def test_drop_requires_reason(lake: Lake, tmp_path: Path, answer: Callable[[str], CliResult]) -> None:
+    topic = create_gated_topic(lake, tmp_path)
+    topic.append([make_record("a", -1)])
     for reason in ("", " \t"):
         for dry_run in (False, True):
             with pytest.raises(InvalidRequest, match="dropping records requires a reason, which is stored"):
@@ -153,8 +159,10 @@ def test_drop_requires_reason(lake: Lake, tmp_path: Path, answer: Callable[[str]
 
 def test_oversized_record_is_quarantined(lake: Lake, tmp_path: Path) -> None:
     """It is stored in full, so that it can be corrected."""
-    topic = gated(lake, tmp_path, **{"max.message.bytes": 300})
-    done = topic.append([record("a", 1), record("b", 2, "x" * 400), record("c", -3, "x" * 400), record("d", 4)])
+    topic = create_gated_topic(lake, tmp_path, **{"max.message.bytes": 300})
+    done = topic.append(
+        [make_record("a", 1), make_record("b", 2, "x" * 400), make_record("c", -3, "x" * 400), make_record("d", 4)]
+    )
     assert (done.records, done.quarantined) == (2, 2)
     found = {row["key"]: row for row in topic.quarantined().collect()}
     assert {

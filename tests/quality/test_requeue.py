@@ -13,7 +13,7 @@ from lakelog.api.quarantine import append_requeued
 from lakelog.log.append import AppendOptions
 from lakelog.quality import quarantine, requeue
 from tests.conftest import Clock
-from tests.interleaving import late
+from tests.interleaving import run_before_first_call
 from tests.quality.folders import rows, write
 
 if TYPE_CHECKING:
@@ -25,11 +25,11 @@ RULES = [
 ]
 
 
-def record(key: int | None, status: str = "new", amount: int = 1) -> dict[str, Any]:
+def make_record(key: int | None, status: str = "new", amount: int = 1) -> dict[str, Any]:
     return {"key": key, "value": {"status": status, "amount": amount}}
 
 
-def topic(lake: Lake, folder: Path) -> Topic:
+def create_topic(lake: Lake, folder: Path) -> Topic:
     suites = write(folder / "suites", "orders", append=RULES)
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     return lake.create_topic("orders", key="INT", value="status STRING, amount INT", config=config)
@@ -37,14 +37,14 @@ def topic(lake: Lake, folder: Path) -> Topic:
 
 @pytest.mark.long
 def test_requeue_applies_fix_and_protects_newer_records(lake: Lake, tmp_path: Path, clock: Clock) -> None:
-    orders = topic(lake, tmp_path)
+    orders = create_topic(lake, tmp_path)
     first = [
-        record(1),
-        record(1, "NEW", 2),
-        record(2, "SHIPPED", 3),
-        record(2, "new", 4),
-        record(None, amount=5),
-        record(3, amount=-6),
+        make_record(1),
+        make_record(1, "NEW", 2),
+        make_record(2, "SHIPPED", 3),
+        make_record(2, "new", 4),
+        make_record(None, amount=5),
+        make_record(3, amount=-6),
     ]
     assert orders.append(first).quarantined == 4
     orders.merge()
@@ -64,10 +64,10 @@ def test_requeue_applies_fix_and_protects_newer_records(lake: Lake, tmp_path: Pa
     asked = orders.requeue(key=2, fix={"status": "lower(status)"}, overwrite=True)
     assert (asked.offsets, asked.overwritten) == ({0: (3, 4)}, ["2"])
     with pytest.raises(InvalidRequest, match="2 corrected records for 1 selected record"):
-        orders.requeue(key=3, corrected=[record(3), record(3)])
+        orders.requeue(key=3, corrected=[make_record(3), make_record(3)])
     with pytest.raises(InvalidRequest, match="1 of the corrected records expect an offset"):
-        orders.requeue(key=3, corrected=[{**record(3), "expected_offset": 99}])
-    assert orders.requeue(rule="INVALID_RECORD", corrected=[record(4, amount=5)]).records == 1
+        orders.requeue(key=3, corrected=[{**make_record(3), "expected_offset": 99}])
+    assert orders.requeue(rule="INVALID_RECORD", corrected=[make_record(4, amount=5)]).records == 1
     assert orders.drop("ordered by nobody", rule="amount_positive").records == 1
     orders.merge()
     assert {row["key"]: row["amount"] for row in orders.latest().collect()} == {1: 2, 2: 3, 4: 5}
@@ -86,24 +86,26 @@ def test_requeue_applies_fix_and_protects_newer_records(lake: Lake, tmp_path: Pa
 @pytest.mark.long
 def test_interrupted_requeue_never_appends_twice(lake: Lake, tmp_path: Path) -> None:
     """Before the append, recovery releases the records and fences the requeue. After it, recovery closes them."""
-    orders = topic(lake, tmp_path)
-    orders.append([record(1, amount=-1), record(2, amount=-2), record(3)])
+    orders = create_topic(lake, tmp_path)
+    orders.append([make_record(1, amount=-1), make_record(2, amount=-2), make_record(3)])
     log = orders.log
-    assert quarantine.claim(log, quarantine.rows(log), "requeue-slow") == 2
+    assert quarantine.claim(log, quarantine.read_rows(log), "requeue-slow") == 2
     done = orders.requeue(key=1, fix={"amount": "abs(amount)"})
     assert (done.records, done.offsets) == (1, {0: (1, 2)})
     late = append_requeued(
-        orders._context, [record(1, amount=1), record(2, amount=2)], AppendOptions(token="requeue-slow")
+        orders._context, [make_record(1, amount=1), make_record(2, amount=2)], AppendOptions(token="requeue-slow")
     )
     assert (late.repeated, late.records) == (True, 0), "the token was used by an empty batch"
 
-    assert quarantine.claim(log, quarantine.rows(log), "requeue-cut-off") == 1
-    append_requeued(orders._context, [record(2, amount=2)], AppendOptions(token="requeue-cut-off"))
+    assert quarantine.claim(log, quarantine.read_rows(log), "requeue-cut-off") == 1
+    append_requeued(orders._context, [make_record(2, amount=2)], AppendOptions(token="requeue-cut-off"))
     again = orders.requeue(fix={"amount": "abs(amount)"})
     assert (again.records, again.offsets, orders.quarantined().count()) == (1, {}, 0)
     assert sorted((row["key"], row["value"]["amount"]) for row in orders.read().collect()) == [(1, 1), (2, 2), (3, 1)]
     assert (
-        requeue.settled(log, lambda: quarantine.rows(log), partial(append_requeued, orders._context), now=orders.clock)
+        requeue.resolve_claims(
+            log, lambda: quarantine.read_rows(log), partial(append_requeued, orders._context), now=orders.clock
+        )
         == 0
     )
 
@@ -113,8 +115,8 @@ def test_restore_after_interrupted_requeue_keeps_one_copy(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The requeue dies before closing its claim, and the restore removes its token from the log."""
-    orders = topic(lake, tmp_path)
-    orders.append([record(1, amount=-1), record(3)])
+    orders = create_topic(lake, tmp_path)
+    orders.append([make_record(1, amount=-1), make_record(3)])
     orders.merge()
     orders.snapshot("s")
 
@@ -133,15 +135,15 @@ def test_restore_after_interrupted_requeue_keeps_one_copy(
 
 
 def test_drop_skips_claimed_records(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    orders = topic(lake, tmp_path)
-    orders.append([record(1, amount=-1), record(2, amount=-2), record(3)])
+    orders = create_topic(lake, tmp_path)
+    orders.append([make_record(1, amount=-1), make_record(2, amount=-2), make_record(3)])
     log = orders.log
 
     def requeues() -> None:
-        assert quarantine.claim(log, quarantine.rows(log).filter("key = 1"), "requeue-beside") == 1
-        append_requeued(orders._context, [record(1, amount=1)], AppendOptions(token="requeue-beside"))
+        assert quarantine.claim(log, quarantine.read_rows(log).filter("key = 1"), "requeue-beside") == 1
+        append_requeued(orders._context, [make_record(1, amount=1)], AppendOptions(token="requeue-beside"))
 
-    late(monkeypatch, quarantine, "close", requeues)
+    run_before_first_call(monkeypatch, quarantine, "close", requeues)
     assert orders.drop("never in the log").records == 1
     assert (orders.requeue().records, orders.quarantined().count()) == (1, 0), (
         "the requeue was interrupted before closing its claim"
@@ -155,14 +157,16 @@ def test_overwrite_check_is_per_partition(lake: Lake, tmp_path: Path) -> None:
     suites = write(tmp_path / "suites", "orders", append=RULES)
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     orders = lake.create_topic("orders", key="INT", value="status STRING, amount INT", partitions=2, config=config)
-    orders.append([{**record(key), "partition": key % 2} for key in range(1, 6)])
+    orders.append([{**make_record(key), "partition": key % 2} for key in range(1, 6)])
     batch = [(0, 1, 1), (1, 2, -1), (0, 1, -1), (1, 2, 1), (0, 3, -1), (1, 4, 1), (1, 4, -1)]
-    orders.append([{**record(10 * key, amount=amount), "partition": partition} for partition, key, amount in batch])
+    orders.append(
+        [{**make_record(10 * key, amount=amount), "partition": partition} for partition, key, amount in batch]
+    )
     assert orders.requeue(dry_run=True).overwritten == ["20"]
     for dry_run in (True, False):
         with pytest.raises(InvalidRequest, match="the records could not be corrected: .*CAST_INVALID_INPUT"):
             orders.requeue(fix={"key": "CAST(status AS INT)"}, dry_run=dry_run)
-    orders.append([{**record(10), "partition": 0}])
+    orders.append([{**make_record(10), "partition": 0}])
     orders.merge()
     with pytest.raises(Refused) as error:
         orders.requeue(fix={"amount": "abs(amount)"})

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import GateFailed, Refused
-from lakelog.inputs.keys import named
+from lakelog.inputs.keys import parse_key
 from lakelog.log import bronze
 from tests.conftest import Clock
 from tests.quality.folders import rows, write
-from tests.tables import versions
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 AMOUNT = rows("amount", "_tombstone OR amount > 0")
 
 
-def gated(
+def create_gated_topic(
     lake: Lake, folder: Path, rule: dict[str, Any] = AMOUNT, value: str = "amount INT, at INT", **more: Any
 ) -> Topic:
     suites = write(folder / "suites", "t", append=[rule])
@@ -28,11 +28,11 @@ def gated(
     return lake.create_topic("t", key="STRING", value=value, config=config, **more)
 
 
-def record(key: str, amount: int = 1, at: int | None = None) -> dict[str, Any]:
+def make_record(key: str, amount: int = 1, at: int | None = None) -> dict[str, Any]:
     return {"key": key, "value": {"amount": amount, "at": at}}
 
 
-def gone(key: str) -> dict[str, Any]:
+def make_tombstone(key: str) -> dict[str, Any]:
     return {"key": key, "tombstone": True}
 
 
@@ -42,18 +42,18 @@ MENDED = {"fix": {"amount": "abs(amount)"}}
 @pytest.mark.soak
 def test_later_epoch_is_newer(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """Offsets are not comparable across epochs. A gate failure leaves the log unchanged."""
-    topic = gated(lake, tmp_path)
-    topic.append([record("x")])
+    topic = create_gated_topic(lake, tmp_path)
+    topic.append([make_record("x")])
     topic.snapshot("s")
-    topic.append([record("y0"), record("y1"), record("y2")])
-    topic.append([record("k", -1)])
+    topic.append([make_record("y0"), make_record("y1"), make_record("y2")])
+    topic.append([make_record("k", -1)])
     topic.restore("s")
-    topic.append([record("k", 7)])
+    topic.append([make_record("k", 7)])
     assert topic.requeue(key="k", dry_run=True, **MENDED).overwritten == ["k"]
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     with pytest.raises(GateFailed):
         topic.requeue(key="k", overwrite=True)
-    after = versions(lake.root, "t")
+    after = read_versions(lake.root, "t")
     assert (after["bronze"], topic.quarantined().filter("key = 'k'").count()) == (before["bronze"], 1)
     with pytest.raises(Refused) as error:
         topic.requeue(key="k", **MENDED)
@@ -63,26 +63,28 @@ def test_later_epoch_is_newer(lake: Lake, tmp_path: Path, clock: Clock) -> None:
 @pytest.mark.long
 def test_versioned_rule_conflicts_when_offset_decides(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """Offsets decide against an unversioned delete, and between missing or equal versions."""
-    topic = gated(lake, tmp_path, config={"compaction.strategy": "column", "compaction.strategy.column": "at"})
+    topic = create_gated_topic(
+        lake, tmp_path, config={"compaction.strategy": "column", "compaction.strategy.column": "at"}
+    )
     aside = [
-        record("deleted", -1, 5),
-        record("bare", -1),
-        record("equal", -1, 5),
-        record("late", -1, 5),
-        record("early", -1, 5),
+        make_record("deleted", -1, 5),
+        make_record("bare", -1),
+        make_record("equal", -1, 5),
+        make_record("late", -1, 5),
+        make_record("early", -1, 5),
     ]
-    topic.append([*aside, record("risen", -1, 5), {"key": "wall", "partition": 7, "tombstone": True}])
+    topic.append([*aside, make_record("risen", -1, 5), {"key": "wall", "partition": 7, "tombstone": True}])
     topic.append(
         [
-            gone("deleted"),
-            record("bare"),
-            record("equal", 2, 5),
-            record("late", 2, 4),
-            record("early", 2, 6),
-            gone("risen"),
+            make_tombstone("deleted"),
+            make_record("bare"),
+            make_record("equal", 2, 5),
+            make_record("late", 2, 4),
+            make_record("early", 2, 6),
+            make_tombstone("risen"),
         ]
     )
-    topic.append([record("risen", 3, 1), record("wall", 4, 1)])
+    topic.append([make_record("risen", 3, 1), make_record("wall", 4, 1)])
     topic.merge()
     asked = topic.requeue(dry_run=True, fix={**MENDED["fix"], "_partition": "0"})
     assert asked.overwritten == ["bare", "deleted", "equal", "risen", "wall"]
@@ -97,10 +99,10 @@ def test_versioned_rule_conflicts_when_offset_decides(lake: Lake, tmp_path: Path
 @pytest.mark.long
 def test_fixed_key_moves_to_its_partition(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """The key ends up with one live row. Requeuing also works after a field is added to the value."""
-    topic = gated(lake, tmp_path, rows("trimmed", "key = trim(key)"), partitions=4)
-    elsewhere = (named(lake.spark, " plum", topic.types.key).hash + 1) % 4
-    topic.append([record(" apple", 2), {**record(" plum"), "partition": elsewhere}])
-    topic.append([record("apple")])
+    topic = create_gated_topic(lake, tmp_path, rows("trimmed", "key = trim(key)"), partitions=4)
+    elsewhere = (parse_key(lake.spark, " plum", topic.types.key).hash + 1) % 4
+    topic.append([make_record(" apple", 2), {**make_record(" plum"), "partition": elsewhere}])
+    topic.append([make_record("apple")])
     fix = {"key": "trim(key)"}
     assert topic.requeue(key=" apple", dry_run=True, fix=fix).overwritten == ["apple"]
     topic.configure(value="amount INT, at INT, note STRING")
@@ -118,8 +120,8 @@ def test_fixed_key_moves_to_its_partition(lake: Lake, tmp_path: Path, clock: Clo
 def test_key_erased_during_requeue_stays_erased(
     lake: Lake, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    topic, other, real = gated(lake, tmp_path), lake.topic("t"), bronze.append
-    topic.append([record("alice", -1), record("bob", -1)])
+    topic, other, real = create_gated_topic(lake, tmp_path), lake.topic("t"), bronze.append
+    topic.append([make_record("alice", -1), make_record("bob", -1)])
 
     def erasing(*given: Any, **more: Any) -> Any:
         monkeypatch.setattr(bronze, "append", real)

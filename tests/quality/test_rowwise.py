@@ -9,7 +9,7 @@ import pytest
 
 from lakelog.quality import engine, judgement
 from lakelog.quality.rowwise import ROW_WISE
-from lakelog.quality.suites import suite
+from lakelog.quality.suites import parse_suite
 from tests.quality.folders import rows, stock
 
 if TYPE_CHECKING:
@@ -82,7 +82,7 @@ def test_sql_conditions_match_great_expectations(spark: SparkSession) -> None:
         {**stock(kind, **kwargs), "meta": {"name": f"{number} {kind}"}} for number, (kind, kwargs) in enumerate(CASES)
     ]
     documents += [rows("own", "m > 1"), rows("own_mostly", "m > 1", mostly=0.3)]
-    checks = suite("t", "table", [("t", json.dumps({"name": "t", "expectations": documents}))]).checks
+    checks = parse_suite("t", "table", [("t", json.dumps({"name": "t", "expectations": documents}))]).checks
     counted = frame.agg(
         *[F.count_if(~F.coalesce(F.expr(check.condition or ""), F.lit(False))) for check in checks]
     ).collect()[0]
@@ -91,5 +91,5 @@ def test_sql_conditions_match_great_expectations(spark: SparkSession) -> None:
     assert {one.rule: one.observed for one in told if one.outcome == "broken"} == {}
     assert {one.rule: one.failing for one in told} == dict(zip([check.name for check in checks], counted, strict=True))
     for check, failing, rows_about, one in zip(checks, counted, about, told, strict=True):
-        ours = judgement.of_rows(check, checked=rows_about, failing=failing, aside=False)
+        ours = judgement.build_row_finding(check, checked=rows_about, failing=failing, aside=False)
         assert (check.name, ours.outcome) == (one.rule, one.outcome)

@@ -12,21 +12,21 @@ import pytest
 
 from lakelog.errors import InvalidConfig
 from lakelog.quality import rowwise, suites
-from lakelog.quality.folder import shipped
-from lakelog.quality.suites import DOORS, suite
-from tests.quality.folders import figure, rows, stock
+from lakelog.quality.folder import read_builtin_suite
+from lakelog.quality.suites import STAGES, parse_suite
+from tests.quality.folders import make_metric_rule, rows, stock
 
 ROOT = Path(__file__).parent.parent.parent
 GOOD = rows("key_present", "_key IS NOT NULL")
 
 
-def made(*expectations: Any, door: str = "append", **more: Any) -> suites.Suite:
-    return suite(
+def make_suite(*expectations: Any, door: str = "append", **more: Any) -> suites.Suite:
+    return parse_suite(
         "orders", door, [("orders/append.json", json.dumps({"name": "s", "expectations": list(expectations), **more}))]
     )
 
 
-def without(member: str) -> dict[str, Any]:
+def omit_field(member: str) -> dict[str, Any]:
     return {name: value for name, value in GOOD.items() if name != member}
 
 
@@ -34,15 +34,15 @@ def without(member: str) -> dict[str, Any]:
     ("expectation", "message"),
     [
         ({**GOOD, "severity": "fatal"}, "severity 'fatal' must be one of critical, warning, info"),
-        (without("description"), "the description is missing"),
+        (omit_field("description"), "the description is missing"),
         ({**GOOD, "id": "1"}, "must not contain an id"),
         ({**GOOD, "descripton": "x"}, "Did you mean description?"),
         ({**GOOD, "kwargs": {"name": "a", "expresion": "true"}}, "Did you mean expression?"),
         ({**GOOD, "kwargs": {"name": "a"}}, "the argument 'expression' is missing"),
         ({**GOOD, "kwargs": {"name": "", "expression": "true"}}, "name must be a non-empty string"),
         (rows("a", "true", mostly=2), "mostly=2"),
-        (figure("a", "record", max_value=1), "Did you mean records?"),
-        (figure("a", "records"), "at least one is required"),
+        (make_metric_rule("a", "record", max_value=1), "Did you mean records?"),
+        (make_metric_rule("a", "records"), "at least one is required"),
         (
             stock("expect_column_values_to_be_in_set", column="status", valueset=["a"]),
             "There is no argument 'valueset'",
@@ -66,7 +66,7 @@ def without(member: str) -> dict[str, Any]:
             "the name must be a string, not 5",
         ),
         (stock("expect_groups_to_be_unique", columns=["a"], name=[1]), "the name must be a string, not [1]"),
-        (figure("a", "records", min_value=5, max_value=1), "min_value=5 is greater than max_value=1"),
+        (make_metric_rule("a", "records", min_value=5, max_value=1), "min_value=5 is greater than max_value=1"),
         (
             stock("expect_column_values_to_be_between", column="a", min_value=2, max_value=1.5),
             "min_value=2 is greater than max_value=1.5",
@@ -119,7 +119,7 @@ def without(member: str) -> dict[str, Any]:
 )
 def test_invalid_expectation_is_rejected(expectation: Any, message: str) -> None:
     with pytest.raises(InvalidConfig) as error:
-        made(GOOD, expectation)
+        make_suite(GOOD, expectation)
     assert message in str(error.value)
     assert "orders/append.json, expectation 2" in str(error.value)
 
@@ -149,25 +149,25 @@ def test_invalid_document_is_rejected() -> None:
         ("[" * 100_000, "is nested too deeply"),
     ):
         with pytest.raises(InvalidConfig, match=message):
-            suite("orders", "append", [("orders/append.json", text)])
+            parse_suite("orders", "append", [("orders/append.json", text)])
     with pytest.raises(InvalidConfig, match="two rules called key_present"):
-        made(GOOD, GOOD)
+        make_suite(GOOD, GOOD)
     most = {
         **stock("expect_column_values_to_be_in_set", column="amount", value_set=[1], mostly=0.9),
         "meta": {"name": "amount"},
     }
     with pytest.raises(InvalidConfig, match=r"two rules called amount \(not about\)"):
-        made(most, rows("amount (not about)", "amount > 0"))
+        make_suite(most, rows("amount (not about)", "amount > 0"))
     with pytest.raises(InvalidConfig, match="61 row rules"):
-        made(*[rows(f"rule_{number}", "true") for number in range(61)])
+        make_suite(*[rows(f"rule_{number}", "true") for number in range(61)])
 
 
 def test_checks_are_classified() -> None:
-    found = made(
+    found = make_suite(
         GOOD,
         rows("warned", "true", "warning"),
         rows("most", "true", mostly=0.9),
-        figure("some", "records", min_value=1),
+        make_metric_rule("some", "records", min_value=1),
         stock("expect_column_values_to_not_be_null", column="status"),
         stock("expect_table_row_count_to_be_between", min_value=1),
     )
@@ -206,13 +206,13 @@ def test_checks_are_classified() -> None:
     ],
 )
 def test_row_expectations_translate_to_sql(kind: str, kwargs: dict[str, Any], condition: str) -> None:
-    assert rowwise.condition(kind, kwargs) == condition
+    assert rowwise.build_condition(kind, kwargs) == condition
 
 
 def test_builtin_suites_are_valid() -> None:
-    for door in DOORS:
-        where, text = shipped(door)
-        assert suite("orders", door, [(where, text)]).checks
+    for door in STAGES:
+        where, text = read_builtin_suite(door)
+        assert parse_suite("orders", door, [(where, text)]).checks
         assert json.loads(
             (ROOT / "expectations" / "default" / f"{door}.json").read_text(encoding="utf-8")
         ) == json.loads(text)

@@ -10,8 +10,8 @@ import pytest
 
 from lakelog import GateFailed
 from tests.conftest import Clock
-from tests.quality.folders import figure, rows, stock, write
-from tests.tables import versions
+from tests.quality.folders import make_metric_rule, rows, stock, write
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -38,12 +38,12 @@ COLUMNS = [
 RULES = [
     rows("positive", "_tombstone OR value > 0"),
     rows("usual", "_tombstone OR value < 100", "warning"),
-    figure("few", "records", max_value=3),
+    make_metric_rule("few", "records", max_value=3),
     stock("expect_column_max_to_be_between", "warning", column="value", max_value=1000),
 ]
 
 
-def gated(lake: Lake, folder: Path, *append: dict[str, Any], **config: Any) -> Topic:
+def create_gated_topic(lake: Lake, folder: Path, *append: dict[str, Any], **config: Any) -> Topic:
     return lake.create_topic(
         "t",
         key="STRING",
@@ -52,13 +52,13 @@ def gated(lake: Lake, folder: Path, *append: dict[str, Any], **config: Any) -> T
     )
 
 
-def some(**values: int) -> list[dict[str, Any]]:
+def make_records(**values: int) -> list[dict[str, Any]]:
     return [{"key": key, "value": value} for key, value in values.items()]
 
 
 def test_table_has_summary_row_and_one_row_per_rule(lake: Lake, tmp_path: Path, clock: Clock) -> None:
-    topic = gated(lake, tmp_path, *RULES, **{"quality.on.failure": "quarantine"})
-    done = topic.append(some(a=1, b=-2, c=200, d=4))
+    topic = create_gated_topic(lake, tmp_path, *RULES, **{"quality.on.failure": "quarantine"})
+    done = topic.append(make_records(a=1, b=-2, c=200, d=4))
     table = lake.spark.read.format("delta").load(f"{lake.root}/_lakelog/verdicts")
     assert table.columns == COLUMNS
     found = {row["rule"]: row.asDict() for row in table.collect()}
@@ -87,11 +87,11 @@ def test_table_has_summary_row_and_one_row_per_rule(lake: Lake, tmp_path: Path, 
 @pytest.mark.long
 def test_suite_digest_depends_on_file_content(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """Moving the files keeps the digest. Editing the topic's suite or the default suite changes it."""
-    topic, digests = gated(lake, tmp_path, RULES[0]), list[str]()
+    topic, digests = create_gated_topic(lake, tmp_path, RULES[0]), list[str]()
 
     def digest() -> str:
         clock.tick(1)
-        run = topic.append(some(a=1)).run
+        run = topic.append(make_records(a=1)).run
         found = topic.verdicts(limit=1)[0]
         assert found.run == run
         return found.suite
@@ -113,9 +113,11 @@ def test_suite_digest_depends_on_file_content(lake: Lake, tmp_path: Path, clock:
 @pytest.mark.long
 def test_empty_batch_passes_row_rules_but_has_no_maximum(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """Only the verdict is written. As in Great Expectations, an aggregate over no values fails."""
-    topic = gated(lake, tmp_path, RULES[0], stock("expect_column_values_to_not_be_null", column="value", mostly=0.9))
-    topic.append(some(a=1))
-    before = versions(lake.root, "t")
+    topic = create_gated_topic(
+        lake, tmp_path, RULES[0], stock("expect_column_values_to_not_be_null", column="value", mostly=0.9)
+    )
+    topic.append(make_records(a=1))
+    before = read_versions(lake.root, "t")
     clock.tick(1)
     done = topic.append([])
     assert (done.records, done.offsets, done.quarantined, done.warnings) == (0, {}, 0, {})
@@ -128,28 +130,28 @@ def test_empty_batch_passes_row_rules_but_has_no_maximum(lake: Lake, tmp_path: P
             topic.append(batch)
         assert (error.value.name, error.value.details["rules"]) == ("GATE_FAILED", ["column_max_to_be_between(value)"])
         assert "column_max_to_be_between(value) (there are no values to check) failed" in str(error.value)
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
 
 
 @pytest.mark.long
 def test_type_expectation_applies_to_entire_batch(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """Types belong to the topic, so a failure rejects the batch and quarantines nothing."""
     of_type = "expect_column_values_to_be_of_type"
-    topic = gated(
+    topic = create_gated_topic(
         lake, tmp_path, stock(of_type, column="value", type_="IntegerType"), **{"quality.on.failure": "quarantine"}
     )
-    assert topic.append(some(a=1)).records == 1
+    assert topic.append(make_records(a=1)).records == 1
     name = "column_values_to_be_of_type(value)"
     assert {one.rule: (one.outcome, one.observed) for one in topic.verdicts()[0].findings}[name] == (
         "passed",
         "IntegerType",
     )
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     for kind in ("StringType", "LongType"):
         write(tmp_path / "suites", "t", append=[stock(of_type, column="value", type_=kind)])
         clock.tick(1)
         with pytest.raises(GateFailed) as error:
-            topic.append(some(a=1))
+            topic.append(make_records(a=1))
         assert (error.value.name, error.value.exit_code, error.value.details["rules"]) == ("GATE_FAILED", 3, [name])
         assert "so no record can be quarantined" in str(error.value)
-    assert (versions(lake.root, "t"), topic.quarantined().count()) == (before, 0)
+    assert (read_versions(lake.root, "t"), topic.quarantined().count()) == (before, 0)

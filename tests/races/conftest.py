@@ -9,7 +9,7 @@ import pytest
 
 from lakelog import Lake
 from lakelog.delta import table_properties
-from tests.tables import append_notes
+from tests.tables import read_append_metadata
 
 
 @pytest.fixture(autouse=True)
@@ -21,10 +21,10 @@ def never_blind(request: pytest.FixtureRequest) -> Iterator[None]:
     lake: Lake = request.getfixturevalue("lake")
     yield
     logs = [bronze for bronze in Path(lake.root).glob("*/bronze") if bronze.parent.name != "_lakelog"]
-    assert sum(len(append_notes(bronze)) for bronze in logs) > 0, "this test appended nothing"
+    assert sum(len(read_append_metadata(bronze)) for bronze in logs) > 0, "this test appended nothing"
 
 
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Do not wait for an interrupted table creation to finish."""
-    monkeypatch.setattr(table_properties, "PATIENCE", 0)
+    monkeypatch.setattr(table_properties, "CREATE_TIMEOUT_SECONDS", 0)

@@ -22,7 +22,7 @@ from tests.races.operations.readers import exported
 from tests.races.operations.snapshots import named
 from tests.races.operations.state import MERGED, MORE, WAITING, create, records
 from tests.races.processes import kill, start
-from tests.tables import unpacked, version_of
+from tests.tables import read_table_version, unpack_lake
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -65,13 +65,13 @@ GROUPS = {
 }
 
 
-def templates(spark: SparkSession, folder: Path, names: set[str]) -> dict[str, str]:
+def create_templates(spark: SparkSession, folder: Path, names: set[str]) -> dict[str, str]:
     """Create the named template lakes that operations start from."""
     lake = Lake(spark, str(folder / "sound" / "lake"), clock=lambda: NOON)
     topic = create(lake)
     topic.append(records(MERGED))
     topic.merge()
-    before = version_of(folder / "sound" / "lake" / "t" / "bronze")
+    before = read_table_version(folder / "sound" / "lake" / "t" / "bronze")
     topic.append(records(WAITING))
     if "named" in names:
         named(Lake(spark, str(folder / "named" / "lake"), clock=lambda: NOON))
@@ -99,19 +99,19 @@ def templates(spark: SparkSession, folder: Path, names: set[str]) -> dict[str, s
         gated(lake)
         split(lake)
     if "old" in names:
-        unpacked(ARCHIVE, folder / "old")
+        unpack_lake(ARCHIVE, folder / "old")
         old = Lake(spark, str(folder / "old" / "lake"), clock=lambda: NOON)
         for name in ("prices", "empty"):
             old.delete_topic(name)
     return {name: str(folder / name) for name in names - {"nothing"}}
 
 
-def files(folder: Path, sign: str) -> set[str]:
+def list_files(folder: Path, sign: str) -> set[str]:
     """List the files under a directory that have the given suffix."""
     return {f"{place}/{name}" for place, _, names in os.walk(folder) for name in names if name.endswith(sign)}
 
 
-def killed(
+def kill_at_steps(
     spark: SparkSession,
     folder: Path,
     operations: list[str],
@@ -132,7 +132,7 @@ def killed(
         "folder": str(folder / "copies"),
         "operations": operations,
         "steps": steps,
-        "templates": templates(spark, folder, {OPERATIONS[name].template for name in operations}),
+        "templates": create_templates(spark, folder, {OPERATIONS[name].template for name in operations}),
     }
     (folder / "copies").mkdir()
     victim = start(plan, module="tests.races.victim")
@@ -141,11 +141,11 @@ def killed(
         line = victim.stdout.readline()
         assert line, victim.stderr.read()[-4000:]
         going = [folder / "copies" / f"{name}-{GOING_ON}" for name in operations]
-        before = [files(path, sign) for path in going]
+        before = [list_files(path, sign) for path in going]
         victim.stdin.write("go\n")
         victim.stdin.flush()
         until = time.monotonic() + 300
-        while sum(files(one, sign) != seen for one, seen in zip(going, before, strict=True)) < share * len(going):
+        while sum(list_files(one, sign) != seen for one, seen in zip(going, before, strict=True)) < share * len(going):
             assert time.monotonic() < until and victim.poll() is None, "the expected files did not change"
             time.sleep(0.002)
     finally:
@@ -154,7 +154,7 @@ def killed(
     return [(name, step, steps) for name, step, steps in json.loads(line)]
 
 
-def gone_on(spark: SparkSession, folder: Path, run: tuple[str, int, int]) -> str | None:
+def recover(spark: SparkSession, folder: Path, run: tuple[str, int, int]) -> str | None:
     """Recover a killed run with the same call or another write, and return any failure."""
     name, step, steps = run
     operation, lake = (
@@ -170,9 +170,9 @@ def gone_on(spark: SparkSession, folder: Path, run: tuple[str, int, int]) -> str
     return None
 
 
-def wrong_after(spark: SparkSession, folder: Path, group: str, *, sample: bool) -> list[str]:
+def find_recovery_failures(spark: SparkSession, folder: Path, group: str, *, sample: bool) -> list[str]:
     """Kill a group's operations at every step, or at three with ``sample``. Recover and return the failures."""
-    runs = killed(spark, folder, GROUPS[group], steps="sample" if sample else "every")
+    runs = kill_at_steps(spark, folder, GROUPS[group], steps="sample" if sample else "every")
     steps = {name: count for name, _, count in runs}
     few = [f"{name}: {count} steps were seen" for name, count in steps.items() if count < LEAST.get(name, 1)]
-    return few + [wrong for run in runs if (wrong := gone_on(spark, folder, run))]
+    return few + [wrong for run in runs if (wrong := recover(spark, folder, run))]

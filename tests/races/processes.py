@@ -12,15 +12,20 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from lakelog.cli.demo import SHORT_LIVED
+from lakelog.cli.demo import FAST_JIT_OPTION
 from tests.conftest import QUICK_JAVA
 
 REPOSITORY = Path(__file__).parent.parent.parent
 
 
-def environment(**kwargs: str) -> dict[str, str]:
+def build_environment(**kwargs: str) -> dict[str, str]:
     """Return the environment for a short-lived process, in which the JVM's optimizing compiler does not pay off."""
-    return {**os.environ, "PYTHONPATH": str(REPOSITORY), "JDK_JAVA_OPTIONS": f"{QUICK_JAVA} {SHORT_LIVED}", **kwargs}
+    return {
+        **os.environ,
+        "PYTHONPATH": str(REPOSITORY),
+        "JDK_JAVA_OPTIONS": f"{QUICK_JAVA} {FAST_JIT_OPTION}",
+        **kwargs,
+    }
 
 
 def start(plan: dict[str, Any], *, module: str = "tests.races.worker", preload: str = "") -> subprocess.Popen[str]:
@@ -28,7 +33,7 @@ def start(plan: dict[str, Any], *, module: str = "tests.races.worker", preload: 
 
     ``preload`` is passed as LD_PRELOAD.
     """
-    variables = environment(**({"LD_PRELOAD": preload} if preload else {}))
+    variables = build_environment(**({"LD_PRELOAD": preload} if preload else {}))
     return subprocess.Popen(
         [sys.executable, "-m", module, json.dumps(plan)],
         stdin=subprocess.PIPE,

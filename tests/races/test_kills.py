@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.races.kills import GOING_ON, GROUPS, gone_on, killed, wrong_after
+from tests.races.kills import GOING_ON, GROUPS, find_recovery_failures, kill_at_steps, recover
 from tests.races.operations import OPERATIONS
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ def test_every_operation_is_in_a_group() -> None:
 @pytest.mark.parametrize("group", ["appends", "latest", "topics"])
 def test_operations_killed_at_every_step(spark: SparkSession, tmp_path: Path, group: str, sample: bool) -> None:
     """After any interruption, a retry or another write gives the same result as an uninterrupted run."""
-    assert wrong_after(spark, tmp_path, group, sample=sample) == []
+    assert find_recovery_failures(spark, tmp_path, group, sample=sample) == []
 
 
 @pytest.mark.parametrize(
@@ -34,6 +34,6 @@ def test_operations_killed_at_every_step(spark: SparkSession, tmp_path: Path, gr
 def test_appends_killed_during_commit(spark: SparkSession, tmp_path: Path, sign: str) -> None:
     """Covers data files without a commit, and a commit that was never acknowledged."""
     modes = ["expected", "token", "plain", "bulk"]
-    runs = [run for run in killed(spark, tmp_path, modes, sign=sign, share=0.1) if run[1] == GOING_ON]
+    runs = [run for run in kill_at_steps(spark, tmp_path, modes, sign=sign, share=0.1) if run[1] == GOING_ON]
     assert len(runs) == len(modes)
-    assert [wrong for run in runs if (wrong := gone_on(spark, tmp_path, run))] == []
+    assert [wrong for run in runs if (wrong := recover(spark, tmp_path, run))] == []

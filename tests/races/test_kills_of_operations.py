@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.races.kills import wrong_after
+from tests.races.kills import find_recovery_failures
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -20,4 +20,4 @@ if TYPE_CHECKING:
 @pytest.mark.parametrize("group", ["snapshots", "readers", "cleaning"])
 def test_operations_killed_at_every_step(spark: SparkSession, tmp_path: Path, group: str, sample: bool) -> None:
     """Either the operation has no effect, or the next write finishes it."""
-    assert wrong_after(spark, tmp_path, group, sample=sample) == []
+    assert find_recovery_failures(spark, tmp_path, group, sample=sample) == []

@@ -14,7 +14,7 @@ import pytest
 from lakelog import Lake
 from lakelog.delta import tables
 from tests.races.processes import race
-from tests.races.test_races import dense_and_once
+from tests.races.test_races import assert_contiguous_and_unique
 
 pytestmark = pytest.mark.long
 # Simulate a slow disk: delay each rename of a commit file, so that other writers see the version as free.
@@ -31,7 +31,7 @@ int rename(const char *from, const char *to) {
 """
 
 
-def slow_renames(folder: Path, seconds: float) -> str:
+def build_slow_rename_library(folder: Path, seconds: float) -> str:
     """Compile a library that delays the renaming of commit files."""
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
@@ -54,10 +54,12 @@ def slow_renames(folder: Path, seconds: float) -> str:
     return str(library)
 
 
-def attempts(lake: Lake, topic: Any) -> list[int]:
+def read_attempt_counts(lake: Lake, topic: Any) -> list[int]:
     """Return the number of attempts that each append recorded in its commit metadata."""
     notes = [
-        json.loads(row["userMetadata"]) for row in tables.history(lake.spark, topic.bronze, 1000) if row["userMetadata"]
+        json.loads(row["userMetadata"])
+        for row in tables.read_history(lake.spark, topic.bronze, 1000)
+        if row["userMetadata"]
     ]
     return [found["attempts"] for found in notes if found.get("lakelog") == "append"]
 
@@ -66,10 +68,10 @@ def test_overlapping_renames_lose_no_commit(lake: Lake, tmp_path: Path) -> None:
     """Each rename is delayed by two seconds. Without the lock, one process would overwrite the other's commit."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     plans = [{"root": lake.root, "topic": "t", "name": f"w{index}", "mode": "plain", "count": 4} for index in range(2)]
-    lines = race(plans, preload=slow_renames(tmp_path, 2.0))
+    lines = race(plans, preload=build_slow_rename_library(tmp_path, 2.0))
     reported = [tuple(line["offsets"]) for answers in lines.values() for line in answers if "append" in line]
     assert sorted(reported) == [(start, start + 3) for start in range(0, 24, 3)]
-    dense_and_once(topic, {0: 24})
+    assert_contiguous_and_unique(topic, {0: 24})
     assert topic.verify().problems == []
 
 
@@ -90,5 +92,5 @@ def test_processes_queue_on_table_lock(lake: Lake) -> None:
         f" {len(waits) / (sum(waits) / writers):.2f} commits/s"
     )
     assert len(waits) == writers * appends
-    dense_and_once(topic, {0: writers * appends * 3})
-    assert attempts(lake, topic) == [1] * (writers * appends)
+    assert_contiguous_and_unique(topic, {0: writers * appends * 3})
+    assert read_attempt_counts(lake, topic) == [1] * (writers * appends)

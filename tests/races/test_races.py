@@ -22,13 +22,13 @@ from lakelog.delta import lock, statement
 from lakelog.log import append as appending
 from lakelog.log import guard
 from tests.races.processes import race
-from tests.sessions import another
-from tests.tables import append_notes, commits
+from tests.sessions import create_session
+from tests.tables import read_append_metadata, read_commits
 
 Lines = dict[str, list[dict[str, Any]]]
 
 
-def in_the_log(topic: Any) -> dict[int, list[tuple[int, str]]]:
+def read_log(topic: Any) -> dict[int, list[tuple[int, str]]]:
     """Return each partition's (offset, key) pairs in order."""
     found: dict[int, list[tuple[int, str]]] = {}
     for row in topic.read().select("partition", "offset", "key").collect():
@@ -36,9 +36,9 @@ def in_the_log(topic: Any) -> dict[int, list[tuple[int, str]]]:
     return found
 
 
-def dense_and_once(topic: Any, records: dict[int, int]) -> dict[int, list[str]]:
+def assert_contiguous_and_unique(topic: Any, records: dict[int, int]) -> dict[int, list[str]]:
     """Assert the record counts, contiguous offsets from 0 and unique keys. Return the keys in order."""
-    found = in_the_log(topic)
+    found = read_log(topic)
     assert {partition: len(rows) for partition, rows in found.items()} == records, "a record was lost or duplicated"
     for partition, rows in found.items():
         assert [offset for offset, _ in rows] == list(range(len(rows))), partition
@@ -46,7 +46,7 @@ def dense_and_once(topic: Any, records: dict[int, int]) -> dict[int, list[str]]:
     return {partition: [key for _, key in rows] for partition, rows in found.items()}
 
 
-def acknowledged(lines: Lines, keys: dict[int, list[str]]) -> int:
+def assert_acknowledged(lines: Lines, keys: dict[int, list[str]]) -> int:
     """Assert that every append is at its acknowledged offsets and in its writer's order. Return their number."""
     appends = [(name, line) for name, reported in lines.items() for line in reported if "append" in line]
     for name, line in appends:
@@ -59,7 +59,7 @@ def acknowledged(lines: Lines, keys: dict[int, list[str]]) -> int:
     return len(appends)
 
 
-def contended(lines: Lines) -> int:
+def count_overlaps(lines: Lines) -> int:
     """Count the overlapping pairs of attempts by different writers, including rejected ones."""
     spans = [(name, *line["span"]) for name, reported in lines.items() for line in reported if "span" in line]
     return sum(
@@ -68,7 +68,7 @@ def contended(lines: Lines) -> int:
     )
 
 
-def conditional(lake: Lake, writers: int, appends: int) -> None:
+def check_conditional_appends(lake: Lake, writers: int, appends: int) -> None:
     # Small segments, so that about every third append rolls.
     topic = lake.create_topic("t", key="STRING", value="STRING", config={"segment.bytes": 150})
     plans = [
@@ -80,9 +80,9 @@ def conditional(lake: Lake, writers: int, appends: int) -> None:
     starts = sorted(line["offsets"][0] for line in wins)
     assert len(set(starts)) == len(starts), "two writers won the same expected offset"
     assert all(line["offsets"][0] == line["expected"] for line in wins)
-    keys = dense_and_once(topic, {0: writers * appends * 3})
-    assert acknowledged(lines, keys) == writers * appends
-    assert contended(lines) > 0, "the writers did not overlap"
+    keys = assert_contiguous_and_unique(topic, {0: writers * appends * 3})
+    assert assert_acknowledged(lines, keys) == writers * appends
+    assert count_overlaps(lines) > 0, "the writers did not overlap"
     refusals = [line for reported in lines.values() for line in reported if "refused" in line]
     assert refusals, "no append was rejected, so there was no race"
     for line in refusals:
@@ -94,19 +94,19 @@ def conditional(lake: Lake, writers: int, appends: int) -> None:
 
 @pytest.mark.parametrize("appends", [pytest.param(3, marks=pytest.mark.long), pytest.param(8, marks=pytest.mark.soak)])
 def test_one_conditional_append_wins_each_offset(lake: Lake, appends: int) -> None:
-    conditional(lake, writers=6, appends=appends)
+    check_conditional_appends(lake, writers=6, appends=appends)
 
 
-def together(works: dict[str, Callable[[], list[dict[str, Any]]]]) -> Lines:
+def run_concurrently(works: dict[str, Callable[[], list[dict[str, Any]]]]) -> Lines:
     """Run each function in its own thread and return the results. Exceptions propagate."""
     with ThreadPoolExecutor(len(works)) as pool:
         running = {name: pool.submit(work) for name, work in works.items()}
         return {name: future.result(600) for name, future in running.items()}
 
 
-def appended(lake: Lake, name: str, count: int) -> list[dict[str, Any]]:
+def append_batches(lake: Lake, name: str, count: int) -> list[dict[str, Any]]:
     """Append ``count`` batches in a new session, and return output like a worker's."""
-    topic = Lake(another(lake.spark), lake.root, clock=lake.clock).topic("t")
+    topic = Lake(create_session(lake.spark), lake.root, clock=lake.clock).topic("t")
     batches = [[{"key": f"{name}-{number}-{index}", "value": "x"} for index in range(3)] for number in range(count)]
     return [{"append": number, "offsets": topic.append(batch).offsets[0]} for number, batch in enumerate(batches)]
 
@@ -121,10 +121,10 @@ def test_delta_conflicts_serialize_writers_without_lock(lake: Lake, monkeypatch:
     writers, appends = 3, 3
     topic = lake.create_topic("t", key="STRING", value="STRING")
     for module in (statement, appending):
-        monkeypatch.setattr(module, "held", lambda *_, **__: contextlib.nullcontext())
-    monkeypatch.setattr(statement, "_settings_in_use", contextlib.nullcontext())
+        monkeypatch.setattr(module, "table_lock", lambda *_, **__: contextlib.nullcontext())
+    monkeypatch.setattr(statement, "_write_lock", contextlib.nullcontext())
     start, met, conflicts = threading.Barrier(writers), threading.local(), []
-    write, insert = guard._appended, guard.insert
+    write, insert = guard._append_and_count, guard.insert
 
     def at_once(*args: Any) -> int:
         """Start every writer's first statement together, from the same log end."""
@@ -139,15 +139,18 @@ def test_delta_conflicts_serialize_writers_without_lock(lake: Lake, monkeypatch:
             conflicts.append(conflict)
             raise
 
-    monkeypatch.setattr(guard, "_appended", at_once)
+    monkeypatch.setattr(guard, "_append_and_count", at_once)
     monkeypatch.setattr(guard, "insert", counted)
-    lines = together(
-        {name: lambda name=name: appended(lake, name, appends) for name in [f"w{index}" for index in range(writers)]}
+    lines = run_concurrently(
+        {
+            name: lambda name=name: append_batches(lake, name, appends)
+            for name in [f"w{index}" for index in range(writers)]
+        }
     )
-    keys = dense_and_once(topic, {0: writers * appends * 3})
-    assert acknowledged(lines, keys) == writers * appends
+    keys = assert_contiguous_and_unique(topic, {0: writers * appends * 3})
+    assert assert_acknowledged(lines, keys) == writers * appends
     assert conflicts, "no commit conflicted"
-    attempts = [note["attempts"] for note in append_notes(Path(lake.root, "t", "bronze"))]
+    attempts = [note["attempts"] for note in read_append_metadata(Path(lake.root, "t", "bronze"))]
     assert len(attempts) == writers * appends
     assert max(attempts) > 1, "no append was retried"
     assert topic.verify().problems == []
@@ -162,12 +165,12 @@ def test_different_partitions_do_not_conflict(lake: Lake) -> None:
     ]
     lines = race(plans)
     assert [line for reported in lines.values() for line in reported if "refused" in line] == []
-    assert [note["attempts"] for note in append_notes(Path(lake.root, "t", "bronze"))] == [1] * 24, (
+    assert [note["attempts"] for note in read_append_metadata(Path(lake.root, "t", "bronze"))] == [1] * 24, (
         "a conflict between partitions"
     )
-    keys = dense_and_once(topic, dict.fromkeys(range(4), 18))
-    assert acknowledged(lines, keys) == 24
-    assert contended(lines) > 0, "the writers did not overlap"
+    keys = assert_contiguous_and_unique(topic, dict.fromkeys(range(4), 18))
+    assert assert_acknowledged(lines, keys) == 24
+    assert count_overlaps(lines) > 0, "the writers did not overlap"
     assert topic.ends() == dict.fromkeys(range(4), 18)
 
 
@@ -181,9 +184,9 @@ def test_unconditional_appends_all_succeed_in_order(lake: Lake, appends: int) ->
         ]
     )
     assert all(len([line for line in reported if "append" in line]) == appends for reported in lines.values())
-    keys = dense_and_once(topic, {0: 6 * appends * 3})
-    assert acknowledged(lines, keys) == 6 * appends
-    assert contended(lines) > 0, "the writers did not overlap"
+    keys = assert_contiguous_and_unique(topic, {0: 6 * appends * 3})
+    assert assert_acknowledged(lines, keys) == 6 * appends
+    assert count_overlaps(lines) > 0, "the writers did not overlap"
     for name in lines:
         own = [key for key in keys[0] if key.startswith(f"{name}-")]
         assert own == [f"{name}-{number}-{index}" for number in range(appends) for index in range(3)]
@@ -197,33 +200,33 @@ def test_appends_succeed_during_optimize_merge_and_configure(lake: Lake) -> None
 
     def write() -> list[dict[str, Any]]:
         try:
-            return appended(lake, "writer", 10)
+            return append_batches(lake, "writer", 10)
         finally:
             done.set()
 
     def optimize() -> list[dict[str, Any]]:
-        session = another(lake.spark)
+        session = create_session(lake.spark)
         while not done.is_set():
             with contextlib.suppress(Exception):  # Conflicts with a configuration change.
                 session.sql(f"OPTIMIZE {topic.bronze.sql()}").collect()
         return []
 
     def merge() -> list[dict[str, Any]]:
-        mine = Lake(another(lake.spark), lake.root, clock=lake.clock).topic("t")
+        mine = Lake(create_session(lake.spark), lake.root, clock=lake.clock).topic("t")
         return [{"merged": mine.merge().records} for _ in range(6)]
 
     def configure() -> list[dict[str, Any]]:
-        mine = Lake(another(lake.spark), lake.root, clock=lake.clock).topic("t")
+        mine = Lake(create_session(lake.spark), lake.root, clock=lake.clock).topic("t")
         for number in range(6):
             with contextlib.suppress(Conflict):
                 mine.configure({"segment.bytes": 100_000 + number})
         return []
 
-    lines = together({"writer": write, "optimizer": optimize, "merger": merge, "admin": configure})
-    keys = dense_and_once(topic, {0: 30})
-    assert acknowledged(lines, keys) == 10, "every append succeeds"
+    lines = run_concurrently({"writer": write, "optimizer": optimize, "merger": merge, "admin": configure})
+    keys = assert_contiguous_and_unique(topic, {0: 30})
+    assert assert_acknowledged(lines, keys) == 10, "every append succeeds"
     bronze = Path(lake.root, "t", "bronze")
-    versions = [commit["operation"] for commit in commits(bronze)]
+    versions = [commit["operation"] for commit in read_commits(bronze)]
     first, last = versions.index("WRITE"), len(versions) - 1 - versions[::-1].index("WRITE")
     assert "OPTIMIZE" in versions[first:last], "OPTIMIZE did not overlap with the appends"
     merged = sum(line["merged"] for line in lines["merger"]) + topic.merge().records
@@ -272,7 +275,7 @@ def test_merges_progress_during_appends(lake: Lake) -> None:
     once = sum(one["records"] for reported in merged.values() for one in reported)
     assert once + rest.records == sum(ends.values()), "each record is merged once"
     assert (rest.to_offsets, topic.merge().records) == (ends, 0)
-    dense_and_once(topic, ends)
+    assert_contiguous_and_unique(topic, ends)
     assert topic.status().counts["records"] == sum(ends.values())
     assert topic.verify().problems == []
 
@@ -291,10 +294,10 @@ def test_manual_restore_during_writes_requires_repair(lake: Lake) -> None:
 
     def restore() -> Lines:
         until = time.monotonic() + 600
-        while len(append_notes(bronze)) < 6 and time.monotonic() < until:
+        while len(read_append_metadata(bronze)) < 6 and time.monotonic() < until:
             time.sleep(0.05)
-        with lock.held(lake.spark, topic.bronze):
-            another(lake.spark).sql(f"RESTORE TABLE {topic.bronze.sql()} TO VERSION AS OF 2")
+        with lock.table_lock(lake.spark, topic.bronze):
+            create_session(lake.spark).sql(f"RESTORE TABLE {topic.bronze.sql()} TO VERSION AS OF 2")
         return {}
 
     with ThreadPoolExecutor(1) as pool:
@@ -309,8 +312,8 @@ def test_manual_restore_during_writes_requires_repair(lake: Lake) -> None:
         topic.append([{"key": "late", "value": "x"}])
     repaired = topic.repair()
     assert repaired.epoch == 1
-    keys = [key for _, key in in_the_log(topic)[0]]
-    dense_and_once(topic, {0: len(keys)})
+    keys = [key for _, key in read_log(topic)[0]]
+    assert_contiguous_and_unique(topic, {0: len(keys)})
     topic.append([{"key": "after", "value": "x"}])
     topic.merge()
     assert {row["key"] for row in topic.latest().collect()} == {*keys, "after"}

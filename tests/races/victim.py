@@ -29,7 +29,7 @@ from lakelog.transfer import manifest
 from tests.conftest import NOON, QUICK_SPARK
 from tests.races.operations import OPERATIONS
 
-held = statement.held
+held = statement.table_lock
 here = threading.local()
 
 
@@ -68,7 +68,7 @@ class Run:
 
 
 @contextlib.contextmanager
-def stepped(*args: Any, **kwargs: Any) -> Iterator[None]:
+def lock_with_step(*args: Any, **kwargs: Any) -> Iterator[None]:
     """Take the table lock, with a step before it. A nested acquisition has its step after the release."""
     run = here.run
     if not run.inside:
@@ -83,7 +83,7 @@ def stepped(*args: Any, **kwargs: Any) -> Iterator[None]:
         run.step()
 
 
-def _after_a_step(function: Any) -> Any:
+def _wrap_with_step(function: Any) -> Any:
     def stepping(*args: Any) -> Any:
         here.run.step()
         return function(*args)
@@ -91,7 +91,7 @@ def _after_a_step(function: Any) -> Any:
     return stepping
 
 
-def _chosen(which: str, name: str, steps: int) -> list[int]:
+def _choose_steps(which: str, name: str, steps: int) -> list[int]:
     """Choose the steps to pause before."""
     if which == "every":
         return list(range(1, steps + 1))
@@ -101,19 +101,19 @@ def _chosen(which: str, name: str, steps: int) -> list[int]:
 def main() -> None:
     plan = json.loads(sys.argv[1])
     spark = local_session("victim", master="local[2]", memory="2g", config=QUICK_SPARK)
-    statement.held = delete.held = maintain.held = stepped
+    statement.table_lock = delete.table_lock = maintain.table_lock = lock_with_step
     # An export commits to no table.
-    for name in ("is_there", "files", "write"):
-        setattr(manifest, name, _after_a_step(getattr(manifest, name)))
+    for name in ("is_occupied", "list_files", "write"):
+        setattr(manifest, name, _wrap_with_step(getattr(manifest, name)))
     # Make even a small clean take several commits.
-    clean.GROUP_SEGMENTS = 2
+    clean.MAX_COMMIT_SEGMENTS = 2
     # Each run has a session of its own.
-    statement._settings_in_use = contextlib.nullcontext()
+    statement._write_lock = contextlib.nullcontext()
     runs, going = [], []
     for name in plan["operations"]:
         traced = Run(spark, plan, name, 99, None)
         middle = (traced.steps + 1) // 2
-        for step in _chosen(plan["steps"], name, traced.steps):
+        for step in _choose_steps(plan["steps"], name, traced.steps):
             Run(spark, plan, name, step, step)
             runs.append([name, step, traced.steps])
         going.append(Run(spark, plan, name, 0, middle))

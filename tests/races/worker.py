@@ -20,7 +20,7 @@ from lakelog import Conflict, Lake, LakelogError, local_session
 from tests.conftest import QUICK_SPARK
 
 
-def say(content: dict) -> None:
+def emit(content: dict) -> None:
     sys.stdout.write(json.dumps(content) + "\n")
     sys.stdout.flush()
 
@@ -38,7 +38,7 @@ def append(topic, plan: dict, number: int) -> None:
         except LakelogError as error:
             if error.name != "EXPECTED_OFFSET_MISMATCH":
                 raise
-            say(
+            emit(
                 {
                     "refused": number,
                     "expected": error.expected,
@@ -54,10 +54,10 @@ def append(topic, plan: dict, number: int) -> None:
                 "offsets": appended.offsets[partition],
                 "expected": expected,
             }
-            return say({**reported, "span": [began, time.monotonic()]})
+            return emit({**reported, "span": [began, time.monotonic()]})
 
 
-def mark(plan: dict, name: str) -> Path:
+def get_marker_path(plan: dict, name: str) -> Path:
     """Return the marker file that a writer creates when it finishes."""
     return Path(f"{plan['root']}.{name}.ended")
 
@@ -68,7 +68,7 @@ def merge(topic, plan: dict) -> None:
     while time.monotonic() < until:
         done = topic.merge(max_records=plan.get("max_records"))
         if done.records or not plan.get("moving"):
-            return say({"merged": done.to_dict()})
+            return emit({"merged": done.to_dict()})
         time.sleep(0.2)
 
 
@@ -80,9 +80,9 @@ def clean(topic, plan: dict) -> None:
             topic.roll()
             done = topic.clean(force=True)
         except Conflict as error:
-            say({"stopped": [error.exit_code]})
+            emit({"stopped": [error.exit_code]})
             continue
-        say(
+        emit(
             {
                 "cleaned": done.records,
                 "stopped": [part.error_code for part in done.partitions if part.error is not None],
@@ -97,11 +97,11 @@ def main() -> None:
     spark = local_session("worker", master="local[1]", memory="1g", config=QUICK_SPARK)
     lake = Lake(spark, plan["root"])
     topic = lake.topic(plan["topic"])
-    say({"ready": plan["name"]})
+    emit({"ready": plan["name"]})
     sys.stdin.readline()
     try:
         for number in itertools.count():
-            if number >= plan["count"] and all(mark(plan, name).exists() for name in plan.get("beside", ())):
+            if number >= plan["count"] and all(get_marker_path(plan, name).exists() for name in plan.get("beside", ())):
                 break
             if plan["mode"] in ("merge", "clean"):
                 {"merge": merge, "clean": clean}[plan["mode"]](topic, plan)
@@ -109,10 +109,10 @@ def main() -> None:
                 append(topic, plan, number)
                 time.sleep(plan.get("pause", 0))
     except LakelogError as error:
-        say({"error": error.name, "retry": error.retryable, "message": str(error)})
+        emit({"error": error.name, "retry": error.retryable, "message": str(error)})
     finally:
-        mark(plan, plan["name"]).touch()
-    say({"end": plan["name"]})
+        get_marker_path(plan, plan["name"]).touch()
+    emit({"end": plan["name"]})
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from lakelog import Lake, Refused
-from tests.tables import versions
+from tests.tables import read_versions
 
 
 @pytest.mark.long
@@ -23,14 +23,14 @@ def test_bootstrap_and_export_require_current_rule(lake: Lake, tmp_path: Path) -
     out = tmp_path / "out"
 
     def refused(remedy: str, *verbs: Callable[[], Any]) -> None:
-        before = versions(lake.root, "t")
+        before = read_versions(lake.root, "t")
         for call in verbs:
             with pytest.raises(
                 Refused, match=rf"built with the (ordering )?rule offset, but the topic now uses header.*{remedy}"
             ) as error:
                 call()
             assert error.value.name == "RULE_CHANGED"
-        assert (versions(lake.root, "t"), out.exists()) == (before, False)
+        assert (read_versions(lake.root, "t"), out.exists()) == (before, False)
 
     of_snapshots = [lambda at=at: topic.bootstrap(at) for at in ("s", early)] + [
         lambda at=at: topic.export(out, at) for at in ("s", early)

@@ -7,37 +7,37 @@ from pathlib import Path
 import pytest
 
 from lakelog import Damaged, InvalidConfig, NotFound, Position
-from lakelog.model.positions import SnapshotPlace
-from lakelog.operations.truncate import Held, blockers, new_starts
+from lakelog.model.positions import SnapshotPosition
+from lakelog.operations.truncate import LogDependents, compute_new_starts, find_blockers
 from lakelog.readers.positions import Registration
 from lakelog.transfer import manifest
 from lakelog.transfer.manifest import File, Manifest
-from tests.readers.test_positions import state
+from tests.readers.test_positions import make_state
 
 
-def reader(group: str, *offsets: int) -> Registration:
+def make_registration(group: str, *offsets: int) -> Registration:
     return Registration(group, Position(dict(enumerate(offsets)), 0), 0, 1000)
 
 
 def test_only_affected_readers_and_snapshots_block() -> None:
-    states = {0: state(), 1: state(start=3)}
-    target = SnapshotPlace(0, {0: 5, 1: 2})
-    starts = new_starts(states, target)
+    states = {0: make_state(), 1: make_state(start=3)}
+    target = SnapshotPosition(0, {0: 5, 1: 2})
+    starts = compute_new_starts(states, target)
     assert starts == {0: 5, 1: 3}, "a start beyond the snapshot's end stays"
 
     readers = [
-        reader("behind", 4, 3),
-        reader("there", 5, 3),
-        reader("ahead", 9, 9),
-        reader("too late", 1, 2),
-        reader("at the start", 0, 3),
+        make_registration("behind", 4, 3),
+        make_registration("there", 5, 3),
+        make_registration("ahead", 9, 9),
+        make_registration("too late", 1, 2),
+        make_registration("at the start", 0, 3),
     ]
     kept = [
-        SnapshotPlace(0, {0: 4, 1: 3}, "old", 1, "0@4,3"),
-        SnapshotPlace(0, {0: 5, 1: 3}, "new", 2),
-        SnapshotPlace(0, {0: 4, 1: 2}, "gone", 0),
+        SnapshotPosition(0, {0: 4, 1: 3}, "old", 1, "0@4,3"),
+        SnapshotPosition(0, {0: 5, 1: 3}, "new", 2),
+        SnapshotPosition(0, {0: 4, 1: 2}, "gone", 0),
     ]
-    found = blockers(states, {0: 9, 1: 9}, starts, Held([], kept, readers), versioned=False)
+    found = find_blockers(states, {0: 9, 1: 9}, starts, LogDependents([], kept, readers), versioned=False)
 
     assert found == [
         "the group behind is at offset 4 of partition 0",
@@ -47,11 +47,11 @@ def test_only_affected_readers_and_snapshots_block() -> None:
 
 
 def test_diverged_reader_blocks_from_rewind_offset() -> None:
-    states = {0: state(epochs=((0, 0), (1, 5)))}
-    readers = [reader(group, offset) for group, offset in (("ahead", 8), ("back before", 5), ("behind", 2))]
+    states = {0: make_state(epochs=((0, 0), (1, 5)))}
+    readers = [make_registration(group, offset) for group, offset in (("ahead", 8), ("back before", 5), ("behind", 2))]
 
     def found(start: int) -> list[str]:
-        return blockers(states, {0: 9}, {0: start}, Held([], [], readers), versioned=False)
+        return find_blockers(states, {0: 9}, {0: start}, LogDependents([], [], readers), versioned=False)
 
     ahead, before, behind = (
         "the group ahead is at offset 8 of partition 0 and must rewind to 5",
@@ -66,54 +66,54 @@ def test_diverged_reader_blocks_from_rewind_offset() -> None:
         [False, True, False],
         [False, False, True],
     )
-    moved = {0: state(epochs=((0, 0), (1, 5)), start=6)}
-    assert blockers(moved, {0: 9}, {0: 9}, Held([], [], readers), versioned=False) == [], (
+    moved = {0: make_state(epochs=((0, 0), (1, 5)), start=6)}
+    assert find_blockers(moved, {0: 9}, {0: 9}, LogDependents([], [], readers), versioned=False) == [], (
         "the rewind offset is already gone, so the reader must load a snapshot anyway"
     )
 
 
 def test_diverged_snapshot_does_not_block() -> None:
     """After a restore to offset 5, the log does not continue a snapshot that ends at 7."""
-    states = {0: state(epochs=((0, 0), (1, 5)))}
-    before, after = SnapshotPlace(0, {0: 4}, "before", 1, "0@4"), SnapshotPlace(0, {0: 7}, "after", 2, "0@7")
-    found = blockers(states, {0: 9}, {0: 9}, Held([], [before, after], []), versioned=False)
+    states = {0: make_state(epochs=((0, 0), (1, 5)))}
+    before, after = SnapshotPosition(0, {0: 4}, "before", 1, "0@4"), SnapshotPosition(0, {0: 7}, "after", 2, "0@7")
+    found = find_blockers(states, {0: 9}, {0: 9}, LogDependents([], [before, after], []), versioned=False)
     assert [one.split(" (")[0] for one in found] == ["the snapshot before"]
 
 
 def test_registration_expires() -> None:
-    assert [reader("g", 0).is_active(now) for now in (0, 999, 1000, 2000)] == [True, True, False, False]
+    assert [make_registration("g", 0).is_active(now) for now in (0, 999, 1000, 2000)] == [True, True, False, False]
 
 
-def an_export(folder: Path) -> Manifest:
+def make_export(folder: Path) -> Manifest:
     for name in ("silver/a.parquet", "log/b.parquet", "log/_SUCCESS"):
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(name.encode())
-    metadata = Manifest("t", "id", "{}", 1, {}, "{}", 0, "s", {}, {}, 0, 0, 3, manifest.files(str(folder)))
+    metadata = Manifest("t", "id", "{}", 1, {}, "{}", 0, "s", {}, {}, 0, 0, 3, manifest.list_files(str(folder)))
     manifest.write(str(folder), metadata)
     return metadata
 
 
 def test_manifest_lists_files_with_checksums(tmp_path: Path) -> None:
-    assert not manifest.is_there(str(tmp_path / "none"))
-    metadata = an_export(tmp_path / "out")
+    assert not manifest.is_occupied(str(tmp_path / "none"))
+    metadata = make_export(tmp_path / "out")
 
     assert [file.path for file in metadata.files] == ["log/b.parquet", "silver/a.parquet"]
     assert (
         metadata.files[0] == File("log/b.parquet", 13, metadata.files[0].sha256) and len(metadata.files[0].sha256) == 64
     )
     assert manifest.read(str(tmp_path / "out")) == metadata
-    assert manifest.is_there(str(tmp_path / "out"))
-    manifest.check(str(tmp_path / "out"), metadata)
+    assert manifest.is_occupied(str(tmp_path / "out"))
+    manifest.verify_files(str(tmp_path / "out"), metadata)
 
 
 def test_manifest_mismatches_are_reported(tmp_path: Path) -> None:
-    metadata = an_export(tmp_path)
+    metadata = make_export(tmp_path)
     (tmp_path / "log" / "b.parquet").write_bytes(b"LOG/b.parquet")
     (tmp_path / "log" / "c.parquet").write_bytes(b"")
     (tmp_path / "silver" / "a.parquet").unlink()
 
     with pytest.raises(Damaged) as raised:
-        manifest.check(str(tmp_path), metadata)
+        manifest.verify_files(str(tmp_path), metadata)
     for message in ("log/b.parquet was changed", "log/c.parquet is not in the manifest", "silver/a.parquet is missing"):
         assert message in str(raised.value)
 
@@ -121,11 +121,11 @@ def test_manifest_mismatches_are_reported(tmp_path: Path) -> None:
 def test_invalid_export_directory_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(NotFound, match="interrupted"):
         manifest.read(str(tmp_path))
-    assert not manifest.is_there(str(tmp_path)), "an empty directory is available"
+    assert not manifest.is_occupied(str(tmp_path)), "an empty directory is available"
     (tmp_path / "log").mkdir()
-    assert not manifest.is_there(str(tmp_path)), "so is one with an interrupted export"
+    assert not manifest.is_occupied(str(tmp_path)), "so is one with an interrupted export"
     (tmp_path / "letter.txt").write_text("mine")
-    assert manifest.is_there(str(tmp_path))
+    assert manifest.is_occupied(str(tmp_path))
     for text, error in (("{}", Damaged), ("[]", Damaged), ("not json", Damaged), ('{"format": 2}', InvalidConfig)):
         (tmp_path / manifest.NAME).write_text(text)
         with pytest.raises(error):

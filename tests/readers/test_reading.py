@@ -17,19 +17,19 @@ if TYPE_CHECKING:
     from tests.conftest import Clock
 
 
-def orders(lake: Lake, partitions: int = 2, **config: Any) -> Topic:
+def create_orders(lake: Lake, partitions: int = 2, **config: Any) -> Topic:
     return lake.create_topic("orders", key="STRING", value="STRING", partitions=partitions, config=config)
 
 
-def put(topic: Topic, *pairs: tuple[int, str, str | None], **kwargs: Any) -> None:
+def append_records(topic: Topic, *pairs: tuple[int, str, str | None], **kwargs: Any) -> None:
     topic.append([{"partition": partition, "key": key, "value": value, **kwargs} for partition, key, value in pairs])
 
 
-def seen(frame: Any) -> list[tuple[int, int, str, str | None]]:
+def collect_records(frame: Any) -> list[tuple[int, int, str, str | None]]:
     return [(row["partition"], row["offset"], row["key"], row["value"]) for row in frame.collect()]
 
 
-def jobs(spark: SparkSession, run: Any) -> tuple[int, Any]:
+def count_jobs(spark: SparkSession, run: Any) -> tuple[int, Any]:
     """Return a call's Spark job count and result. The count is 0 on Spark Connect, which has no status tracker."""
     if CONNECT:
         return 0, run()
@@ -43,56 +43,56 @@ def jobs(spark: SparkSession, run: Any) -> tuple[int, Any]:
 
 
 def test_polling_unchanged_log_runs_no_spark_job(lake: Lake, spark: SparkSession) -> None:
-    topic = orders(lake)
+    topic = create_orders(lake)
     begin = topic.position()
     assert (begin.offsets, begin.epoch, begin.uuid) == ({0: 0, 1: 0}, 0, topic.uuid)
-    put(topic, (0, "a", "1"), (1, "b", "1"), (0, "a", None))
+    append_records(topic, (0, "a", "1"), (1, "b", "1"), (0, "a", None))
 
     first = topic.read(since=begin)
     assert first.moved and first.next.offsets == {0: 2, 1: 1}
-    put(topic, (1, "c", "1"))
-    assert seen(first.records) == [(0, 0, "a", "1"), (0, 1, "a", None), (1, 0, "b", "1")], (
+    append_records(topic, (1, "c", "1"))
+    assert collect_records(first.records) == [(0, 0, "a", "1"), (0, 1, "a", None), (1, 0, "b", "1")], (
         "bounded by the end at the start of the read"
     )
     second = topic.read(since=Position.from_json(first.next.to_json()))
-    assert (seen(second.records), second.next.offsets) == ([(1, 1, "c", "1")], {0: 2, 1: 2})
+    assert (collect_records(second.records), second.next.offsets) == ([(1, 1, "c", "1")], {0: 2, 1: 2})
 
     def poll() -> Any:
         found = topic.read(since=second.next)
         return found.moved, found.records.collect(), found.next == second.next
 
-    assert jobs(spark, poll) == (0, (False, [], True))
+    assert count_jobs(spark, poll) == (0, (False, [], True))
     again = lake.topic("orders")
-    assert CONNECT or jobs(spark, lambda: again.read(since=second.next).records.collect())[0] > 0, (
+    assert CONNECT or count_jobs(spark, lambda: again.read(since=second.next).records.collect())[0] > 0, (
         "a new handle runs jobs, so the counter works"
     )
 
 
 def test_read_from_offset_is_pinned_to_log_end(lake: Lake, spark: SparkSession) -> None:
     """The result does not depend on when it is evaluated, and a cached log end needs no Spark job."""
-    topic = orders(lake)
-    put(topic, (0, "a", "1"), (0, "b", "1"), (1, "c", "1"))
+    topic = create_orders(lake)
+    append_records(topic, (0, "a", "1"), (0, "b", "1"), (1, "c", "1"))
     one, every = topic.read(0, 1), topic.read(offset=0)
-    count, again = jobs(spark, lambda: topic.read(0, 1))
+    count, again = count_jobs(spark, lambda: topic.read(0, 1))
     nothing, plain = topic.read(1, 1), topic.read(0)
-    put(topic, (0, "d", "1"), (1, "e", "1"))
-    assert (count, seen(one), seen(again)) == (0, [(0, 1, "b", "1")], [(0, 1, "b", "1")])
-    assert seen(every) == [(0, 0, "a", "1"), (0, 1, "b", "1"), (1, 0, "c", "1")]
-    assert seen(nothing) == [], "the read started at the log end"
-    assert [row[2] for row in seen(topic.read(0, 1))] == ["b", "d"]
-    assert [row[2] for row in seen(plain)] == ["a", "b", "d"], "a read without an offset is not pinned"
+    append_records(topic, (0, "d", "1"), (1, "e", "1"))
+    assert (count, collect_records(one), collect_records(again)) == (0, [(0, 1, "b", "1")], [(0, 1, "b", "1")])
+    assert collect_records(every) == [(0, 0, "a", "1"), (0, 1, "b", "1"), (1, 0, "c", "1")]
+    assert collect_records(nothing) == [], "the read started at the log end"
+    assert [row[2] for row in collect_records(topic.read(0, 1))] == ["b", "d"]
+    assert [row[2] for row in collect_records(plain)] == ["a", "b", "d"], "a read without an offset is not pinned"
 
 
 def test_follow_yields_bounded_batches(lake: Lake) -> None:
-    topic = orders(lake)
-    put(topic, *[(number % 2, f"k{number}", str(number)) for number in range(7)])
+    topic = create_orders(lake)
+    append_records(topic, *[(number % 2, f"k{number}", str(number)) for number in range(7)])
     found, sizes = [], []
     for batch in topic.follow(max_records=3):
-        rows = seen(batch.records)
+        rows = collect_records(batch.records)
         found += rows
         sizes.append(len(rows))
         if len(sizes) == 2:
-            put(topic, (1, "late", "x"))
+            append_records(topic, (1, "late", "x"))
     assert sizes == [3, 3, 2]
     assert sorted(found) == sorted([*[(n % 2, n // 2, f"k{n}", str(n)) for n in range(7)], (1, 3, "late", "x")])
     assert [batch.next.offsets for batch in topic.follow(Position({0: 3, 1: 1}, 0), max_records=2)] == [
@@ -102,10 +102,10 @@ def test_follow_yields_bounded_batches(lake: Lake) -> None:
 
 
 def test_offset_for_time(lake: Lake, clock: Clock) -> None:
-    topic = orders(lake)
-    put(topic, (0, "a", "1"), (1, "b", "1"), timestamp=NOON)
-    put(topic, (0, "a", "2"), timestamp=NOON + 5000)
-    put(topic, (0, "a", "3"), timestamp=NOON + 1000)
+    topic = create_orders(lake)
+    append_records(topic, (0, "a", "1"), (1, "b", "1"), timestamp=NOON)
+    append_records(topic, (0, "a", "2"), timestamp=NOON + 5000)
+    append_records(topic, (0, "a", "3"), timestamp=NOON + 1000)
     at = datetime.datetime.fromtimestamp(NOON / 1000 + 1, tz=datetime.timezone.utc)
 
     assert topic.offset_for(at).offsets == {0: 1, 1: 1}
@@ -117,24 +117,24 @@ def test_offset_for_time(lake: Lake, clock: Clock) -> None:
 
 
 def test_bootstrap_and_log_cover_all_changes(lake: Lake) -> None:
-    topic = orders(lake)
-    put(topic, (0, "a", "1"), (1, "b", "1"), (0, "c", "1"))
+    topic = create_orders(lake)
+    append_records(topic, (0, "a", "1"), (1, "b", "1"), (0, "c", "1"))
     early = topic.merge().version
-    put(topic, (0, "a", None), (1, "b", "2"))
+    append_records(topic, (0, "a", None), (1, "b", "2"))
 
     for begin in (topic.bootstrap(), topic.bootstrap(early)):
         assert begin.position.offsets == {0: 2, 1: 1}
         table = {(row["partition"], row["key"]): row["value"] for row in begin.rows.collect() if not row["tombstone"]}
         assert table == {(0, "a"): "1", (1, "b"): "1", (0, "c"): "1"}
         assert {row["key"] for row in begin.latest.collect()} == {"a", "b", "c"}
-        assert seen(topic.read(since=begin.position).records) == [(0, 2, "a", None), (1, 1, "b", "2")]
+        assert collect_records(topic.read(since=begin.position).records) == [(0, 2, "a", None), (1, 1, "b", "2")]
     topic.merge()
     assert topic.bootstrap().position.offsets == {0: 3, 1: 2} and topic.bootstrap(early).version == early
 
 
 def test_invalid_position_is_rejected(lake: Lake) -> None:
-    topic = orders(lake)
-    put(topic, (0, "a", "1"))
+    topic = create_orders(lake)
+    append_records(topic, (0, "a", "1"))
     for wrong, message in (
         (Position({0: 0}, 0), "every partition"),
         (Position({0: 0, 1: 0, 2: 0}, 0), "every partition"),
@@ -153,23 +153,25 @@ def test_invalid_position_is_rejected(lake: Lake) -> None:
 
 @pytest.mark.long
 def test_readers_rewind_after_repair(lake: Lake, spark: SparkSession) -> None:
-    topic = orders(lake, 1)
-    put(topic, (0, "a", "1"))
+    topic = create_orders(lake, 1)
+    append_records(topic, (0, "a", "1"))
     before = topic.position()
     version = spark.sql(f"DESCRIBE HISTORY {topic.bronze.sql()} LIMIT 1").collect()[0]["version"]
-    put(topic, (0, "b", "1"), (0, "c", "1"))
+    append_records(topic, (0, "b", "1"), (0, "c", "1"))
     beyond = topic.position()
     spark.sql(f"RESTORE {topic.bronze.sql()} TO VERSION AS OF {version}")
     topic.repair()
-    put(topic, (0, "d", "1"), (0, "e", "1"), (0, "f", "1"))
+    append_records(topic, (0, "d", "1"), (0, "e", "1"), (0, "f", "1"))
 
     with pytest.raises(FencedEpoch) as raised:
         topic.read(since=beyond)
     back = Position.from_dict(raised.value.expected)
     assert back.offsets == {0: 1}
     assert topic.validate(beyond).answer == "DIVERGING" and topic.validate(beyond).position == back
-    assert [row[2] for row in seen(topic.read(since=back).records)] == ["d", "e", "f"]
-    assert [row[2] for row in seen(topic.read(since=before).records)] == ["d", "e", "f"], "this reader did not diverge"
+    assert [row[2] for row in collect_records(topic.read(since=back).records)] == ["d", "e", "f"]
+    assert [row[2] for row in collect_records(topic.read(since=before).records)] == ["d", "e", "f"], (
+        "this reader did not diverge"
+    )
     assert topic.fetch(0, 3, 0).to_dict() == {
         **topic.fetch(0, 3, 0).to_dict(),
         "answer": "DIVERGING",
@@ -181,16 +183,16 @@ def test_readers_rewind_after_repair(lake: Lake, spark: SparkSession) -> None:
 @pytest.mark.long
 def test_expired_delete_forces_bootstrap_from_start(lake: Lake, clock: Clock) -> None:
     """In the log, the late record looks like the latest of its key. Only the latest table shows that it lost."""
-    topic = orders(lake, 1, **{"compaction.strategy": "timestamp", "delete.retention.ms": 0})
-    put(topic, (0, "a", None), timestamp=20)
-    put(topic, (0, "b", "1"), timestamp=20)
+    topic = create_orders(lake, 1, **{"compaction.strategy": "timestamp", "delete.retention.ms": 0})
+    append_records(topic, (0, "a", None), timestamp=20)
+    append_records(topic, (0, "b", "1"), timestamp=20)
     topic.roll()
     start = topic.start()
-    assert seen(topic.read(since=start).records) == [(0, 0, "a", None), (0, 1, "b", "1")]
+    assert collect_records(topic.read(since=start).records) == [(0, 0, "a", None), (0, 1, "b", "1")]
     for _ in range(2):
         topic.clean(force=True)
         clock.tick(1)
-    put(topic, (0, "a", "late"), timestamp=5)
+    append_records(topic, (0, "a", "late"), timestamp=5)
     assert topic.merge().late_after_delete == 1
     for call in (
         lambda: topic.read(since=start),
@@ -203,4 +205,4 @@ def test_expired_delete_forces_bootstrap_from_start(lake: Lake, clock: Clock) ->
             call()
     begin = topic.bootstrap()
     assert [row["key"] for row in begin.latest.collect()] == ["b"]
-    assert seen(topic.read(since=begin.position).records) == []
+    assert collect_records(topic.read(since=begin.position).records) == []

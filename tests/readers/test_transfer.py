@@ -9,23 +9,23 @@ import pytest
 from pyspark.sql import SparkSession
 
 from lakelog import Damaged, FencedEpoch, InvalidRequest, Lake, NotFound, Position, Topic
-from lakelog.log.tail import log_end
+from lakelog.log.tail import read_log_end
 from lakelog.transfer import load, manifest
 from tests.conftest import NOON, Clock
 from tests.laws import topics
 from tests.oracle import Model
 from tests.races.operations.state import KIND, LATER, MERGED, MORE, WAITING, create, holds, records
-from tests.snapshots.test_repaired import LATE, without_tombstone
-from tests.snapshots.test_snapshots import live, put
+from tests.snapshots.test_repaired import LATE, create_with_expired_tombstone
+from tests.snapshots.test_snapshots import append_records, read_live
 
 
-def as_it_is(topic: Topic) -> tuple[object, ...]:
+def capture_state(topic: Topic) -> tuple[object, ...]:
     """Return everything that an import must preserve."""
     settings = [(one["name"], one["value"]) for one in topic.describe().config]
     start = topic.bootstrap("s").position
-    tail = topics.log(topic.read(since=start).records)
+    tail = topics.read_log(topic.read(since=start).records)
     return (
-        topics.silver(topic),
+        topics.read_silver(topic),
         tail,
         start.offsets,
         topic.ends(),
@@ -60,12 +60,12 @@ def test_import_matches_original(spark: SparkSession, tmp_path: Path) -> None:
         one.append(records(LATER), epoch=0, expected_offset={0: 8, 1: 5})
         assert one.merge(max_records=1).remaining
         one.merge()
-    assert as_it_is(other.topic("t")) == as_it_is(topic)
+    assert capture_state(other.topic("t")) == capture_state(topic)
     holds(topic, MERGED, WAITING, MORE, LATER)
     model = Model(KIND.rule)
     for batch in (MERGED, WAITING, MORE, LATER):
         model.append(batch)
-    topics.same(imported, model, topics.silver(imported), topics.wanted(model))
+    topics.assert_same(imported, model, topics.read_silver(imported), topics.compute_expected(model))
     assert imported.verify().problems == [] and imported.verify().base is not None
 
 
@@ -73,21 +73,23 @@ def test_import_matches_original(spark: SparkSession, tmp_path: Path) -> None:
 def test_import_preserves_epochs(lake: Lake, tmp_path: Path) -> None:
     """Offsets 0 to 2 are in epoch 0. A restore truncated 3 and 4 and started epoch 1. The log starts at 1."""
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
-    put(topic, a="1")
+    append_records(topic, a="1")
     topic.snapshot("begin")
-    put(topic, b="1", c="1")
+    append_records(topic, b="1", c="1")
     topic.snapshot("s")
-    put(topic, x="1", y="1")
+    append_records(topic, x="1", y="1")
     topic.restore("s")
     topic.truncate("begin")
-    put(topic, d="1")
+    append_records(topic, d="1")
     topic.merge()
-    put(topic, a="2")
+    append_records(topic, a="2")
     exported = topic.export(tmp_path / "out", "s")
     assert (exported.starts, exported.ends, exported.records) == ({0: 3, 1: 0}, {0: 5, 1: 0}, 2)
     imported = Lake(lake.spark, str(tmp_path / "two"), clock=lake.clock).import_topic(tmp_path / "out")
 
-    states = [{index: tail.state for index, tail in log_end(handle.log).tails.items()} for handle in (topic, imported)]
+    states = [
+        {index: tail.state for index, tail in read_log_end(handle.log).tails.items()} for handle in (topic, imported)
+    ]
     assert [{index: state.epochs for index, state in one.items()} for one in states] == [
         {0: ((0, 0), (1, 3)), 1: ((1, 0),)}
     ] * 2
@@ -113,7 +115,7 @@ def test_import_preserves_epochs(lake: Lake, tmp_path: Path) -> None:
         with pytest.raises(FencedEpoch):
             one.append([{"key": "z", "value": "1"}], epoch=0)
         one.merge()
-    assert live(imported) == live(topic) == {"a": "2", "b": "1", "c": "1", "d": "1"}
+    assert read_live(imported) == read_live(topic) == {"a": "2", "b": "1", "c": "1", "d": "1"}
     assert imported.verify().problems == []
 
 
@@ -144,7 +146,7 @@ def test_damaged_export_is_rejected(spark: SparkSession, tmp_path: Path) -> None
     with pytest.raises(NotFound, match="interrupted"):
         lake.import_topic(tmp_path / "out", name="again")
     topic.export(tmp_path / "out")
-    assert topics.silver(lake.import_topic(tmp_path / "out", name="again")) == topics.silver(topic)
+    assert topics.read_silver(lake.import_topic(tmp_path / "out", name="again")) == topics.read_silver(topic)
     assert lake.topics() == ["again", "t"]
 
 
@@ -152,10 +154,10 @@ def test_damaged_export_is_rejected(spark: SparkSession, tmp_path: Path) -> None
 def test_import_of_cleaned_log_verifies(lake: Lake, tmp_path: Path) -> None:
     """The clean removed records after the snapshot, which the exported batch rows still count."""
     topic = lake.create_topic("t", key="STRING", value="STRING", config={"min.cleanable.dirty.ratio": 0})
-    put(topic, a="1")
+    append_records(topic, a="1")
     topic.snapshot("s", keep="90 days")
     for value in ("2", "3", "4"):
-        put(topic, a=value)
+        append_records(topic, a=value)
     topic.merge()
     topic.roll()
     topic.clean(force=True)
@@ -164,8 +166,8 @@ def test_import_of_cleaned_log_verifies(lake: Lake, tmp_path: Path) -> None:
     imported = lake.import_topic(tmp_path / "out", name="u")
     assert imported.verify().problems == []
     imported.merge()
-    assert live(imported) == {"a": "4"} and imported.verify().problems == []
-    states = [log_end(handle.log).tails[0].state for handle in (topic, imported)]
+    assert read_live(imported) == {"a": "4"} and imported.verify().problems == []
+    states = [read_log_end(handle.log).tails[0].state for handle in (topic, imported)]
     assert [state.cleaned for state in states] == [states[0].cleaned] * 2
 
     # Older exports have no cleaned offset.
@@ -179,34 +181,34 @@ def test_import_of_cleaned_log_verifies(lake: Lake, tmp_path: Path) -> None:
 @pytest.mark.long
 def test_import_keeps_versions_of_deleted_keys(lake: Lake, clock: Clock, tmp_path: Path) -> None:
     """Older exports lack the column for these versions, and can still be imported."""
-    topic = without_tombstone(lake)
+    topic = create_with_expired_tombstone(lake)
     exported = topic.export(tmp_path / "out")
     assert exported.rows == 2
     imported = lake.import_topic(tmp_path / "out", name="u")
     for one in (topic, imported):
         one.append(LATE)
         assert one.merge().late_after_delete == 1
-        assert live(one) == {"a": "old", "b": "1"}
+        assert read_live(one) == {"a": "old", "b": "1"}
 
     silver = tmp_path / "out" / manifest.SILVER
     rows = lake.spark.read.parquet(str(silver)).filter("control IS NULL").drop("control").toPandas()
     schema = lake.spark.read.parquet(str(silver)).drop("control").schema
     lake.spark.createDataFrame(rows, schema).write.mode("overwrite").parquet(str(silver))
     metadata = json.loads((tmp_path / "out" / manifest.NAME).read_text())
-    metadata["files"] = [one.__dict__ for one in manifest.files(str(tmp_path / "out"))]
+    metadata["files"] = [one.__dict__ for one in manifest.list_files(str(tmp_path / "out"))]
     (tmp_path / "out" / manifest.NAME).write_text(json.dumps(metadata))
-    assert live(lake.import_topic(tmp_path / "out", name="older")) == {"a": "old", "b": "1"}
+    assert read_live(lake.import_topic(tmp_path / "out", name="older")) == {"a": "old", "b": "1"}
 
 
 @pytest.mark.soak
 def test_retried_import_has_its_own_snapshot(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The retry replaces the first attempt's latest table, so its snapshot is not version 0."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    put(topic, a="1", b="1")
+    append_records(topic, a="1", b="1")
     topic.merge()
     topic.export(tmp_path / "out")
     other = lake.create_topic("other", key="STRING", value="STRING")
-    put(other, z="1")
+    append_records(other, z="1")
     other.merge()
     other.export(tmp_path / "other")
 
@@ -221,7 +223,7 @@ def test_retried_import_has_its_own_snapshot(lake: Lake, tmp_path: Path, monkeyp
         assert [(snapshot.id, snapshot.version) for snapshot in imported.snapshots()] == [("0@2", 1)]
         with pytest.raises(Damaged, match="another log"):
             imported.snapshot("wrong", at=0)
-        put(imported, c="1")
+        append_records(imported, c="1")
         imported.merge()
         imported.restore("0@2")
-        assert (live(imported), imported.verify().problems) == ({"a": "1", "b": "1"}, [])
+        assert (read_live(imported), imported.verify().problems) == ({"a": "1", "b": "1"}, [])

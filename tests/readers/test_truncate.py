@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import Damaged, LogIncomplete, OffsetOutOfRange, Position, Refused
-from tests.readers.test_reading import orders, put, seen
+from tests.readers.test_reading import append_records, collect_records, create_orders
 from tests.snapshots.test_snapshots import DAY
-from tests.tables import versions
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -19,24 +19,24 @@ if TYPE_CHECKING:
     from tests.conftest import Clock
 
 
-def live(topic: Topic) -> set[tuple[int, str, str]]:
+def read_live(topic: Topic) -> set[tuple[int, str, str]]:
     return {(row["_partition"], row["key"], row["value"]) for row in topic.latest().collect()}
 
 
-def files(topic: Topic) -> set[tuple[int, int]]:
+def list_segments(topic: Topic) -> set[tuple[int, int]]:
     """Return the (partition, segment) pairs that have rows in bronze."""
     rows = topic.spark.read.format("delta").load(str(topic.bronze)).filter("segment >= 0 AND partition >= 0")
     return {(row["partition"], row["segment"]) for row in rows.select("partition", "segment").distinct().collect()}
 
 
 def test_truncate_to_snapshot(lake: Lake, spark: SparkSession) -> None:
-    topic = orders(lake, **{"segment.bytes": 14})
+    topic = create_orders(lake, **{"segment.bytes": 14})
     for number in range(3):
-        put(topic, (0, f"a{number}", "12345678"), (0, "same", str(number)), (1, "b", str(number)))
+        append_records(topic, (0, f"a{number}", "12345678"), (0, "same", str(number)), (1, "b", str(number)))
     good = topic.snapshot("good")
-    put(topic, (0, "c", "1"), (1, "b", None))
-    before, position = live(topic), topic.position()
-    assert files(topic) >= {(0, 0), (0, 2), (0, 4)}
+    append_records(topic, (0, "c", "1"), (1, "b", None))
+    before, position = read_live(topic), topic.position()
+    assert list_segments(topic) >= {(0, 0), (0, 2), (0, 4)}
 
     dry = topic.truncate("good", dry_run=True)
     assert (dry.dry_run, dry.from_offsets, dry.to_offsets, dry.records, dry.blockers) == (
@@ -52,11 +52,11 @@ def test_truncate_to_snapshot(lake: Lake, spark: SparkSession) -> None:
     assert (done.dry_run, done.records, done.to_offsets) == (False, 9, dict(good.ends))
 
     assert topic.start().offsets == {0: 6, 1: 3} and topic.ends() == {0: 7, 1: 4}
-    assert seen(topic.read()) == [(0, 6, "c", "1"), (1, 3, "b", None)]
-    assert files(topic) == {(0, 6), (1, max(segment for index, segment in files(topic) if index == 1))}
+    assert collect_records(topic.read()) == [(0, 6, "c", "1"), (1, 3, "b", None)]
+    assert list_segments(topic) == {(0, 6), (1, max(segment for index, segment in list_segments(topic) if index == 1))}
     operations = [row["operation"] for row in spark.sql(f"DESCRIBE HISTORY {topic.bronze.sql()} LIMIT 5").collect()]
     assert "WRITE" in operations, "entire segments are dropped with an empty overwrite"
-    assert before <= live(topic) | {(1, "b", "2")}
+    assert before <= read_live(topic) | {(1, "b", "2")}
     verified = topic.verify()
     assert (verified.problems, verified.keys) == ([], 6) and verified.base is not None and "good" in verified.base
     with pytest.raises(OffsetOutOfRange):
@@ -65,14 +65,14 @@ def test_truncate_to_snapshot(lake: Lake, spark: SparkSession) -> None:
         topic.read(since=Position({0: 5, 1: 3}, 0))
     with pytest.raises(LogIncomplete):
         topic.merge(rebuild=True)
-    assert [row[2] for row in seen(topic.read(since=Position(dict(good.ends), 0)).records)] == ["c", "b"]
-    put(topic, (0, "d", "1"), expected_offset=7)
+    assert [row[2] for row in collect_records(topic.read(since=Position(dict(good.ends), 0)).records)] == ["c", "b"]
+    append_records(topic, (0, "d", "1"), expected_offset=7)
     assert topic.merge().records == 1
-    assert seen(topic.read(since=position).records) == [(0, 7, "d", "1")]
+    assert collect_records(topic.read(since=position).records) == [(0, 7, "d", "1")]
     assert topic.verify().problems == []
-    again = versions(lake.root, topic.name)
+    again = read_versions(lake.root, topic.name)
     assert topic.truncate("good").records == 0
-    assert versions(lake.root, topic.name) == again, "truncation is idempotent"
+    assert read_versions(lake.root, topic.name) == again, "truncation is idempotent"
     status = topic.status()
     assert (status.records, [part.log_start_offset for part in status.partitions], status.intent) == (3, [6, 3], None)
 
@@ -80,18 +80,18 @@ def test_truncate_to_snapshot(lake: Lake, spark: SparkSession) -> None:
 @pytest.mark.long
 def test_truncate_rejects_snapshot_of_another_rule(lake: Lake) -> None:
     """The snapshot may lack records that would win under the current rule."""
-    topic = orders(lake, 1)
-    put(topic, (0, "a", "1"))
+    topic = create_orders(lake, 1)
+    append_records(topic, (0, "a", "1"))
     topic.snapshot("s")
     topic.configure({"compaction.strategy": "timestamp"})
     topic.merge(rebuild=True)
-    put(topic, (0, "b", "1"))
-    before = versions(lake.root, topic.name)
+    append_records(topic, (0, "b", "1"))
+    before = read_versions(lake.root, topic.name)
     for dry_run in (True, False):
         with pytest.raises(Refused, match="rule offset, but the topic now uses timestamp") as raised:
             topic.truncate("s", dry_run=dry_run)
         assert raised.value.name == "RULE_CHANGED"
-    assert versions(lake.root, topic.name) == before
+    assert read_versions(lake.root, topic.name) == before
     topic.delete_snapshot("s")
     topic.snapshot("t")
     assert topic.truncate("t").to_offsets == {0: 2}
@@ -99,28 +99,28 @@ def test_truncate_rejects_snapshot_of_another_rule(lake: Lake) -> None:
 
 @pytest.mark.long
 def test_emptied_log_keeps_its_end_offset(lake: Lake) -> None:
-    topic = orders(lake, 1)
-    put(topic, (0, "a", "1"), (0, "b", "1"))
+    topic = create_orders(lake, 1)
+    append_records(topic, (0, "a", "1"), (0, "b", "1"))
     topic.snapshot("all")
     assert topic.truncate("all").to_offsets == {0: 2}
 
     fresh = lake.topic("orders")
     assert (fresh.ends(), fresh.start().offsets, fresh.read().collect()) == ({0: 2}, {0: 2}, [])
-    put(fresh, (0, "c", "1"), expected_offset=2)
+    append_records(fresh, (0, "c", "1"), expected_offset=2)
     assert fresh.merge().records == 1
-    assert live(fresh) == {(0, "a", "1"), (0, "b", "1"), (0, "c", "1")}
+    assert read_live(fresh) == {(0, "a", "1"), (0, "b", "1"), (0, "c", "1")}
     assert fresh.verify().problems == []
     begin = fresh.bootstrap()
     assert begin.position.offsets == {0: 3} and fresh.validate(begin.position).answer == "VALID"
 
 
 def test_consumer_group_blocks_truncation(lake: Lake, clock: Clock) -> None:
-    topic = orders(lake, 1, **{"offsets.retention.ms": 1000})
-    put(topic, (0, "a", "1"), (0, "b", "1"))
+    topic = create_orders(lake, 1, **{"offsets.retention.ms": 1000})
+    append_records(topic, (0, "a", "1"), (0, "b", "1"))
     topic.commit("slow", Position({0: 1}, 0))
     topic.commit("fast", topic.position())
     topic.snapshot("s")
-    before = versions(lake.root, topic.name)
+    before = read_versions(lake.root, topic.name)
 
     planned = topic.truncate("s", dry_run=True)
     assert planned.blockers == ["the group slow is at offset 1 of partition 0"]
@@ -128,7 +128,7 @@ def test_consumer_group_blocks_truncation(lake: Lake, clock: Clock) -> None:
         topic.truncate("s")
     assert raised.value.name == "LOG_HELD" and "the group slow" in str(raised.value)
     assert str(raised.value) == f"{topic.name}: {planned.refusal}"
-    assert versions(lake.root, topic.name) == before
+    assert read_versions(lake.root, topic.name) == before
 
     assert [(group.group, group.records, group.offsets, group.expired) for group in topic.lag().groups] == [
         ("slow", 1, {0: 1}, False),
@@ -149,12 +149,12 @@ def test_consumer_group_blocks_truncation(lake: Lake, clock: Clock) -> None:
 
 @pytest.mark.long
 def test_named_snapshot_blocks_truncation_until_expiry(lake: Lake, clock: Clock) -> None:
-    topic = orders(lake, 1)
-    put(topic, (0, "a", "1"))
+    topic = create_orders(lake, 1)
+    append_records(topic, (0, "a", "1"))
     topic.snapshot("old", keep="1 day")
-    put(topic, (0, "b", "1"))
+    append_records(topic, (0, "b", "1"))
     topic.snapshot("new", keep="90 days")
-    before = versions(lake.root, topic.name)
+    before = read_versions(lake.root, topic.name)
 
     planned = topic.truncate("new", dry_run=True)
     assert planned.blockers == [
@@ -164,7 +164,7 @@ def test_named_snapshot_blocks_truncation_until_expiry(lake: Lake, clock: Clock)
     with pytest.raises(Refused, match="the snapshot old ") as raised:
         topic.truncate("new")
     assert (raised.value.name, str(raised.value)) == ("LOG_HELD", f"{topic.name}: {planned.refusal}")
-    assert versions(lake.root, topic.name) == before
+    assert read_versions(lake.root, topic.name) == before
     clock.tick(DAY - 1)
     assert topic.truncate("new", dry_run=True).blockers == planned.blockers
     clock.tick(1)
@@ -176,14 +176,14 @@ def test_named_snapshot_blocks_truncation_until_expiry(lake: Lake, clock: Clock)
 @pytest.mark.soak
 def test_uncovered_log_is_not_truncated_further(lake: Lake) -> None:
     """Truncation is allowed again under the delete policy, or after a new snapshot."""
-    topic = orders(lake, 1)
+    topic = create_orders(lake, 1)
     for name in ("low", "high"):
-        put(topic, (0, name, "1"))
+        append_records(topic, (0, name, "1"))
         topic.snapshot(name, keep="0 days")
     topic.truncate("high")
     assert topic.delete_snapshot("high").warning is not None
-    put(topic, (0, "c", "1"))
-    before = versions(lake.root, topic.name)
+    append_records(topic, (0, "c", "1"))
+    before = read_versions(lake.root, topic.name)
     for dry_run in (True, False):
         with pytest.raises(
             Damaged,
@@ -191,7 +191,7 @@ def test_uncovered_log_is_not_truncated_further(lake: Lake) -> None:
         ) as damaged:
             topic.truncate("low", dry_run=dry_run)
         assert damaged.value.details == {"expected": 0, "actual": 2}
-    assert versions(lake.root, topic.name) == before
+    assert read_versions(lake.root, topic.name) == before
     gone = (
         "the log of partition 0 starts at offset 2 (earlier records, from offset 0, were deleted), and no snapshot"
         " covers the missing records, so the latest table cannot be verified. If you trust it, take a snapshot so that"
@@ -214,13 +214,13 @@ def test_uncovered_log_is_not_truncated_further(lake: Lake) -> None:
     assert (found.problems, found.keys, found.unproved) == ([], 3, None) and "healed" in str(found.base)
     assert topic.truncate("low").records == 0
     assert topic.truncate("healed").records == 1
-    assert live(topic) == {(0, "low", "1"), (0, "high", "1"), (0, "c", "1")}
+    assert read_live(topic) == {(0, "low", "1"), (0, "high", "1"), (0, "c", "1")}
 
 
 @pytest.mark.long
 def test_groups_are_isolated_by_topic(lake: Lake) -> None:
-    one, two = orders(lake, 1), lake.create_topic("payments", key="STRING", value="STRING")
-    put(one, (0, "a", "1"))
+    one, two = create_orders(lake, 1), lake.create_topic("payments", key="STRING", value="STRING")
+    append_records(one, (0, "a", "1"))
     one.commit("g", one.position())
     two.commit("g", two.position())
     two.commit("h", two.position())
@@ -237,8 +237,8 @@ def test_groups_are_isolated_by_topic(lake: Lake) -> None:
 
 @pytest.mark.long
 def test_verify_reports_differing_keys(lake: Lake, spark: SparkSession) -> None:
-    topic = orders(lake, 1)
-    put(topic, *[(0, f"k{number}", "1") for number in range(40)])
+    topic = create_orders(lake, 1)
+    append_records(topic, *[(0, f"k{number}", "1") for number in range(40)])
     topic.merge()
     assert topic.verify(sample=0.25).problems == [] and 0 < topic.verify(sample=0.25).keys < 40
     silver = topic.silver.sql()

@@ -13,11 +13,11 @@ from lakelog import Conflict, Damaged, InvalidRequest, Lake
 from lakelog.api import lifecycle
 from lakelog.delta import table_properties
 from lakelog.delta.table_properties import IDENTITY
-from lakelog.latest.progress import progress
+from lakelog.latest.progress import read_progress
 from lakelog.transfer import load
-from tests.interleaving import late
-from tests.snapshots.test_snapshots import live, put
-from tests.tables import versions
+from tests.interleaving import run_before_first_call
+from tests.snapshots.test_snapshots import append_records, read_live
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Topic
@@ -29,28 +29,28 @@ ROWS = {"a": "1", "b": "1"}
 def exported(lake: Lake, tmp_path: Path) -> Path:
     """Create an export with two keys in the latest table and an empty log."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    put(topic, **ROWS)
+    append_records(topic, **ROWS)
     topic.merge()
     topic.export(tmp_path / "out")
     return tmp_path / "out"
 
 
-def another(lake: Lake) -> Lake:
+def reopen_lake(lake: Lake) -> Lake:
     """Open a second handle on the lake."""
     return Lake(lake.spark, lake.root, clock=lake.clock)
 
 
-def cut_off(*_: object, **__: object) -> None:
+def crash(*_: object, **__: object) -> None:
     raise KeyboardInterrupt
 
 
-def goes_on(topic: Topic, rows: dict[str, str]) -> None:
+def assert_usable(topic: Topic, rows: dict[str, str]) -> None:
     """Assert that the topic has the given rows and accepts more."""
-    assert (live(topic), topic.verify().problems) == (rows, [])
-    assert not progress(topic.log).by_hand, "the recovery must not look like a manual RESTORE"
-    put(topic, z="1")
+    assert (read_live(topic), topic.verify().problems) == (rows, [])
+    assert not read_progress(topic.log).by_hand, "the recovery must not look like a manual RESTORE"
+    append_records(topic, z="1")
     topic.merge()
-    assert (live(topic), topic.verify().problems, topic.repair().done) == ({**rows, "z": "1"}, [], [])
+    assert (read_live(topic), topic.verify().problems, topic.repair().done) == ({**rows, "z": "1"}, [], [])
 
 
 @pytest.mark.long
@@ -60,7 +60,7 @@ def test_second_import_waits_for_first(lake: Lake, exported: Path, monkeypatch: 
 
     def second() -> None:
         with pytest.raises((InvalidRequest, Conflict)) as caught:
-            another(lake).import_topic(exported, name="i")
+            reopen_lake(lake).import_topic(exported, name="i")
         answers.append(caught.value)
 
     thread = threading.Thread(target=second)
@@ -70,12 +70,12 @@ def test_second_import_waits_for_first(lake: Lake, exported: Path, monkeypatch: 
         thread.join(5)
         assert thread.is_alive(), f"the second import did not wait: {answers}"
 
-    late(monkeypatch, load.bronze, "create", begin)
+    run_before_first_call(monkeypatch, load.bronze, "create", begin)
     topic = lake.import_topic(exported, name="i")
     thread.join(300)
     assert [getattr(one, "name", "") for one in answers] == ["TOPIC_ALREADY_EXISTS"]
-    assert versions(lake.root, "i") == {"bronze": 0, "silver": 0}
-    goes_on(topic, ROWS)
+    assert read_versions(lake.root, "i") == {"bronze": 0, "silver": 0}
+    assert_usable(topic, ROWS)
 
 
 @pytest.mark.soak
@@ -88,14 +88,14 @@ def test_winner_recovers_its_latest_table(lake: Lake, exported: Path, monkeypatc
         if len(calls) > 1:
             raise KeyboardInterrupt
         with pytest.raises(KeyboardInterrupt):
-            another(lake).import_topic(exported, name="i")
+            reopen_lake(lake).import_topic(exported, name="i")
         create(*args, **kwargs)
 
     monkeypatch.setattr(load.bronze, "create", create_log)
     topic = lake.import_topic(exported, name="i")
     assert topic.uuid == calls[0] != calls[1]
     assert [snapshot.version for snapshot in topic.snapshots()] == [0]
-    goes_on(topic, ROWS)
+    assert_usable(topic, ROWS)
 
 
 @pytest.mark.soak
@@ -105,17 +105,17 @@ def test_late_import_cannot_take_over_latest_table(
 ) -> None:
     """The slow import finds no log, and overwrites the latest table after the topic is already in use."""
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(load.bronze, "create", cut_off)
+        patch.setattr(load.bronze, "create", crash)
         lake.import_topic(exported, name="i")
 
     def first() -> None:
-        topic = another(lake).import_topic(exported, name="i")
-        put(topic, c="1")
+        topic = reopen_lake(lake).import_topic(exported, name="i")
+        append_records(topic, c="1")
         topic.merge()
         if end == "interrupted":
-            monkeypatch.setattr(load.bronze, "create", cut_off)
+            monkeypatch.setattr(load.bronze, "create", crash)
 
-    late(monkeypatch, load.tables, "create", first)
+    run_before_first_call(monkeypatch, load.tables, "create", first)
     with pytest.raises(Conflict if end == "recovers" else KeyboardInterrupt):
         lake.import_topic(exported, name="i")
     topic = lake.topic("i")
@@ -123,17 +123,19 @@ def test_late_import_cannot_take_over_latest_table(
         with pytest.raises(Damaged, match=r"another log.*run repair\(\)"):
             topic.merge()
         assert topic.repair().problems != []
-    goes_on(topic, {**ROWS, "c": "1"})
+    assert_usable(topic, {**ROWS, "c": "1"})
 
 
 @pytest.mark.soak
 def test_loser_leaves_winner_unchanged(lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    late(monkeypatch, load.bronze, "create", lambda: another(lake).import_topic(exported, name="i"))
+    run_before_first_call(
+        monkeypatch, load.bronze, "create", lambda: reopen_lake(lake).import_topic(exported, name="i")
+    )
     with pytest.raises(Conflict):
         lake.import_topic(exported, name="i")
-    before = versions(lake.root, "i")
+    before = read_versions(lake.root, "i")
     assert before == {"bronze": 0, "silver": 1}
-    goes_on(lake.topic("i"), ROWS)
+    assert_usable(lake.topic("i"), ROWS)
 
 
 @pytest.mark.soak
@@ -142,9 +144,9 @@ def test_lost_imported_table_is_not_recreated_empty(
     lake: Lake, exported: Path, monkeypatch: pytest.MonkeyPatch, lost: str
 ) -> None:
     """The import is interrupted after creating the log. Then the latest table, which has the only rows, is lost."""
-    monkeypatch.setattr(table_properties, "PATIENCE", 0.1)
+    monkeypatch.setattr(table_properties, "CREATE_TIMEOUT_SECONDS", 0.1)
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(lifecycle, "_complete_topic", cut_off)
+        patch.setattr(lifecycle, "_complete_topic", crash)
         lake.import_topic(exported, name="i")
     silver = Path(lake.root, "i", "silver")
     shutil.rmtree(silver)
@@ -158,15 +160,15 @@ def test_lost_imported_table_is_not_recreated_empty(
             call()
         assert silver.exists() == (lost == "another's")
     lake.delete_topic("i")
-    goes_on(lake.import_topic(exported, name="i"), ROWS)
+    assert_usable(lake.import_topic(exported, name="i"), ROWS)
 
 
 @pytest.mark.soak
 def test_unlisted_topic_without_latest_table_is_repairable(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """The log end offset shows that the topic has had records, even if they were removed."""
-    monkeypatch.setattr(table_properties, "PATIENCE", 0.1)
+    monkeypatch.setattr(table_properties, "CREATE_TIMEOUT_SECONDS", 0.1)
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    put(topic, **ROWS)
+    append_records(topic, **ROWS)
     topic.merge()
     shutil.rmtree(topic.silver.path or "")
     lake._context.table.register_topic("t", None)
@@ -175,4 +177,4 @@ def test_unlisted_topic_without_latest_table_is_repairable(lake: Lake, monkeypat
     assert not Path(topic.silver.path or "").exists()
     topic = lake.topic("t")
     assert topic.repair().done == ["the latest table was rebuilt"]
-    goes_on(topic, ROWS)
+    assert_usable(topic, ROWS)

@@ -11,7 +11,7 @@ import pytest
 from lakelog import Lake
 from lakelog.errors import InvalidConfig
 from lakelog.terminal.settings import load
-from tests.conftest import Answer
+from tests.conftest import CliResult
 from tests.sources.test_sources import write
 
 
@@ -48,7 +48,7 @@ def test_source_paths_with_symlinked_config(tmp_path: Path) -> None:
 
 
 def test_append_from_directory(
-    lake: Lake, cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    lake: Lake, cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     lake.create_topic("orders", key="STRING", value="STRING")

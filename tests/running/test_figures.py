@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from lakelog import InvalidRequest
-from lakelog.running.report_files import metrics
-from lakelog.running.run import not_begun
+from lakelog.running.report_files import format_metrics
+from lakelog.running.run import report_failed_start
 from lakelog.running_results import Run, Step
 
 NOON = datetime.datetime(2026, 5, 6, 12, tzinfo=datetime.timezone.utc)
@@ -39,7 +39,7 @@ def left(*partitions: tuple[bool, str | None, int]) -> dict[str, Any]:
 def test_overdue_counts_only_uncleaned_partitions(report: dict[str, Any] | None, overdue: str | None) -> None:
     """A run that never reached the clean step has no sample."""
     steps = [Step("merge", "done", 1.0), *([] if report is None else [Step("clean", "done", 1.0, report)])]
-    text = metrics(Run("r", "t", "/lake", "done", 0, NOON, NOON, 2.0, None, {}, {}, {}, steps, {}, {}))
+    text = format_metrics(Run("r", "t", "/lake", "done", 0, NOON, NOON, 2.0, None, {}, {}, {}, steps, {}, {}))
     found = [line for line in text.splitlines() if line.startswith("lakelog_compaction_overdue_seconds")]
     assert found == (
         [] if overdue is None else [f'lakelog_compaction_overdue_seconds{{root="/lake",topic="t"}} {overdue}']
@@ -47,7 +47,7 @@ def test_overdue_counts_only_uncleaned_partitions(report: dict[str, Any] | None,
 
 
 def test_metric_names_and_labels() -> None:
-    assert [line for line in metrics(RUN).splitlines() if not line.startswith("#")] == [
+    assert [line for line in format_metrics(RUN).splitlines() if not line.startswith("#")] == [
         'lakelog_run_last_success_timestamp_seconds{root="/lake",topic="t"} 1.7780688e+09',
         'lakelog_run_end_timestamp_seconds{root="/lake",topic="t"} 1.7780688e+09',
         'lakelog_run_exit_code{root="/lake",topic="t"} 0.0',
@@ -59,14 +59,14 @@ def test_metric_names_and_labels() -> None:
 
 @pytest.mark.parametrize("root", ["/lake", '/a "b", {c}=\\n\n# é\\'])
 def test_failed_run_keeps_last_success(root: str) -> None:
-    previous = metrics(replace(RUN, root=root))
+    previous = format_metrics(replace(RUN, root=root))
     (success,) = [line for line in previous.splitlines() if line.startswith("lakelog_run_last_success")]
     failed = replace(RUN, root="", outcome="failed", exit_code=2, ended_at=NOON + datetime.timedelta(days=1))
-    assert success in metrics(failed, f'not a sample\nlakelog_run_retries{{root="\n{previous}').splitlines()
+    assert success in format_metrics(failed, f'not a sample\nlakelog_run_retries{{root="\n{previous}').splitlines()
 
 
 def test_missing_prometheus_client_only_warns(tmp_path, monkeypatch) -> None:
     monkeypatch.setitem(sys.modules, "prometheus_client", None)
     with pytest.warns(UserWarning, match="run.prom was not written.*Install prometheus-client"):
-        run = not_begun("", "t", InvalidRequest("no root"), clock=lambda: 0, metrics=tmp_path / "run.prom")
+        run = report_failed_start("", "t", InvalidRequest("no root"), clock=lambda: 0, metrics=tmp_path / "run.prom")
     assert run.exit_code == 2

@@ -18,22 +18,22 @@ from lakelog.delta.kafka import Connection
 from lakelog.errors import Conflict
 from lakelog.formats import avro
 from lakelog.log import ledger
-from lakelog.log.ledger import Entry
+from lakelog.log.ledger import LedgerEntry
 from lakelog.model.log_state import PartitionState
-from lakelog.model.mirroring import Mirrored, require_writer
-from lakelog.model.segments import Share, Tail
+from lakelog.model.mirroring import MirroredRanges, require_mirror_source
+from lakelog.model.segments import PartitionBatch, Tail
 from lakelog.sources import kafka as of_kafka
 from lakelog.sources import offsets, secrets
-from lakelog.sources.configured import of_name, parsed
-from lakelog.sources.kafka_source import KafkaSource, of_uri
-from lakelog.terminal.named import stated_decoding
+from lakelog.sources.configured import parse_sources, resolve_sources
+from lakelog.sources.kafka_source import KafkaSource, parse_uri
+from lakelog.terminal.named import parse_decode_option
 
 BROKER = {"kafka": "orders", "bootstrap_servers": "broker:9092"}
 SOURCE = KafkaSource("orders", "broker:9092")
 
 
 def of(**said: Any) -> KafkaSource:
-    found = parsed([{**BROKER, **said}], where="sources", folder="/etc/lakelog")[0]
+    found = parse_sources([{**BROKER, **said}], where="sources", folder="/etc/lakelog")[0]
     assert isinstance(found, KafkaSource)
     return found
 
@@ -53,9 +53,12 @@ def test_settings() -> None:
         "kafka://broker:9092/orders",
         {1: 5},
     )
-    assert stated_decoding("key=json,value=avro:a.avsc", Path("/here")) == {"key": "json", "value": "avro:/here/a.avsc"}
-    assert of_name("kafka://broker:9092/orders", [source], "/") == (source,)
-    assert of_name("kafka://a:1,b:2/orders", [source], "/") == (KafkaSource("orders", "a:1,b:2"),)
+    assert parse_decode_option("key=json,value=avro:a.avsc", Path("/here")) == {
+        "key": "json",
+        "value": "avro:/here/a.avsc",
+    }
+    assert resolve_sources("kafka://broker:9092/orders", [source], "/") == (source,)
+    assert resolve_sources("kafka://a:1,b:2/orders", [source], "/") == (KafkaSource("orders", "a:1,b:2"),)
 
 
 @pytest.mark.parametrize(
@@ -85,10 +88,10 @@ def test_invalid_settings(said: dict[str, Any], problem: str) -> None:
 
 def test_missing_servers_and_invalid_uris() -> None:
     with pytest.raises(InvalidConfig, match="needs bootstrap_servers"):
-        parsed([{"kafka": "orders"}], where="sources", folder="/")
+        parse_sources([{"kafka": "orders"}], where="sources", folder="/")
     for text in ("kafka://orders", "kafka://b:1/", "kafka:b/orders", "kafka://b/a/b"):
         with pytest.raises(InvalidConfig, match="kafka://HOST:PORT/TOPIC"):
-            of_uri(text)
+            parse_uri(text)
 
 
 def test_secrets_are_resolved_and_redacted(tmp_path: Path) -> None:
@@ -99,19 +102,19 @@ def test_secrets_are_resolved_and_redacted(tmp_path: Path) -> None:
         "kafka.ssl.key.password": "env:KEY",
         "kafka.client.id": "lakelog",
     }
-    found = secrets.resolved(options, "sources", {"KEY": "opensesame"})
+    found = secrets.resolve_options(options, "sources", {"KEY": "opensesame"})
     assert found.options["kafka.ssl.key.password"] == "opensesame" and found.options["kafka.client.id"] == "lakelog"
     connection = Connection("broker:9092", "orders", found.options, found.secrets)
     assert connection.settings()[kafka.ISOLATION] == "read_committed"
     told = [repr(found), repr(connection), str(connection)]
-    error = kafka.translated("KafkaException: bad password s3cr't or opensesame, user shop", connection)
+    error = kafka.translate_message("KafkaException: bad password s3cr't or opensesame, user shop", connection)
     assert isinstance(error, InvalidConfig) and not any(
         "s3cr't" in one or "opensesame" in one for one in [*told, str(error)]
     )
     with pytest.raises(InvalidConfig, match="KEY, which is not set"):
-        secrets.resolved(options, "sources", {})
+        secrets.resolve_options(options, "sources", {})
     with pytest.raises(InvalidConfig, match="cannot be read: No such file"):
-        secrets.resolved({"kafka.client.id": f"file:{tmp_path}/none"}, "sources")
+        secrets.resolve_options({"kafka.client.id": f"file:{tmp_path}/none"}, "sources")
     # A run's configuration digest is computed from these fields.
     source = dataclasses.asdict(of(options={"kafka.sasl.jaas.config": f"file:{file}"}))
     assert "s3cr't" not in json.dumps(source) and f"file:{file}" in json.dumps(source)
@@ -119,10 +122,10 @@ def test_secrets_are_resolved_and_redacted(tmp_path: Path) -> None:
 
 def test_untranslated_errors_are_redacted() -> None:
     connection = Connection("broker:9092", "orders", {}, ("opensesame",))
-    with pytest.raises(InvalidConfig, match=r"\*\*\*") as rejected, kafka.door(connection):
+    with pytest.raises(InvalidConfig, match=r"\*\*\*") as rejected, kafka.translate_errors(connection):
         raise ValueError("what is opensesame?")
     assert rejected.value.__cause__ is None and "opensesame" not in str(rejected.value)
-    with pytest.raises(Conflict) as conflict, kafka.door(connection):
+    with pytest.raises(Conflict) as conflict, kafka.translate_errors(connection):
         raise Conflict("opensesame")
     assert str(conflict.value) == "***"
 
@@ -130,7 +133,7 @@ def test_untranslated_errors_are_redacted() -> None:
 @pytest.mark.parametrize(
     ("text", "kind"),
     [
-        ("[KAFKA_DATA_LOSS.COULD_NOT_READ_OFFSET_RANGE] Some data may have been lost", kafka.Lost),
+        ("[KAFKA_DATA_LOSS.COULD_NOT_READ_OFFSET_RANGE] Some data may have been lost", kafka.DataLoss),
         ("Failed to find the data source: kafka. Make sure", NotReady),
         (
             "org.apache.kafka.common.errors.UnknownTopicOrPartitionException: This server"
@@ -143,66 +146,72 @@ def test_untranslated_errors_are_redacted() -> None:
     ],
 )
 def test_java_errors_are_translated(text: str, kind: type[Exception]) -> None:
-    assert isinstance(kafka.translated(text, Connection("broker:9092", "orders")), kind)
-    assert kafka.translated("java.lang.ArithmeticException", Connection("b", "t")) is None
+    assert isinstance(kafka.translate_message(text, Connection("broker:9092", "orders")), kind)
+    assert kafka.translate_message("java.lang.ArithmeticException", Connection("b", "t")) is None
 
 
 def test_steps_reach_the_end_and_stop() -> None:
     source = dataclasses.replace(SOURCE, max_offsets=10)
     at, ends = {0: 3, 1: 0, 2: 7}, {0: 12, 1: 4, 2: 7}
     found = []
-    while (step := offsets.next_step(source, at, ends)) is not None:
+    while (step := offsets.plan_next_step(source, at, ends)) is not None:
         found.append(step.spans)
         at = dict(step.ends)
     assert (found, at) == ([{0: (3, 8), 1: (0, 4)}, {0: (8, 12)}], ends)
     # Offsets below starting_offsets are covered but not read.
     accepted = dataclasses.replace(SOURCE, starting_offsets={0: 9})
-    step = offsets.next_step(accepted, {0: 3, 1: 4}, {0: 12, 1: 4})
+    step = offsets.plan_next_step(accepted, {0: 3, 1: 4}, {0: 12, 1: 4})
     assert step is not None and (step.spans, step.read) == ({0: (3, 12)}, {0: (9, 12)})
-    step = offsets.next_step(accepted, {0: 3}, {0: 8})
+    step = offsets.plan_next_step(accepted, {0: 3}, {0: 8})
     assert step is not None and (step.spans, step.read) == ({0: (3, 8)}, {})
 
 
 def test_added_partition_starts_at_zero() -> None:
     """Reading from 0 detects messages that Kafka has already deleted from it."""
-    assert offsets.beginnings([1, 3], {0: 5, 2: 7}, {}) == {1: 0, 3: 0}
-    assert offsets.beginnings([1, 3], {0: 5, 2: 7}, {3: 40}) == {1: 0, 3: 40}, "a restore removed its first messages"
-    assert offsets.beginnings([0, 1], {}, {0: 9}) == {0: 9, 1: 0}, (
+    assert offsets.choose_start_offsets([1, 3], {0: 5, 2: 7}, {}) == {1: 0, 3: 0}
+    assert offsets.choose_start_offsets([1, 3], {0: 5, 2: 7}, {3: 40}) == {1: 0, 3: 40}, (
+        "a restore removed its first messages"
+    )
+    assert offsets.choose_start_offsets([0, 1], {}, {0: 9}) == {0: 9, 1: 0}, (
         "a restore removed the first messages of every partition"
     )
-    assert offsets.beginnings([0, 1], {}, {}) == {}, "messages deleted before the first run are not a loss"
+    assert offsets.choose_start_offsets([0, 1], {}, {}) == {}, "messages deleted before the first run are not a loss"
 
 
 @pytest.mark.parametrize(("taken", "starts"), [({}, {0: 40, 1: 40}), ({"0": 90}, {0: 90, 1: 0})])
 def test_first_offsets_are_fetched_only_on_first_run(
     monkeypatch: pytest.MonkeyPatch, taken: dict[str, int], starts: dict[int, int]
 ) -> None:
-    entries = {"start": Entry("start", 0, "", more={"to": taken, "from": taken})} if taken else {}
-    monkeypatch.setattr(kafka, "ends", lambda *given: {0: 100, 1: 100})
-    monkeypatch.setattr(kafka, "firsts", lambda spark, connection, partitions, until: dict.fromkeys(partitions, 40))
-    monkeypatch.setattr(of_kafka, "log_end", lambda log: SimpleNamespace(epoch=0))
-    monkeypatch.setattr(ledger, "entries", lambda log, source: entries)
+    entries = {"start": LedgerEntry("start", 0, "", more={"to": taken, "from": taken})} if taken else {}
+    monkeypatch.setattr(kafka, "fetch_end_offsets", lambda *given: {0: 100, 1: 100})
+    monkeypatch.setattr(
+        kafka, "fetch_first_offsets", lambda spark, connection, partitions, until: dict.fromkeys(partitions, 40)
+    )
+    monkeypatch.setattr(of_kafka, "read_log_end", lambda log: SimpleNamespace(epoch=0))
+    monkeypatch.setattr(ledger, "read_entries", lambda log, source: entries)
     said: list[dict[int, int]] = []
-    monkeypatch.setattr(of_kafka, "_said", lambda topic, source, firsts, epoch: said.append(firsts) or True)
-    position = of_kafka.look(SimpleNamespace(name="orders", spark=None, log=None), SOURCE)  # type: ignore[arg-type]
+    monkeypatch.setattr(
+        of_kafka, "_record_start_offsets", lambda topic, source, firsts, epoch: said.append(firsts) or True
+    )
+    position = of_kafka.find_position(SimpleNamespace(name="orders", spark=None, log=None), SOURCE)  # type: ignore[arg-type]
     assert (position.at, position.known) == (starts, {int(index): offset for index, offset in taken.items()} or starts)
     assert said == ([] if taken else [starts]), "start offsets are recorded before reading"
     # Offsets below starting_offsets are not read.
-    step = offsets.next_step(dataclasses.replace(SOURCE, starting_offsets={1: 60}), position.at, position.ends)
+    step = offsets.plan_next_step(dataclasses.replace(SOURCE, starting_offsets={1: 60}), position.at, position.ends)
     assert step is not None and step.read[1] == (60, 100)
 
 
 def test_ledger_entry_is_named_after_previous_position() -> None:
-    step = offsets.next_step(SOURCE, {0: 3, 1: 0}, {0: 12, 1: 4})
+    step = offsets.plan_next_step(SOURCE, {0: 3, 1: 0}, {0: 12, 1: 4})
     assert step is not None
-    first, other = offsets.entry({}, step), offsets.entry({0: 3}, step)
+    first, other = offsets.build_ledger_entry({}, step), offsets.build_ledger_entry({0: 3}, step)
     assert (first.name, other.name) == ("start", "0:3")
     assert first.more == {"from": {"0": 3, "1": 0}, "to": {"0": 12, "1": 4}}
-    begun = offsets.entry({}, offsets.start({0: 3, 1: 0}))
+    begun = offsets.build_ledger_entry({}, offsets.build_start_step({0: 3, 1: 0}))
     assert (begun.name, begun.more) == ("start", {"from": {"0": 3, "1": 0}, "to": {"0": 3, "1": 0}})
     assert other.more == {"from": {"1": 0}, "to": {"0": 12, "1": 4}}, "only a partition's first step records its start"
-    entries = {one.name: one for one in (first, other, Entry("x", 0, "", more={"to": {"0": 20}}))}
-    assert (offsets.taken(entries), offsets.taken({})) == ({0: 20, 1: 4}, {})
+    entries = {one.name: one for one in (first, other, LedgerEntry("x", 0, "", more={"to": {"0": 20}}))}
+    assert (offsets.find_consumed_offsets(entries), offsets.find_consumed_offsets({})) == ({0: 20, 1: 4}, {})
 
 
 def test_errors_name_missing_offsets() -> None:
@@ -217,9 +226,9 @@ def test_errors_name_missing_offsets() -> None:
     with pytest.raises(
         InvalidConfig, match=r"starting_offsets 0 = 50 lies beyond the end of .*, whose partition 0 ends at 6"
     ):
-        offsets.require_starts("orders", SOURCE, {0: 50}, {0: 6})
-    offsets.require_starts("orders", SOURCE, {0: 6, 1: 0}, {0: 6, 1: 3})
-    error = offsets.lost("orders", SOURCE, {1: (120, 300)})
+        offsets.validate_start_offsets("orders", SOURCE, {0: 50}, {0: 6})
+    offsets.validate_start_offsets("orders", SOURCE, {0: 6, 1: 0}, {0: 6, 1: 3})
+    error = offsets.build_data_loss_error("orders", SOURCE, {1: (120, 300)})
     assert "offsets [120, 300) of partition 1" in str(error) and "starting_offsets = {1 = 300}" in str(error)
     assert (error.name, error.expected, error.actual) == ("SOURCE_TRUNCATED", {1: 120}, {1: 300})
 
@@ -231,9 +240,11 @@ def tail(end: int, *, mirror: str | None = "kafka orders", batch: str | None = "
 
 def test_mirror_advances_over_gaps() -> None:
     limits = {"segment_bytes": 1 << 30, "segment_ms": 1 << 40}
-    piece = Mirrored("kafka orders", {0: (5, 20)}).assign({0: tail(5)}, {0: Share(0, 4, 50, 2000, 3000)}, **limits)[0]
+    piece = MirroredRanges("kafka orders", {0: (5, 20)}).assign(
+        {0: tail(5)}, {0: PartitionBatch(0, 4, 50, 2000, 3000)}, **limits
+    )[0]
     assert (piece.start, piece.end, piece.records, piece.holes, piece.octets) == (5, 20, 4, 11, 150)
-    piece = Mirrored("kafka orders", {0: (5, 9)}).assign({0: tail(5)}, {}, **limits)[0]
+    piece = MirroredRanges("kafka orders", {0: (5, 9)}).assign({0: tail(5)}, {}, **limits)[0]
     assert (piece.end, piece.records, piece.holes, piece.first_ms, piece.segment) == (9, 0, 4, 1000, 0)
     assert piece.to_control(3) == {
         "type": "batch",
@@ -245,17 +256,21 @@ def test_mirror_advances_over_gaps() -> None:
         "holes": 4,
     }
     with pytest.raises(ExpectedOffsetMismatch, match="ends at 7, but the source was read from offset 5"):
-        Mirrored("kafka orders", {0: (5, 9)}).assign({0: tail(7)}, {}, **limits)
-    assert Mirrored("s", {0: (5, 9)}).token == Mirrored("s", {0: (5, 30)}).token != Mirrored("s", {0: (6, 9)}).token
+        MirroredRanges("kafka orders", {0: (5, 9)}).assign({0: tail(7)}, {}, **limits)
+    assert (
+        MirroredRanges("s", {0: (5, 9)}).token
+        == MirroredRanges("s", {0: (5, 30)}).token
+        != MirroredRanges("s", {0: (6, 9)}).token
+    )
 
 
 def test_a_mirror_has_one_writer() -> None:
-    mirrored = Mirrored("kafka orders", {})
-    require_writer("orders", {0: tail(5)}, mirrored)
-    require_writer("orders", {0: tail(5, mirror=None)}, None)
+    mirrored = MirroredRanges("kafka orders", {})
+    require_mirror_source("orders", {0: tail(5)}, mirrored)
+    require_mirror_source("orders", {0: tail(5, mirror=None)}, None)
     for known, writer in (("kafka orders", None), ("kafka other", mirrored), (None, mirrored)):
         with pytest.raises(Refused) as rejected:
-            require_writer("orders", {0: tail(5, mirror=known)}, writer)
+            require_mirror_source("orders", {0: tail(5, mirror=known)}, writer)
         assert rejected.value.name == "LOG_MIRRORED"
     state = PartitionState.first(3, "topic").start_mirroring("x", "kafka orders", 40)
     assert (state.origin, state.start, state.epochs, state.is_complete) == (40, 40, ((0, 40),), True)

@@ -14,10 +14,10 @@ from deltalake import DeltaTable
 from lakelog import Lake
 from lakelog.native import table as native
 from lakelog.running import keeper, lease, steps
-from lakelog.running.holder import Holder
+from lakelog.running.holder import LeaseHolder
 from lakelog.running.lease import Lease
 from lakelog.running.run import run
-from lakelog.running.runs import arrow
+from lakelog.running.runs import to_arrow
 from tests.running import runs
 
 NOW = 1_800_000_000_000
@@ -41,7 +41,7 @@ def rows(root: Path) -> list[tuple[int, int]]:
 
 def keep(root: Path, mine: Lease, *, rate: int = 1, seconds: float = 5.0, leases: int = 99) -> list[tuple[int, int]]:
     """Run the heartbeat for ``seconds`` or until there are ``leases`` rows, and return the rows."""
-    with keeper.kept(SimpleNamespace(root=str(root), clock=Clock(rate), spark=None), mine, lease_ms=200):  # type: ignore[arg-type]
+    with keeper.keep_alive(SimpleNamespace(root=str(root), clock=Clock(rate), spark=None), mine, lease_ms=200):  # type: ignore[arg-type]
         until = time.monotonic() + seconds
         while len(rows(root)) < leases and time.monotonic() < until:
             time.sleep(0.02)
@@ -50,8 +50,8 @@ def keep(root: Path, mine: Lease, *, rate: int = 1, seconds: float = 5.0, leases
 
 def test_lease_is_renewed_until_step_ends(tmp_path: Path) -> None:
     root = runs.make(tmp_path / "lake")
-    mine = Lease("orders", 3, "r", Holder.here(), NOW, NOW + 200)
-    native.append(lease.table_of(str(root)), arrow(mine.row()))
+    mine = Lease("orders", 3, "r", LeaseHolder.here(), NOW, NOW + 200)
+    native.append(lease.get_lease_table(str(root)), to_arrow(mine.row()))
     found = keep(root, mine, seconds=30, leases=4)
     assert [number for number, _ in found] == [3] * len(found) and len(found) >= 4
     assert len({until for _, until in found}) == len(found)
@@ -61,12 +61,22 @@ def test_lease_is_renewed_until_step_ends(tmp_path: Path) -> None:
 
 def test_no_renewal_after_takeover_or_hang(tmp_path: Path) -> None:
     root = runs.make(tmp_path / "lake")
-    mine = Lease("orders", 3, "r", Holder.here(), NOW, NOW + 200)
+    mine = Lease("orders", 3, "r", LeaseHolder.here(), NOW, NOW + 200)
     for number, topic in ((3, "orders"), (4, "orders"), (9, "other")):
-        native.append(lease.table_of(str(root)), arrow(Lease(topic, number, "x", Holder.here(), NOW, NOW + 200).row()))
+        native.append(
+            lease.get_lease_table(str(root)),
+            to_arrow(Lease(topic, number, "x", LeaseHolder.here(), NOW, NOW + 200).row()),
+        )
     assert len(keep(root, mine, seconds=0.5)) == 3
     assert (
-        len(keep(root, Lease("other", 9, "r", Holder.here(), NOW, NOW + 200), rate=10 * lease.THERE_MS, seconds=0.5))
+        len(
+            keep(
+                root,
+                Lease("other", 9, "r", LeaseHolder.here(), NOW, NOW + 200),
+                rate=10 * lease.HUNG_AFTER_MS,
+                seconds=0.5,
+            )
+        )
         == 3
     )
 
@@ -74,14 +84,16 @@ def test_no_renewal_after_takeover_or_hang(tmp_path: Path) -> None:
 def test_no_heartbeat_for_remote_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A local lake at the same path is a different lake."""
     root = runs.make(tmp_path / "lake")
-    monkeypatch.setattr(keeper, "on_this_disk", lambda spark, location: None)
-    assert keep(root, Lease("orders", 3, "r", Holder.here(), NOW, NOW + 200), seconds=0.5) == []
+    monkeypatch.setattr(keeper, "resolve_local_path", lambda spark, location: None)
+    assert keep(root, Lease("orders", 3, "r", LeaseHolder.here(), NOW, NOW + 200), seconds=0.5) == []
 
 
 def test_in_progress_error_describes_lease() -> None:
-    other = Lease("orders", 3, "r", Holder("here", 12), NOW, NOW + 1000)
-    assert "It expires at 2027-01-15 08:00:01 UTC unless renewed" in str(lease.under_way(other, NOW, waited=False))
-    expired = str(lease.under_way(other, NOW + 1000, waited=True))
+    other = Lease("orders", 3, "r", LeaseHolder("here", 12), NOW, NOW + 1000)
+    assert "It expires at 2027-01-15 08:00:01 UTC unless renewed" in str(
+        lease.build_in_progress_error(other, NOW, waited=False)
+    )
+    expired = str(lease.build_in_progress_error(other, NOW + 1000, waited=True))
     assert "It expired at 2027-01-15 08:00:01 UTC, but the process is still running" in expired
     assert expired.endswith("If that process is hung, stop it.")
 
@@ -92,10 +104,10 @@ def test_step_without_progress_keeps_lease(lake: Lake, monkeypatch: pytest.Monke
     lake.create_topic("orders", key="STRING", value="STRING")
     seen: list[int] = []
 
-    def merge(work: Any, tell: Any) -> steps.Outcome:
+    def merge(work: Any, tell: Any) -> steps.StepResult:
         until = time.monotonic() + 30
         while len(set(seen)) < 3 and time.monotonic() < until:
-            found = lease.newest(lake.spark, lease.table_of(lake.root), "orders")
+            found = lease.read_latest(lake.spark, lease.get_lease_table(lake.root), "orders")
             assert found is not None and found.number == 1
             seen.append(found.until)
         return steps.merge(work, tell)

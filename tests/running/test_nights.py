@@ -16,11 +16,11 @@ import pytest
 from lakelog import Lake
 from lakelog.delta.reader import READER_VARIABLE, SparkReader
 from lakelog.lake.lake import Lake as AnyLake
-from lakelog.page.overview import overview
+from lakelog.page.overview import read_overview
 from lakelog.running.run import run
 from lakelog.sources.configured import DirectorySource
-from tests.conftest import Answer, Clock
-from tests.races.processes import environment
+from tests.conftest import CliResult, Clock
+from tests.races.processes import build_environment
 from tests.running.test_run import rows
 from tests.sources.test_sources import DAY, keys, write
 
@@ -28,7 +28,7 @@ CYCLES, EVERY = 30, 5.0
 
 
 @pytest.mark.long
-def test_nightly_runs_and_status_page(lake: Lake, clock: Clock, cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_nightly_runs_and_status_page(lake: Lake, clock: Clock, cli: Callable[..., CliResult], tmp_path: Path) -> None:
     """Both engines read the same overview, and the CLI writes the page without Java."""
     topic = lake.create_topic(
         "orders",
@@ -47,10 +47,10 @@ def test_nightly_runs_and_status_page(lake: Lake, clock: Clock, cli: Callable[..
     assert run(lake, "orders", [DirectorySource(str(tmp_path / "nowhere"))]).exit_code == 5
 
     native = AnyLake(None, lake.root, clock=clock)
-    by_rust = overview(native, {"orders": native.topic("orders").status()})
+    by_rust = read_overview(native, {"orders": native.topic("orders").status()})
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv(READER_VARIABLE, "spark")
-        by_spark = overview(lake, {"orders": topic.status()})
+        by_spark = read_overview(lake, {"orders": topic.status()})
     assert by_rust == by_spark
     shown = by_rust.topics[0]
     assert [one["outcome"] for one in shown.runs] == ["failed", "done", "done", "done"] and shown.unread == []
@@ -72,7 +72,7 @@ def test_nightly_runs_and_status_page(lake: Lake, clock: Clock, cli: Callable[..
 
 
 @pytest.mark.soak
-def test_thirty_timer_cycles(lake: Lake, cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_thirty_timer_cycles(lake: Lake, cli: Callable[..., CliResult], tmp_path: Path) -> None:
     """Start one process at a time, as a systemd timer does, while files arrive at random."""
     config = {"max.snapshot.interval.ms": 60_000, "segment.bytes": 4000, "min.cleanable.dirty.ratio": 0.3}
     topic = lake.create_topic("orders", key="STRING", value="STRING", partitions=2, config=config)
@@ -116,7 +116,7 @@ def test_thirty_timer_cycles(lake: Lake, cli: Callable[..., Answer], tmp_path: P
                 "--metrics-file",
                 str(tmp_path / "orders.prom"),
             ]
-            done = subprocess.run(command, env=environment(), capture_output=True, text=True, check=False)
+            done = subprocess.run(command, env=build_environment(), capture_output=True, text=True, check=False)
             assert done.returncode == 0, done.stderr
             assert len(done.stdout.splitlines()) == 1 and json.loads(done.stdout) == json.loads(report.read_text())
             reports.append(json.loads(done.stdout))

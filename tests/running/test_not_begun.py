@@ -15,11 +15,11 @@ from deltalake import DeltaTable
 from jobs import run
 from lakelog.native.stores import use_settings
 from lakelog.running import holder
-from lakelog.running.holder import Holder
+from lakelog.running.holder import LeaseHolder
 from lakelog.running.interrupt import Interrupted
 from lakelog.running.lease import LEASE_MS, Lease
-from lakelog.running.run import not_begun
-from tests.conftest import Answer
+from lakelog.running.run import report_failed_start
+from tests.conftest import CliResult
 from tests.running import runs
 from tests.running.test_processes import COMMAND, JOB, ended, start
 
@@ -34,7 +34,7 @@ def rows(root: Path) -> list[dict[str, Any]]:
     return list(DeltaTable(root / "_lakelog" / "runs").to_pyarrow_table().to_pylist())
 
 
-def test_unknown_topic(root: Path, cli: Callable[..., Answer], tmp_path: Path) -> None:
+def test_unknown_topic(root: Path, cli: Callable[..., CliResult], tmp_path: Path) -> None:
     report, figures = tmp_path / "run.json", tmp_path / "run.prom"
     answer = cli(f"--root {root} run nothing --json --report {report} --metrics-file {figures}")
     said = json.loads(answer.out)
@@ -65,7 +65,7 @@ def test_unknown_topic(root: Path, cli: Callable[..., Answer], tmp_path: Path) -
 )
 def test_invalid_configuration(
     root: Path,
-    cli: Callable[..., Answer],
+    cli: Callable[..., CliResult],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     toml: str,
@@ -110,7 +110,9 @@ def test_root_label_is_normalized(root: Path, tmp_path: Path) -> None:
     figures = tmp_path / "run.prom"
     success = f'lakelog_run_last_success_timestamp_seconds{{root="file:{root}",topic="orders"}} 5.0\n'
     figures.write_text(success)
-    made = not_begun(f"file:{root}/", "orders", Interrupted(signal.SIGTERM), clock=lambda: 9000, metrics=figures)
+    made = report_failed_start(
+        f"file:{root}/", "orders", Interrupted(signal.SIGTERM), clock=lambda: 9000, metrics=figures
+    )
     assert (made.root, made.recorded) == (f"file:{root}", True)
     assert success in figures.read_text()
 
@@ -125,7 +127,7 @@ def test_root_label_is_normalized(root: Path, tmp_path: Path) -> None:
 )
 def test_not_recorded_when_spark_is_required(place: str, why: str) -> None:
     use_settings({})
-    assert not_begun(place, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0).recorded == why
+    assert report_failed_start(place, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0).recorded == why
 
 
 def test_delta_rs_panic_is_reported(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -136,14 +138,14 @@ def test_delta_rs_panic_is_reported(root: Path, monkeypatch: pytest.MonkeyPatch)
         raise Panic("index out of bounds")
 
     monkeypatch.setattr("lakelog.native.table.append", panics)
-    told = not_begun(str(root), "orders", Interrupted(signal.SIGTERM), clock=lambda: 0).recorded
+    told = report_failed_start(str(root), "orders", Interrupted(signal.SIGTERM), clock=lambda: 0).recorded
     assert told == "NotReady: Panic: index out of bounds" and rows(root) == []
 
 
 @pytest.mark.parametrize("more", ["", "--root ./lake", "environment"])
 @pytest.mark.parametrize("job", [False, True])
 def test_invalid_configuration_keeps_metrics(
-    cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, more: str, job: bool
+    cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, more: str, job: bool
 ) -> None:
     """The series must survive, so that an alert on the time of the last success can fire."""
     lake = tmp_path / 'the "first"' / "lake"
@@ -180,26 +182,26 @@ def test_job_without_lake_reports(tmp_path: Path, capsys: pytest.CaptureFixture[
 
 
 def test_exited_holder_is_detected() -> None:
-    here = Holder.here()
+    here = LeaseHolder.here()
     assert here.machine and here.started and not here.is_gone()
-    assert Holder.of(here.to_dict()) == here
-    assert Holder(here.host, here.pid, here.machine, "1").is_gone()
-    assert Holder(here.host, 2**22 + 1, here.machine, here.started).is_gone()
-    assert not Holder("elsewhere", here.pid, "another machine", "1").is_gone()
-    assert not Holder(here.host, here.pid).is_gone()
+    assert LeaseHolder.of(here.to_dict()) == here
+    assert LeaseHolder(here.host, here.pid, here.machine, "1").is_gone()
+    assert LeaseHolder(here.host, 2**22 + 1, here.machine, here.started).is_gone()
+    assert not LeaseHolder("elsewhere", here.pid, "another machine", "1").is_gone()
+    assert not LeaseHolder(here.host, here.pid).is_gone()
 
 
 def test_hidden_process_counts_as_running(monkeypatch: pytest.MonkeyPatch) -> None:
     """As with hidepid, for processes of another user."""
-    here = Holder.here()
+    here = LeaseHolder.here()
     there, absent = os.getppid(), 2**22 + 1
-    monkeypatch.setattr(holder, "_started", lambda pid: None)
-    assert not Holder(here.host, there, here.machine, here.started).is_gone()
-    assert Holder(here.host, absent, here.machine, here.started).is_gone()
+    monkeypatch.setattr(holder, "_read_start_time", lambda pid: None)
+    assert not LeaseHolder(here.host, there, here.machine, here.started).is_gone()
+    assert LeaseHolder(here.host, absent, here.machine, here.started).is_gone()
 
 
 def test_lease_from_the_future_is_ignored() -> None:
-    elsewhere, now = Holder("elsewhere", 1, "another machine", "1"), 1_800_000_000_000
+    elsewhere, now = LeaseHolder("elsewhere", 1, "another machine", "1"), 1_800_000_000_000
     assert Lease("t", 1, "r", elsewhere, now - 1000, now + LEASE_MS - 1000).is_live(now)
     assert Lease("t", 1, "r", elsewhere, now + 60_000, now + 60_000 + LEASE_MS).is_live(now), (
         "a clock that is a minute ahead"
@@ -209,17 +211,17 @@ def test_lease_from_the_future_is_ignored() -> None:
 
 def test_expired_lease_of_running_process() -> None:
     """A step may outlast the lease when there is no heartbeat to renew it."""
-    here, now, parent = Holder.here(), 1_800_000_000_000, os.getppid()
-    beside = Holder(here.host, parent, here.machine, holder._started(parent) or "")
+    here, now, parent = LeaseHolder.here(), 1_800_000_000_000, os.getppid()
+    beside = LeaseHolder(here.host, parent, here.machine, holder._read_start_time(parent) or "")
 
-    def is_live(held_by: Holder, over: int) -> bool:
+    def is_live(held_by: LeaseHolder, over: int) -> bool:
         return Lease("t", 1, "r", held_by, now - LEASE_MS - over, now - over).is_live(now)
 
     assert is_live(beside, 60_000) and not is_live(beside, 86_400_000), (
         "a process that has hung for a day no longer blocks others"
     )
-    assert not is_live(Holder("elsewhere", parent, "another machine", beside.started), 60_000)
-    assert not is_live(Holder(here.host, parent, here.machine, "1"), 60_000)
+    assert not is_live(LeaseHolder("elsewhere", parent, "another machine", beside.started), 60_000)
+    assert not is_live(LeaseHolder(here.host, parent, here.machine, "1"), 60_000)
     assert not is_live(here, 60_000), "the current process being alive does not mean that its earlier run is"
 
 

@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 from lakelog import Lake
-from lakelog.running.lease import LEASE_MS, THERE_MS
+from lakelog.running.lease import HUNG_AFTER_MS, LEASE_MS
 from lakelog.running.run import run
 from lakelog.sources import directory
 from lakelog.sources.configured import DirectorySource
-from tests.races.processes import REPOSITORY, environment, kill
+from tests.races.processes import REPOSITORY, build_environment, kill
 from tests.running.test_run import rows
 from tests.sources.test_sources import keys, write
 
@@ -24,7 +24,7 @@ from tests.sources.test_sources import keys, write
 KILLED = """
 import os, signal
 from lakelog.sources import directory
-directory._batch = lambda *given: os.kill(os.getpid(), signal.SIGKILL)
+directory._build_batch_result = lambda *given: os.kill(os.getpid(), signal.SIGKILL)
 """
 TERMINATED = """
 import os, signal, threading, time
@@ -60,7 +60,7 @@ def start(what: str, entry: str, *arguments: str) -> subprocess.Popen[str]:
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-        env=environment(),
+        env=build_environment(),
         cwd=REPOSITORY,
         start_new_session=True,
     )
@@ -147,7 +147,7 @@ def test_concurrent_runs(lake: Lake, place: dict[str, Any], monkeypatch: pytest.
             assert line, "it ended before"
         refused = run(now, "orders", [DirectorySource(str(place["in"]))])
         assert (refused.exit_code, refused.error["pid"]) == (75, other.pid)  # type: ignore[index]
-        later = Lake(lake.spark, lake.root, clock=lambda: now.clock() + LEASE_MS + THERE_MS + 60_000)
+        later = Lake(lake.spark, lake.root, clock=lambda: now.clock() + LEASE_MS + HUNG_AFTER_MS + 60_000)
         other.stdin.write("go\n")
         other.stdin.flush()
         mine = run(later, "orders", [DirectorySource(str(place["in"]))])

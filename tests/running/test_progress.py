@@ -19,8 +19,8 @@ from tests.sources.test_sources import write
 
 APPENDING = """
 import time
-from lakelog.terminal.progress import watching
-with watching("orders: appending", None, of="files") as tell:
+from lakelog.terminal.progress import show_progress
+with show_progress("orders: appending", None, of="files") as tell:
     for done in range(1, 4):
         tell(done, 3)
         time.sleep(0.3)
@@ -110,9 +110,9 @@ def test_run_survives_closed_pipe() -> None:
     code = """
 import sys
 from types import SimpleNamespace
-from lakelog.cli.running import _watcher
+from lakelog.cli.running import _create_watcher
 from lakelog.running_results import Step
-watcher = _watcher(SimpleNamespace(json=False), None, "orders", quiet=False)
+watcher = _create_watcher(SimpleNamespace(json=False), None, "orders", quiet=False)
 sys.stdin.readline()
 for step in ("append", "merge"):
     watcher.after(Step(step, "nothing", 0.1))

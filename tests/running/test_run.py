@@ -39,7 +39,7 @@ def rows(lake: Lake) -> list[dict[str, Any]]:
     """Return a lake's run rows, without the lease rows in the same table."""
     return [
         row.asDict()
-        for row in tables.read(lake.spark, runs.table_of(lake.root))
+        for row in tables.read(lake.spark, runs.get_runs_table(lake.root))
         .filter("verb = 'run'")
         .orderBy("started_at")
         .collect()
@@ -156,11 +156,11 @@ def test_audit_error_names_blocking_rules(
         Finding("small", "expect_rows_to_satisfy", "warning", "failed", "", "2 of 2 break it"),
     ]
     said = Verdict(
-        "f" * 32, "orders", "table", judgement.outcome(found), found, "d" * 64, datetime.datetime(2026, 5, 6), 7
+        "f" * 32, "orders", "table", judgement.decide_outcome(found), found, "d" * 64, datetime.datetime(2026, 5, 6), 7
     )
-    monkeypatch.setattr(steps.folder, "gating", lambda log, door: door)
+    monkeypatch.setattr(steps.folder, "load_gate_suite", lambda log, door: door)
     topic: Any = SimpleNamespace(name="orders", log=None, check=lambda: said)
-    made = steps.check(steps.Work(topic, []), lambda done, of: None)
+    made = steps.check(steps.RunContext(topic, []), lambda done, of: None)
     assert made.error is not None
     assert (made.outcome, made.error.name, made.error.exit_code) == ("failed", name, 3)
     assert (made.error.details["rules"], made.error.details["run"]) == (rules, said.run)
@@ -173,7 +173,7 @@ def test_recording_failure_keeps_outcome(lake: Lake, monkeypatch: pytest.MonkeyP
     def broken(*given: object) -> None:
         raise OSError("disk full")
 
-    monkeypatch.setattr(runs, "_by_spark", broken)
+    monkeypatch.setattr(runs, "_append_with_spark", broken)
     monkeypatch.setattr(report_files, "write", broken)
     made = run(lake, "orders", report=tmp_path / "r.json")
     assert (made.outcome, made.exit_code, made.recorded) == ("done", 0, "OSError: disk full")
@@ -216,7 +216,7 @@ def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyP
         lake.create_topic(name, key="STRING", value="STRING")
     within: list[Run] = []
 
-    def merge(work: Any, tell: Any) -> steps.Outcome:
+    def merge(work: Any, tell: Any) -> steps.StepResult:
         within.append(run(lake, work.topic.name))
         within.append(run(lake, work.topic.name, wait_ms=1))
         clock.tick(20 * 60_000)
@@ -233,8 +233,8 @@ def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyP
         assert (said["since"], said["until"]) == ("2023-11-14T22:13:20+00:00", "2023-11-14T22:43:20+00:00")
     assert "with wait_ms=600_000." in within[0].error["message"] and "wait_ms" not in within[1].error["message"]
     # The lease was renewed after twenty minutes.
-    table = lease.table_of(lake.root)
-    assert lease.newest(lake.spark, table, "orders").until == clock.now + lease.LEASE_MS  # type: ignore[union-attr]
+    table = lease.get_lease_table(lake.root)
+    assert lease.read_latest(lake.spark, table, "orders").until == clock.now + lease.LEASE_MS  # type: ignore[union-attr]
     assert (run(lake, "other").lease, run(lake, "orders").lease) == (1, 2)
 
     # An unreleased lease ends when it expires, or at once if its local process has exited.
@@ -242,14 +242,14 @@ def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyP
     assert run(lake, "orders").exit_code == 75
     clock.tick(lease.LEASE_MS)
     assert run(lake, "orders").lease == 4
-    here = lease.Holder.here()
+    here = lease.LeaseHolder.here()
     monkeypatch.setattr(
-        lease.Holder, "here", classmethod(lambda kind: kind(here.host, here.pid, here.machine, "another start"))
+        lease.LeaseHolder, "here", classmethod(lambda kind: kind(here.host, here.pid, here.machine, "another start"))
     )
     lost = lease.acquire(lake, "orders", "killed")
     monkeypatch.undo()
     with pytest.raises(Conflict) as elsewhere:
-        monkeypatch.setattr("lakelog.running.holder._machine", lambda: "another machine")
+        monkeypatch.setattr("lakelog.running.holder._read_machine_id", lambda: "another machine")
         lease.acquire(lake, "orders", "mine")
     assert elsewhere.value.details["host"] == here.host
     monkeypatch.undo()
@@ -259,16 +259,16 @@ def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyP
     mine = lease.acquire(lake, "other", "long")
     clock.tick(lease.LEASE_MS // 2)
     monkeypatch.setattr(tables, "append", conflict)
-    assert lease.prolonged(lake, mine) == mine
+    assert lease.renew_if_due(lake, mine) == mine
     monkeypatch.undo()
-    assert lease.prolonged(lake, mine).until == clock.now + lease.LEASE_MS
+    assert lease.renew_if_due(lake, mine).until == clock.now + lease.LEASE_MS
 
     # A run stops when another has taken over its expired lease.
     mine = lease.acquire(lake, "orders", "slow")
     clock.tick(lease.LEASE_MS + 1)
     assert run(lake, "orders").lease == 8
     with pytest.raises(Conflict) as taken_over:
-        lease.prolonged(lake, mine)
+        lease.renew_if_due(lake, mine)
     assert (taken_over.value.name, taken_over.value.details["lease"]) == ("LEASE_LOST", 8)
 
 
@@ -307,7 +307,7 @@ def test_snapshot_and_clean_failures(lake: Lake, clock: Clock, monkeypatch: pyte
     clock.tick(DAY // 2)
     topic.append([{"key": "b", "value": "1"}])
     assert topic.merge().snapshot is None
-    assert take.overdue(topic.log, now=clock.now + 2 * DAY) is None
+    assert take.take_missed_snapshot(topic.log, now=clock.now + 2 * DAY) is None
 
 
 def test_signal_after_last_step_is_ignored(lake: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -318,7 +318,7 @@ def test_signal_after_last_step_is_ignored(lake: Lake, monkeypatch: pytest.Monke
     from lakelog.running.interrupt import Signals
 
     lake.create_topic("orders", key="STRING", value="STRING")
-    signals, place, found = Signals(), running.place, []
+    signals, place, found = Signals(), running.read_topic_state, []
 
     def terminated(*given: Any) -> dict[str, Any]:
         if found:
@@ -326,7 +326,7 @@ def test_signal_after_last_step_is_ignored(lake: Lake, monkeypatch: pytest.Monke
         found.append(True)
         return place(*given)
 
-    monkeypatch.setattr(running, "place", terminated)
+    monkeypatch.setattr(running, "read_topic_state", terminated)
     made: list[Run] = []
     with signals.handle_signals():
         made.append(run(lake, "orders", signals=signals, report=tmp_path / "r.json"))

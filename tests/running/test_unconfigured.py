@@ -18,7 +18,7 @@ from lakelog.running import steps
 from lakelog.sources import unconfigured
 from lakelog.sources.configured import Lookup
 from lakelog.terminal.settings import load
-from tests.conftest import Answer
+from tests.conftest import CliResult
 from tests.sources.test_sources import write
 
 
@@ -53,13 +53,13 @@ def test_lookup_explains_missing_configuration(tmp_path: Path, monkeypatch: pyte
 
 
 def test_error_lists_earlier_sources() -> None:
-    unconfigured.refuse("orders", [], "No lakelog.toml was found in /x or above.")
+    unconfigured.require_no_earlier_sources("orders", [], "No lakelog.toml was found in /x or above.")
     taken = ["directory /in", "kafka a", "kafka b", "kafka c"]
     with pytest.raises(
         InvalidConfig,
         match=r"directory /in, kafka a, kafka b and 1 more\. No lakelog\.toml was found in /x or above\. ",
     ) as refused:
-        unconfigured.refuse("orders", taken, "No lakelog.toml was found in /x or above.")
+        unconfigured.require_no_earlier_sources("orders", taken, "No lakelog.toml was found in /x or above.")
     assert refused.value.details["taken"] == taken
 
 
@@ -76,12 +76,12 @@ def test_append_step_checks_earlier_sources(
     monkeypatch: pytest.MonkeyPatch, known: list[str], mirror: str | None, named: str | None
 ) -> None:
     tail = SimpleNamespace(state=SimpleNamespace(mirror=mirror))
-    monkeypatch.setattr(unconfigured, "log_end", lambda log: SimpleNamespace(tails={0: tail}))
-    monkeypatch.setattr(ledger, "sources", lambda log: known)
+    monkeypatch.setattr(unconfigured, "read_log_end", lambda log: SimpleNamespace(tails={0: tail}))
+    monkeypatch.setattr(ledger, "list_sources", lambda log: known)
     topic: Any = SimpleNamespace(name="orders", log=None)
 
     def append(lookup: Lookup) -> str:
-        return steps.append(steps.Work(topic, (), lookup), lambda done, total: None).outcome
+        return steps.append(steps.RunContext(topic, (), lookup), lambda done, total: None).outcome
 
     assert append(Lookup("/etc/lakelog.toml")) == "skipped"
     missed = Lookup(None, "No lakelog.toml was found in /x or above.")
@@ -95,7 +95,7 @@ def test_append_step_checks_earlier_sources(
 @pytest.mark.long
 def test_run_fails_when_sources_disappear(
     lake: Lake,
-    cli: Callable[..., Answer],
+    cli: Callable[..., CliResult],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],

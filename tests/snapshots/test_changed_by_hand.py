@@ -10,8 +10,8 @@ import pytest
 from lakelog.delta import tables
 from lakelog.errors import Damaged, FencedEpoch, NotFound
 from lakelog.operations import erase
-from tests.snapshots.test_snapshots import DAY, live, put, topic
-from tests.tables import versions
+from tests.snapshots.test_snapshots import DAY, append_records, create_topic, read_live
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -21,42 +21,42 @@ if TYPE_CHECKING:
 @pytest.mark.soak
 def test_silver_rewound_below_log_start_is_damaged(lake: Lake) -> None:
     """A merge cannot catch up, because the records merged since were truncated from the log."""
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     early = orders.merge().version
-    put(orders, b="1", c="1")
+    append_records(orders, b="1", c="1")
     orders.merge()
     orders.snapshot("s")
     orders.truncate("s")
-    put(orders, d="1")
+    append_records(orders, d="1")
     lake.spark.sql(f"RESTORE TABLE {orders.silver.sql()} TO VERSION AS OF {early}").collect()
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     with pytest.raises(
         Damaged,
         match=r"rolled back to offset 1 of partition 0, but the log starts at offset 3.*Restore the topic",
     ):
         orders.merge()
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
     orders.restore("s", log="keep")
     orders.merge()
-    assert live(orders) == {"a": "1", "b": "1", "c": "1", "d": "1"}
+    assert read_live(orders) == {"a": "1", "b": "1", "c": "1", "d": "1"}
 
 
 @pytest.mark.long
 def test_lost_snapshot_is_not_confused_with_reused_version(lake: Lake) -> None:
     """A recreated latest table restarts at version 0, so the snapshot's version holds different data."""
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     orders.snapshot("good", keep="90 days")
-    put(orders, b="1")
+    append_records(orders, b="1")
     orders.merge()
     assert orders.silver.path is not None
     shutil.rmtree(orders.silver.path)
     orders.merge(rebuild=True)
     for key in ("c", "d"):
-        put(orders, **{key: "1"})
+        append_records(orders, **{key: "1"})
         orders.merge()
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     shown = lambda: lake.sql("SELECT * FROM t", at="good").collect()  # noqa: E731
     for call in (
         lambda: orders.latest("good").collect(),
@@ -67,10 +67,10 @@ def test_lost_snapshot_is_not_confused_with_reused_version(lake: Lake) -> None:
         with pytest.raises(NotFound, match="the snapshot good is lost") as error:
             call()
         assert error.value.name == "SNAPSHOT_NOT_FOUND"
-    assert (versions(lake.root, "t"), len(live(orders))) == (before, 4)
+    assert (read_versions(lake.root, "t"), len(read_live(orders))) == (before, 4)
     assert orders.maintain().promoted == []
     assert orders.erase("d").removed["log"] == 1, "a lost snapshot does not block an erasure"
-    assert len(live(orders)) == 3
+    assert len(read_live(orders)) == 3
     orders.delete_snapshot("good")
     assert orders.snapshot("good").created
 
@@ -78,12 +78,12 @@ def test_lost_snapshot_is_not_confused_with_reused_version(lake: Lake) -> None:
 @pytest.mark.soak
 def test_recreated_silver_gives_new_snapshot(lake: Lake) -> None:
     """The rebuild count is lost with the table, and the new generation must not repeat an old one."""
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     orders.merge()
     orders.merge(rebuild=True)
     for key in ("b", "c"):
-        put(orders, **{key: "1"})
+        append_records(orders, **{key: "1"})
         orders.merge()
     old = orders.snapshot("s", keep="90 days")
     assert orders.silver.path is not None
@@ -91,7 +91,7 @@ def test_recreated_silver_gives_new_snapshot(lake: Lake) -> None:
     orders.merge(rebuild=True)
     new = orders.snapshot("s")
     assert (new.created, new.id, new.kept_until) == (True, old.id, old.kept_until) and new.version != old.version
-    assert live(orders, "s") == {"a": "1", "b": "1", "c": "1"}
+    assert read_live(orders, "s") == {"a": "1", "b": "1", "c": "1"}
     assert not orders.snapshot().created
     assert len(orders.snapshots()) == 1
 
@@ -100,19 +100,19 @@ def test_recreated_silver_gives_new_snapshot(lake: Lake) -> None:
 @pytest.mark.parametrize("how", ["repair", "restore"])
 def test_epoch_is_never_reused(lake: Lake, how: str) -> None:
     """A manual RESTORE removes an epoch that a reader and a writer have already seen."""
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     orders.snapshot("s")
-    put(orders, b="old", c="old")
+    append_records(orders, b="old", c="old")
     orders.merge()
     orders.snapshot("later")
-    version = int(tables.history(lake.spark, orders.bronze, 1)[0]["version"])
+    version = int(tables.read_history(lake.spark, orders.bronze, 1)[0]["version"])
     assert orders.restore("s").epoch == 1
-    put(orders, x="of epoch 1")
+    append_records(orders, x="of epoch 1")
     there = orders.position()
     lake.spark.sql(f"RESTORE TABLE {orders.bronze.sql()} TO VERSION AS OF {version}").collect()
     assert (orders.repair() if how == "repair" else orders.restore("later")).epoch == 2
-    put(orders, y="of epoch 2")
+    append_records(orders, y="of epoch 2")
     assert orders.validate(there).answer == "SNAPSHOT", "offset 1 now holds a different record"
     with pytest.raises(FencedEpoch):
         orders.append([{"key": "z", "value": "1"}], epoch=1)
@@ -124,12 +124,12 @@ def test_erase_does_not_hide_manual_restore(
     lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch, when: str
 ) -> None:
     """The tombstone of k has expired, so an older latest table would show k forever."""
-    orders = topic(lake, min_cleanable_dirty_ratio="0", delete_retention_ms=str(DAY))
-    put(orders, k="old", a="1")
+    orders = create_topic(lake, min_cleanable_dirty_ratio="0", delete_retention_ms=str(DAY))
+    append_records(orders, k="old", a="1")
     early = orders.merge().version
-    put(orders, k=None)
+    append_records(orders, k=None)
     orders.roll()
-    put(orders, b="1")
+    append_records(orders, b="1")
     orders.merge()
     orders.clean(force=True)
     clock.tick(2 * DAY)
@@ -141,16 +141,16 @@ def test_erase_does_not_hide_manual_restore(
 
     if when == "before":
         brought_back()
-        before = versions(lake.root, "t")
+        before = read_versions(lake.root, "t")
         with pytest.raises(Damaged, match="has all deletes only from offset"):
             orders.erase("a")
-        assert versions(lake.root, "t") == before
+        assert read_versions(lake.root, "t") == before
     else:
-        snapshots = erase._snapshots
-        monkeypatch.setattr(erase, "_snapshots", lambda *more: (snapshots(*more), brought_back()))
+        snapshots = erase._erase_from_snapshots
+        monkeypatch.setattr(erase, "_erase_from_snapshots", lambda *more: (snapshots(*more), brought_back()))
         orders.erase("a")
     with pytest.raises(Damaged, match="has all deletes only from offset"):
         orders.merge()
     orders.restore(kept.name)
     orders.merge()
-    assert live(orders) == {"b": "1"} | ({"a": "1"} if when == "before" else {})
+    assert read_live(orders) == {"b": "1"} | ({"a": "1"} if when == "before" else {})

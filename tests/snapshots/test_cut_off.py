@@ -15,7 +15,7 @@ import pytest
 
 from lakelog import Lake
 from lakelog.delta import statement
-from lakelog.delta.lock import held
+from lakelog.delta.lock import table_lock
 from lakelog.snapshots import maintain
 from tests.conftest import NOON
 from tests.races.operations import OPERATIONS
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 NAMES = ("snapshot", "truncate", "keep", "maintain", "aside", "aside_without_token", "requeue")
 
 
-class CutOff(BaseException):
+class SimulatedCrash(BaseException):
     """Simulates a crash."""
 
 
@@ -43,22 +43,22 @@ def run(lake: Lake, name: str, stop: int | None, patch: pytest.MonkeyPatch) -> i
         if not inside:
             steps += 1
             if steps == stop:
-                raise CutOff
+                raise SimulatedCrash
         inside += 1
         try:
-            with held(*args, **kwargs):
+            with table_lock(*args, **kwargs):
                 yield
         finally:
             inside -= 1
 
-    with patch.context() as patched, contextlib.suppress(CutOff):
-        patched.setattr(statement, "held", stepped)
-        patched.setattr(maintain, "held", stepped)
+    with patch.context() as patched, contextlib.suppress(SimulatedCrash):
+        patched.setattr(statement, "table_lock", stepped)
+        patched.setattr(maintain, "table_lock", stepped)
         OPERATIONS[name].call(lake)
     return steps
 
 
-def template(spark: SparkSession, folder: Path, name: str) -> Path:
+def create_template(spark: SparkSession, folder: Path, name: str) -> Path:
     """Create the lake that an operation starts from."""
     made = Lake(spark, str(folder / "template"), clock=lambda: NOON)
     if OPERATIONS[name].template == "named":
@@ -76,7 +76,7 @@ def template(spark: SparkSession, folder: Path, name: str) -> Path:
     return folder / "template"
 
 
-def gone_on(
+def interrupt_and_recover(
     spark: SparkSession, folder: Path, name: str, step: int, other_first: bool, patch: pytest.MonkeyPatch
 ) -> str | None:
     """Interrupt an operation, recover with the same call or another write, and return any failure."""
@@ -95,9 +95,9 @@ def test_next_append_finishes_interrupted_restore(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The log has been truncated, but the latest table has not been restored yet."""
-    template(spark, tmp_path, "truncate")
+    create_template(spark, tmp_path, "truncate")
     # Steps 1 to 4: write the intent, create the quarantine, fill it, truncate bronze.
-    assert gone_on(spark, tmp_path, "truncate", 5, True, monkeypatch) is None
+    assert interrupt_and_recover(spark, tmp_path, "truncate", 5, True, monkeypatch) is None
 
 
 # In the long suite real processes are killed at the same steps (tests/races), in half the time.
@@ -106,10 +106,12 @@ def test_next_append_finishes_interrupted_restore(
 def test_recovery_at_every_step(
     name: str, spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    folder = template(spark, tmp_path, name)
+    folder = create_template(spark, tmp_path, name)
     traced = shutil.copytree(folder, tmp_path / "traced")
     steps = run(Lake(spark, str(traced), clock=lambda: NOON), name, None, monkeypatch)
     least = {"snapshot": 3, "truncate": 7, "keep": 4, "maintain": 6, "aside": 4, "aside_without_token": 4, "requeue": 4}
     assert steps >= least[name]
-    wrong = [gone_on(spark, tmp_path, name, step, step % 2 == 0, monkeypatch) for step in range(1, steps + 1)]
+    wrong = [
+        interrupt_and_recover(spark, tmp_path, name, step, step % 2 == 0, monkeypatch) for step in range(1, steps + 1)
+    ]
     assert [one for one in wrong if one] == []

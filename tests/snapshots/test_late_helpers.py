@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog.delta import tables
-from lakelog.latest.progress import progress
+from lakelog.latest.progress import read_progress
 from lakelog.snapshots import restore
-from tests.interleaving import late
-from tests.snapshots.test_snapshots import live, put, topic
+from tests.interleaving import run_before_first_call
+from tests.snapshots.test_snapshots import append_records, create_topic, read_live
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -18,59 +18,61 @@ if TYPE_CHECKING:
 
 @pytest.mark.soak
 def test_later_appends_are_not_quarantined(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     orders.snapshot("s")
-    put(orders, b="1")
-    late(monkeypatch, restore.quarantine, "put", lambda: put(lake.topic("t"), x="1"))
+    append_records(orders, b="1")
+    run_before_first_call(
+        monkeypatch, restore.quarantine, "add_truncated", lambda: append_records(lake.topic("t"), x="1")
+    )
     orders.restore("s")
     rows = tables.read(lake.spark, orders.log.quarantine).collect()
     assert [(row["key"], row["epoch"]) for row in rows] == [("b", 0)], "x is in the log; a requeue would duplicate it"
     orders.merge()
-    assert live(orders) == {"a": "1", "x": "1"}
+    assert read_live(orders) == {"a": "1", "x": "1"}
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("kept", ["as a version", "as a copy"])
 def test_later_merges_are_not_reverted(lake: Lake, monkeypatch: pytest.MonkeyPatch, kept: str) -> None:
-    orders = topic(lake, **{"snapshot.retention.ms": 1 if kept == "as a copy" else 86_400_000})
-    put(orders, a="1")
+    orders = create_topic(lake, **{"snapshot.retention.ms": 1 if kept == "as a copy" else 86_400_000})
+    append_records(orders, a="1")
     orders.snapshot("s", keep="90 days")
     if kept == "as a copy":
         assert orders.maintain().promoted == ["s"]
-    put(orders, b="1")
+    append_records(orders, b="1")
     orders.merge()
 
     def goes_on() -> None:
         other = lake.topic("t")
-        put(other, x="1")
+        append_records(other, x="1")
         other.merge()
         other.snapshot("s2", keep="90 days")
         other.delete_snapshot("s")
         other.truncate("s2")
 
-    late(monkeypatch, restore, "_overwrite", goes_on)
+    run_before_first_call(monkeypatch, restore, "_overwrite", goes_on)
     orders.restore("s")
-    assert live(orders) == {"a": "1", "x": "1"}
-    assert not progress(orders.log).by_hand, "the rollback must not look like a manual RESTORE"
-    put(orders, y="1")
+    assert read_live(orders) == {"a": "1", "x": "1"}
+    assert not read_progress(orders.log).by_hand, "the rollback must not look like a manual RESTORE"
+    append_records(orders, y="1")
     orders.merge()
-    assert (live(orders), orders.verify().problems) == ({"a": "1", "x": "1", "y": "1"}, [])
+    assert (read_live(orders), orders.verify().problems) == ({"a": "1", "x": "1", "y": "1"}, [])
 
 
 @pytest.mark.soak
 def test_merge_during_pending_restore_is_reverted(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """A merge that started before the intent must not be part of the restored state."""
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     orders.snapshot("s")
-    put(orders, b="1")
+    append_records(orders, b="1")
     version = orders.merge().version
 
     def merge_again() -> None:
         lake.spark.sql(f"UPDATE {orders.silver.sql()} SET value = '2' WHERE key = 'a'").collect()
 
-    late(monkeypatch, restore, "_overwrite", merge_again)
+    run_before_first_call(monkeypatch, restore, "_overwrite", merge_again)
     orders.restore("s")
-    assert version is not None and int(tables.history(lake.spark, orders.silver, 1)[0]["version"]) > version
-    assert (live(orders), orders.status().epoch) == ({"a": "1"}, 1)
+    assert version is not None and int(tables.read_history(lake.spark, orders.silver, 1)[0]["version"]) > version
+    assert (read_live(orders), orders.status().epoch) == ({"a": "1"}, 1)

@@ -12,10 +12,10 @@ import pytest
 from deltalake import DeltaTable, write_deltalake
 
 from lakelog.snapshots import maintain, registry
-from lakelog.snapshots.maintain import MANY_FILES
-from tests.interleaving import late
-from tests.snapshots.test_snapshots import live, put, topic
-from tests.tables import with_times_of_96_bits
+from lakelog.snapshots.maintain import MIN_FILES_TO_COMPACT
+from tests.interleaving import run_before_first_call
+from tests.snapshots.test_snapshots import append_records, create_topic, read_live
+from tests.tables import find_int96_files
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -25,9 +25,9 @@ RUNS = 40
 
 @pytest.mark.long
 def test_maintain_compacts_runs_table(lake: Lake) -> None:
-    assert RUNS > MANY_FILES
-    orders = topic(lake)
-    put(orders, a="1")
+    assert RUNS > MIN_FILES_TO_COMPACT
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     orders.snapshot("kept", keep="90 days")
     path = f"{lake.root}/_lakelog/runs"
     for night in range(RUNS):
@@ -55,12 +55,12 @@ def test_maintain_compacts_runs_table(lake: Lake) -> None:
     assert len(DeltaTable(path).file_uris()) == 1
     assert sorted(DeltaTable(path).to_pyarrow_table().to_pylist(), key=str) == before
     assert len(list(Path(path).glob("*.parquet"))) > RUNS, "old files stay for their retention"
-    assert with_times_of_96_bits(Path(lake.root)) == []
+    assert find_int96_files(Path(lake.root)) == []
 
     assert lake.topics() == ["t"], "the table's properties list the topics"
     assert "_lakelog/runs" not in orders.maintain().files
     assert [snapshot.name for snapshot in orders.snapshots()] == ["kept"]
-    put(orders, a="2")
+    append_records(orders, a="2")
     orders.merge()
     assert orders.verify().problems == []
 
@@ -68,26 +68,30 @@ def test_maintain_compacts_runs_table(lake: Lake) -> None:
 @pytest.mark.long
 def test_copy_survives_concurrent_cleanup(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """Another process drops unused copies while a new copy is being registered, in either order."""
-    orders = topic(lake, **{"snapshot.retention.ms": 1})
-    put(orders, a="1")
+    orders = create_topic(lake, **{"snapshot.retention.ms": 1})
+    append_records(orders, a="1")
     orders.snapshot("kept", keep="90 days")
-    put(orders, a="2")
+    append_records(orders, a="2")
     orders.merge()
     removed: list[str] = []
     with monkeypatch.context() as patch:
-        late(patch, registry, "copied", lambda: removed.extend(maintain.drop_unneeded(orders.log)))
+        run_before_first_call(
+            patch, registry, "register_copy", lambda: removed.extend(maintain.drop_unused_copies(orders.log))
+        )
         assert orders.maintain().promoted == ["kept"]
     assert len(removed) == 1, "the copy existed but was not registered yet"
-    assert (live(orders, "kept"), orders.describe_snapshot("kept").form) == ({"a": "1"}, "table")
+    assert (read_live(orders, "kept"), orders.describe_snapshot("kept").form) == ({"a": "1"}, "table")
 
-    put(orders, b="1")
+    append_records(orders, b="1")
     orders.snapshot("second", keep="90 days")
     # Leave an unregistered copy, and register it after the cleanup has read the registry.
     with monkeypatch.context() as patch:
-        patch.setattr(registry, "copied", lambda *args: False)
+        patch.setattr(registry, "register_copy", lambda *args: False)
         assert maintain.promote(orders.log, now=0) == []
     promoted: list[str] = []
     with monkeypatch.context() as patch:
-        late(patch, maintain, "drop_copy", lambda: promoted.extend(maintain.promote(orders.log, now=0)))
-        assert maintain.drop_unneeded(orders.log) == []
-    assert (promoted, live(orders, "second")) == (["second"], {"a": "2", "b": "1"})
+        run_before_first_call(
+            patch, maintain, "drop_copy", lambda: promoted.extend(maintain.promote(orders.log, now=0))
+        )
+        assert maintain.drop_unused_copies(orders.log) == []
+    assert (promoted, read_live(orders, "second")) == (["second"], {"a": "2", "b": "1"})

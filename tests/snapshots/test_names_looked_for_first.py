@@ -7,57 +7,57 @@ import pytest
 from lakelog import Lake
 from lakelog.errors import Refused
 from lakelog.snapshots import registry
-from tests.interleaving import late
-from tests.snapshots.test_snapshots import put, topic
-from tests.tables import versions
+from tests.interleaving import run_before_first_call
+from tests.snapshots.test_snapshots import append_records, create_topic
+from tests.tables import read_versions
 
 
 def test_name_is_checked_against_recreated_topic(lake: Lake) -> None:
     """The handle was opened on an earlier topic with the same name."""
-    old = topic(lake)
-    put(old, a="1")
+    old = create_topic(lake)
+    append_records(old, a="1")
     lake.delete_topic("t")
     orders = lake.create_topic("t", key="STRING", value="STRING")
-    put(orders, a="2")
+    append_records(orders, a="2")
     assert orders.snapshot("n").id == "0@1"
-    put(orders, a="3")
-    before = versions(lake.root, "t")
+    append_records(orders, a="3")
+    before = read_versions(lake.root, "t")
     with pytest.raises(Refused, match=r"the name n is taken by the snapshot 0@1 ") as taken:
         old.snapshot("n")
     assert (taken.value.expected, taken.value.actual) == ("0@2", "0@1")
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
 
 
 def test_same_offsets_in_another_epoch_conflict(lake: Lake) -> None:
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     orders.snapshot("one")
-    put(orders, a="2")
+    append_records(orders, a="2")
     orders.snapshot("two")
     orders.restore("one")
     for value, ids in ((None, ("0@1,0", "0@2,0")), ("3", ("1@2,0", "0@2,0"))):
         if value is not None:
-            put(orders, a=value)
-        before = versions(lake.root, "t")
+            append_records(orders, a=value)
+        before = read_versions(lake.root, "t")
         with pytest.raises(Refused) as taken:
             orders.snapshot("two")
         assert (taken.value.expected, taken.value.actual) == ids
-        assert versions(lake.root, "t") == before
+        assert read_versions(lake.root, "t") == before
         # The id in the error is the real one, even though the empty partition was never merged.
         assert [orders.snapshot(f"free{value}").id for _ in range(2)] == [ids[0]] * 2
 
 
 def test_concurrent_snapshot_of_same_state_is_returned(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """Between two reads, another process appends, merges and gives the same name to the requested state."""
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     orders.merge()
 
     def another() -> None:
         mine = lake.topic("t")
-        put(mine, a="2")
+        append_records(mine, a="2")
         assert mine.snapshot("raced").id == "0@2,0"
 
-    late(monkeypatch, registry, "entries", another)
+    run_before_first_call(monkeypatch, registry, "read_entries", another)
     found = orders.snapshot("raced")
     assert (found.id, found.created) == ("0@2,0", False)

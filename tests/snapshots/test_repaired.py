@@ -11,12 +11,12 @@ import pytest
 
 from lakelog.delta import tables
 from lakelog.errors import Damaged, LogIncomplete, NotFound
-from lakelog.log.notes import noted
+from lakelog.log.notes import get_metadata
 from lakelog.snapshots import restore
 from tests.conftest import NOON
-from tests.snapshots.test_snapshots import DAY, live, put, topic
-from tests.tables import versions
-from tests.templates import made_once
+from tests.snapshots.test_snapshots import DAY, append_records, create_topic, read_live
+from tests.tables import read_versions
+from tests.templates import cache_lake
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 LATE = [{"key": "k", "value": "late", "timestamp": NOON - 500, "partition": 0}]
 
 
-@made_once
-def without_tombstone(lake: Lake, name: str = "t") -> Topic:
+@cache_lake
+def create_with_expired_tombstone(lake: Lake, name: str = "t") -> Topic:
     """Create a topic in which the tombstone of k has expired and silver retains only its version."""
     config = {"compaction.strategy": "timestamp", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": str(DAY)}
     orders = lake.create_topic(name, key="STRING", value="STRING", config=config)
@@ -41,31 +41,31 @@ def without_tombstone(lake: Lake, name: str = "t") -> Topic:
     return orders
 
 
-def back(orders: Topic, version: int) -> None:
+def restore_bronze(orders: Topic, version: int) -> None:
     """RESTORE bronze, bypassing lakelog."""
     orders.spark.sql(f"RESTORE TABLE {orders.bronze.sql()} TO VERSION AS OF {version}").collect()
 
 
-def version_of(orders: Topic) -> int:
-    return int(tables.history(orders.spark, orders.bronze, 1)[0]["version"])
+def read_version(orders: Topic) -> int:
+    return int(tables.read_history(orders.spark, orders.bronze, 1)[0]["version"])
 
 
-def intent_of(orders: Topic, kind: str = "intent") -> int:
+def find_intent_version(orders: Topic, kind: str = "intent") -> int:
     """Return the version of the newest commit that started an operation."""
     return next(
         int(row["version"])
-        for row in tables.history(orders.spark, orders.bronze, 1000)
-        if noted(row).get("lakelog") == kind
+        for row in tables.read_history(orders.spark, orders.bronze, 1000)
+        if get_metadata(row).get("lakelog") == kind
     )
 
 
-@made_once
-def truncated(lake: Lake) -> Topic:
+@cache_lake
+def create_truncated_topic(lake: Lake) -> Topic:
     """Create a topic truncated to snapshot s (offset 2 of partition 0), with one later record."""
-    orders = topic(lake)
-    put(orders, a="1", b="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1", b="1")
     orders.snapshot("s")
-    put(orders, c="1")
+    append_records(orders, c="1")
     orders.truncate("s")
     orders.merge()
     return orders
@@ -74,15 +74,15 @@ def truncated(lake: Lake) -> Topic:
 @pytest.mark.long
 def test_repair_of_cleaned_log_keeps_keys_deleted(lake: Lake, clock: Clock) -> None:
     """The key and its tombstone are gone from the log, so only silver's version can reject a late record."""
-    orders = without_tombstone(lake)
-    version = version_of(orders)
-    put(orders, x="1")
-    back(orders, version)
+    orders = create_with_expired_tombstone(lake)
+    version = read_version(orders)
+    append_records(orders, x="1")
+    restore_bronze(orders, version)
     repaired = orders.repair()
     assert (repaired.ends, repaired.done[-1]) == ({0: 4}, "the latest table was rebuilt")
     orders.append(LATE)
     assert orders.merge().late_after_delete == 1
-    assert (live(orders), orders.verify().problems) == ({"a": "old", "b": "1"}, [])
+    assert (read_live(orders), orders.verify().problems) == ({"a": "old", "b": "1"}, [])
 
 
 @pytest.mark.soak
@@ -97,93 +97,93 @@ def test_repair_of_empty_log_keeps_keys_deleted(lake: Lake, clock: Clock) -> Non
     orders.clean(force=True)
     clock.tick(2 * DAY)
     assert orders.clean(force=True).expired == 1
-    version = version_of(orders)
-    put(orders, x="1")
-    back(orders, version)
+    version = read_version(orders)
+    append_records(orders, x="1")
+    restore_bronze(orders, version)
     assert orders.repair().done[-1] == "the latest table was rebuilt"
     for _ in range(2):
         orders.append(LATE)
         merged = orders.merge()
         assert (merged.late_after_delete, merged.inserted) == (1, 0)
-    assert (live(orders), orders.verify().problems) == ({}, [])
+    assert (read_live(orders), orders.verify().problems) == ({}, [])
 
 
 @pytest.mark.soak
 def test_repair_warns_about_lost_versions(lake: Lake, clock: Clock) -> None:
-    orders = without_tombstone(lake)
+    orders = create_with_expired_tombstone(lake)
     lake.spark.sql(f"DELETE FROM {orders.silver.sql()}").collect()
     repaired = orders.repair()
     assert "versions of deleted keys with expired tombstones may have been lost" in repaired.done[-1]
-    assert (live(orders), orders.verify().problems) == ({"a": "old", "b": "1"}, [])
+    assert (read_live(orders), orders.verify().problems) == ({"a": "old", "b": "1"}, [])
 
     # If a snapshot has the versions, repair starts from it.
-    other = without_tombstone(lake, name="other")
+    other = create_with_expired_tombstone(lake, name="other")
     other.snapshot("s")
     lake.spark.sql(f"DELETE FROM {other.silver.sql()}").collect()
     assert other.repair().done == ["restored the latest table to the snapshot s and replayed 0 log offsets"]
     other.append(LATE)
     assert other.merge().late_after_delete == 1
-    assert live(other) == {"a": "old", "b": "1"}
+    assert read_live(other) == {"a": "old", "b": "1"}
 
 
 @pytest.mark.long
 def test_truncated_log_is_repaired_from_snapshot(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    orders = truncated(lake)
-    put(orders, d="1")
-    version = version_of(orders)
-    put(orders, e="1")
+    orders = create_truncated_topic(lake)
+    append_records(orders, d="1")
+    version = read_version(orders)
+    append_records(orders, e="1")
     orders.merge()
-    back(orders, version)
+    restore_bronze(orders, version)
     with pytest.raises(Damaged, match=r"Run repair\(\)"):
         orders.merge()
     repaired = orders.repair()
     assert (repaired.epoch, repaired.ends) == (1, {0: 4, 1: 0})
     assert repaired.done[-1] == "restored the latest table to the snapshot s and replayed 2 log offsets"
-    assert (live(orders), orders.verify().problems) == (dict.fromkeys("abcd", "1"), [])
-    assert (put(orders, f="1"), orders.merge().inserted, orders.repair().done) == (None, 1, [])
+    assert (read_live(orders), orders.verify().problems) == (dict.fromkeys("abcd", "1"), [])
+    assert (append_records(orders, f="1"), orders.merge().inserted, orders.repair().done) == (None, 1, [])
 
     # If the repair is interrupted before silver is restored, the next write finishes it.
-    back(orders, version_of(orders) - 1)
+    restore_bronze(orders, read_version(orders) - 1)
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(restore.past, "restore", cut)
+        patch.setattr(restore.past, "restore", crash)
         orders.repair()
     assert orders.status().intent == "restore"
-    put(orders, g="1")
+    append_records(orders, g="1")
     orders.merge()
-    assert (live(orders), orders.verify().problems) == (dict.fromkeys("abcdg", "1"), [])
+    assert (read_live(orders), orders.verify().problems) == (dict.fromkeys("abcdg", "1"), [])
 
 
 @pytest.mark.long
 def test_silver_of_truncated_log_needs_snapshot_for_repair(lake: Lake) -> None:
-    orders = truncated(lake)
+    orders = create_truncated_topic(lake)
     lake.spark.sql(f"DELETE FROM {orders.silver.sql()}").collect()
-    for call in (lambda: live(orders), orders.merge):
+    for call in (lambda: read_live(orders), orders.merge):
         with pytest.raises(Damaged, match=r"Run repair\(\)"):
             call()
     with pytest.raises(LogIncomplete, match=r"run repair\(\)"):
         orders.merge(rebuild=True)
-    assert (orders.repair().epoch, live(orders)) == (0, dict.fromkeys("abc", "1"))
+    assert (orders.repair().epoch, read_live(orders)) == (0, dict.fromkeys("abc", "1"))
     assert (orders.verify().problems, orders.repair().done) == ([], [])
 
     # With the table and all its versions gone, repair and restore raise specific errors.
     assert orders.silver.path is not None
     shutil.rmtree(orders.silver.path)
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     with pytest.raises(LogIncomplete, match="no usable snapshot to start from.*import an export"):
         orders.repair()
     with pytest.raises(NotFound) as error:
         orders.restore("s")
-    assert (error.value.name, versions(lake.root, "t")) == ("SNAPSHOT_NOT_FOUND", before)
+    assert (error.value.name, read_versions(lake.root, "t")) == ("SNAPSHOT_NOT_FOUND", before)
 
 
 @pytest.mark.soak
 def test_new_epoch_starts_before_pending_truncation_finishes(lake: Lake) -> None:
-    orders = truncated(lake)
-    put(orders, d="1")
+    orders = create_truncated_topic(lake)
+    append_records(orders, d="1")
     reader = orders.position()
-    back(orders, intent_of(orders))
+    restore_bronze(orders, find_intent_version(orders))
     with pytest.raises(Damaged, match=r"Run repair\(\)"):
-        put(orders, e="1")
+        append_records(orders, e="1")
     repaired = orders.repair()
     assert (repaired.epoch, repaired.ends, "restored manually" in repaired.problems[0]) == (1, {0: 3, 1: 0}, True)
     assert repaired.done == [
@@ -191,10 +191,14 @@ def test_new_epoch_starts_before_pending_truncation_finishes(lake: Lake) -> None
         "epoch 1 begins at offset 0 of partition 1",
         "the pending operation truncate was finished",
     ]
-    put(orders, e="1")
+    append_records(orders, e="1")
     assert orders.validate(reader).answer == "DIVERGING", "offset 3 now holds a different record"
     orders.merge()
-    assert (live(orders), orders.status().intent, orders.verify().problems) == (dict.fromkeys("abce", "1"), None, [])
+    assert (read_live(orders), orders.status().intent, orders.verify().problems) == (
+        dict.fromkeys("abce", "1"),
+        None,
+        [],
+    )
     assert orders.repair().done == []
 
 
@@ -210,12 +214,12 @@ def test_repair_after_manual_restore_into_pending_operation(lake: Lake, operatio
         orders.erase("c")
     else:
         orders.append([{"key": "x", "value": {"n": 1}}])
-        back(orders, version_of(orders) - 1)
+        restore_bronze(orders, read_version(orders) - 1)
         orders.repair()
     orders.append([{"key": "d", "value": {"n": 1}}])
     orders.merge()
     epoch = orders.status().epoch
-    back(orders, intent_of(orders, "repair" if operation == "repair" else "intent"))
+    restore_bronze(orders, find_intent_version(orders, "repair" if operation == "repair" else "intent"))
     repaired = lake.topic("t").repair()
     assert (repaired.epoch, repaired.ends, lake.topic("t").status().intent) == (epoch + 1, {0: 3}, None)
     orders = lake.topic("t")
@@ -228,18 +232,18 @@ def test_repair_after_manual_restore_into_pending_operation(lake: Lake, operatio
 
 def test_repair_leaves_uncovered_log_unchanged(lake: Lake) -> None:
     """No snapshot covers the removed records, so silver can be neither verified nor rebuilt."""
-    orders = truncated(lake)
+    orders = create_truncated_topic(lake)
     orders.delete_snapshot("s")
     (reported,) = orders.repair().done
     assert "could not be recomputed, because records were removed from the log and no snapshot covers them" in reported
-    assert live(orders) == dict.fromkeys("abc", "1")
+    assert read_live(orders) == dict.fromkeys("abc", "1")
 
 
-def cut(*_: Any) -> None:
+def crash(*_: Any) -> None:
     raise KeyboardInterrupt
 
 
-def restore_cut_off(orders: Topic, monkeypatch: pytest.MonkeyPatch, to: str, **kwargs: Any) -> None:
+def interrupt_restore(orders: Topic, monkeypatch: pytest.MonkeyPatch, to: str, **kwargs: Any) -> None:
     """Interrupt a restore before it reaches silver, and delete the files that only its target uses."""
 
     def files(name: str) -> set[str]:
@@ -252,7 +256,7 @@ def restore_cut_off(orders: Topic, monkeypatch: pytest.MonkeyPatch, to: str, **k
 
     gone = files(to) - (files("s") if to != "s" else set())
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(restore.past, "restore", cut)
+        patch.setattr(restore.past, "restore", crash)
         orders.restore(to, **kwargs)
     assert gone
     for address in gone:
@@ -264,13 +268,13 @@ def restore_cut_off(orders: Topic, monkeypatch: pytest.MonkeyPatch, to: str, **k
 def test_repair_abandons_restore_of_lost_snapshot(
     lake: Lake, monkeypatch: pytest.MonkeyPatch, how: str, keys: str
 ) -> None:
-    orders = topic(lake)
-    put(orders, a="1", b="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1", b="1")
     orders.snapshot("s")
-    put(orders, c="1", a="2")
+    append_records(orders, c="1", a="2")
     orders.merge()
-    restore_cut_off(orders, monkeypatch, "s", log=how)
-    for call in (orders.merge, lambda: put(orders, x="1")):
+    interrupt_restore(orders, monkeypatch, "s", log=how)
+    for call in (orders.merge, lambda: append_records(orders, x="1")):
         with pytest.raises(Damaged, match=r"cannot finish the pending restore.*Run repair\(\)"):
             call()
     repaired = orders.repair()
@@ -279,23 +283,23 @@ def test_repair_abandons_restore_of_lost_snapshot(
         "the pending restore was abandoned, and the log was left unchanged",
         "the latest table was rebuilt",
     ]
-    assert (sorted(live(orders)), orders.status().intent, orders.verify().problems) == (sorted(keys), None, [])
-    put(orders, x="1")
+    assert (sorted(read_live(orders)), orders.status().intent, orders.verify().problems) == (sorted(keys), None, [])
+    append_records(orders, x="1")
     assert orders.merge().inserted == 1
 
 
 @pytest.mark.soak
 def test_new_restore_replaces_restore_of_lost_snapshot(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """The log is truncated, so recovery needs another snapshot."""
-    orders = truncated(lake)
-    put(orders, d="1")
+    orders = create_truncated_topic(lake)
+    append_records(orders, d="1")
     orders.snapshot("later")
-    put(orders, c="2", d="2", e="1")
+    append_records(orders, c="2", d="2", e="1")
     orders.merge()
-    restore_cut_off(orders, monkeypatch, "later")
+    interrupt_restore(orders, monkeypatch, "later")
     with pytest.raises(Damaged, match="cannot finish the pending restore"):
         orders.merge()
     assert orders.restore("s").ends == {0: 2, 1: 0}
-    assert (live(orders), orders.status().intent, orders.verify().problems) == (dict.fromkeys("ab", "1"), None, [])
-    put(orders, x="1")
+    assert (read_live(orders), orders.status().intent, orders.verify().problems) == (dict.fromkeys("ab", "1"), None, [])
+    append_records(orders, x="1")
     assert orders.merge().inserted == 1

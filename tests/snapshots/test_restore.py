@@ -12,14 +12,14 @@ from lakelog import Lake, Position
 from lakelog.delta import table_properties
 from lakelog.errors import Conflict, Damaged, FencedEpoch, InvalidRequest, LogIncomplete, NotFound, Refused
 from lakelog.snapshots import restore
-from tests.snapshots.test_snapshots import DAY, live, put, topic
-from tests.tables import versions
+from tests.snapshots.test_snapshots import DAY, append_records, create_topic, read_live
+from tests.tables import read_versions
 
 if TYPE_CHECKING:
     from lakelog import Topic
 
 
-def aside(topic: Topic) -> list[tuple[Any, ...]]:
+def read_quarantine(topic: Topic) -> list[tuple[Any, ...]]:
     """List the quarantine as (partition, offset, epoch, key, value, tombstone, reason)."""
     rows = topic.quarantined().orderBy("epoch", "partition", "offset").collect()
     return [
@@ -29,7 +29,7 @@ def aside(topic: Topic) -> list[tuple[Any, ...]]:
 
 
 def test_restore_truncates_log_and_quarantines_records(lake: Lake) -> None:
-    orders = topic(lake)
+    orders = create_topic(lake)
     orders.append(
         [{"key": "a", "value": "1", "partition": 0}, {"key": "b", "value": "1", "partition": 1}], token="first"
     )
@@ -40,26 +40,26 @@ def test_restore_truncates_log_and_quarantines_records(lake: Lake) -> None:
     orders.snapshot()
     orders.append([{"key": "c", "value": "1", "partition": 1}])
     silver = orders.status().silver_version
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     orders.commit("ahead", orders.position())
     orders.commit("behind", Position({0: 1, 1: 0}, 0, orders.uuid))
     planned = orders.restore("good", dry_run=True)
     assert planned.readers == ["ahead"]
     assert (planned.records, planned.added, planned.changed, planned.removed) == (3, 1, 1, 0)
     assert (planned.leaving, planned.later, planned.epoch, planned.anew) == ({0: (1, 2), 1: (1, 3)}, ["0@2,2"], 1, [])
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
 
     done = orders.restore("good")
     assert (done.to, done.id, done.epoch, done.ends) == ("good", good.id, 1, {0: 1, 1: 1})
-    assert live(orders) == live(orders, "good") == {"a": "1", "b": "1"}
+    assert read_live(orders) == read_live(orders, "good") == {"a": "1", "b": "1"}
     assert (orders.ends(), orders.status().epoch, orders.status().unmerged_records) == ({0: 1, 1: 1}, 1, 0)
-    assert aside(orders) == [
+    assert read_quarantine(orders) == [
         (0, 1, 0, "a", "2", False, "RESTORED"),
         (1, 1, 0, "b", None, True, "RESTORED"),
         (1, 2, 0, "c", "1", False, "RESTORED"),
     ]
     assert orders.verify().problems == []
-    assert live(orders, silver) == {"a": "2"}, "other versions stay readable"
+    assert read_live(orders, silver) == {"a": "2"}, "other versions stay readable"
     assert [snapshot.id for snapshot in orders.snapshots()] == ["0@1,1", "0@2,2"]
     stored = table_properties.read(lake.spark, orders.silver) or {}
     assert stored["delta.deletedFileRetentionDuration"] == f"interval {91 * DAY // 1000} seconds", (
@@ -78,86 +78,86 @@ def test_restore_truncates_log_and_quarantines_records(lake: Lake) -> None:
     assert (again.repeated, again.offsets) == (False, {0: (1, 2), 1: (1, 2)})
     assert orders.merge(max_records=1).records in (1, 2)
     orders.merge()
-    assert live(orders) == {"a": "2"}
+    assert read_live(orders) == {"a": "2"}
     assert {(row["offset"], row["epoch"]) for row in orders.read(partition=0).collect()} == {(0, 0), (1, 1)}
     assert orders.snapshot().id == "1@2,2"
     assert orders.verify().problems == []
 
     # Truncated records can be requeued, in order and only once.
     assert orders.requeue(partition=1, first=2, dry_run=True).records == 1
-    assert (orders.requeue(partition=1, first=2).offsets, len(aside(orders))) == ({1: (2, 3)}, 2)
+    assert (orders.requeue(partition=1, first=2).offsets, len(read_quarantine(orders))) == ({1: (2, 3)}, 2)
     assert orders.requeue(partition=1, first=2).records == 0
     orders.merge()
-    assert live(orders) == {"a": "2", "c": "1"}
+    assert read_live(orders) == {"a": "2", "c": "1"}
 
 
 @pytest.mark.long
 def test_bootstrap_after_restoring_back_and_forward(lake: Lake) -> None:
     """The first restore truncates the second snapshot's records. A consumer that read in between must reload."""
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     orders.snapshot("first")
-    put(orders, b="1")
+    append_records(orders, b="1")
     second = orders.snapshot("second")
     orders.restore("first")
-    put(orders, c="1")
+    append_records(orders, c="1")
     between = orders.position()
     done = orders.restore("second")
-    assert (done.anew, done.epoch, live(orders)) == ([0], 2, {"a": "1", "b": "1"})
+    assert (done.anew, done.epoch, read_live(orders)) == ([0], 2, {"a": "1", "b": "1"})
     assert orders.validate(between).answer == "SNAPSHOT"
-    put(orders, d="1")
+    append_records(orders, d="1")
     begun = orders.bootstrap()
     followed = {row["key"]: row["value"] for row in begun.rows.filter("NOT tombstone").collect()}
     tail = orders.read(since=begun.position)
     assert followed | {row["key"]: row["value"] for row in tail.records.collect()} == {"a": "1", "b": "1", "d": "1"}
     orders.merge()
-    assert (live(orders), orders.verify().problems, second.id) == ({"a": "1", "b": "1", "d": "1"}, [], "0@2,0")
+    assert (read_live(orders), orders.verify().problems, second.id) == ({"a": "1", "b": "1", "d": "1"}, [], "0@2,0")
 
 
 @pytest.mark.long
 def test_keep_rewinds_silver_and_merge_replays(lake: Lake) -> None:
-    orders = topic(lake)
-    put(orders, a="1", b="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1", b="1")
     orders.snapshot("s")
-    put(orders, a=None, b="2")
+    append_records(orders, a=None, b="2")
     orders.merge()
-    put(orders, c="1")
+    append_records(orders, c="1")
     planned = orders.restore("s", log="keep", dry_run=True)
     done = orders.restore("s", log="keep")
     assert (planned.replay, planned.replay_records) == (done.replay, done.replay_records) == ({0: (2, 5)}, 3)
-    assert (done.epoch, done.leaving, live(orders)) == (0, {}, {"a": "1", "b": "1"})
+    assert (done.epoch, done.leaving, read_live(orders)) == (0, {}, {"a": "1", "b": "1"})
     assert (orders.status().unmerged_records, orders.status().epoch) == (3, 0)
     assert orders.merge().records == 3
-    assert (live(orders), orders.verify().problems) == ({"b": "2", "c": "1"}, [])
+    assert (read_live(orders), orders.verify().problems) == ({"b": "2", "c": "1"}, [])
     # If an earlier restore truncated the target's records, the log restarts at the target's end.
     late = orders.snapshot("late")
     orders.restore("s")
-    put(orders, d="1")
+    append_records(orders, d="1")
     orders.merge()
     with pytest.raises(LogIncomplete, match="diverges from the snapshot at offset 2 because"):
         orders.restore(late, log="keep")
     back = orders.restore("late")
     assert (back.replay, back.replay_records) == ({}, 0)
     assert (back.anew, back.ends, back.epoch) == ([0], {0: 5, 1: 0}, 2)
-    assert (live(orders), [part.log_start_offset for part in orders.status().partitions]) == (
+    assert (read_live(orders), [part.log_start_offset for part in orders.status().partitions]) == (
         {"b": "2", "c": "1"},
         [5, 0],
     )
-    put(orders, e="1")
+    append_records(orders, e="1")
     orders.merge()
-    assert live(orders) == {"b": "2", "c": "1", "e": "1"}
+    assert read_live(orders) == {"b": "2", "c": "1", "e": "1"}
     assert orders.ends() == {0: 6, 1: 0}
 
 
 @pytest.mark.long
 def test_invalid_restore_writes_nothing(lake: Lake) -> None:
-    orders = topic(lake, **{"compaction.strategy": "timestamp"})
-    put(orders, a="1")
+    orders = create_topic(lake, **{"compaction.strategy": "timestamp"})
+    append_records(orders, a="1")
     orders.snapshot("s")
-    put(orders, a="2")
+    append_records(orders, a="2")
     orders.merge()
     orders.configure({"compaction.strategy": "offset"})
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     with pytest.raises(
         Refused, match=r"built with the ordering rule timestamp, but the topic now uses offset\. .* configure the topic"
     ) as changed:
@@ -170,10 +170,10 @@ def test_invalid_restore_writes_nothing(lake: Lake) -> None:
     for wrong in ({"to": "s", "log": "cut"}, {"to": None}, {"to": "now"}):
         with pytest.raises(InvalidRequest):
             orders.restore(**wrong)
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
     orders.configure({"compaction.strategy": "timestamp"})
     orders.restore("s")
-    assert live(orders) == {"a": "1"}
+    assert read_live(orders) == {"a": "1"}
 
 
 @pytest.mark.long
@@ -195,36 +195,40 @@ def test_types_and_settings_are_not_rewound(lake: Lake) -> None:
 
 @pytest.mark.long
 def test_restore_recovers_from_manual_bronze_restore(lake: Lake) -> None:
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     orders.snapshot("s")
-    put(orders, a="2")
+    append_records(orders, a="2")
     orders.merge()
-    bronze = versions(lake.root, "t")["bronze"]
-    put(orders, a="3")
+    bronze = read_versions(lake.root, "t")["bronze"]
+    append_records(orders, a="3")
     lake.spark.sql(f"RESTORE TABLE {orders.bronze.sql()} TO VERSION AS OF {bronze - 1}")
-    for call in (lambda: put(orders, b="1"), lambda: orders.restore("s", log="keep"), lambda: orders.snapshot()):
+    for call in (
+        lambda: append_records(orders, b="1"),
+        lambda: orders.restore("s", log="keep"),
+        lambda: orders.snapshot(),
+    ):
         with pytest.raises(Damaged):
             call()
     assert orders.restore("s", dry_run=True).epoch == 1
     done = orders.restore("s")
-    assert (done.epoch, live(orders), orders.ends()) == (1, {"a": "1"}, {0: 1, 1: 0})
-    put(orders, b="1")
+    assert (done.epoch, read_live(orders), orders.ends()) == (1, {"a": "1"}, {0: 1, 1: 0})
+    append_records(orders, b="1")
     orders.merge()
-    assert (live(orders), orders.verify().problems) == ({"a": "1", "b": "1"}, [])
+    assert (read_live(orders), orders.verify().problems) == ({"a": "1", "b": "1"}, [])
 
 
 def test_next_write_finishes_restore_and_fences_stale_merge(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     orders.snapshot("s")
-    put(orders, a="2")
+    append_records(orders, a="2")
 
     def cut_off(*args: Any, **kwargs: Any) -> None:
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch, contextlib.suppress(KeyboardInterrupt):
-        patch.setattr(restore, "carry_out", cut_off)
+        patch.setattr(restore, "finish", cut_off)
         orders.restore("s")
     other = Lake(lake.spark, lake.root, clock=lake.clock).topic("t")
     assert other.status().intent == "restore"
@@ -232,36 +236,36 @@ def test_next_write_finishes_restore_and_fences_stale_merge(lake: Lake, monkeypa
         other.restore("s", dry_run=True)
     # Simulate a stale merge. Silver is already at the snapshot, so only the fence can stop it.
     from lakelog.latest import upsert
-    from lakelog.latest.progress import LogPlace, progress
+    from lakelog.latest.progress import LogPosition, read_progress
 
-    known = progress(orders.log)
-    version = versions(lake.root, "t")["bronze"] - 1
-    put(other, b="1")
+    known = read_progress(orders.log)
+    version = read_versions(lake.root, "t")["bronze"] - 1
+    append_records(other, b="1")
     late = upsert.prepare_upsert(
-        orders.log, known, {0: LogPlace(2, 0, "x"), 1: LogPlace(0, 0, None)}, bronze_version=version, now=0
+        orders.log, known, {0: LogPosition(2, 0, "x"), 1: LogPosition(0, 0, None)}, bronze_version=version, now=0
     ).commit()
     assert late is None, "the control rows changed after the merge read them"
     other.merge()
-    assert (live(other), other.status().epoch, other.ends()) == ({"a": "1", "b": "1"}, 1, {0: 2, 1: 0})
-    assert [row[:5] for row in aside(other)] == [(0, 1, 0, "a", "2")]
+    assert (read_live(other), other.status().epoch, other.ends()) == ({"a": "1", "b": "1"}, 1, {0: 2, 1: 0})
+    assert [row[:5] for row in read_quarantine(other)] == [(0, 1, 0, "a", "2")]
     assert other.verify().problems == []
 
 
 @pytest.mark.long
 def test_lake_restore_covers_topics_with_snapshot(lake: Lake) -> None:
     """Topics that are already restored are skipped, so an interrupted call can be repeated."""
-    orders, other = topic(lake), lake.create_topic("u", key="STRING", value="STRING")
+    orders, other = create_topic(lake), lake.create_topic("u", key="STRING", value="STRING")
     lake.create_topic("v", key="STRING", value="STRING")
-    put(orders, a="1")
-    put(other, a="1")
+    append_records(orders, a="1")
+    append_records(other, a="1")
     for one in (orders, other):
         one.snapshot("friday")
-        put(one, a="2")
+        append_records(one, a="2")
         one.merge()
     orders.restore("friday")
     done = lake.restore("friday")
     assert [(one.topic, one.repeated, one.epoch) for one in done] == [("t", True, 1), ("u", False, 1)]
-    assert (live(orders), live(other)) == ({"a": "1"}, {"a": "1"})
+    assert (read_live(orders), read_live(other)) == ({"a": "1"}, {"a": "1"})
     with pytest.raises(NotFound) as missing:
         lake.restore("monday")
     assert missing.value.name == "SNAPSHOT_NOT_FOUND"
@@ -270,12 +274,12 @@ def test_lake_restore_covers_topics_with_snapshot(lake: Lake) -> None:
 @pytest.mark.long
 def test_snapshot_and_restore_read_no_data_rows(lake: Lake) -> None:
     """Both succeed with corrupt data files, so their cost cannot depend on the number of keys."""
-    orders = topic(lake)
-    put(orders, a="1", b="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1", b="1")
     orders.merge()
-    put(orders, c="1")
+    append_records(orders, c="1")
     version = orders.merge().version
-    put(orders, d="1")
+    append_records(orders, d="1")
     orders.merge()
     files = {path: path.read_bytes() for path in Path(orders.silver.path or "").glob("bucket=0/*.parquet")}
     for path in files:
@@ -287,5 +291,5 @@ def test_snapshot_and_restore_read_no_data_rows(lake: Lake) -> None:
     orders.restore("early")
     for path, content in files.items():
         path.write_bytes(content)
-    assert live(orders) == {"a": "1", "b": "1", "c": "1"}
+    assert read_live(orders) == {"a": "1", "b": "1", "c": "1"}
     assert orders.verify().problems == []

@@ -13,10 +13,10 @@ from lakelog import Lake
 from lakelog.delta import table_properties
 from lakelog.errors import InvalidConfig, InvalidRequest, NotFound, Refused
 from lakelog.snapshots import registry
-from tests.lake.test_names import committed_at
-from tests.sessions import another
-from tests.tables import versions
-from tests.templates import made_once
+from tests.lake.test_names import read_commit_time
+from tests.sessions import create_session
+from tests.tables import read_versions
+from tests.templates import cache_lake
 
 if TYPE_CHECKING:
     from lakelog import Topic
@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 DAY = 86_400_000
 
 
-@made_once
-def topic(lake: Lake, **config: Any) -> Topic:
+@cache_lake
+def create_topic(lake: Lake, **config: Any) -> Topic:
     """Create a topic with two partitions and string keys and values."""
     return lake.create_topic(
         "t",
@@ -37,33 +37,33 @@ def topic(lake: Lake, **config: Any) -> Topic:
     )
 
 
-def put(topic: Topic, **values: str | None) -> None:
+def append_records(topic: Topic, **values: str | None) -> None:
     """Append records to partition 0."""
     topic.append([{"key": key, "value": value, "partition": 0} for key, value in values.items()])
 
 
-def live(topic: Topic, at: Any = None) -> dict[str, str]:
+def read_live(topic: Topic, at: Any = None) -> dict[str, str]:
     """Return the live rows as a dict."""
     return {row["key"]: row["value"] for row in topic.latest(at).collect()}
 
 
 def test_snapshot_lifecycle(lake: Lake, clock: Clock) -> None:
-    orders = topic(lake)
-    put(orders, a="1", b="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1", b="1")
     first = orders.snapshot("first", keep="90 days", note="before the migration")
     assert (first.id, first.epoch, first.ends, first.created, first.rule) == ("0@2,0", 0, {0: 2, 1: 0}, True, "offset")
     assert first.kept_until == datetime.datetime.fromtimestamp((clock() + 90 * DAY) / 1000, tz=datetime.timezone.utc)
-    put(orders, a="2", b=None, c="1")
-    before = versions(lake.root, "t")
-    put(orders, d="1")
+    append_records(orders, a="2", b=None, c="1")
+    before = read_versions(lake.root, "t")
+    append_records(orders, d="1")
     second = orders.snapshot()
     assert (second.id, second.name, second.kept_until) == ("0@6,0", None, None), "a snapshot merges first"
     assert [snapshot.id for snapshot in orders.snapshots()] == [first.id, second.id]
     assert (
-        live(orders, "first")
-        == live(orders, first)
-        == live(orders, first.id)
-        == live(orders, first.version)
+        read_live(orders, "first")
+        == read_live(orders, first)
+        == read_live(orders, first.id)
+        == read_live(orders, first.version)
         == {"a": "1", "b": "1"}
     )
     assert {row["key"]: row["value"] for row in lake.sql("SELECT * FROM t", at="first").collect()} == {
@@ -77,12 +77,12 @@ def test_snapshot_lifecycle(lake: Lake, clock: Clock) -> None:
         "c": ("added", None, "1"),
         "d": ("added", None, "1"),
     }
-    put(orders, d="1")
+    append_records(orders, d="1")
     orders.merge()
     assert orders.diff(second).collect() == [], "an equal value is not a change"
-    assert versions(lake.root, "t")["silver"] > before["silver"]
+    assert read_versions(lake.root, "t")["silver"] > before["silver"]
     # Repeating the call creates nothing, and a second name refers to the same state.
-    before = versions(lake.root, "t")
+    before = read_versions(lake.root, "t")
     assert (
         orders.snapshot("third").id
         == orders.snapshot("third").id
@@ -96,12 +96,12 @@ def test_snapshot_lifecycle(lake: Lake, clock: Clock) -> None:
         ("0@7,0", "fourth"),
         ("0@7,0", "third"),
     ]
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
     assert (orders.describe_snapshot("earliest").name, orders.describe_snapshot("latest").name) == ("first", "third")
     found = orders.latest_snapshot()
     assert found is not None and found.id == "0@7,0"
     assert orders.delete_snapshot("first", dry_run=True).name == "first"
-    assert live(orders, "first") == {"a": "1", "b": "1"}
+    assert read_live(orders, "first") == {"a": "1", "b": "1"}
     orders.delete_snapshot("first")
     with pytest.raises(
         NotFound, match=r"no snapshot first\. Snapshots: 0@6,0, fourth, third\. You .* a version .* a time like 2026-"
@@ -117,12 +117,12 @@ def test_snapshot_lifecycle(lake: Lake, clock: Clock) -> None:
 
 @pytest.mark.long
 def test_invalid_snapshot_writes_nothing(lake: Lake) -> None:
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     orders.snapshot("taken", keep="90 days")
     # Leave a record unmerged to check that a rejected call does not merge.
-    put(orders, a="2")
-    before = versions(lake.root, "t")
+    append_records(orders, a="2")
+    before = read_versions(lake.root, "t")
     for name in ("2026", "2026-05-06", "0@1", "", "a b", "now", "Latest", "x" * 201, "a@1"):
         with pytest.raises(InvalidRequest) as wrong:
             orders.snapshot(name)
@@ -135,7 +135,7 @@ def test_invalid_snapshot_writes_nothing(lake: Lake) -> None:
     assert (taken.value.name, taken.value.expected, taken.value.actual) == ("SNAPSHOT_EXISTS", "0@2,0", "0@1,0")
     with pytest.raises(InvalidConfig, match=r"snapshot taken is kept until"):
         orders.configure({"snapshot.retention.ms": DAY})
-    assert versions(lake.root, "t") == before
+    assert read_versions(lake.root, "t") == before
     assert [snapshot.name for snapshot in orders.snapshots()] == ["taken"]
     orders.delete_snapshot("taken")
     orders.configure({"snapshot.retention.ms": DAY})
@@ -143,14 +143,14 @@ def test_invalid_snapshot_writes_nothing(lake: Lake) -> None:
 
 @pytest.mark.long
 def test_snapshot_of_earlier_version(lake: Lake) -> None:
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     version = orders.merge().version
-    put(orders, a="2")
+    append_records(orders, a="2")
     orders.merge()
     early = orders.snapshot("early", at=version)
     assert (early.id, early.version, early.created) == ("0@1,0", version, True)
-    assert live(orders, "early") == {"a": "1"}
+    assert read_live(orders, "early") == {"a": "1"}
     with pytest.raises(NotFound):
         orders.snapshot("never", at=99)
     with pytest.raises(NotFound):
@@ -160,13 +160,13 @@ def test_snapshot_of_earlier_version(lake: Lake) -> None:
 @pytest.mark.long
 def test_points_can_be_versions_or_times(lake: Lake) -> None:
     """The three versions: add a; change a and add b; delete b and add c."""
-    orders = topic(lake)
+    orders = create_topic(lake)
     seen = []
     for values in ({"a": "1"}, {"a": "2", "b": "1"}, {"b": None, "c": "1"}):
-        put(orders, **values)
+        append_records(orders, **values)
         seen.append(orders.merge().version)
     first, second, _ = seen
-    at, later = committed_at(orders, first), datetime.datetime.fromisoformat(committed_at(orders, second))
+    at, later = read_commit_time(orders, first), datetime.datetime.fromisoformat(read_commit_time(orders, second))
 
     def changes(before: Any, after: Any) -> dict[str, tuple[Any, ...]]:
         rows = orders.diff(before, after).collect()
@@ -187,7 +187,7 @@ def test_points_can_be_versions_or_times(lake: Lake) -> None:
             call()
         assert missing.value.name == "SNAPSHOT_NOT_FOUND"
     early = orders.snapshot("early", at=at)
-    assert (early.id, early.version, early.created, live(orders, "early")) == ("0@1,0", first, True, {"a": "1"})
+    assert (early.id, early.version, early.created, read_live(orders, "early")) == ("0@1,0", first, True, {"a": "1"})
     done = orders.restore(later)
     assert (done.to, done.version, done.ends, done.leaving, done.later) == (
         "0@3,0",
@@ -196,13 +196,13 @@ def test_points_can_be_versions_or_times(lake: Lake) -> None:
         {0: (3, 5)},
         [],
     )
-    assert (live(orders), orders.ends(), orders.verify().problems) == ({"a": "2", "b": "1"}, {0: 3, 1: 0}, [])
+    assert (read_live(orders), orders.ends(), orders.verify().problems) == ({"a": "2", "b": "1"}, {0: 3, 1: 0}, [])
 
 
 @pytest.mark.long
 def test_retention_covers_longest_keep(lake: Lake, clock: Clock) -> None:
     """Delta cannot time travel past its retention, so that must cover every named snapshot."""
-    orders = topic(lake)
+    orders = create_topic(lake)
 
     def days() -> int:
         lake.topic("t")
@@ -210,7 +210,7 @@ def test_retention_covers_longest_keep(lake: Lake, clock: Clock) -> None:
         assert stored["delta.logRetentionDuration"] == stored["delta.deletedFileRetentionDuration"]
         return int(stored["delta.logRetentionDuration"].split()[1]) // 86_400
 
-    put(orders, a="1")
+    append_records(orders, a="1")
     orders.snapshot("short", keep="2 days")
     assert days() == 30
     orders.snapshot("long", keep="90 days")
@@ -222,24 +222,24 @@ def test_retention_covers_longest_keep(lake: Lake, clock: Clock) -> None:
     clock.tick(91 * DAY)
     orders.configure({"snapshot.retention.ms": 10 * DAY})
     assert days() == 10, "all named snapshots have expired"
-    put(orders, a="2")
+    append_records(orders, a="2")
     orders.snapshot("ever", keep="forever")
     assert days() == 36_500
 
 
 def test_one_concurrent_writer_gets_the_name(lake: Lake) -> None:
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     orders.merge()
     first = orders.snapshot("zero")
-    entry = registry.entries(lake.spark, lake.root, orders.uuid)[0]
+    entry = registry.read_entries(lake.spark, lake.root, orders.uuid)[0]
     answers: list[bool] = []
 
     def write(number: int) -> None:
-        raced = registry.Entry(
+        raced = registry.SnapshotEntry(
             "t", orders.uuid, "race", entry.id, number, 0, entry.rule, entry.created, entry.kept_until, note=str(number)
         )
-        answers.append(registry.add(another(lake.spark), lake.root, raced))
+        answers.append(registry.add(create_session(lake.spark), lake.root, raced))
 
     threads = [threading.Thread(target=write, args=(number,)) for number in range(4)]
     for thread in threads:
@@ -254,12 +254,12 @@ def test_one_concurrent_writer_gets_the_name(lake: Lake) -> None:
 @pytest.mark.long
 def test_lake_snapshot_covers_all_topics(lake: Lake) -> None:
     """Topics that already have the snapshot are skipped, so an interrupted call can be repeated."""
-    orders = topic(lake)
+    orders = create_topic(lake)
     other = lake.create_topic("u", key="STRING", value="STRING")
-    put(orders, a="1")
+    append_records(orders, a="1")
     orders.snapshot("nightly")
-    put(orders, a="2")
-    put(other, b="1")
+    append_records(orders, a="2")
+    append_records(other, b="1")
     taken = lake.snapshot("nightly", keep="7 days")
     assert [(snapshot.topic, snapshot.id, snapshot.created) for snapshot in taken] == [
         ("t", "0@1,0", False),
@@ -277,25 +277,25 @@ def test_lake_snapshot_covers_all_topics(lake: Lake) -> None:
 
 @pytest.mark.long
 def test_automatic_snapshots_by_bytes_and_time(lake: Lake, clock: Clock) -> None:
-    orders = topic(
+    orders = create_topic(
         lake, **{"max.record.bytes.between.snapshots": 20, "max.snapshot.interval.ms": 1000, "segment.bytes": 14}
     )
-    put(orders, aa="12345678")  # 10 bytes; each append starts a segment.
+    append_records(orders, aa="12345678")  # 10 bytes; each append starts a segment.
     assert orders.merge().snapshot is None
-    put(orders, ab="12345678")
+    append_records(orders, ab="12345678")
     assert orders.merge().snapshot == "0@2,0"
-    put(orders, ac="12345678")
+    append_records(orders, ac="12345678")
     assert orders.merge().snapshot is None, "bytes are counted since the last snapshot"
     clock.tick(1000)
     assert orders.merge().snapshot is None, "nothing was merged"
-    put(orders, ad="1")
+    append_records(orders, ad="1")
     assert orders.merge().snapshot == "0@4,0"
     assert [snapshot.automatic for snapshot in orders.snapshots()] == [True, True]
 
 
 @pytest.mark.long
 def test_rebuild_replaces_snapshot_at_same_offsets(lake: Lake) -> None:
-    orders = topic(lake, **{"compaction.strategy": "timestamp"})
+    orders = create_topic(lake, **{"compaction.strategy": "timestamp"})
     orders.append(
         [
             {"key": "a", "value": "new", "timestamp": 2000, "partition": 0},
@@ -303,7 +303,7 @@ def test_rebuild_replaces_snapshot_at_same_offsets(lake: Lake) -> None:
         ]
     )
     orders.snapshot("kept", keep="9 days")
-    assert live(orders, "kept") == {"a": "new"}
+    assert read_live(orders, "kept") == {"a": "new"}
     orders.configure({"compaction.strategy": "offset"})
     orders.merge(rebuild=True)
     again = orders.snapshot("other")
@@ -312,12 +312,12 @@ def test_rebuild_replaces_snapshot_at_same_offsets(lake: Lake) -> None:
         ("kept", "offset"),
         ("other", "offset"),
     ]
-    assert live(orders, "kept") == live(orders, "other") == {"a": "old"}
+    assert read_live(orders, "kept") == read_live(orders, "other") == {"a": "old"}
 
 
 @pytest.mark.soak
 def test_restore_across_rule_change_replaces_snapshot(lake: Lake) -> None:
-    orders = topic(lake, **{"compaction.strategy": "timestamp"})
+    orders = create_topic(lake, **{"compaction.strategy": "timestamp"})
     orders.append(
         [
             {"key": "a", "value": name, "timestamp": time, "partition": 0}
@@ -325,40 +325,44 @@ def test_restore_across_rule_change_replaces_snapshot(lake: Lake) -> None:
         ]
     )
     orders.snapshot("before", keep="9 days")
-    put(orders, b="1")
+    append_records(orders, b="1")
     for strategy in ("offset", "timestamp"):
         orders.configure({"compaction.strategy": strategy})
         orders.merge(rebuild=True)
         if strategy == "offset":
             between = orders.snapshot("between", keep="9 days")
-            assert live(orders, "between") == {"a": "old", "b": "1"}
+            assert read_live(orders, "between") == {"a": "old", "b": "1"}
     orders.restore("before", log="keep")
     again = orders.snapshot()
     assert (again.id, again.created, again.rule) == (between.id, True, "timestamp")
-    assert live(orders, again) == live(orders, "between") == {"a": "new", "b": "1"}, (
+    assert read_live(orders, again) == read_live(orders, "between") == {"a": "new", "b": "1"}, (
         "equal end offsets refer to one state"
     )
     assert not orders.snapshot().created
     old = orders.snapshot("by-version", at=between.version)
     assert (old.id, old.created) == (again.id, False)
-    assert live(orders, again) == live(orders, "between") == {"a": "new", "b": "1"}, (
+    assert read_live(orders, again) == read_live(orders, "between") == {"a": "new", "b": "1"}, (
         "an older state does not replace a newer one"
     )
 
 
 @pytest.mark.long
 def test_vacuumed_version_cannot_be_snapshotted(lake: Lake) -> None:
-    orders = topic(lake)
-    put(orders, a="1")
+    orders = create_topic(lake)
+    append_records(orders, a="1")
     version = orders.merge().version
     before = {path for path in Path(orders.silver.path or "").rglob("*.parquet") if "bucket=-1" not in str(path)}
-    put(orders, a="2", b="1")
+    append_records(orders, a="2", b="1")
     orders.merge()
     # Simulate OPTIMIZE and a VACUUM with a shorter retention. The control rows are in separate files and survive.
     for path in before:
         path.unlink()
-    tables = versions(lake.root, "t")
+    tables = read_versions(lake.root, "t")
     for name in ("named", None):
         with pytest.raises(NotFound, match=rf"files of version {version} were removed") as missing:
             orders.snapshot(name, at=version, keep=None if name is None else "90 days")
-        assert (missing.value.name, orders.snapshots(), versions(lake.root, "t")) == ("SNAPSHOT_NOT_FOUND", [], tables)
+        assert (missing.value.name, orders.snapshots(), read_versions(lake.root, "t")) == (
+            "SNAPSHOT_NOT_FOUND",
+            [],
+            tables,
+        )

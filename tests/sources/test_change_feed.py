@@ -10,7 +10,7 @@ from lakelog.delta.change_feed import Changes
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types
 from lakelog.sources.append import append_from
-from lakelog.sources.configured import TableSource, parsed
+from lakelog.sources.configured import TableSource, parse_sources
 from lakelog.sources.table_changes import build_records
 
 FEED = "TBLPROPERTIES (delta.enableChangeDataFeed = true)"
@@ -64,7 +64,7 @@ def test_key_update_overwrite_and_restore_under_column_ordering(lake, spark, tmp
     properties = "TBLPROPERTIES (delta.enableChangeDataFeed = true, delta.enableDeletionVectors = true)"
     table = create_table(spark, tmp_path / "src", query, properties)
     settings = {"table": "./src", "starting_version": 0, "select": "code AS id, item, revision", "where": "item <> 'x'"}
-    (source,) = parsed([settings], where="sources", folder=tmp_path)
+    (source,) = parse_sources([settings], where="sources", folder=tmp_path)
     config = {"compaction.strategy": "column", "compaction.strategy.column": "revision"}
     topic = lake.create_topic("items", key="id BIGINT", value="item STRING, revision INT", config=config)
     spark.sql(f"UPDATE {table} SET code = code + 1, item = IF(code = 2, 'x', 'b')")

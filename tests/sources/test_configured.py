@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lakelog import InvalidConfig
-from lakelog.sources.configured import DirectorySource, of_name, parsed
+from lakelog.sources.configured import DirectorySource, parse_sources, resolve_sources
 
 
 @pytest.mark.parametrize(
@@ -25,14 +25,16 @@ from lakelog.sources.configured import DirectorySource, of_name, parsed
 )
 def test_invalid_source_settings(settings: object, problem: str) -> None:
     with pytest.raises(InvalidConfig, match=problem):
-        parsed(settings, where="s", folder="/here")
+        parse_sources(settings, where="s", folder="/here")
 
 
 def test_source_paths_and_identities() -> None:
-    found = parsed(["in", {"directory": "s3://bucket/in/", "name": "shop", "null": ""}], where="s", folder="/here")
+    found = parse_sources(
+        ["in", {"directory": "s3://bucket/in/", "name": "shop", "null": ""}], where="s", folder="/here"
+    )
     assert found == (DirectorySource("/here/in"), DirectorySource("s3://bucket/in", name="shop", null=""))
     assert [one.identity for one in found] == ["directory /here/in", "directory shop"]
     for written in ("in", "/here/in/", "file:/here/in", "file:///here/in"):
-        assert of_name(written, found, "/here") == found[:1]
-    ledger = parsed(["file:///here/in", "//here/in", "s3a://b/in"], where="s", folder="/")
+        assert resolve_sources(written, found, "/here") == found[:1]
+    ledger = parse_sources(["file:///here/in", "//here/in", "s3a://b/in"], where="s", folder="/")
     assert [one.identity for one in ledger] == ["directory /here/in", "directory //here/in", "directory s3a://b/in"]

@@ -10,9 +10,9 @@ import pytest
 
 from lakelog.delta import kafka
 from lakelog.log import append
-from lakelog.sources.kafka import take
+from lakelog.sources.kafka import ingest
 from lakelog.sources.kafka_source import KafkaSource
-from tests.interleaving import late
+from tests.interleaving import run_before_first_call
 from tests.quality.folders import rows, write
 
 if TYPE_CHECKING:
@@ -41,9 +41,9 @@ def mirror(lake: Lake, folder: Path, patch: pytest.MonkeyPatch, ends: dict[int, 
             given, "key BINARY, value BINARY, topic STRING, partition INT, offset BIGINT, timestamp TIMESTAMP"
         )
 
-    patch.setattr(kafka, "ends", lambda *_: dict(ends))
-    patch.setattr(kafka, "firsts", lambda _, __, wanted, ___: dict.fromkeys(wanted, 0))
-    patch.setattr(kafka, "records", records)
+    patch.setattr(kafka, "fetch_end_offsets", lambda *_: dict(ends))
+    patch.setattr(kafka, "fetch_first_offsets", lambda _, __, wanted, ___: dict.fromkeys(wanted, 0))
+    patch.setattr(kafka, "read_messages", records)
     patch.setattr(kafka, "fetch_last_messages", lambda *arguments: kafka.collect_last_messages(records(*arguments)))
     topic = lake.create_topic("m", key="STRING", value="INT", partitions=len(ends), config=config)
     return topic, KafkaSource("m", "nowhere:9", mirror=True, decode={"value": "json"})
@@ -56,8 +56,8 @@ def cut_off(topic: Topic, source: KafkaSource, patch: pytest.MonkeyPatch) -> Non
         raise Killed
 
     with patch.context() as patched, pytest.raises(Killed):
-        patched.setattr(append, "_written", gone)
-        take(topic, source)
+        patched.setattr(append, "_commit_batch", gone)
+        ingest(topic, source)
 
 
 def aside(topic: Topic) -> list[str]:
@@ -71,7 +71,7 @@ def test_interrupted_mirror_quarantines_records_once(
     topic, source = mirror(lake, tmp_path, monkeypatch, ends)
     cut_off(topic, source, monkeypatch)
     ends[1] = 1
-    done = take(topic, source)
+    done = ingest(topic, source)
     assert (done.records, done.quarantined, topic.ends(), aside(topic)) == (2, 1, {0: 2, 1: 1}, ["bad"])
     assert topic.verify().problems == []
 
@@ -89,7 +89,7 @@ def test_concurrent_shorter_read_keeps_quarantined_records(
         cut_off(lake.topic("m"), source, monkeypatch)
         ends[0] = 3
 
-    late(monkeypatch, append, "_written", other)
-    done = take(topic, source)
+    run_before_first_call(monkeypatch, append, "_commit_batch", other)
+    done = ingest(topic, source)
     assert (done.records, done.quarantined, topic.ends(), aside(topic)) == (1, 2, {0: 3}, ["bad", "worse"])
     assert topic.verify().problems == []

@@ -12,19 +12,19 @@ from lakelog import InvalidConfig, InvalidRequest
 from lakelog.cli import running
 from lakelog.sources.configured import DirectorySource, Source
 from lakelog.sources.kafka_source import KafkaSource
-from lakelog.terminal.named import sources_of
+from lakelog.terminal.named import select_sources
 from lakelog.terminal.settings import Settings
-from tests.conftest import Answer
+from tests.conftest import CliResult
 
 KAFKA = "kafka://broker:9092/orders"
 
 
 def taken(configured: Sequence[Source], named: Sequence[str], **written: Any) -> list[Source]:
-    return sources_of(Settings(root="/lake", sources={"orders": tuple(configured)}), "orders", named, written)
+    return select_sources(Settings(root="/lake", sources={"orders": tuple(configured)}), "orders", named, written)
 
 
 def test_options_override_configuration(
-    cli: Callable[..., Answer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An option overrides the configuration even when it has its default value."""
     said: list[dict[str, Any]] = []

@@ -17,7 +17,7 @@ from lakelog.log import guard
 from lakelog.sources import directory, table
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import DirectorySource, TableSource
-from tests.interleaving import late
+from tests.interleaving import run_before_first_call
 from tests.sources.test_sources import keys, names, write
 from tests.sources.test_tables import add
 
@@ -62,7 +62,7 @@ def test_table_versions_are_reread_after_restore(
     assert keys(topic) == ["v0", "v1", "v2", "v3"]
 
     add(spark, raw, "v4")
-    monkeypatch.setattr(table, "look", looking(table.look, other))
+    monkeypatch.setattr(table, "find_position", looking(table.find_position, other))
     assert [one.position for one in append_from(topic, [source])] == [4]
     assert keys(topic) == ["v0", "v1", "v2", "v3", "v4"]
 
@@ -85,7 +85,7 @@ def test_files_keep_their_order_after_restore(
     assert {row["key"]: row["value"] for row in topic.latest().collect()} == {"pear": "x", "apple": "new"}
 
     write(inbox, "3.ndjson", "fig")
-    monkeypatch.setattr(directory, "look", looking(directory.look, other))
+    monkeypatch.setattr(directory, "find_new_files", looking(directory.find_new_files, other))
     assert names(append_from(topic, [source])[0]) == [["1.ndjson"], ["2.csv"], ["3.ndjson"]]
     assert keys(topic) == ["pear", "apple", "apple", "fig"]
 
@@ -105,7 +105,7 @@ def test_concurrent_restore_fences_append(lake: Lake, monkeypatch: pytest.Monkey
         other.append([{"key": "x", "value": "1"}])
 
     with monkeypatch.context() as patch:
-        late(patch, staging, "staged", restored)
+        run_before_first_call(patch, staging, "stage_request", restored)
         with pytest.raises(FencedEpoch, match="Nothing was written"):
             topic.append([{"key": "c", "value": "1"}], **terms)
     assert keys(topic) == ["a", "x"]

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from lakelog import InvalidRecords, Lake, NotFound, Refused, Topic
-from lakelog.inputs.directory import listed
+from lakelog.inputs.directory import list_files
 from lakelog.running_results import Taken
 from lakelog.sources import directory
 from lakelog.sources.append import append_from
@@ -146,7 +146,7 @@ def test_changed_file_is_rejected(lake: Lake, inbox: Path) -> None:
     growing = write(inbox, "e.ndjson", "e1")
     from lakelog.inputs import staging
 
-    staged = staging.staged
+    staged = staging.stage_request
 
     def while_it_grows(*given: object, **named: object) -> object:
         batch = staged(*given, **named)  # type: ignore[arg-type]
@@ -154,7 +154,7 @@ def test_changed_file_is_rejected(lake: Lake, inbox: Path) -> None:
         return batch
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(staging, "staged", while_it_grows)
+        patch.setattr(staging, "stage_request", while_it_grows)
         with pytest.raises(Refused, match=r"e\.ndjson changed while it was being read") as rejected:
             append_from(topic, [source])
     assert topic.ends() == {0: 5}
@@ -278,7 +278,7 @@ def test_files_with_blank_first_line_get_own_batch(inbox: Path) -> None:
     for number, start in enumerate(("\n", "\n", " \r\n", "\ufeff\n", "\ufeff\n", "key,value\n", "key,value\n")):
         (inbox / f"{number}.csv").write_text(f"{start}key,value\na,1\n")
     topic: Any = SimpleNamespace(config=SimpleNamespace(text=lambda name: ""))
-    found = directory._batches(topic, DirectorySource(str(inbox)), listed(str(inbox), recursive=False))
+    found = directory._group_files(topic, DirectorySource(str(inbox)), list_files(str(inbox), recursive=False))
     assert [list(one) for one in found] == [["0.csv"], ["1.csv"], ["2.csv"], ["3.csv"], ["4.csv"], ["5.csv", "6.csv"]]
 
 
@@ -288,7 +288,7 @@ def test_concurrent_runs_append_each_file_once(lake: Lake, inbox: Path, monkeypa
     source = DirectorySource(str(inbox))
     for name in ("a", "b", "c"):
         write(inbox, f"{name}.ndjson", name)
-    looked, raced = directory.look, []
+    looked, raced = directory.find_new_files, []
 
     def slowly(*given: object) -> directory.Listing:
         found = looked(*given)  # type: ignore[arg-type]
@@ -299,7 +299,7 @@ def test_concurrent_runs_append_each_file_once(lake: Lake, inbox: Path, monkeypa
             (inbox / "c.tmp").rename(inbox / "c.ndjson")
         return found
 
-    monkeypatch.setattr(directory, "look", slowly)
+    monkeypatch.setattr(directory, "find_new_files", slowly)
     mine = append_from(topic, [source])[0]
     assert (names(mine), mine.known) == ([["c.ndjson"]], 2)
     assert keys(topic) == ["a", "b", "c"]

@@ -21,18 +21,20 @@ def entry(number: int, *, epoch: int = 0) -> dict[str, Any]:
 
 def test_rewound_batches_are_found() -> None:
     aside = [entry(3), entry(2), entry(3, epoch=4), entry(1), entry(7)]
-    found = streaming.rewound(aside, {"batch 1": None}, 7)
+    found = streaming.find_rewound_batches(aside, {"batch 1": None}, 7)
     assert {number: len(lives) for number, lives in found.items()} == {2: 1, 3: 2}
     assert list(found) == [2, 3]
-    assert streaming.rewound(aside, {}, 1) == {}, "the query sends these again"
-    assert list(streaming.rewound([{**entry(4), "more": {}}], {}, 5)) == [4], "older entries have no number"
+    assert streaming.find_rewound_batches(aside, {}, 1) == {}, "the query sends these again"
+    assert list(streaming.find_rewound_batches([{**entry(4), "more": {}}], {}, 5)) == [4], (
+        "older entries have no number"
+    )
 
 
 @pytest.mark.long
 def test_stream_is_rejected_after_restore(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     # Use the real clock, as the appender does.
     topic = Lake(lake.spark, lake.root).create_topic("orders", key="STRING", value="STRING")
-    monkeypatch.setattr(streaming, "query_of", lambda spark, checkpoint: "q")
+    monkeypatch.setattr(streaming, "read_query_id", lambda spark, checkpoint: "q")
     appender = BatchAppender(lake.root, "orders", "/checkpoint")
 
     def send(number: int, *keys: str) -> None:

@@ -11,7 +11,7 @@ from pyspark.sql import SparkSession
 from lakelog import InvalidConfig, InvalidRequest, Lake, NotFound, Refused
 from lakelog.running_results import Taken
 from lakelog.sources.append import append_from
-from lakelog.sources.configured import DirectorySource, TableSource, parsed
+from lakelog.sources.configured import DirectorySource, TableSource, parse_sources
 from tests.sources.test_sources import keys
 
 
@@ -93,10 +93,10 @@ def test_appends_are_read_version_by_version(lake: Lake, spark: SparkSession, tm
 )
 def test_invalid_table_settings(settings: object, problem: str) -> None:
     with pytest.raises(InvalidConfig, match=problem):
-        parsed([settings], where="s", folder="/here")
+        parse_sources([settings], where="s", folder="/here")
 
 
 def test_table_paths_and_names() -> None:
-    found = parsed([{"table": "./raw"}, {"table": "main.raw.orders", "name": "raw"}], where="s", folder="/here")
+    found = parse_sources([{"table": "./raw"}, {"table": "main.raw.orders", "name": "raw"}], where="s", folder="/here")
     assert found == (TableSource("/here/raw"), TableSource("main.raw.orders", name="raw"))
     assert str(found[1].ref) == "main.raw.orders"  # type: ignore[union-attr]

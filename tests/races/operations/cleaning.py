@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from lakelog import Lake
-from lakelog.log.tail import log_end
+from lakelog.log.tail import read_log_end
 from tests.conftest import NOON
 from tests.laws import topics
 from tests.oracle import Model, Record, Rule
@@ -21,9 +21,9 @@ from tests.races.operations.state import (
     records,
     wanted,
 )
-from tests.strategies import Kind
+from tests.strategies import RuleCase
 
-DAY, PLAIN = 86_400_000, Kind("timestamp", Rule("timestamp"), {"compaction.strategy": "timestamp"})
+DAY, PLAIN = 86_400_000, RuleCase("timestamp", Rule("timestamp"), {"compaction.strategy": "timestamp"})
 EARLIER, FULL = NOON - 10 * DAY, b"full" * 5
 # Batches by age: past retention, already cleaned (with deletes), and not yet cleaned.
 OLD = {index: [Record(b"old", FULL, EARLIER - 5 * DAY)] for index in (0, 1)}
@@ -49,10 +49,10 @@ def expiring(lake: Lake) -> None:
     }
     topic = lake.create_topic("t", partitions=2, config=config)
     for batch in (OLD, *DONE):
-        topic.append(topics.batch(batch, PLAIN))
+        topic.append(topics.build_batch(batch, PLAIN))
     topic.roll()
     topic.clean()
-    topic.append(topics.batch(OPEN, PLAIN))
+    topic.append(topics.build_batch(OPEN, PLAIN))
 
 
 def is_expired(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
@@ -62,12 +62,12 @@ def is_expired(operation: Operation, lake: Lake, other_first: bool, begun: bool)
     for batch in (OLD, *DONE, OPEN, *([NEW] if other_first else [])):
         model.append(batch)
     if other_first:
-        topic.append(topics.batch(NEW, PLAIN))
+        topic.append(topics.build_batch(NEW, PLAIN))
     operation.call(lake)
     operation.call(lake)
-    wanted = topics.wanted(model)
+    wanted = topics.compute_expected(model)
     expired = {(0, b"a"), (1, b"a")}
-    assert topics.silver(topic) == {place: row for place, row in wanted.items() if place not in expired}
+    assert topics.read_silver(topic) == {place: row for place, row in wanted.items() if place not in expired}
     assert topic.ends() == {index: len(log) for index, log in model.log.items()}
     assert topic.start().offsets == {0: 1, 1: 1}
     rows = {(row["partition"], row["offset"]) for row in topic.read().select("partition", "offset").collect()}
@@ -77,9 +77,9 @@ def is_expired(operation: Operation, lake: Lake, other_first: bool, begun: bool)
     version = topic.status().bronze_version
     done = operation.call(lake)
     assert (done.records, done.expired, done.stamped, topic.status().bronze_version) == (0, 0, 0, version)
-    topic.append(topics.batch(LATE, PLAIN))
+    topic.append(topics.build_batch(LATE, PLAIN))
     assert topic.merge().late_after_delete == 2
-    assert topics.silver(topic) == {place: row for place, row in wanted.items() if place not in expired}
+    assert topics.read_silver(topic) == {place: row for place, row in wanted.items() if place not in expired}
     assert topic.verify().problems == []
 
 
@@ -100,7 +100,7 @@ def is_cleaned(operation: Operation, lake: Lake, other_first: bool, begun: bool)
     operation.call(lake)
     holds(topic, *batches)
     winners = {(index, offset) for (index, _), (offset, _) in model(tuple(batches)).latest().items()}
-    first = {index: tail.active for index, tail in log_end(topic.log).tails.items()}
+    first = {index: tail.active for index, tail in read_log_end(topic.log).tails.items()}
     found = {(row["partition"], row["offset"]) for row in topic.read().collect()}
     assert winners <= found and all(place in winners or place[1] >= first[place[0]] for place in found)
     version = topic.status().bronze_version

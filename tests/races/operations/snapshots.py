@@ -57,7 +57,7 @@ def kept_snapshots(topic: Topic, *batches: Batch) -> list[str | None]:
     for one in seen:
         assert (one.form, one.kept_until) == ("version", as_datetime(NOON + KEEP_DAYS * 86_400_000))
         assert min(days) >= KEEP_DAYS
-        assert topics.stored(topic.rows(one.name)) == topics.wanted(model(batches), dict(one.ends))
+        assert topics.collect_latest(topic.rows(one.name)) == topics.compute_expected(model(batches), dict(one.ends))
     return [one.name for one in seen]
 
 

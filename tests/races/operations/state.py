@@ -8,11 +8,11 @@ from typing import Any
 
 from lakelog import Lake, Topic
 from tests.laws import topics
-from tests.laws.test_readers import apply, loaded, shown
+from tests.laws.test_readers import apply, load_state, normalize_state
 from tests.oracle import Model, Record, Rule
-from tests.strategies import NOON, Kind
+from tests.strategies import NOON, RuleCase
 
-KIND = Kind(
+KIND = RuleCase(
     "column",
     Rule("column", columns=(0, 1), barriers=True),
     {"compaction.strategy": "column", "compaction.strategy.column": "v, w"},
@@ -48,13 +48,13 @@ LOW = {
 
 def records(batch: Batch) -> list[dict[str, Any]]:
     """Convert a batch to records for `Topic.append`."""
-    return topics.batch(batch, KIND)
+    return topics.build_batch(batch, KIND)
 
 
 def latest(topic: Topic) -> dict[Any, Any]:
     """Map silver's (partition, key) to (offset, value, tombstone), omitting fields that were added later."""
     found = {}
-    for key, (offset, value, _, _, tombstone) in topics.silver(topic).items():
+    for key, (offset, value, _, _, tombstone) in topics.read_silver(topic).items():
         assert value is None or set(value[2:]) <= {None}
         found[key] = (offset, value and value[:2], tombstone)
     return found
@@ -85,10 +85,10 @@ def reads_on(topic: Topic, snapshot: str | None, *batches: Batch) -> None:
     The log must have records after the snapshot, or only the snapshot would be checked.
     """
     begin = topic.bootstrap(snapshot)
-    held, tail = loaded(begin.rows, KIND.rule), topics.log(topic.read(since=begin.position).records)
+    held, tail = load_state(begin.rows, KIND.rule), topics.read_log(topic.read(since=begin.position).records)
     assert tail, "nothing lies beyond the snapshot"
     apply(model(batches), held, tail)
-    assert shown(held) == topics.wanted(model(batches))
+    assert normalize_state(held) == topics.compute_expected(model(batches))
 
 
 def appended(topic: Topic, batch: Batch) -> None:
