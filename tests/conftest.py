@@ -66,7 +66,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def _has_kafka_jars() -> bool:
     """Return whether the Kafka connector jars are available. Only tests that use a broker need them."""
     from lakelog import NotReady
-    from lakelog.delta.prerequisites import fetch_kafka_jars
+    from lakelog.storage.prerequisites import fetch_kafka_jars
 
     try:
         return bool(fetch_kafka_jars(print))
@@ -78,7 +78,7 @@ def _has_kafka_jars() -> bool:
 @pytest.fixture(scope="session")
 def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
     """The shared Spark session, with two cores, small shuffles and a temporary warehouse."""
-    from lakelog.delta.session import local_session
+    from lakelog.storage.session import local_session
 
     if CONNECT:
         yield from _start_connect_session(str(tmp_path_factory.mktemp("warehouse")))
@@ -108,8 +108,8 @@ def _start_connect_session(warehouse: str) -> Iterator[SparkSession]:
     """Start a Spark Connect server and yield a client session, which has no access to the JVM."""
     from pyspark.sql import SparkSession
 
-    from lakelog.delta.prerequisites import SPARK_ENV_VARIABLES, fetch_delta_jars, fetch_kafka_jars
-    from lakelog.delta.session import DELTA_CONF
+    from lakelog.storage.prerequisites import SPARK_ENV_VARIABLES, fetch_delta_jars, fetch_kafka_jars
+    from lakelog.storage.session import DELTA_CONF
 
     for name in SPARK_ENV_VARIABLES:
         os.environ.pop(name, None)
@@ -157,7 +157,7 @@ def _start_connect_session(warehouse: str) -> Iterator[SparkSession]:
 def no_backoff() -> Iterator[None]:
     """Skip retry delays in this process. Writers started as subprocesses still back off."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("lakelog.retry.sleep", lambda seconds: None)
+        patch.setattr("lakelog.model.retry.sleep", lambda seconds: None)
         yield
 
 

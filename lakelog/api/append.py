@@ -8,27 +8,27 @@ from dataclasses import replace
 from typing import Any
 
 from lakelog.api.context import TopicContext
-from lakelog.delta import frames, tables
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
-from lakelog.inputs.drift import parse_with_drift
-from lakelog.inputs.mapping import apply_mapping, translate_mapping_errors
-from lakelog.inputs.request import RecordSource, Request
-from lakelog.inputs.sources import FileOptions, open_input
-from lakelog.inputs.tabular import TabularInput
+from lakelog.ingest.drift import parse_with_drift
+from lakelog.ingest.mapping import apply_mapping, translate_mapping_errors
+from lakelog.ingest.request import RecordSource, Request
+from lakelog.ingest.sources import FileOptions, open_input
+from lakelog.ingest.tabular import TabularInput
 from lakelog.log import append
 from lakelog.log.append import AppendOptions, CapturedEnd
+from lakelog.log.append_conditions import require_same_settings
 from lakelog.log.changes import resolve_changes
-from lakelog.log.terms import require_same_settings
 from lakelog.log.tokens import Token
+from lakelog.maintenance import configure
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import format_ddl, list_flat_columns
+from lakelog.model.results import Appended
+from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import plan_type_changes
-from lakelog.operations import configure
-from lakelog.quality import folder
+from lakelog.quality import suite_loader
 from lakelog.quality.gate import AppendGate, OpenGate
-from lakelog.results import Appended
-from lakelog.text import format_count
+from lakelog.storage import frames, tables
 
 LOGGER = logging.getLogger("lakelog")
 NO_MAPPING = RowMapping()
@@ -97,7 +97,7 @@ def append_prepared(
 
 def create_append_gate(context: TopicContext, *, whole: bool, now: int, named: bool = False) -> AppendGate | None:
     """Create the append gate, or return None if the topic has no append suite."""
-    suite = folder.load_gate_suite(context.log, "append")
+    suite = suite_loader.load_gate_suite(context.log, "append")
     return None if suite is None else AppendGate(context.log, suite, now, whole=whole, named=named)
 
 

@@ -8,14 +8,14 @@ from dataclasses import replace
 
 from lakelog.api.append import create_append_gate, parse_and_evolve
 from lakelog.api.context import TopicContext
-from lakelog.inputs.identity import InputIdentity
-from lakelog.inputs.mapping import translate_mapping_errors
-from lakelog.inputs.sources import FileOptions, open_input
+from lakelog.ingest.identity import InputIdentity
+from lakelog.ingest.mapping import translate_mapping_errors
+from lakelog.ingest.sources import FileOptions, open_input
 from lakelog.log import bulk
 from lakelog.log.append import AppendOptions, CapturedEnd
 from lakelog.model.mapping import RowMapping
-from lakelog.results import Loaded
-from lakelog.text import format_count
+from lakelog.model.results import Loaded
+from lakelog.model.text import format_count
 
 LOGGER = logging.getLogger("lakelog")
 

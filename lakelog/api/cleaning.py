@@ -7,12 +7,12 @@ import logging
 from lakelog.api.context import TopicContext
 from lakelog.api.merge import merge_all
 from lakelog.api.truncation import read_log_holds
-from lakelog.cleaning import clean, retention
-from lakelog.cleaning.roll import is_old, roll, simulate_roll
-from lakelog.cleaning_results import Cleaned, still_overdue_ms
 from lakelog.errors import Conflict
-from lakelog.latest.progress import Progress, read_progress
-from lakelog.log.tail import read_log_end
+from lakelog.maintenance.cleaner import clean, retention
+from lakelog.maintenance.cleaner.roll import is_old, roll, simulate_roll
+from lakelog.metadata.progress import Progress, read_progress
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.results import Cleaned, still_overdue_ms
 from lakelog.model.topic_log import TopicLog
 
 LOGGER = logging.getLogger("lakelog")

@@ -9,14 +9,14 @@ from typing import Any
 
 from lakelog.api.context import TopicContext
 from lakelog.api.inspection import describe_topic
-from lakelog.arguments import validate_settings
-from lakelog.delta import frames
-from lakelog.latest import status
+from lakelog.latest import checks
+from lakelog.maintenance import configure
 from lakelog.model import config
+from lakelog.model.arguments import validate_settings
 from lakelog.model.config import TopicConfig
 from lakelog.model.ordering import OrderingRule
-from lakelog.operations import configure
-from lakelog.results import TopicDescription
+from lakelog.model.results import TopicDescription
+from lakelog.storage import frames
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -38,7 +38,7 @@ def configure_topic(
         configure.change_settings(context.log, stored, settings, context.lake_defaults(), now=context.clock())
     LOGGER.info("%s: configured %s", context.name, settings if value is None else {**(settings or {}), "value": value})
     described = describe_topic(context)
-    return replace(described, warnings={**described.warnings, **status.check_rule_changed(context.log, context.name)})
+    return replace(described, warnings={**described.warnings, **checks.check_rule_changed(context.log, context.name)})
 
 
 def validate_lake_defaults(context: TopicContext, lake_defaults: Mapping[str, str]) -> None:

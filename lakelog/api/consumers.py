@@ -6,13 +6,16 @@ from functools import partial
 
 from lakelog.api.context import TopicContext
 from lakelog.api.inspection import list_snapshot_positions
-from lakelog.reader_results import Committed, Position
-from lakelog.readers import positions, validate
+from lakelog.log import validate_position
+from lakelog.metadata import positions
+from lakelog.model.results import Committed, Position
 
 
 def commit_position(context: TopicContext, group: str, position: Position) -> Committed:
     """Commit a consumer group's position, replacing its previous one."""
-    validate.require_valid(context.log, context.read_end(), position, partial(list_snapshot_positions, context))
+    validate_position.require_valid(
+        context.log, context.read_end(), position, partial(list_snapshot_positions, context)
+    )
     normalized = Position(dict(sorted(position.offsets.items())), position.epoch, context.log.uuid)
     stored = positions.commit(context.log, group, normalized, now=context.clock())
     return Committed(context.name, stored.group, stored.position, stored.committed_ms, stored.expires_ms)

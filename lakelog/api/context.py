@@ -7,18 +7,18 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
-from lakelog.delta import table_properties
-from lakelog.delta.table_properties import IDENTITY, PARTITIONS, PREFIX, TYPES
 from lakelog.errors import Conflict, TopicNotFound, build_needs_spark_error
-from lakelog.log.tail import LogEnd, read_log_end
-from lakelog.model import config, kinds
+from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.model import config, delta_types
 from lakelog.model.config import TopicConfig
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types
+from lakelog.model.retry import MAX_ATTEMPTS
 from lakelog.model.topic_log import TopicLog
-from lakelog.native import table as native_table
-from lakelog.retry import MAX_ATTEMPTS
+from lakelog.storage import table_properties
+from lakelog.storage.deltars import table as native_table
+from lakelog.storage.table_properties import IDENTITY, PARTITIONS, PREFIX, TYPES
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -119,7 +119,7 @@ class TopicContext:
         """Parse the stored schema. Without a session, use lakelog's own type classes, since pyspark may be missing."""
         schema: Any
         if self.session is None:
-            schema = kinds.from_json(text)
+            schema = delta_types.from_json(text)
         else:
             from pyspark.sql.types import StructType
 
@@ -135,7 +135,7 @@ class TopicContext:
     def prepare_write(self, *, pin: bool = False) -> LogEnd:
         """Finish any interrupted operation and return the log end. Every write starts here."""
         # Imported lazily because it loads the write paths.
-        from lakelog.operations import intents
+        from lakelog.maintenance import intents
 
         for _ in range(MAX_ATTEMPTS):
             self.refresh()

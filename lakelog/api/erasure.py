@@ -7,16 +7,16 @@ from typing import Any
 
 from lakelog.api.context import TopicContext
 from lakelog.api.snapshots import expire_snapshots
-from lakelog.cleaning.receipt import build_receipt
-from lakelog.cleaning_results import Erased
 from lakelog.errors import Conflict
-from lakelog.inputs.keys import parse_key
+from lakelog.ingest.keys import parse_key
 from lakelog.latest import erased
-from lakelog.log.tail import read_log_end
-from lakelog.operations import erase
-from lakelog.retry import MAX_ATTEMPTS, attempts
-from lakelog.snapshots import keeping
-from lakelog.transfer import exports
+from lakelog.maintenance import erase
+from lakelog.maintenance.cleaner.receipt import build_receipt
+from lakelog.maintenance.transfer import export_registry
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.results import Erased
+from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.snapshots import retention
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -33,7 +33,7 @@ def erase_key(context: TopicContext, key: Any, *, dry_run: bool) -> Erased:
             typed_key,
             target,
             occurrences,
-            exports.find_key(context.log, target.digest),
+            export_registry.find_key(context.log, target.digest),
             dry_run=True,
             now=context.clock(),
         )
@@ -54,14 +54,14 @@ def erase_key(context: TopicContext, key: Any, *, dry_run: bool) -> Erased:
             " Try again later."
         )
     expire_snapshots(context, dry_run=False)
-    keeping.apply_retention(context.log, context.config, now=context.clock())
+    retention.apply_retention(context.log, context.config, now=context.clock())
     erase.vacuum(context.log, context.prepare_write(pin=True))
     result = build_receipt(
         context.log,
         typed_key,
         target,
         occurrences,
-        exports.erase_key(context.log, target.digest),
+        export_registry.erase_key(context.log, target.digest),
         dry_run=False,
         now=context.clock(),
     )

@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from lakelog.api.context import TopicContext
-from lakelog.cleaning import explain
-from lakelog.cleaning_results import Explained, WhatIf
-from lakelog.inputs.keys import parse_key
-from lakelog.latest.progress import read_progress
-from lakelog.log.tail import read_log_end
+from lakelog.ingest.keys import parse_key
+from lakelog.maintenance.cleaner import explain
+from lakelog.metadata.progress import read_progress
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.results import Explained, WhatIf
 from lakelog.model.topic_log import TopicLog
 
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from lakelog.api.context import TopicContext
+from lakelog.metadata import snapshot_registry
 from lakelog.model.positions import SnapshotPosition
-from lakelog.results import Snapshot, TopicDescription
-from lakelog.snapshots import point, registry
+from lakelog.model.results import Snapshot, TopicDescription
+from lakelog.snapshots import time_travel
 
 
 def describe_topic(context: TopicContext) -> TopicDescription:
@@ -32,7 +33,9 @@ def describe_topic(context: TopicContext) -> TopicDescription:
 def list_snapshots(context: TopicContext) -> list[Snapshot]:
     """List the topic's snapshots, sorted by epoch and then by end offsets."""
     context.refresh()
-    entries = registry.filter_visible(registry.read_entries(context.log.spark, context.log.root, context.log.uuid))
+    entries = snapshot_registry.filter_visible(
+        snapshot_registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
+    )
     return [entry.to_result(context.log.root) for entry in entries]
 
 
@@ -40,7 +43,7 @@ def list_snapshot_positions(context: TopicContext) -> list[SnapshotPosition]:
     """List the live snapshots that a consumer can start from: those taken under the current ordering rule."""
     log, rule = context.log, context.log.rule.to_json()
     return [
-        point.to_snapshot_position(entry)
-        for entry in registry.read_entries(log.spark, log.root, log.uuid)
+        time_travel.to_snapshot_position(entry)
+        for entry in snapshot_registry.read_entries(log.spark, log.root, log.uuid)
         if entry.rule == rule
     ]

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 
 from lakelog.api.context import TopicContext
 from lakelog.api.inspection import list_snapshot_positions
-from lakelog.delta import table_properties
-from lakelog.delta.tables import translate_errors
 from lakelog.latest import silver, verify
 from lakelog.latest.verify import Snapshots
+from lakelog.maintenance import intents, repair
 from lakelog.model.positions import SnapshotPosition
-from lakelog.operations import intents, repair
-from lakelog.results import Repaired, Verified
-from lakelog.snapshots import point
+from lakelog.model.results import Repaired, Verified
+from lakelog.snapshots import time_travel
+from lakelog.storage import table_properties
+from lakelog.storage.tables import translate_errors
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -48,8 +48,8 @@ def _load_snapshots(context: TopicContext) -> Snapshots:
 
 def _read_snapshot_rows(context: TopicContext, place: SnapshotPosition) -> DataFrame:
     """Read a snapshot's rows, after checking that its files exist where that is possible."""
-    resolved = point.resolve(context.log, place.point)
-    rows = point.read_stored(context.log, resolved)
+    resolved = time_travel.resolve(context.log, place.point)
+    rows = time_travel.read_stored(context.log, resolved)
     if resolved.version is not None:
-        point.require_files(context.log, resolved.version)
+        time_travel.require_files(context.log, resolved.version)
     return silver.select_visible_rows(context.log, rows)

@@ -8,20 +8,20 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, cast
 
 from lakelog.api.context import TopicContext
-from lakelog.delta import table_properties
-from lakelog.delta.filesystem import list_directory
+from lakelog.api.lake_table import LakeTable
+from lakelog.api.native_topic import NativeTopic
 from lakelog.errors import Damaged, InvalidRequest, LakelogError, TopicNotFound, build_needs_spark_error
-from lakelog.lake.lake_table import LakeTable
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, check_topic_name
-from lakelog.native.table import read_properties
-from lakelog.native.topic import NativeTopic
-from lakelog.text import choose_hint
+from lakelog.model.text import choose_hint
+from lakelog.storage import table_properties
+from lakelog.storage.deltars.table import read_properties
+from lakelog.storage.filesystem import list_directory
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.topic import Topic
+    from lakelog.api.topic import Topic
 
 
 @dataclass
@@ -86,7 +86,7 @@ class LakeContext:
         if self.session is None:
             return cast("Topic", self.open_native(name))
         # Imported lazily because it loads all the write paths.
-        from lakelog.topic import Topic
+        from lakelog.api.topic import Topic
 
         return Topic(self.spark, self.root, name, self.clock, self.table.defaults)
 

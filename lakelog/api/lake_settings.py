@@ -6,14 +6,14 @@ from collections.abc import Mapping
 from typing import Any
 
 from lakelog.api.lake_context import LakeContext
-from lakelog.arguments import validate_settings
-from lakelog.delta import table_properties
-from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION
 from lakelog.errors import InvalidConfig
 from lakelog.latest import silver
+from lakelog.model.arguments import validate_settings
 from lakelog.model.config import SETTINGS, TopicConfig, did_you_mean, parse
-from lakelog.results import Upgraded
-from lakelog.snapshots import keeping
+from lakelog.model.results import Upgraded
+from lakelog.snapshots import retention
+from lakelog.storage import table_properties
+from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION
 
 
 def describe_defaults(context: LakeContext) -> list[dict[str, Any]]:
@@ -54,13 +54,13 @@ def configure_lake(context: LakeContext, settings: Mapping[str, Any]) -> None:
     context.table.set_defaults({name: parsed.get(name) for name in settings})
     if silver.TABLE_PROPERTY_SETTINGS & set(settings):
         for topic in context.open_all(context.open_topic):
-            keeping.apply_retention(topic.log, topic.config, now=context.clock())
+            retention.apply_retention(topic.log, topic.config, now=context.clock())
 
 
 def upgrade_lake(context: LakeContext) -> Upgraded:
     """Upgrade the lake's tables and catalog views to the current storage format."""
     stored = context.table.require_lake()
-    from lakelog.operations import upgrade
+    from lakelog.maintenance import upgrade
 
     changes = [
         change

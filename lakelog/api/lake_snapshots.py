@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from lakelog.api.lake_context import LakeContext
 from lakelog.errors import NotFound, Refused
+from lakelog.metadata import snapshot_registry
+from lakelog.model.results import Restored, Snapshot
 from lakelog.model.snapshot_id import Keep
-from lakelog.results import Restored, Snapshot
-from lakelog.snapshots import registry
 
 
 def snapshot_lake(context: LakeContext, name: str, *, keep: Keep, note: str | None) -> list[Snapshot]:
     """Take a snapshot of every topic under the same name."""
-    existing = {entry.uuid: entry for entry in registry.read_entries(context.spark, context.root) if entry.name == name}
+    existing = {
+        entry.uuid: entry for entry in snapshot_registry.read_entries(context.spark, context.root) if entry.name == name
+    }
     topics = context.open_all(context.open_registered)
     if topics and all(topic.uuid in existing for topic in topics):
         raise Refused(
@@ -29,7 +31,7 @@ def snapshot_lake(context: LakeContext, name: str, *, keep: Keep, note: str | No
 
 def restore_lake(context: LakeContext, name: str, *, log: str, dry_run: bool) -> list[Restored]:
     """Restore every topic that has the named snapshot. Other topics are not changed."""
-    uuids = {entry.uuid for entry in registry.read_entries(context.spark, context.root) if entry.name == name}
+    uuids = {entry.uuid for entry in snapshot_registry.read_entries(context.spark, context.root) if entry.name == name}
     topics = [topic for topic in context.open_all(context.open_registered) if topic.uuid in uuids]
     if not topics:
         raise NotFound(
@@ -41,5 +43,5 @@ def restore_lake(context: LakeContext, name: str, *, log: str, dry_run: bool) ->
 def list_lake_snapshots(context: LakeContext) -> list[Snapshot]:
     """List the snapshots of all topics, sorted by topic, epoch and end offsets."""
     uuids = {topic.uuid for topic in context.open_all(context.open_registered)}
-    entries = registry.read_entries(context.session, context.root)
-    return [entry.to_result(context.root) for entry in registry.filter_visible(entries) if entry.uuid in uuids]
+    entries = snapshot_registry.read_entries(context.session, context.root)
+    return [entry.to_result(context.root) for entry in snapshot_registry.filter_visible(entries) if entry.uuid in uuids]

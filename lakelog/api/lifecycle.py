@@ -9,25 +9,25 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.lake_context import LakeContext
-from lakelog.arguments import is_int, validate_settings
-from lakelog.delta import frames, table_properties
-from lakelog.delta.table_properties import IDENTITY
 from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, NotFound, TopicNotFound
-from lakelog.inputs.inference import combine_settings, infer_topic
-from lakelog.log.tail import scan_log_end
+from lakelog.ingest.inference import combine_settings, infer_topic
+from lakelog.maintenance import create, delete, intents
+from lakelog.maintenance.transfer import load, manifest
+from lakelog.metadata import snapshot_registry
+from lakelog.metadata.tail import scan_log_end
+from lakelog.model.arguments import is_int, validate_settings
 from lakelog.model.config import TopicConfig, parse
 from lakelog.model.log_state import DELETE
 from lakelog.model.names import TableRef, check_topic_name, resolve_root
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, list_flat_columns
-from lakelog.operations import create, delete, intents
-from lakelog.results import TopicDeleted
-from lakelog.snapshots import registry
-from lakelog.text import choose_hint
-from lakelog.transfer import load, manifest
+from lakelog.model.results import TopicDeleted
+from lakelog.model.text import choose_hint
+from lakelog.storage import frames, table_properties
+from lakelog.storage.table_properties import IDENTITY
 
 if TYPE_CHECKING:
-    from lakelog.topic import Topic
+    from lakelog.api.topic import Topic
 
 
 def create_topic(
@@ -188,5 +188,5 @@ def delete_topic(context: LakeContext, name: str, *, dry_run: bool) -> TopicDele
     remaining_uuid = context.get_registered_uuid(name)
     if remaining_uuid is not None and remaining_uuid in (registered_uuid, log_uuid):
         context.table.register_topic(name, None)
-        registry.remove_topic(context.spark, context.root, remaining_uuid)
+        snapshot_registry.remove_topic(context.spark, context.root, remaining_uuid)
     return deleted

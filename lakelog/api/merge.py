@@ -7,13 +7,13 @@ import logging
 from lakelog.api.context import TopicContext
 from lakelog.errors import TABLE_LOCKED, Conflict, NotFound
 from lakelog.latest.merge import MergeOptions, StaleMerge, commit_merge, plan_merge
+from lakelog.model.results import Merged
+from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.quality import folder
+from lakelog.quality import suite_loader
 from lakelog.quality.merge_gate import Acceptance, MergeGate
-from lakelog.results import Merged
-from lakelog.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import take
-from lakelog.text import format_count
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -75,5 +75,5 @@ def merge_all(context: TopicContext) -> None:
 
 def _create_gate(log: TopicLog, acceptance: Acceptance | None, *, now: int) -> MergeGate | None:
     """Create the merge gate, or return None if the topic has no merge suite."""
-    suite = folder.load_gate_suite(log, "merge")
+    suite = suite_loader.load_gate_suite(log, "merge")
     return None if suite is None else MergeGate(log, suite, now, acceptance)

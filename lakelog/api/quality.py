@@ -6,8 +6,8 @@ import logging
 
 from lakelog.api.context import TopicContext
 from lakelog.errors import InvalidRequest
+from lakelog.model.results import Initialized, Verdict
 from lakelog.quality import audit, profile
-from lakelog.quality_results import Initialized, Verdict
 
 LOGGER = logging.getLogger("lakelog")
 

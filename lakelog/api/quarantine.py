@@ -10,16 +10,15 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api.append import append_prepared, create_append_gate
 from lakelog.api.context import TopicContext
 from lakelog.errors import InvalidRequest
-from lakelog.inputs.sources import FileOptions
+from lakelog.ingest.sources import FileOptions
 from lakelog.log.append import AppendOptions
-from lakelog.log.rows import RECORD_COLUMNS
+from lakelog.metadata.log_rows import RECORD_COLUMNS
 from lakelog.model.config import did_you_mean
+from lakelog.model.results import Appended, Dropped, Requeued
+from lakelog.model.text import format_count
 from lakelog.quality import quarantine, requeue
 from lakelog.quality.requeue import Correction
 from lakelog.quality.selection import Selection
-from lakelog.quality_results import Dropped, Requeued
-from lakelog.results import Appended
-from lakelog.text import format_count
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame

@@ -8,13 +8,12 @@ from typing import TYPE_CHECKING
 
 from lakelog.api.context import TopicContext
 from lakelog.api.inspection import list_snapshot_positions
-from lakelog.arguments import validate_int
-from lakelog.delta import frames
-from lakelog.log import bronze
+from lakelog.log import bronze, read, validate_position
+from lakelog.log.read import Fetched
+from lakelog.model.arguments import validate_int
 from lakelog.model.json_values import EPOCH
-from lakelog.reader_results import Position
-from lakelog.readers import read, validate
-from lakelog.readers.read import Fetched
+from lakelog.model.results import Position
+from lakelog.storage import frames
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -28,7 +27,7 @@ def read_records(context: TopicContext, partition: int | None, offset: int | Non
     else:
         end = context.read_end()
         rows = bronze.read_records(context.log, partition=partition, offset=offset, at=end.version)
-        validate.require_within(context.log, end, partition, offset, partial(list_snapshot_positions, context))
+        validate_position.require_within(context.log, end, partition, offset, partial(list_snapshot_positions, context))
     rows = rows.orderBy("partition", "offset")
     return rows if limit is None else frames.limit_rows(rows, limit)
 
@@ -37,7 +36,7 @@ def read_since(context: TopicContext, since: Position, max_records: int | None) 
     """Validate a position, and read from it to the current log end."""
     validate_int("max_records", max_records, least=1)
     end = context.read_end()
-    validate.require_valid(context.log, end, since, partial(list_snapshot_positions, context))
+    validate_position.require_valid(context.log, end, since, partial(list_snapshot_positions, context))
     return read.fetch_records(context.log, end, since, max_records)
 
 

@@ -8,15 +8,15 @@ from dataclasses import replace
 from lakelog.api.consumers import read_active_offsets
 from lakelog.api.context import TopicContext
 from lakelog.errors import Conflict, Damaged
-from lakelog.log.notes import FULL_HISTORY_LIMIT, filter_since_repair, find_external_changes
-from lakelog.log.rows import open_log
 from lakelog.log.state import require_writable
-from lakelog.log.tail import LogEnd, read_log_end, scan_log_end
+from lakelog.metadata.commit_metadata import FULL_HISTORY_LIMIT, filter_since_repair, find_external_changes
+from lakelog.metadata.log_rows import open_log
+from lakelog.metadata.tail import LogEnd, read_log_end, scan_log_end
 from lakelog.model.log_state import RESTORE
-from lakelog.results import Restored
-from lakelog.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.results import Restored
+from lakelog.model.retry import MAX_ATTEMPTS, attempts
 from lakelog.snapshots import plan, restore
-from lakelog.snapshots.point import Point
+from lakelog.snapshots.time_travel import Point
 
 LOGGER = logging.getLogger("lakelog")
 

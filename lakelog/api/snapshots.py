@@ -7,16 +7,18 @@ import logging
 from lakelog.api.context import TopicContext
 from lakelog.api.merge import merge_topic
 from lakelog.errors import Conflict, Damaged
-from lakelog.latest.progress import read_progress
-from lakelog.log.tail import LogEnd, read_log_end
+from lakelog.maintenance import maintain
+from lakelog.metadata import snapshot_registry
+from lakelog.metadata.progress import read_progress
+from lakelog.metadata.snapshot_registry import SnapshotEntry
+from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model import positions
 from lakelog.model.log_state import ERASE
+from lakelog.model.results import Maintained, Snapshot, SnapshotDeleted
+from lakelog.model.retry import attempts
 from lakelog.model.snapshot_id import find_expired
-from lakelog.results import Maintained, Snapshot, SnapshotDeleted
-from lakelog.retry import attempts
-from lakelog.snapshots import maintain, point, registry, take
-from lakelog.snapshots.point import Point
-from lakelog.snapshots.registry import SnapshotEntry
+from lakelog.snapshots import take, time_travel
+from lakelog.snapshots.time_travel import Point
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -28,7 +30,7 @@ def take_snapshot(
     entries = None
     if at is None and name is not None:
         context.prepare_write()  # Reloads context.log if the topic was recreated.
-        entries = registry.read_entries(context.spark, context.root, context.uuid)
+        entries = snapshot_registry.read_entries(context.spark, context.root, context.uuid)
         take.require_name_available(context.log, name, entries, context.prepare_write)
     for attempt in attempts(context.name):
         if at is None:
@@ -39,7 +41,7 @@ def take_snapshot(
             version = state.version
         else:
             end = context.prepare_write()
-            version = point.resolve(context.log, at).version
+            version = time_travel.resolve(context.log, at).version
             state = take.read_progress_at(context.log, version) if version is not None else read_progress(context.log)
             version = state.version if version is None else version
             if state.uuid != context.log.uuid:
@@ -75,7 +77,9 @@ def take_snapshot(
 
 def find_latest_snapshot(context: TopicContext) -> Snapshot | None:
     """Return the newest snapshot that the log has not diverged from, or None if there is none."""
-    entries = registry.filter_visible(registry.read_entries(context.log.spark, context.log.root, context.log.uuid))
+    entries = snapshot_registry.filter_visible(
+        snapshot_registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
+    )
     newest = take.find_newest(entries, read_log_end(context.log)) if entries else None
     return None if newest is None else newest.to_result(context.log.root)
 
@@ -84,9 +88,9 @@ def delete_snapshot(context: TopicContext, name: str | Snapshot, *, dry_run: boo
     """Delete a snapshot. Its version of the latest table stays readable for as long as Delta retains it."""
     context.refresh()
     entry = (
-        point.find_exact_snapshot(context.log, name)
+        time_travel.find_exact_snapshot(context.log, name)
         if isinstance(name, Snapshot)
-        else point.find_snapshot(context.log, name)
+        else time_travel.find_snapshot(context.log, name)
     )
     end = read_log_end(context.log)
     # Finish a pending restore first, since it may need this snapshot. Do not finish a pending erasure: it may be
@@ -95,7 +99,7 @@ def delete_snapshot(context: TopicContext, name: str | Snapshot, *, dry_run: boo
         end = context.prepare_write()
     warning = _check_sole_coverage(context, entry, end)
     if not dry_run:
-        registry.remove(context.log.spark, context.log.root, [entry])
+        snapshot_registry.remove(context.log.spark, context.log.root, [entry])
     return SnapshotDeleted(context.name, entry.id.text, entry.name, dry_run, warning)
 
 
@@ -105,10 +109,10 @@ def _check_sole_coverage(context: TopicContext, entry: SnapshotEntry, end: LogEn
     removal = next((other.missing_description for other in states.values() if other.needs_snapshot), None)
     if removal is None:
         return None
-    entries = registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
-    others = [point.to_snapshot_position(other) for other in entries if other.key != entry.key]
+    entries = snapshot_registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
+    others = [time_travel.to_snapshot_position(other) for other in entries if other.key != entry.key]
     if positions.find_covering_snapshots(states, end.ends(), others) or not positions.find_covering_snapshots(
-        states, end.ends(), [point.to_snapshot_position(entry)]
+        states, end.ends(), [time_travel.to_snapshot_position(entry)]
     ):
         return None
     return (
@@ -120,7 +124,7 @@ def _check_sole_coverage(context: TopicContext, entry: SnapshotEntry, end: LogEn
 def expire_snapshots(context: TopicContext, *, dry_run: bool) -> list[SnapshotDeleted]:
     """Delete expired snapshots."""
     context.refresh()
-    entries = registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
+    entries = snapshot_registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
     if not entries:
         return []
     config, newest = context.log.config, take.find_newest(entries, read_log_end(context.log))
@@ -133,11 +137,11 @@ def expire_snapshots(context: TopicContext, *, dry_run: bool) -> list[SnapshotDe
     )
     deleted = [entry for entry in entries if entry.key in keys]
     if deleted and not dry_run:
-        registry.remove(context.log.spark, context.log.root, deleted, as_known=True)
+        snapshot_registry.remove(context.log.spark, context.log.root, deleted, as_known=True)
         # A snapshot that was extended concurrently has not been deleted.
         remaining = {
             (entry.key, entry.created)
-            for entry in registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
+            for entry in snapshot_registry.read_entries(context.log.spark, context.log.root, context.log.uuid)
         }
         deleted = [entry for entry in deleted if (entry.key, entry.created) not in remaining]
     return [SnapshotDeleted(context.name, entry.id.text, entry.name, dry_run) for entry in deleted]

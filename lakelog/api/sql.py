@@ -8,17 +8,17 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
+from lakelog.api.duckdb_query import query_topics
 from lakelog.api.lake_context import LakeContext
-from lakelog.delta.statement import ignore_retention_for_analysis
+from lakelog.api.native_topic import NativeTopic
+from lakelog.api.spark_query import validate_query
 from lakelog.errors import InvalidRequest, LakelogError, NotFound, TopicNotFound, build_needs_spark_error
-from lakelog.lake.query import validate_query
 from lakelog.latest import views
 from lakelog.model.point_in_time import At
 from lakelog.model.topic_log import TopicLog
-from lakelog.native.query import query_topics
-from lakelog.native.stores import require_native
-from lakelog.native.topic import NativeTopic
-from lakelog.snapshots import point
+from lakelog.snapshots import time_travel
+from lakelog.storage.deltars.stores import require_native
+from lakelog.storage.statement import ignore_retention_for_analysis
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -94,12 +94,12 @@ def _query_spark(context: LakeContext, query: str, at: At, computed_views: Set[s
 def _define_views(context: LakeContext, name: str, at: At) -> dict[str, str]:
     """Return the SELECT statement for each view of a topic. Raise `NotFound` if ``at`` is not readable."""
     topic = context.open_topic(name)
-    target = point.resolve(topic.log, at)
+    target = time_travel.resolve(topic.log, at)
     if target.copy is None and target.version is None:
         return views.build_view_queries(name, topic.silver, topic.bronze, topic.types)
     silver = target.copy or topic.silver
     version = None if target.copy is not None else target.version
-    stored_type = point.read_stored(topic.log, target).schema["value"].dataType
+    stored_type = time_travel.read_stored(topic.log, target).schema["value"].dataType
     return views.build_view_queries(name, silver, topic.bronze, topic.types, version, stored_type)
 
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 import os
 
 from lakelog.api.context import TopicContext
+from lakelog.latest import bootstrap
+from lakelog.latest.bootstrap import Bootstrap
+from lakelog.maintenance.transfer import export
 from lakelog.model.names import resolve_root
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.positions import SnapshotPosition
-from lakelog.reader_results import Exported
-from lakelog.readers import bootstrap
-from lakelog.readers.bootstrap import Bootstrap
-from lakelog.snapshots import plan, point
-from lakelog.snapshots.point import Point
-from lakelog.transfer import export
+from lakelog.model.results import Exported
+from lakelog.snapshots import plan, time_travel
+from lakelog.snapshots.time_travel import Point
 
 
 def bootstrap_consumer(context: TopicContext, snapshot: Point) -> Bootstrap:
@@ -26,7 +26,7 @@ def bootstrap_consumer(context: TopicContext, snapshot: Point) -> Bootstrap:
         context.read_end(),
         merged,
         place,
-        lambda start: point.read_bootstrap_rows(context.log, start.point),
+        lambda start: time_travel.read_bootstrap_rows(context.log, start.point),
     )
 
 
@@ -35,11 +35,11 @@ def export_topic(context: TopicContext, directory: str | os.PathLike[str], snaps
     target = resolve_root(os.fspath(directory))
     context.refresh()
     at = _resolve_position(context, snapshot).point
-    resolved = point.resolve(context.log, at)
-    stored = point.read_stored(context.log, resolved)
+    resolved = time_travel.resolve(context.log, at)
+    stored = time_travel.read_stored(context.log, resolved)
     merged = plan.read_progress_from(context.log, resolved)
     start = bootstrap.describe_progress(merged, at) if isinstance(at, int) else _resolve_position(context, at)
-    with point.translate_read_errors(lambda _: [context.log], [at], context.name):
+    with time_travel.translate_read_errors(lambda _: [context.log], [at], context.name):
         return export.export(
             context.log,
             os.path.abspath(target) if "/" not in target else target,
@@ -53,14 +53,14 @@ def export_topic(context: TopicContext, directory: str | os.PathLike[str], snaps
 
 def _resolve_position(context: TopicContext, at: Point) -> SnapshotPosition:
     """Resolve a snapshot name, version or time. Reject a state built under another ordering rule."""
-    resolved = point.resolve(context.log, at)
+    resolved = time_travel.resolve(context.log, at)
     if resolved.entry is not None:
         bootstrap.require_rule(
             context.log,
             OrderingRule.from_json(resolved.entry.rule),
             f"the snapshot {resolved.entry.name or resolved.entry.id.text}",
         )
-        return point.to_snapshot_position(resolved.entry)
+        return time_travel.to_snapshot_position(resolved.entry)
     if resolved.version is None:
         return bootstrap.describe_latest(context.log, bootstrap.read_current_progress(context.log))
     return bootstrap.describe_version(context.log, resolved.version)

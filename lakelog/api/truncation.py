@@ -8,18 +8,17 @@ from functools import partial
 from lakelog.api.context import TopicContext
 from lakelog.api.inspection import list_snapshot_positions
 from lakelog.api.merge import merge_all
-from lakelog.cleaning import retention
-from lakelog.cleaning_results import RecordsDeleted
 from lakelog.errors import InvalidRequest, Refused
-from lakelog.latest.progress import read_progress
-from lakelog.log.tail import read_log_end
+from lakelog.maintenance import truncate
+from lakelog.maintenance.cleaner import retention
+from lakelog.maintenance.truncate import LogDependents
+from lakelog.metadata import positions, snapshot_registry
+from lakelog.metadata.progress import read_progress
+from lakelog.metadata.tail import read_log_end
 from lakelog.model.ordering import OrderingRule
-from lakelog.operations import truncate
-from lakelog.operations.truncate import LogDependents
-from lakelog.reader_results import Truncated
-from lakelog.readers import positions
-from lakelog.snapshots import point, registry
-from lakelog.text import format_count
+from lakelog.model.results import RecordsDeleted, Truncated
+from lakelog.model.text import format_count
+from lakelog.snapshots import time_travel
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -30,7 +29,7 @@ def truncate_log(context: TopicContext, to_snapshot: str, *, dry_run: bool) -> T
         context.refresh()
     else:
         context.prepare_write()
-    entry = point.find_snapshot(context.log, to_snapshot)
+    entry = time_travel.find_snapshot(context.log, to_snapshot)
     if entry.rule != context.log.rule.to_json():
         raise Refused(
             f"{context.name}: the snapshot {entry.name or entry.id.text} was made under the rule"
@@ -41,8 +40,8 @@ def truncate_log(context: TopicContext, to_snapshot: str, *, dry_run: bool) -> T
             actual=str(OrderingRule.from_json(entry.rule)),
         )
     # Raises if the snapshot that is to replace the records cannot be read.
-    point.read_stored(context.log, point.locate(context.log, entry))
-    place = point.to_snapshot_position(entry)
+    time_travel.read_stored(context.log, time_travel.locate(context.log, entry))
+    place = time_travel.to_snapshot_position(entry)
     if not dry_run:
         # Reject the request before merging anything.
         truncate.require_truncatable(context.log, read_log_end(context.log, pin=True), place, read_log_holds(context))
@@ -99,9 +98,9 @@ def delete_records(context: TopicContext, partition: int, offset: int, *, dry_ru
 def read_log_holds(context: TopicContext) -> LogDependents:
     """Read the snapshots and consumer positions that limit how far the log can be truncated."""
     now, log = context.clock(), context.log
-    entries = registry.read_entries(log.spark, log.root, log.uuid)
+    entries = snapshot_registry.read_entries(log.spark, log.root, log.uuid)
     kept = [
-        point.to_snapshot_position(entry)
+        time_travel.to_snapshot_position(entry)
         for entry in entries
         if entry.kept_until is not None and entry.kept_until > now
     ]

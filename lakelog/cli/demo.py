@@ -18,9 +18,9 @@ from collections.abc import Callable, Iterator, Sequence
 from importlib import resources
 from pathlib import Path
 
+from lakelog.cli.console import output
 from lakelog.errors import InvalidRequest, LakelogError
-from lakelog.terminal import output
-from lakelog.terminal.settings import CONFIG_FILE
+from lakelog.job.settings import CONFIG_FILE
 
 # Record 979 changes requests/sessions.py. It was authored two days before record 964, which changes the same file.
 LATE = 979

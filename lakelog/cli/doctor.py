@@ -13,18 +13,18 @@ from importlib import metadata
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta import class_archive, prerequisites
-from lakelog.delta.object_store import S3_SCHEMES, describe_concurrency_risk, get_log_store
-from lakelog.delta.session import can_archive_classes, is_running
-from lakelog.delta.stopping import stop_session
+from lakelog.cli.console import output
+from lakelog.cli.console import root as place
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, NotFound, NotReady
+from lakelog.job.placeholders import fill_topic_in_error
+from lakelog.job.settings import Settings
 from lakelog.model.names import get_scheme
-from lakelog.results import Result
-from lakelog.terminal import output
-from lakelog.terminal import root as place
-from lakelog.terminal.settings import Settings
-from lakelog.terminal.words import fill_topic_in_error
-from lakelog.text import format_count, format_size
+from lakelog.model.results import Result
+from lakelog.model.text import format_count, format_size
+from lakelog.storage import class_archive, prerequisites
+from lakelog.storage.object_store import S3_SCHEMES, describe_concurrency_risk, get_log_store
+from lakelog.storage.session import can_archive_classes, is_running
+from lakelog.storage.stopping import stop_session
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -307,7 +307,7 @@ def _record_class_archive(settings: Settings) -> Iterator[bool]:
 
 def exercise_lake(spark: SparkSession, root: str) -> None:
     """Run the main operations on a small lake, so that the classes they load end up in the archive."""
-    from lakelog.lake.lake import Lake
+    from lakelog.api.lake import Lake
 
     lake = Lake(spark, root)
     topic = lake.create_topic(

@@ -17,15 +17,15 @@ from typing import Annotated
 import typer
 
 from lakelog.cli import quality, queries, records, running, snapshots
+from lakelog.cli.console import output
+from lakelog.cli.console.context import CommandContext, Config, Debug, Json, Root, Yes, register_command
+from lakelog.cli.console.failure import convert_failure
+from lakelog.cli.console.help import CommandGroup
 from lakelog.cli.readers import readers
 from lakelog.cli.topics import lakes, topics
 from lakelog.errors import InvalidRequest
-from lakelog.running.interrupt import Signals
-from lakelog.terminal import output
-from lakelog.terminal.context import CommandContext, Config, Debug, Json, Root, Yes, register_command
-from lakelog.terminal.failure import convert_failure
-from lakelog.terminal.help import CommandGroup
-from lakelog.text import command_line_hints
+from lakelog.job.interrupt import Signals
+from lakelog.model.text import command_line_hints
 
 app = typer.Typer(
     name="lakelog",
@@ -102,8 +102,8 @@ def shell(
     Spark starts at most once per session. If stdin is not a terminal, it is run as a script.
     """
     from lakelog.cli import shell as shells
-    from lakelog.terminal import root as lake_root
-    from lakelog.terminal.input import open_stdin
+    from lakelog.cli.console import root as lake_root
+    from lakelog.cli.console.input import open_stdin
 
     if engine not in (None, *shells.ENGINES):
         raise InvalidRequest(f"--engine {engine}: must be one of {', '.join(shells.ENGINES)}.")

@@ -6,13 +6,13 @@ from typing import Annotated, Any
 
 import typer
 
+from lakelog.cli.console import output, reports
+from lakelog.cli.console.context import CommandContext, FormatOption, Limit, TopicArgument, register_command
+from lakelog.cli.console.help import CommandGroup
+from lakelog.cli.console.input import parse_key
 from lakelog.errors import GateFailed, InvalidRequest
 from lakelog.model.point_in_time import parse_timestamp
-from lakelog.terminal import output, told
-from lakelog.terminal.context import CommandContext, FormatOption, Limit, TopicArgument, register_command
-from lakelog.terminal.help import CommandGroup
-from lakelog.terminal.input import parse_key
-from lakelog.text import format_count
+from lakelog.model.text import format_count
 
 quarantine = typer.Typer(help="List, requeue or drop quarantined records.", no_args_is_help=True, rich_markup_mode=None)
 
@@ -65,10 +65,10 @@ def check(
     if init:
         with output.show_spinner(f"{topic}: profiling the table"):
             result = target.init_suites(folder)
-        return call.print_result(result, told.print_initialized)
+        return call.print_result(result, reports.print_initialized)
     with output.show_spinner(f"{topic}: auditing"):
         verdict = target.check(page=page)
-    call.print_result(verdict, told.print_verdict)
+    call.print_result(verdict, reports.print_verdict)
     if not verdict.ok:
         raise typer.Exit(GateFailed.exit_code)
     return None
@@ -95,9 +95,9 @@ def list_quarantine(
     limit: Limit = None,
 ) -> None:
     """List quarantined records with their reason and source."""
-    from lakelog.delta.tables import translate_errors
+    from lakelog.cli.console import rows
     from lakelog.quality.selection import build_sort_order
-    from lakelog.terminal import rows
+    from lakelog.storage.tables import translate_errors
 
     output.validate_format(format)
     target = call.lake([topic]).topic(topic)
@@ -154,7 +154,7 @@ def requeue(
             overwrite=overwrite,
             dry_run=dry_run,
         )
-    call.print_result(result, told.print_requeued)
+    call.print_result(result, reports.print_requeued)
 
 
 @register_command(quarantine, example="lakelog quarantine drop orders --reason 'test orders' --yes")
@@ -185,7 +185,7 @@ def drop(
     if not dry_run:
         call.confirm(f"Drop {format_count(result.records, 'quarantined record')} from {topic}")
         result = target.drop(reason, **filters)
-    call.print_result(result, told.print_dropped)
+    call.print_result(result, reports.print_dropped)
 
 
 def _parse_fixes(values: list[str]) -> dict[str, str]:

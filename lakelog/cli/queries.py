@@ -9,10 +9,8 @@ from typing import Annotated
 
 import typer
 
-from lakelog.errors import Damaged, InvalidRequest
-from lakelog.model.config import did_you_mean
-from lakelog.terminal import output
-from lakelog.terminal.context import (
+from lakelog.cli.console import output
+from lakelog.cli.console.context import (
     CommandContext,
     Engine,
     FormatOption,
@@ -21,7 +19,9 @@ from lakelog.terminal.context import (
     TopicArgument,
     register_command,
 )
-from lakelog.terminal.words import fill_topic
+from lakelog.errors import Damaged, InvalidRequest
+from lakelog.job.placeholders import fill_topic
+from lakelog.model.config import did_you_mean
 
 At = Annotated[
     str | None,
@@ -54,9 +54,9 @@ def sql(
     A topic named orders has the views orders (live rows), orders_deleted (tombstones) and orders_log (log records).
     --at does not apply to orders_log.
     """
+    from lakelog.cli.console import rows
+    from lakelog.cli.console.input import open_stdin
     from lakelog.model.queries import classify_statement
-    from lakelog.terminal import rows
-    from lakelog.terminal.input import open_stdin
 
     output.validate_format(format)
     _check_at(at)
@@ -98,7 +98,7 @@ def latest(
     engine: Engine = "auto",
 ) -> None:
     """Show the latest row for each key, in offset order."""
-    from lakelog.terminal import rows
+    from lakelog.cli.console import rows
 
     output.validate_format(format)
     _check_at(at)
@@ -160,7 +160,7 @@ def _translate_query_errors(engine: str) -> Iterator[None]:
 
 
 def _check_at(at: str | None) -> None:
-    from lakelog.lake.lake import system_clock
+    from lakelog.api.lake import system_clock
     from lakelog.model.point_in_time import is_snapshot_reference, parse_version_or_time
 
     if not is_snapshot_reference(at):

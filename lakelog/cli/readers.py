@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from lakelog.cli.console import output, reports, status
+from lakelog.cli.console.context import CommandContext, Engine, FormatOption, Limit, TopicArgument, register_command
 from lakelog.errors import InvalidRequest
-from lakelog.terminal import output, standing, told
-from lakelog.terminal.context import CommandContext, Engine, FormatOption, Limit, TopicArgument, register_command
 
 if TYPE_CHECKING:
-    from lakelog.reader_results import Committed, Lag, Position
-    from lakelog.topic import Topic
+    from lakelog.api.topic import Topic
+    from lakelog.model.results import Committed, Lag, Position
 
 readers = typer.Typer()
 # For --follow: the records per batch, and the polling interval in seconds when the log is idle.
@@ -43,7 +43,7 @@ def read(
 
     --format json prints records that append can read back. --json also includes their offset and epoch.
     """
-    from lakelog.delta.tables import translate_errors
+    from lakelog.storage.tables import translate_errors
 
     output.validate_format(format)
     if (follow or since is not None) and (partition is not None or offset is not None):
@@ -56,7 +56,7 @@ def read(
         _check_position(since, "--since")
     if follow or since is not None:
         # Positions are validated by Spark.
-        from lakelog.terminal.root import require_spark_engine
+        from lakelog.cli.console.root import require_spark_engine
 
         engine = require_spark_engine(engine, "--since and --follow")
     source = call.open_for_reading([topic], engine).topic(topic)
@@ -80,7 +80,7 @@ def _check_position(text: str, option: str) -> None:
 
 def resolve_position(topic: Topic, text: str) -> Position:
     """Resolve a position given as JSON, a time, ``start`` or ``end``."""
-    from lakelog.reader_results import Position
+    from lakelog.model.results import Position
 
     if text in ("start", "end"):
         return topic.start() if text == "start" else topic.position()
@@ -88,7 +88,7 @@ def resolve_position(topic: Topic, text: str) -> Position:
 
 
 def _print_since(topic: Topic, position: Position, format: str, limit: int | None, *, whole: bool) -> None:
-    from lakelog.terminal import rows
+    from lakelog.cli.console import rows
 
     if limit is None and format == "table" and not whole:
         limit = rows.TABLE_ROWS
@@ -119,7 +119,7 @@ def _follow(topic: Topic, position: Position, format: str, limit: int | None) ->
 
 
 def _print_records(records: Any, format: str, limit: int | None, *, whole: bool) -> None:
-    from lakelog.terminal import rows
+    from lakelog.cli.console import rows
 
     if whole:
         output.print_json({"records": list(rows.iter_records(records, placed=True))})
@@ -179,9 +179,9 @@ def lag(
 ) -> None:
     """Show how far each consumer group is behind the log end."""
     lake = call.open_for_reading(topic or (), engine)
-    results = standing.read_each_topic(lake, topic or (), lambda item: item.lag(cleaning=cleaning), engine)
-    lags = [item for item in results if not isinstance(item, standing.TopicFailure)]
-    failures = [item for item in results if isinstance(item, standing.TopicFailure)]
+    results = status.read_each_topic(lake, topic or (), lambda item: item.lag(cleaning=cleaning), engine)
+    lags = [item for item in results if not isinstance(item, status.TopicFailure)]
+    failures = [item for item in results if isinstance(item, status.TopicFailure)]
     if topic and failures:
         raise failures[0].error
     if call.json:
@@ -193,7 +193,7 @@ def lag(
         output.print_table(columns, [row for item in lags for row in _build_lag_rows(item, lake.clock())])
         for item in lags:
             if item.cleaning is not None:
-                output.print_line(f"{item.topic}: {standing.describe_cleaning(item.cleaning)}.")
+                output.print_line(f"{item.topic}: {status.describe_cleaning(item.cleaning)}.")
         for failure in failures:
             output.print_error(failure.error.name, failure.error)
     if failures:
@@ -244,24 +244,24 @@ def truncate(
     if before is not None:
         partition, offset = map(int, before.split(":"))
         if call.will_prompt and not dry_run:
-            told.print_records_deleted(
+            reports.print_records_deleted(
                 source.delete_records(partition, offset, dry_run=True), line=output.print_message
             )
         if not dry_run:
             call.confirm(f"Remove the records of partition {partition} of {topic} below offset {offset} from its log")
         with output.show_spinner(f"{topic}: truncating"):
             deleted = source.delete_records(partition, offset, dry_run=dry_run)
-        return call.print_result(deleted, told.print_records_deleted)
+        return call.print_result(deleted, reports.print_records_deleted)
     if call.will_prompt and not dry_run:
         planned = source.truncate(str(to_snapshot), dry_run=True)
-        told.print_truncated(planned, line=output.print_message)
+        reports.print_truncated(planned, line=output.print_message)
         # Pin the previewed snapshot: "latest" may change while the user decides.
         to_snapshot = planned.snapshot
     if not dry_run:
         call.confirm(f"Remove the records of {topic} below the snapshot {to_snapshot} from its log")
     with output.show_spinner(f"{topic}: truncating"):
         result = source.truncate(str(to_snapshot), dry_run=dry_run)
-    return call.print_result(result, told.print_truncated)
+    return call.print_result(result, reports.print_truncated)
 
 
 Rule = Annotated[
@@ -283,16 +283,18 @@ def explain(
 
     Lists every record of the key in the log, why it was superseded, and what the cleaner will do with it.
     """
-    from lakelog.terminal.input import parse_key, parse_settings
+    from lakelog.cli.console.input import parse_key, parse_settings
 
     source = call.lake([topic]).topic(topic)
-    call.print_result(source.explain(parse_key(key, source), config=parse_settings(rule, "--if")), told.print_explained)
+    call.print_result(
+        source.explain(parse_key(key, source), config=parse_settings(rule, "--if")), reports.print_explained
+    )
 
 
 @register_command(readers, example="lakelog what-if orders --if compaction.strategy=timestamp")
 def what_if(call: CommandContext, topic: TopicArgument, rule: Rule = None) -> None:
     """Preview which keys another ordering rule would change."""
-    from lakelog.terminal.input import parse_settings
+    from lakelog.cli.console.input import parse_settings
 
     settings = parse_settings(rule, "--if")
     if not settings:
@@ -301,4 +303,4 @@ def what_if(call: CommandContext, topic: TopicArgument, rule: Rule = None) -> No
         )
     with output.show_spinner(f"{topic}: comparing the rules"):
         result = call.lake([topic]).topic(topic).what_if(settings)
-    call.print_result(result, told.print_what_if)
+    call.print_result(result, reports.print_what_if)

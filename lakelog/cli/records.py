@@ -10,10 +10,8 @@ from typing import Annotated, Any
 import typer
 
 from lakelog.cli import running
-from lakelog.errors import InvalidRequest, LakelogError
-from lakelog.model.mapping import RowMapping
-from lakelog.terminal import output
-from lakelog.terminal.context import (
+from lakelog.cli.console import output
+from lakelog.cli.console.context import (
     CommandContext,
     Delimiter,
     Encoding,
@@ -21,9 +19,11 @@ from lakelog.terminal.context import (
     filter_specified,
     register_command,
 )
-from lakelog.terminal.named import parse_message_options
-from lakelog.terminal.words import fill_topic_in_error
-from lakelog.text import format_count
+from lakelog.errors import InvalidRequest, LakelogError
+from lakelog.job.placeholders import fill_topic_in_error
+from lakelog.job.source_options import parse_message_options
+from lakelog.model.mapping import RowMapping
+from lakelog.model.text import format_count
 
 
 def append(
@@ -81,8 +81,8 @@ def append(
     Files are written as one batch, or in chunks with --bulk. Without FILE, append what is new in the --from sources
     or in the topic's sources in lakelog.toml.
     """
-    from lakelog.terminal.input import require_files, resolve_files, write_problems
-    from lakelog.terminal.progress import show_progress
+    from lakelog.cli.console.input import require_files, resolve_files, write_problems
+    from lakelog.cli.console.progress import show_progress
 
     expected = _parse_offsets(expected_offset or [])
     csv_options = filter_specified(delimiter=delimiter, encoding=encoding, null=null)
@@ -116,7 +116,7 @@ def append(
         with resolve_files(files, format) as paths, show_progress(activity, lake.spark) as tell:
             form = "ndjson" if files == ["-"] and not format else format
             if bulk:
-                from lakelog.inputs.identity import identify_files
+                from lakelog.ingest.identity import identify_files
 
                 loaded = target.load(
                     paths,
@@ -150,7 +150,7 @@ def merge(
     reason: Annotated[str | None, typer.Option(help="The reason to record for --accept.")] = None,
 ) -> None:
     """Merge new log records into the latest table."""
-    from lakelog.terminal.progress import show_progress
+    from lakelog.cli.console.progress import show_progress
 
     if accept is not None and (len(topic) > 1 or not (reason or "").strip()):
         raise InvalidRequest("--accept requires exactly one topic and a --reason.")

@@ -12,21 +12,22 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from lakelog.cli.console import output, reports
+from lakelog.cli.console import status as standing
+from lakelog.cli.console.context import CommandContext, Engine, TopicArgument, register_command
+from lakelog.cli.console.failure import convert_failure
 from lakelog.errors import LakelogError
+from lakelog.job.placeholders import fill_topic_in_error
+from lakelog.job.source_options import parse_message_options, select_sources
 from lakelog.model.mapping import RowMapping
-from lakelog.terminal import output, standing, told
-from lakelog.terminal.context import CommandContext, Engine, TopicArgument, register_command
-from lakelog.terminal.failure import convert_failure
-from lakelog.terminal.named import parse_message_options, select_sources
-from lakelog.terminal.words import fill_topic_in_error
-from lakelog.text import format_count
+from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
-    from lakelog.lake.lake import Lake
-    from lakelog.running.run import Watcher
-    from lakelog.running.steps import ProgressCallback
-    from lakelog.running_results import Run, Step
-    from lakelog.sources.configured import Lookup, Source
+    from lakelog.api.lake import Lake
+    from lakelog.api.sources.configured import Lookup, Source
+    from lakelog.job.run import Watcher
+    from lakelog.job.steps import ProgressCallback
+    from lakelog.model.results import Run, Step
 
 From = Annotated[
     list[str] | None,
@@ -62,8 +63,8 @@ def append_from(
     mapping: RowMapping | None = None,
 ) -> None:
     """Append new data from a topic's sources."""
-    from lakelog.sources.append import append_from as taken_from
-    from lakelog.terminal.progress import show_progress
+    from lakelog.api.sources.append import append_from as taken_from
+    from lakelog.cli.console.progress import show_progress
 
     sources = select_sources(
         call.settings(), topic, directories, written, parse_message_options(mirror, decode), mapping=mapping
@@ -76,7 +77,7 @@ def append_from(
     if call.json:
         return output.print_json({"topic": topic, "sources": [one.to_dict() for one in done]})
     for one in done:
-        told.print_source_result(one)
+        reports.print_source_result(one)
     return None
 
 
@@ -105,9 +106,9 @@ def run(
     Runs the steps that are due, and stops with the exit code of the first one that fails. It is safe to rerun.
     A topic has one run at a time: a second run exits with code 75, or waits if --wait is given.
     """
-    from lakelog.lake.lake import system_clock
-    from lakelog.running.run import report_failed_start
-    from lakelog.running.run import run as run_topic
+    from lakelog.api.lake import system_clock
+    from lakelog.job.run import report_failed_start
+    from lakelog.job.run import run as run_topic
 
     def as_error(error: BaseException) -> LakelogError:
         if call.debug:
@@ -147,8 +148,8 @@ def _prepare_run(
     wait: str | None,
 ) -> tuple[list[Source], Lake, int, Lookup]:
     """Validate the options and return the sources, the lake, the wait time and where the sources were looked up."""
+    from lakelog.job import report_files
     from lakelog.model.snapshot_id import parse_duration_ms
-    from lakelog.running import report_files
 
     report_files.require_writable("--report", report)
     report_files.require_writable("--metrics-file", metrics)
@@ -163,7 +164,7 @@ def _prepare_run(
 
 def _find_root(call: CommandContext) -> str:
     """Return the lake root if it can be determined, even when the settings are invalid."""
-    from lakelog.terminal.settings import get_root_override
+    from lakelog.job.settings import get_root_override
 
     try:
         return call.settings().lake_root()
@@ -175,7 +176,7 @@ def _report_run(call: CommandContext, result: Run) -> None:
     """Print a run's report and warnings, and exit with its code if it failed."""
     if call.json:
         output.print_line(result.to_json())
-    told.print_run_warnings(result)
+    reports.print_run_warnings(result)
     if isinstance(result.recorded, str) and result.steps:
         output.print_message(f"Warning: the run was not recorded in {result.root}: {result.recorded}")
     if result.error is not None:
@@ -185,8 +186,8 @@ def _report_run(call: CommandContext, result: Run) -> None:
 
 def _create_watcher(call: CommandContext, lake: Lake, topic: str, quiet: bool) -> Watcher:
     """Create a watcher that shows a progress bar and prints a line per step (to stderr with ``--json``)."""
-    from lakelog.running.run import QUIET, Watcher
-    from lakelog.terminal.progress import show_progress
+    from lakelog.cli.console.progress import show_progress
+    from lakelog.job.run import QUIET, Watcher
 
     if quiet:
         return QUIET
@@ -201,7 +202,7 @@ def _create_watcher(call: CommandContext, lake: Lake, topic: str, quiet: bool) -
 
     def after(step: Step) -> None:
         try:
-            print_step(told.format_step(topic, step))
+            print_step(reports.format_step(topic, step))
             sys.stdout.flush()
         except BrokenPipeError:
             # A closed pipe (`lakelog run orders | head -1`) must not stop the run.
@@ -223,8 +224,8 @@ def status(
 ) -> None:
     """Show record counts, offsets, merge lag and cleaning status."""
     if html is not None:
-        from lakelog.page import charts
-        from lakelog.running import report_files
+        from lakelog.cli.html import charts
+        from lakelog.job import report_files
 
         report_files.require_writable("--html", html)
         charts.require_matplotlib()
@@ -251,8 +252,8 @@ def status(
 
 def _write_page(lake: Lake, statuses: Sequence[Any], file: Path) -> None:
     """Write the status page, using the engine that the lake was opened with."""
-    from lakelog.page import page
-    from lakelog.page.overview import read_overview
+    from lakelog.cli.html import page
+    from lakelog.cli.html.overview import read_overview
 
     page.write(str(file), read_overview(lake, {item.topic: getattr(item, "error", item) for item in statuses}))
 

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from lakelog.cli.console import output
 from lakelog.cli.statements import (
     EXIT_COMMANDS,
     SHELL_COMMANDS,
@@ -27,15 +28,14 @@ from lakelog.cli.statements import (
     split_first_statement,
     split_statements,
 )
-from lakelog.delta.prerequisites import get_cache_dir
 from lakelog.errors import InvalidRequest, LakelogError, NotReady
+from lakelog.job.interrupt import Signals
 from lakelog.model.config import did_you_mean
 from lakelog.model.queries import ALLOWED_KEYWORDS, ALLOWED_STATEMENTS, strip_leading_comments
-from lakelog.running.interrupt import Signals
-from lakelog.terminal import output
+from lakelog.storage.prerequisites import get_cache_dir
 
 if TYPE_CHECKING:
-    from lakelog.lake.lake import Lake
+    from lakelog.api.lake import Lake
 
 Main = Callable[[Sequence[str], Signals], int]
 PROMPT, CONTINUATION_PROMPT = "lakelog> ", "      -> "

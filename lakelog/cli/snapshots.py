@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from lakelog.cli.console import output, reports
+from lakelog.cli.console.context import CommandContext, Engine, FormatOption, Limit, TopicArgument, register_command
+from lakelog.cli.console.help import CommandGroup
 from lakelog.errors import InvalidRequest
 from lakelog.model.snapshot_id import check_name, parse_duration_ms
-from lakelog.terminal import output, told
-from lakelog.terminal.context import CommandContext, Engine, FormatOption, Limit, TopicArgument, register_command
-from lakelog.terminal.help import CommandGroup
-from lakelog.text import format_count, format_size
+from lakelog.model.text import format_count, format_size
 
 if TYPE_CHECKING:
-    from lakelog.reader_results import Exported
+    from lakelog.model.results import Exported
 
 snapshots = typer.Typer(
     help="Create, inspect, export, import and delete snapshots.", no_args_is_help=True, rich_markup_mode=None
@@ -61,7 +61,7 @@ def create(
             {"snapshots": [result.to_dict() for result in results]} if all else results[0].to_dict()
         )
     for result in results:
-        told.print_snapshot_created(result)
+        reports.print_snapshot_created(result)
     return None
 
 
@@ -72,13 +72,15 @@ def list_snapshots(call: CommandContext, topic: OptionalTopic = None, engine: En
     results = lake.topic(topic).snapshots() if topic else lake.snapshots()
     if call.json:
         return output.print_json({"snapshots": [result.to_dict() for result in results]})
-    return told.print_snapshots(results)
+    return reports.print_snapshots(results)
 
 
 @register_command(snapshots, example="lakelog snapshot describe orders before-migration")
 def describe(call: CommandContext, topic: TopicArgument, name: SnapshotArgument, engine: Engine = "auto") -> None:
     """Show a snapshot's offsets, storage and expiry."""
-    call.print_result(call.open_for_reading([topic], engine).topic(topic).describe_snapshot(name), told.print_snapshot)
+    call.print_result(
+        call.open_for_reading([topic], engine).topic(topic).describe_snapshot(name), reports.print_snapshot
+    )
 
 
 @register_command(snapshots, example="lakelog snapshot diff orders before-migration now")
@@ -91,7 +93,7 @@ def diff(
     limit: Limit = None,
 ) -> None:
     """Show the keys added, changed or removed between two points."""
-    from lakelog.terminal import rows
+    from lakelog.cli.console import rows
 
     output.validate_format(format)
     source = call.lake([topic]).topic(topic)
@@ -121,7 +123,7 @@ def delete(
             output.print_message(f"{topic}: {result.warning}.")
         call.confirm(f"Delete the snapshot {result.name or result.id} of {topic}")
         result = target.delete_snapshot(snapshot)
-    call.print_result(result, told.print_snapshot_deleted)
+    call.print_result(result, reports.print_snapshot_deleted)
 
 
 @register_command(snapshots, example="lakelog snapshot export orders ./orders-export")
@@ -160,12 +162,12 @@ def import_topic(
 
     Offsets, epochs, rows and settings are preserved.
     """
-    from lakelog.reader_results import Imported
+    from lakelog.model.results import Imported
 
     with output.show_spinner("importing"):
         topic = call.lake(creating=True).import_topic(directory, name=name)
         result = Imported.of(topic.describe(), topic.status())
-    call.print_result(result, told.print_imported)
+    call.print_result(result, reports.print_imported)
 
 
 def restore(
@@ -208,7 +210,7 @@ def restore(
                 {"restored": [result.to_dict() for result in planned]} if all else planned[0].to_dict()
             )
         for result in planned:
-            told.print_restored(result, line=output.print_line if dry_run else output.print_message)
+            reports.print_restored(result, line=output.print_line if dry_run else output.print_message)
         if dry_run:
             return None
         if topic is not None and to.lower() in ("latest", "earliest"):
@@ -221,7 +223,7 @@ def restore(
             {"restored": [result.to_dict() for result in results]} if all else results[0].to_dict()
         )
     for result in results:
-        told.print_restored(result)
+        reports.print_restored(result)
     return None
 
 
@@ -239,7 +241,7 @@ def maintain(
         with output.show_spinner(f"{item}: maintaining"):
             results.append(lake.topic(item).maintain())
         if not call.json:
-            told.print_maintained(results[-1])
+            reports.print_maintained(results[-1])
     if call.json:
         output.print_json(
             results[0].to_dict() if len(results) == 1 else {"maintained": [item.to_dict() for item in results]}
@@ -281,7 +283,7 @@ def clean(
                 opened.roll()
             results.append(opened.clean(dry_run=dry_run, force=force, max_bytes=max_bytes, roll_idle=True))
         if not call.json:
-            told.print_cleaned(results[-1])
+            reports.print_cleaned(results[-1])
     if call.json:
         output.print_json(
             results[0].to_dict() if len(results) == 1 else {"cleaned": [item.to_dict() for item in results]}
@@ -304,7 +306,7 @@ def erase(
     Asks for confirmation, then removes the key from the log, the latest table, quarantine, snapshots and exports.
     Run it again to see where copies of the key remain.
     """
-    from lakelog.terminal.input import parse_key
+    from lakelog.cli.console.input import parse_key
 
     target = call.lake([topic], writing=not dry_run).topic(topic)
     parsed_key = parse_key(key, target)
@@ -312,13 +314,13 @@ def erase(
         with output.show_spinner(f"{topic}: looking for the key"):
             planned = target.erase(parsed_key, dry_run=True)
         if dry_run:
-            return call.print_result(planned, told.print_erased)
+            return call.print_result(planned, reports.print_erased)
         if any(planned.removed.values()) or planned.snapshots:
-            told.print_erased(planned, line=output.print_message)
+            reports.print_erased(planned, line=output.print_message)
             call.confirm(f"Permanently erase this key from {topic}")
     with output.show_spinner(f"{topic}: erasing"):
         result = target.erase(parsed_key)
-    return call.print_result(result, told.print_erased)
+    return call.print_result(result, reports.print_erased)
 
 
 def register(app: typer.Typer) -> None:

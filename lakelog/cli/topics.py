@@ -9,12 +9,8 @@ from typing import Annotated
 
 import typer
 
-from lakelog.cli.running import Decode
-from lakelog.errors import InvalidRequest
-from lakelog.model.config import parse
-from lakelog.model.names import check_topic_name
-from lakelog.terminal import output
-from lakelog.terminal.context import (
+from lakelog.cli.console import output
+from lakelog.cli.console.context import (
     CommandContext,
     Delimiter,
     Encoding,
@@ -23,9 +19,13 @@ from lakelog.terminal.context import (
     filter_specified,
     register_command,
 )
-from lakelog.terminal.input import parse_settings
-from lakelog.terminal.named import parse_message_options
-from lakelog.terminal.words import fill_topic
+from lakelog.cli.console.input import parse_settings
+from lakelog.cli.running import Decode
+from lakelog.errors import InvalidRequest
+from lakelog.job.placeholders import fill_topic
+from lakelog.job.source_options import parse_message_options
+from lakelog.model.config import parse
+from lakelog.model.names import check_topic_name
 
 topics = typer.Typer(
     help="Create, list, describe, configure and delete topics.", no_args_is_help=True, rich_markup_mode=None
@@ -72,8 +72,8 @@ def create(
     encoding: Encoding = None,
 ) -> None:
     """Create a topic, and the lake if it does not exist."""
-    from lakelog.inputs.inference import combine_settings, infer_topic
-    from lakelog.terminal.input import require_files, resolve_files
+    from lakelog.cli.console.input import require_files, resolve_files
+    from lakelog.ingest.inference import combine_settings, infer_topic
 
     check_topic_name(topic)
     settings = parse(parse_settings(setting))

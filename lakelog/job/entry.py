@@ -7,10 +7,10 @@ import sys
 from collections.abc import Sequence
 
 from lakelog.errors import LakelogError
+from lakelog.job.commands import Outcome, build_failure, run_command
+from lakelog.job.interrupt import Interrupted, Signals
 from lakelog.job.parameters import HelpShown, parse
-from lakelog.job.verbs import Outcome, build_failure, run_command
-from lakelog.running.interrupt import Interrupted, Signals
-from lakelog.text import command_line_hints
+from lakelog.model.text import command_line_hints
 
 
 class JobFailed(Exception):

@@ -5,15 +5,15 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta import frames, past, tables
-from lakelog.delta.statement import INTERPRETED_MAX_ROWS, plan_once
 from lakelog.errors import Damaged
-from lakelog.latest.control_rows import CONTROL_BUCKET
 from lakelog.latest.fold import RankedRange
-from lakelog.latest.progress import COUNTS, format_rebuild_advice
+from lakelog.metadata.control_rows import CONTROL_BUCKET
+from lakelog.metadata.progress import COUNTS, format_rebuild_advice
 from lakelog.model.json_values import to_json_value
+from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.text import format_count
+from lakelog.storage import frames, history, tables
+from lakelog.storage.statement import INTERPRETED_MAX_ROWS, plan_once
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -129,7 +129,7 @@ def _join_stored_rows(log: TopicLog, folded: RankedRange, at: int) -> DataFrame:
     """Left-join each record with the stored row for its key, adding the ``old_*`` columns."""
     from pyspark.sql import functions as F
 
-    old = past.read_pinned(log.spark, log.silver, at).filter(F.col("bucket") > CONTROL_BUCKET)
+    old = history.read_pinned(log.spark, log.silver, at).filter(F.col("bucket") > CONTROL_BUCKET)
     winners = folded.rows.filter(folded.is_winner())
     if log.config.number("silver.buckets") > 1:
         buckets = [row["bucket"] for row in winners.select("bucket").distinct().collect()]

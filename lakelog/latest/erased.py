@@ -15,11 +15,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta import frames, tables
-from lakelog.delta.reader import select_if_exists
-from lakelog.delta.small_table import SmallTable
 from lakelog.model.names import TableRef, quote_identifier, quote_literal
 from lakelog.model.records import as_datetime
+from lakelog.storage import frames, tables
+from lakelog.storage.reader import select_if_exists
+from lakelog.storage.small_table import SmallTable
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession

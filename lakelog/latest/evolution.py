@@ -6,8 +6,6 @@ import contextlib
 import re
 from typing import TYPE_CHECKING
 
-from lakelog.delta import past, table_properties, tables
-from lakelog.delta.statement import lock_for_commit
 from lakelog.errors import Damaged, InvalidConfig
 from lakelog.latest import silver
 from lakelog.model.hints import repair_hint
@@ -15,6 +13,8 @@ from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.records import format_ddl
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import Change, plan_type_changes
+from lakelog.storage import history, table_properties, tables
+from lakelog.storage.statement import lock_for_commit
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -95,7 +95,7 @@ def validate_schema(log: TopicLog, at: int | None = None) -> StructType:
     Raises:
         Damaged: Another writer added columns, which a merge cannot fill.
     """
-    schema = past.read_pinned(log.spark, log.silver, at).schema
+    schema = history.read_pinned(log.spark, log.silver, at).schema
     expected = silver.build_latest_schema(log.types.key, log.types.value, log.rule.version_type(log.types.value)).names
     foreign = [name for name in schema.names if name not in expected]
     if foreign:

@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from lakelog.delta import frames
-from lakelog.delta.statement import INTERPRETED_MAX_ROWS, disable_codegen
 from lakelog.log import bronze
-from lakelog.log.rows import RECORD_COLUMNS
+from lakelog.metadata.log_rows import RECORD_COLUMNS
 from lakelog.model.records import Types, build_size_sql, sum_header_bytes
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage import frames
+from lakelog.storage.statement import INTERPRETED_MAX_ROWS, disable_codegen
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame

@@ -8,7 +8,9 @@ from typing import Any, NamedTuple
 
 from lakelog.errors import Damaged, Refused, VersionMismatch
 from lakelog.latest import evolution, rebuild, upsert
-from lakelog.latest.progress import (
+from lakelog.log import bronze
+from lakelog.log.state import require_complete_log, require_writable
+from lakelog.metadata.progress import (
     COUNTS,
     LogPosition,
     Progress,
@@ -16,14 +18,12 @@ from lakelog.latest.progress import (
     read_progress,
     require_within_log,
 )
-from lakelog.log import bronze
-from lakelog.log.state import require_complete_log, require_writable
-from lakelog.log.tail import LogEnd, read_log_end
+from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.hints import rebuild_hint, repair_hint
+from lakelog.model.merge_steps import plan_step_ends
+from lakelog.model.results import Merged
 from lakelog.model.snapshot_id import find_common_end
-from lakelog.model.steps import plan_step_ends
 from lakelog.model.topic_log import TopicLog
-from lakelog.results import Merged
 
 
 def format_incomplete_log_advice(log: TopicLog, state: Progress | None) -> str:

@@ -6,26 +6,26 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta import table_properties, tables
-from lakelog.delta.errors import has_error_marker, translate_errors
-from lakelog.delta.lock import table_lock
-from lakelog.delta.table_properties import IDENTITY
 from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, NotFound
 from lakelog.latest import silver
 from lakelog.latest.compare import compare
-from lakelog.latest.control_rows import (
+from lakelog.latest.fold import rank_range
+from lakelog.latest.initial_load import compute_initial_changes, is_large_range
+from lakelog.latest.upsert import PROGRESS_MOVED, MergeStep, PendingChanges, PendingCommit, guard_control_rows
+from lakelog.metadata.control_rows import (
     CONTROL_BUCKET,
     compute_fingerprint,
     has_control_columns,
     parse_control,
     read_control_rows,
 )
-from lakelog.latest.fill import compute_initial_changes, is_large_range
-from lakelog.latest.fold import rank_range
-from lakelog.latest.progress import LogPosition, Progress
-from lakelog.latest.upsert import PROGRESS_MOVED, MergeStep, PendingChanges, PendingCommit, guard_control_rows
+from lakelog.metadata.progress import LogPosition, Progress
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage import table_properties, tables
+from lakelog.storage.errors import has_error_marker, translate_errors
+from lakelog.storage.lock import table_lock
+from lakelog.storage.table_properties import IDENTITY
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame

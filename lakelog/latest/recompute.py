@@ -12,16 +12,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta import frames, past, tables
 from lakelog.errors import InvalidConfig
 from lakelog.latest import erased, silver
-from lakelog.latest.progress import Progress
 from lakelog.log import bronze
-from lakelog.log.tail import LogEnd
+from lakelog.metadata.progress import Progress
+from lakelog.metadata.tail import LogEnd
 from lakelog.model.records import build_lookup
+from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import plan_type_changes, widen_column
-from lakelog.text import format_count
+from lakelog.storage import frames, history, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
@@ -134,7 +134,7 @@ def check_duplicate_keys(log: TopicLog, merged: Progress) -> list[str]:
     """
     from pyspark.sql import functions as F
 
-    rows = silver.drop_control_rows(log, past.read_pinned(log.spark, log.silver, merged.version))
+    rows = silver.drop_control_rows(log, history.read_pinned(log.spark, log.silver, merged.version))
     with tables.translate_errors(log.silver):
         count = rows.groupBy("partition", "key").count().agg(F.count_if(F.col("count") > 1)).collect()[0][0]
     return [f"{format_count(count, 'key')} {DIFFERENCE_DESCRIPTIONS['twice']}"] if count else []
@@ -148,7 +148,9 @@ def _summarize_stored_keys(log: TopicLog, merged: Progress, version: DataType | 
     """
     from pyspark.sql import functions as F
 
-    rows = _sample_keys(silver.drop_control_rows(log, past.read_pinned(log.spark, log.silver, merged.version)), share)
+    rows = _sample_keys(
+        silver.drop_control_rows(log, history.read_pinned(log.spark, log.silver, merged.version)), share
+    )
     is_row = F.col("control").isNull()
     parts = {
         "offset": F.col("offset"),

@@ -16,16 +16,16 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from lakelog.delta import frames, past, table_properties
-from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION, IDENTITY
-from lakelog.latest.control_rows import CONTROL_BUCKET, has_control_columns
-from lakelog.latest.progress import Progress, build_invalid_progress_error
-from lakelog.log.notes import get_restore_target, is_restore
+from lakelog.metadata.commit_metadata import get_restore_target, is_restore
+from lakelog.metadata.control_rows import CONTROL_BUCKET, has_control_columns
+from lakelog.metadata.progress import Progress, build_invalid_progress_error
 from lakelog.model.config import TopicConfig
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.records import HEADERS, build_lookup, build_schema, build_timestamp
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
+from lakelog.storage import frames, history, table_properties
+from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row, SparkSession
@@ -140,7 +140,7 @@ def find_retention_at(commits: Sequence[Row], version: int, stored: Mapping[str,
     """Return the retention in milliseconds that applied at a version, or 0 if the history does not show it.
 
     Args:
-        commits: The table's history, newest first, from `past.read_commits`.
+        commits: The table's history, newest first, from `history.read_commits`.
         version: The table version.
         stored: The table's current properties.
     """
@@ -226,7 +226,7 @@ def to_stored_rows(log: TopicLog, rows: DataFrame, now: int, *extra_columns: Col
 
 def read_rows(log: TopicLog, at: int | None = None) -> DataFrame:
     """Read the live rows and tombstones at version ``at`` (default: latest), in the topic's current types."""
-    return select_visible_rows(log, past.read_pinned(log.spark, log.silver, at))
+    return select_visible_rows(log, history.read_pinned(log.spark, log.silver, at))
 
 
 def read_remembered_versions(log: TopicLog, at: int | None = None) -> DataFrame:
@@ -234,7 +234,7 @@ def read_remembered_versions(log: TopicLog, at: int | None = None) -> DataFrame:
     from pyspark.sql import functions as F
 
     return (
-        drop_control_rows(log, past.read_pinned(log.spark, log.silver, at))
+        drop_control_rows(log, history.read_pinned(log.spark, log.silver, at))
         .filter(F.col("control").isNotNull())
         .drop("control")
     )

@@ -11,19 +11,19 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta import tables
-from lakelog.delta.errors import get_condition, has_error_marker
-from lakelog.delta.reader import open_table
 from lakelog.errors import TABLE_LOCKED, Conflict
 from lakelog.latest import silver
 from lakelog.latest.compare import ChangeSet, build_duplicate_keys_error, compare
-from lakelog.latest.control_rows import CONTROL_BUCKET, select_fingerprint
-from lakelog.latest.fill import compute_initial_changes, is_large_range
 from lakelog.latest.fold import RankedRange, rank_range
-from lakelog.latest.progress import LogPosition, Progress, build_row_digest_sql
+from lakelog.latest.initial_load import compute_initial_changes, is_large_range
+from lakelog.metadata.control_rows import CONTROL_BUCKET, select_fingerprint
+from lakelog.metadata.progress import LogPosition, Progress, build_row_digest_sql
 from lakelog.model.names import TableRef
 from lakelog.model.records import round_offset_down
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage import tables
+from lakelog.storage.errors import get_condition, has_error_marker
+from lakelog.storage.reader import open_table
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame

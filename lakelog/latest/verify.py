@@ -7,26 +7,31 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from lakelog.delta import tables
-from lakelog.delta.reader import open_table
 from lakelog.errors import Damaged, NotFound
 from lakelog.latest import erased, evolution, merge, recompute, silver
-from lakelog.latest.control_rows import collect_control_rows
 from lakelog.latest.erased import Erasure
-from lakelog.latest.progress import Progress, parse_control_rows
 from lakelog.latest.recompute import SnapshotBase
-from lakelog.log import inspection
-from lakelog.log.notes import FULL_HISTORY_LIMIT, describe_commit, filter_since_repair, find_external_changes
-from lakelog.log.rows import open_log
-from lakelog.log.tail import LogEnd, check_latest_commit, scan_log_end
+from lakelog.metadata import inspection
+from lakelog.metadata.commit_metadata import (
+    FULL_HISTORY_LIMIT,
+    describe_commit,
+    filter_since_repair,
+    find_external_changes,
+)
+from lakelog.metadata.control_rows import collect_control_rows
+from lakelog.metadata.log_rows import open_log
+from lakelog.metadata.progress import Progress, parse_control_rows
+from lakelog.metadata.tail import LogEnd, check_latest_commit, scan_log_end
 from lakelog.model import positions
 from lakelog.model.hints import rebuild_hint
 from lakelog.model.log_state import CONFIGURE, TRUNCATE
 from lakelog.model.positions import SnapshotPosition
+from lakelog.model.results import Verified
 from lakelog.model.segments import Tail
+from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.results import Verified
-from lakelog.text import format_count
+from lakelog.storage import tables
+from lakelog.storage.reader import open_table
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame

@@ -10,13 +10,13 @@ import re
 from collections.abc import Callable, Mapping, Sequence, Set
 from typing import TYPE_CHECKING, TypeVar
 
-from lakelog.delta import tables
 from lakelog.errors import NotFound
-from lakelog.log.rows import RECORD_COLUMNS
+from lakelog.metadata.log_rows import RECORD_COLUMNS
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import TableRef, quote_identifier, quote_schema
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.widening import build_widening_sql
+from lakelog.storage import tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession

@@ -8,9 +8,6 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
-from lakelog.arguments import validate_int, validate_offsets
-from lakelog.delta import tables
-from lakelog.delta.lock import table_lock
 from lakelog.errors import (
     OUTCOME_UNKNOWN,
     TABLE_LOCKED,
@@ -22,22 +19,25 @@ from lakelog.errors import (
     NotFound,
     Refused,
 )
-from lakelog.inputs import staging
-from lakelog.inputs.request import Request
-from lakelog.inputs.staging import Batch
+from lakelog.ingest import staging
+from lakelog.ingest.request import Request
+from lakelog.ingest.staging import Batch
 from lakelog.log import bronze, conditions, guard, tokens
-from lakelog.log.notes import build_metadata
-from lakelog.log.rows import build_control_frame
-from lakelog.log.tail import LogEnd, advance_log_end, read_log_end
-from lakelog.log.terms import require_same_settings
+from lakelog.log.append_conditions import require_same_settings
 from lakelog.log.tokens import QuarantineMarker, Token, TokenAlreadyCommitted, TokenWithMarker
-from lakelog.model.expectations import combine_conditions, parse_expected_offsets
+from lakelog.metadata.commit_metadata import build_metadata
+from lakelog.metadata.log_rows import build_control_frame
+from lakelog.metadata.tail import LogEnd, advance_log_end, read_log_end
+from lakelog.model.arguments import validate_int, validate_offsets
+from lakelog.model.expected_offsets import combine_conditions, parse_expected_offsets
 from lakelog.model.mirroring import require_mirror_source
+from lakelog.model.results import Appended
+from lakelog.model.retry import attempts
 from lakelog.model.row_rules import RowRules
 from lakelog.model.segments import OffsetAssignment
 from lakelog.model.topic_log import TopicLog
-from lakelog.results import Appended
-from lakelog.retry import attempts
+from lakelog.storage import tables
+from lakelog.storage.lock import table_lock
 
 # Stages a request with optional rules. The flag defers the rejecting rules to the write (`staging.stage_request`).
 Stage = Callable[[RowRules | None, bool], Batch]

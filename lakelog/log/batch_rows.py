@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta import tables
-from lakelog.log.rows import build_control_row
+from lakelog.metadata.log_rows import build_control_row
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage import tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row

@@ -13,27 +13,27 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import TYPE_CHECKING
 
-from lakelog.delta import commit_file, past, table_properties, tables
 from lakelog.errors import Conflict, Damaged, FencedEpoch, InvalidRequest, TopicNotFound
-from lakelog.inputs.staging import Batch
+from lakelog.ingest.staging import Batch
 from lakelog.log import guard
+from lakelog.log.append_conditions import AppendConditions as AppendConditions
+from lakelog.log.append_conditions import require_same_settings
 from lakelog.log.conditions import check_expected_offsets
-from lakelog.log.notes import build_metadata
-from lakelog.log.rows import RECORD_COLUMNS, build_control_frame, build_control_row, build_log_schema, open_log
 from lakelog.log.state import build_state_row, require_writable
-from lakelog.log.tail import LogEnd, read_log_end
-from lakelog.log.terms import AppendConditions as AppendConditions
-from lakelog.log.terms import require_same_settings
 from lakelog.log.tokens import TokenAlreadyCommitted
+from lakelog.metadata.commit_metadata import build_metadata
+from lakelog.metadata.log_rows import RECORD_COLUMNS, build_control_frame, build_control_row, build_log_schema, open_log
+from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.log_state import PartitionState
+from lakelog.model.merge_steps import BatchEnd
 from lakelog.model.mirroring import assign_batch_offsets, require_mirror_source
 from lakelog.model.names import TableRef, format_sql_list
 from lakelog.model.records import Types, build_lookup, build_timestamp, build_zero
+from lakelog.model.retry import attempts
 from lakelog.model.segments import OffsetAssignment, Tail
-from lakelog.model.steps import BatchEnd
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
-from lakelog.retry import attempts
+from lakelog.storage import commit_file, history, table_properties, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -272,7 +272,7 @@ def read_records(
     """Read records from ``offset`` at table version ``at`` (default: latest), unordered, as `RECORD_COLUMNS`."""
     from pyspark.sql import functions as F
 
-    rows = past.read_pinned(log.spark, log.table, at).filter(
+    rows = history.read_pinned(log.spark, log.table, at).filter(
         (F.col("partition") >= 0) & (F.col("segment") >= 0) & F.col("control").isNull()
     )
     if partition is not None:

@@ -11,23 +11,23 @@ import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
-from lakelog.arguments import is_text, validate_int
-from lakelog.delta import tables
 from lakelog.errors import Conflict, FencedEpoch, InvalidRequest, Refused
-from lakelog.inputs import staging
-from lakelog.inputs.identity import InputIdentity
-from lakelog.inputs.request import Request
-from lakelog.inputs.staging import Batch
+from lakelog.ingest import staging
+from lakelog.ingest.identity import InputIdentity
+from lakelog.ingest.request import Request
+from lakelog.ingest.staging import Batch
 from lakelog.log import bronze
 from lakelog.log.append import Gate, append_under_lock
-from lakelog.log.tail import read_log_end
-from lakelog.log.terms import require_same_settings
+from lakelog.log.append_conditions import require_same_settings
 from lakelog.log.tokens import ChunkToken, TokenAlreadyCommitted, compute_expiry_cutoff, read_chunk_tokens
-from lakelog.model.expectations import ExpectedEnd
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.arguments import is_text, validate_int
+from lakelog.model.expected_offsets import ExpectedEnd
+from lakelog.model.results import Loaded
 from lakelog.model.row_rules import RowRules
+from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.results import Loaded
-from lakelog.text import choose_hint, format_count
+from lakelog.storage import tables
 
 # Leaves room for the record index in a chunk token, which is limited to 1024 bytes.
 MAX_IDENTITY_BYTES = 1000

@@ -8,10 +8,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.delta import frames, tables
 from lakelog.errors import InvalidConfig
-from lakelog.inputs.request import Request
-from lakelog.inputs.staging import assign_partition
+from lakelog.ingest.request import Request
+from lakelog.ingest.staging import assign_partition
 from lakelog.log import bronze
 from lakelog.model.changes import (
     CONNECTOR_TIME,
@@ -32,6 +31,7 @@ from lakelog.model.names import quote_identifier
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import format_ddl
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame

@@ -12,13 +12,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from lakelog.delta import frames, tables
 from lakelog.errors import ExpectedOffsetMismatch
-from lakelog.inputs.staging import Batch
-from lakelog.log.rows import read_log_rows
-from lakelog.model.expectations import UNCONDITIONAL, ExpectedEnd
+from lakelog.ingest.staging import Batch
+from lakelog.metadata.log_rows import read_log_rows
+from lakelog.model.expected_offsets import UNCONDITIONAL, ExpectedEnd
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
+from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame

@@ -10,18 +10,18 @@ import uuid
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from lakelog.delta import commit_file, table_properties, tables
-from lakelog.delta.errors import LOG_GONE, get_condition, has_error_marker, summarize_error
-from lakelog.delta.statement import INTERPRETED_MAX_ROWS, disable_codegen, lock_for_commit
-from lakelog.delta.table_properties import IDENTITY
 from lakelog.errors import OUTCOME_UNKNOWN, Damaged, NotFound, TopicNotFound
-from lakelog.log.rows import STATE_SEGMENT, any_of, read_log_rows
 from lakelog.log.tokens import TOKEN_PARTITION, Token
+from lakelog.metadata.log_rows import STATE_SEGMENT, any_of, read_log_rows
 from lakelog.model.hints import repair_hint
 from lakelog.model.names import TableRef, quote_identifier, quote_literal
 from lakelog.model.segments import OffsetAssignment, Tail
+from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.text import format_count
+from lakelog.storage import commit_file, table_properties, tables
+from lakelog.storage.errors import LOG_GONE, get_condition, has_error_marker, summarize_error
+from lakelog.storage.statement import INTERPRETED_MAX_ROWS, disable_codegen, lock_for_commit
+from lakelog.storage.table_properties import IDENTITY
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame

@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from lakelog.inputs.identity import InputIdentity
+from lakelog.ingest.identity import InputIdentity
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, read_token_rows
 from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog

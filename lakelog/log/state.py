@@ -6,17 +6,18 @@ import uuid
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from lakelog.delta import table_properties, tables
 from lakelog.errors import TABLE_LOCKED, Conflict, InvalidConfig, LogIncomplete
-from lakelog.log import guard, inspection
-from lakelog.log.notes import build_metadata
-from lakelog.log.rows import STATE_SEGMENT, build_control_frame
-from lakelog.log.tail import LogEnd, read_log_end
+from lakelog.log import guard
+from lakelog.metadata import inspection
+from lakelog.metadata.commit_metadata import build_metadata
+from lakelog.metadata.log_rows import STATE_SEGMENT, build_control_frame
+from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.hints import verify_hint
 from lakelog.model.log_state import Intent, PartitionState
+from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
-from lakelog.retry import MAX_ATTEMPTS, attempts
-from lakelog.text import choose_hint
+from lakelog.storage import table_properties, tables
 
 
 def build_state_row(state: PartitionState, topic: str) -> tuple[Any, ...]:

@@ -12,9 +12,9 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from lakelog.arguments import is_text
 from lakelog.errors import InvalidRequest
-from lakelog.log.rows import open_log
+from lakelog.metadata.log_rows import open_log
+from lakelog.model.arguments import is_text
 from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog
 

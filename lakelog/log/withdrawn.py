@@ -11,12 +11,12 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta import tables
-from lakelog.delta.statement import disable_codegen
 from lakelog.log import ledger
-from lakelog.log.rows import WITHDRAWN_SEGMENT, build_control_row
 from lakelog.log.tokens import TOKEN_PARTITION, compute_expiry_cutoff, read_token_rows
+from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT, build_control_row
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage import tables
+from lakelog.storage.statement import disable_codegen
 
 if TYPE_CHECKING:
     from pyspark.sql import Row

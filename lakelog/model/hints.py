@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from lakelog.text import choose_hint
+from lakelog.model.text import choose_hint
 
 
 def verify_hint(topic: str = "TOPIC") -> str:

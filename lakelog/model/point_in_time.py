@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import datetime
 
-from lakelog.arguments import is_int
 from lakelog.errors import InvalidRequest
+from lakelog.model.arguments import is_int
 from lakelog.model.snapshot_id import ID, NAME
-from lakelog.text import choose_hint
+from lakelog.model.text import choose_hint
 
 # A version, a timestamp, or a snapshot name or ID. Each may be given as a string. None means the current version.
 At = int | str | datetime.date | datetime.datetime | None

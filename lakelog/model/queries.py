@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from lakelog.arguments import validate_text
 from lakelog.errors import InvalidRequest
+from lakelog.model.arguments import validate_text
 from lakelog.model.config import did_you_mean
 
 COMMENT = r"--[^\n]*(?:\n|\Z)|/\*.*?\*/"

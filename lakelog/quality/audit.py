@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import uuid
 
-from lakelog.delta import tables
 from lakelog.latest import silver
-from lakelog.latest.progress import read_progress
+from lakelog.metadata import verdicts
+from lakelog.metadata.progress import read_progress
 from lakelog.model.records import as_datetime
+from lakelog.model.results import Verdict
 from lakelog.model.row_rules import RowRule
 from lakelog.model.topic_log import TopicLog
-from lakelog.quality import conditions, engine, folder, judgement, verdicts
+from lakelog.quality import conditions, engine, suite_loader
+from lakelog.quality import findings as judgement
 from lakelog.quality.suites import METRIC
-from lakelog.quality_results import Verdict
+from lakelog.storage import tables
 
 
 def audit(log: TopicLog, *, now: int) -> Verdict:
@@ -25,7 +27,7 @@ def audit(log: TopicLog, *, now: int) -> Verdict:
 
     Cost: one Spark job for all row rules, and one to three for each other rule. Each scans the table, uncached.
     """
-    suite = folder.load_audit_suite(log)
+    suite = suite_loader.load_audit_suite(log)
     state = read_progress(log)
     rows = silver.read_rows(log, state.version)
     flat = conditions.flatten_rows(log, rows, now)

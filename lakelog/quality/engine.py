@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import InvalidConfig, NotReady
 from lakelog.model.config import did_you_mean
 from lakelog.model.names import format_json_key
-from lakelog.quality import judgement
+from lakelog.model.results import FAILED, PASSED, Finding
+from lakelog.quality import findings
 from lakelog.quality.rowwise import ROW_WISE
 from lakelog.quality.suites import CUSTOM_EXPECTATIONS, Check
-from lakelog.quality_results import FAILED, PASSED, Finding
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -88,7 +88,7 @@ def run(checks: Sequence[Check], rows: DataFrame, *, parameters: Mapping[str, An
             )
         except Exception as error:
             return [
-                judgement.build_broken_finding(check, f"{type(error).__name__}: {_get_first_line(str(error))}")
+                findings.build_broken_finding(check, f"{type(error).__name__}: {_get_first_line(str(error))}")
                 for check in checks
             ]
     results: dict[int, Any] = {}
@@ -100,7 +100,7 @@ def run(checks: Sequence[Check], rows: DataFrame, *, parameters: Mapping[str, An
 def _to_finding(check: Check, validation: Any) -> Finding:
     """Convert a Great Expectations validation result to a finding."""
     if validation is None:
-        return judgement.build_broken_finding(check, "Great Expectations returned no result")
+        return findings.build_broken_finding(check, "Great Expectations returned no result")
     result = dict(validation.result or {})
     errors = [
         item
@@ -109,7 +109,7 @@ def _to_finding(check: Check, validation: Any) -> Finding:
     ]
     if not result and (errors or validation.success is None):
         messages = [str(item.get("exception_message")) for item in errors if item.get("exception_message")]
-        return judgement.build_broken_finding(check, _get_first_line(messages[0]) if messages else "it raised an error")
+        return findings.build_broken_finding(check, _get_first_line(messages[0]) if messages else "it raised an error")
     failing, checked = result.get("unexpected_count"), result.get("element_count")
     observed = result.get("observed_value")
     examples = [str(item) for item in result.get("partial_unexpected_list") or []][:MAX_EXAMPLES]

@@ -19,20 +19,21 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from lakelog.errors import LakelogError
-from lakelog.inputs import screening
-from lakelog.inputs.refusal import format_location
-from lakelog.inputs.screening import Screening
-from lakelog.inputs.staging import Batch
-from lakelog.log import extent, tokens
+from lakelog.ingest import screening
+from lakelog.ingest.invalid_records import format_location
+from lakelog.ingest.screening import Screening
+from lakelog.ingest.staging import Batch
+from lakelog.log import tokens
 from lakelog.log.append import Stage, fence_batch
-from lakelog.log.tail import LogEnd
+from lakelog.metadata import extent, verdicts
+from lakelog.metadata.tail import LogEnd
 from lakelog.model.records import as_datetime
+from lakelog.model.results import BROKEN, FAILED, QUARANTINED, Appended, Finding, Verdict
 from lakelog.model.row_rules import RowRule, RowRules
 from lakelog.model.topic_log import TopicLog
-from lakelog.quality import conditions, engine, judgement, quarantine, verdicts
+from lakelog.quality import conditions, engine, quarantine
+from lakelog.quality import findings as judgement
 from lakelog.quality.suites import METRIC, Suite
-from lakelog.quality_results import BROKEN, FAILED, QUARANTINED, Finding, Verdict
-from lakelog.results import Appended
 
 NOT_WRITTEN = "nothing of the batch was written"
 # Advice for a failed batch: row rules in a plain append, in a conditional append, batch-level rules, and a requeue.

@@ -14,20 +14,21 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta import tables
 from lakelog.errors import InvalidRequest, LakelogError, Refused
 from lakelog.latest import silver
 from lakelog.latest.merge import MergeRange
 from lakelog.latest.upsert import PendingChanges
+from lakelog.metadata import verdicts
 from lakelog.model.names import format_json_key
 from lakelog.model.records import as_datetime
+from lakelog.model.results import ACCEPTED, FAILED, Finding, Merged, Verdict
 from lakelog.model.row_rules import RowRules, evaluate_rules, parse_violation_counts, violates_rule
+from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
-from lakelog.quality import conditions, engine, judgement, verdicts
+from lakelog.quality import conditions, engine
+from lakelog.quality import findings as judgement
 from lakelog.quality.suites import METRIC, Suite
-from lakelog.quality_results import ACCEPTED, FAILED, Finding, Verdict
-from lakelog.results import Merged
-from lakelog.text import choose_hint
+from lakelog.storage import tables
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame

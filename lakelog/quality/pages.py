@@ -7,8 +7,8 @@ from importlib import resources
 from pathlib import Path
 
 from lakelog.errors import InvalidRequest
-from lakelog.quality_results import Finding, Verdict
-from lakelog.text import format_count
+from lakelog.model.results import Finding, Verdict
+from lakelog.model.text import format_count
 
 # Content Security Policy: no network requests and no scripts, whatever user-supplied text contains.
 CONTENT_SECURITY_POLICY = "default-src 'none'; style-src 'unsafe-inline'"

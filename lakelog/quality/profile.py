@@ -12,18 +12,18 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta import tables
-from lakelog.delta.frames import prepare_for_collect
 from lakelog.errors import InvalidRequest
 from lakelog.latest import silver
 from lakelog.model.names import quote_identifier, quote_literal, to_local_path
 from lakelog.model.records import list_flat_columns
+from lakelog.model.results import Initialized
 from lakelog.model.row_rules import MAX_ROW_RULES
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality.conditions import flatten_rows
-from lakelog.quality.folder import read_builtin_suite
+from lakelog.quality.suite_loader import read_builtin_suite
 from lakelog.quality.suites import DEFAULT, METRIC, ROWS, STAGES, Suite, parse_suite
-from lakelog.quality_results import Initialized
+from lakelog.storage import tables
+from lakelog.storage.frames import prepare_for_collect
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame

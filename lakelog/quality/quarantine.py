@@ -12,19 +12,19 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from lakelog.delta import past, table_properties, tables
-from lakelog.delta.statement import disable_codegen
-from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION, IDENTITY
 from lakelog.errors import Conflict
-from lakelog.inputs import screening
-from lakelog.inputs.screening import Screening
+from lakelog.ingest import screening
+from lakelog.ingest.screening import Screening
 from lakelog.latest import evolution
-from lakelog.log.rows import RECORD_COLUMNS
+from lakelog.metadata.log_rows import RECORD_COLUMNS
 from lakelog.model.names import quote_literal
 from lakelog.model.records import build_lookup, build_timestamp
+from lakelog.model.retry import retry_on_conflict
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import Change, plan_type_changes, widen_column
-from lakelog.retry import retry_on_conflict
+from lakelog.storage import history, table_properties, tables
+from lakelog.storage.statement import disable_codegen
+from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -249,7 +249,7 @@ def read_rows(log: TopicLog, *, closed: bool = False, at: int | None = None) -> 
 
     if not exists(log):
         return _create_empty_frame(log)
-    stored = past.read_pinned(log.spark, log.quarantine, at)
+    stored = history.read_pinned(log.spark, log.quarantine, at)
     missing = [name for name in BOOKKEEPING_COLUMNS if name not in stored.columns]
     stored = (
         stored.withColumns({name: F.lit(None).cast(BOOKKEEPING_COLUMNS[name]) for name in missing})

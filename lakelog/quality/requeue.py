@@ -14,24 +14,24 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lakelog.delta import frames, tables
 from lakelog.errors import Conflict, FencedEpoch, GateFailed, InvalidRecords, InvalidRequest, LakelogError, Refused
-from lakelog.inputs import staging
-from lakelog.inputs.sources import FileOptions, parse_request
+from lakelog.ingest import staging
+from lakelog.ingest.sources import FileOptions, parse_request
 from lakelog.latest import erased
 from lakelog.log import tokens
 from lakelog.log.append import AppendOptions
-from lakelog.log.tail import LogEnd, read_log_end
-from lakelog.log.terms import LOG_MOVED
+from lakelog.log.append_conditions import LOG_MOVED
 from lakelog.log.tokens import Token
+from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.records import list_flat_columns
+from lakelog.model.results import Appended
+from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.quality import quarantine, rivals
+from lakelog.quality import quarantine, requeue_conflicts
 from lakelog.quality.conditions import summarize_spark_error
 from lakelog.quality.selection import RECORD, Fix, build_sort_order
-from lakelog.results import Appended
-from lakelog.retry import MAX_ATTEMPTS, attempts
-from lakelog.text import choose_hint, format_count
+from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -172,7 +172,7 @@ def requeue(
         select: Reads the current state of the selected records.
         correction: How to correct them.
         append: The topic's append function. It must skip the gate for an empty batch.
-        overwrite: Allow overwriting newer records of the same keys. See `rivals.find_conflicting_keys`.
+        overwrite: Allow overwriting newer records of the same keys. See `requeue_conflicts.find_conflicting_keys`.
         now: The clock.
 
     Returns:
@@ -227,7 +227,7 @@ def find_overwritten_keys(
         InvalidRequest: The correction cannot be applied.
     """
     try:
-        return rivals.find_conflicting_keys(log, correction.apply(log, rows, now), end)
+        return requeue_conflicts.find_conflicting_keys(log, correction.apply(log, rows, now), end)
     except LakelogError:
         raise
     except Exception as error:
@@ -280,7 +280,7 @@ def _append_claimed(
         end = read_log_end(log, pin=True)
         remaining = erased.exclude_erased(claimed, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid))
         corrected = correction.apply(log, remaining, now())
-        keys = rivals.find_conflicting_keys(log, corrected, end)
+        keys = requeue_conflicts.find_conflicting_keys(log, corrected, end)
         if keys and not overwrite:
             sample = f"{', '.join(keys[:20])}{', …' if len(keys) > 20 else ''}"
             option = choose_hint("overwrite=True", "--overwrite")

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import contextlib
 
-from lakelog.delta.reader import open_table
 from lakelog.errors import Damaged, NotFound
 from lakelog.latest import erased
-from lakelog.latest.progress import read_stored_progress
-from lakelog.log.notes import FULL_HISTORY_LIMIT, find_max_epoch
-from lakelog.log.tail import LogEnd
+from lakelog.metadata import snapshot_registry
+from lakelog.metadata.commit_metadata import FULL_HISTORY_LIMIT, find_max_epoch
+from lakelog.metadata.progress import read_stored_progress
+from lakelog.metadata.tail import LogEnd
 from lakelog.model.topic_log import TopicLog
-from lakelog.snapshots import registry
+from lakelog.storage.reader import open_table
 
 
 def find_highest_epoch(log: TopicLog, end: LogEnd) -> int:
@@ -20,7 +20,7 @@ def find_highest_epoch(log: TopicLog, end: LogEnd) -> int:
     Cost: lists the log's full history and runs three small Spark jobs.
     """
     epochs = [end.epoch, find_max_epoch(open_table(log.spark, log.table).history(FULL_HISTORY_LIMIT))]
-    epochs += [entry.id.epoch for entry in registry.read_entries(log.spark, log.root, log.uuid)]
+    epochs += [entry.id.epoch for entry in snapshot_registry.read_entries(log.spark, log.root, log.uuid)]
     epochs += [entry.epoch for entry in erased.read_erasures(log.spark, log.root, log.uuid)]
     # An unreadable latest table contributes no epochs.
     with contextlib.suppress(Damaged, NotFound):

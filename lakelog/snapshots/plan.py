@@ -6,24 +6,25 @@ import dataclasses
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from lakelog.delta import tables
-from lakelog.delta.reader import open_table
-from lakelog.delta.statement import plan_once
 from lakelog.errors import Damaged, InvalidRequest, LogIncomplete, NotFound, OffsetOutOfRange, Refused
 from lakelog.latest import erased, silver
-from lakelog.latest.control_rows import collect_control_rows
-from lakelog.latest.progress import Progress, parse_control_rows, read_progress, read_stored_progress
 from lakelog.log import bronze
-from lakelog.log.cut import Truncation
-from lakelog.log.tail import LogEnd
+from lakelog.log.truncation import Truncation
+from lakelog.metadata import snapshot_registry
+from lakelog.metadata.control_rows import collect_control_rows
+from lakelog.metadata.progress import Progress, parse_control_rows, read_progress, read_stored_progress
+from lakelog.metadata.tail import LogEnd
 from lakelog.model.names import TableRef
 from lakelog.model.records import build_lookup
+from lakelog.model.results import Restored
 from lakelog.model.snapshot_id import SnapshotId, find_common_end
+from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
-from lakelog.results import Restored
-from lakelog.snapshots import point, registry
-from lakelog.snapshots.point import Point, StateLocation
-from lakelog.text import choose_hint
+from lakelog.snapshots import time_travel
+from lakelog.snapshots.time_travel import Point, StateLocation
+from lakelog.storage import tables
+from lakelog.storage.reader import open_table
+from lakelog.storage.statement import plan_once
 
 TRUNCATE, KEEP = "truncate", "keep"
 
@@ -58,15 +59,15 @@ def resolve_target(log: TopicLog, to: Point) -> RestoreTarget:
 
     Cost: two small Spark jobs over silver's control rows.
     """
-    place = point.resolve(log, to)
+    place = time_travel.resolve(log, to)
     if place.version is None:
         raise InvalidRequest("Restore needs a target. Specify a snapshot, a version of the latest table, or a time.")
     try:
         if place.copy is not None:
             state = read_stored_progress(log.spark, place.copy)
         else:
-            point.read_stored(log, place)  # Raises if the version has expired or no longer holds the snapshot.
-            point.require_files(log, place.version)
+            time_travel.read_stored(log, place)  # Raises if the version has expired or no longer holds the snapshot.
+            time_travel.require_files(log, place.version)
             state = read_progress_from(log, place)
     except NotFound as error:
         raise NotFound(f"{log.name}: {to} cannot be restored: {error}", name="SNAPSHOT_NOT_FOUND") from error
@@ -133,7 +134,7 @@ def find_incomplete_partitions(
     if not partitions:
         return []
     start = build_lookup([end.tails[index].state.start for index in range(log.partitions)], F.col("partition"))
-    snapshot_rows = silver.select_visible_rows(log, point.read_stored(log, target.place)).filter(
+    snapshot_rows = silver.select_visible_rows(log, time_travel.read_stored(log, target.place)).filter(
         F.col("partition").isin(list(partitions)) & (F.col("offset") >= start)
     )
     snapshot_rows = erased.exclude_erased(snapshot_rows, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid))
@@ -231,7 +232,7 @@ def build_result(
     target_id = target.id
     later = [
         entry.name or entry.id.text
-        for entry in registry.filter_visible(registry.read_entries(log.spark, log.root, log.uuid))
+        for entry in snapshot_registry.filter_visible(snapshot_registry.read_entries(log.spark, log.root, log.uuid))
         if entry.id.epoch > target_id.epoch
         or any(entry.id.ends[index] > stop for index, stop in target_id.ends.items())
     ]
@@ -281,7 +282,7 @@ def add_dry_run_counts(
     """
     from pyspark.sql import functions as F
 
-    changes = point.diff_locations(log, target.place, StateLocation(None))
+    changes = time_travel.diff_locations(log, target.place, StateLocation(None))
     counts = [F.count_if(F.col("change") == name).alias(name) for name in ("added", "changed", "removed")]
     with tables.translate_errors(log.silver):
         # A restore reverses the diff: keys added since the snapshot will be removed.

@@ -10,7 +10,7 @@ finishes an interrupted restore. The remaining steps are idempotent:
 
 Silver is normally restored with Delta RESTORE, which copies no rows. The rows are rewritten in one commit instead if
 the snapshot is a separate table, or if the target version's shorter retention would expire commits that a snapshot
-needs (`keeping.is_delta_restore_safe`).
+needs (`retention.is_delta_restore_safe`).
 """
 
 from __future__ import annotations
@@ -20,22 +20,23 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from lakelog.delta import past, table_properties, tables
 from lakelog.errors import Conflict, Damaged, NotFound
 from lakelog.latest import erased, evolution, silver, upsert
-from lakelog.latest.progress import Progress, read_progress
-from lakelog.log import batch_rows, inspection, state
+from lakelog.log import batch_rows, state
 from lakelog.log.batch_rows import BatchRows
-from lakelog.log.cut import Truncation, truncate_tail
-from lakelog.log.tail import LogEnd, read_log_end
+from lakelog.log.truncation import Truncation, truncate_tail
+from lakelog.metadata import inspection
+from lakelog.metadata.progress import Progress, read_progress
+from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.log_state import RESTORE, Intent
+from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine, requeue
-from lakelog.retry import MAX_ATTEMPTS, attempts
-from lakelog.snapshots import epochs, keeping
+from lakelog.snapshots import epochs, retention
 from lakelog.snapshots.plan import KEEP, RestoreTarget, get_copy_name, get_copy_table, read_progress_from
-from lakelog.snapshots.point import StateLocation
-from lakelog.text import choose_hint
+from lakelog.snapshots.time_travel import StateLocation
+from lakelog.storage import history, table_properties, tables
 
 
 @dataclass(frozen=True)
@@ -207,16 +208,16 @@ def _restore_silver(log: TopicLog, plan: RestorePlan, intent: Intent, known: Log
             return end
         try:
             target_progress = _read_target_progress(log, plan)
-            rewrite = plan.copy is None and not keeping.is_delta_restore_safe(log, plan.version, now=now)
+            rewrite = plan.copy is None and not retention.is_delta_restore_safe(log, plan.version, now=now)
             # A rewrite keeps silver's current retention, which an interrupted RESTORE may have shortened.
-            if rewrite and keeping.extend_retention(log, now=now):
+            if rewrite and retention.extend_retention(log, now=now):
                 continue
             if not confirm_or_roll_back(log, version, _overwrite(log, plan, anew=rewrite), now=now):
                 continue
             erased.delete_erased(log.spark, log.silver, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid))
             properties = {
                 **silver.build_table_properties(log),
-                **silver.build_delta_properties(log.config, keeping.read_required_retention_ms(log, now=now)),
+                **silver.build_delta_properties(log.config, retention.read_required_retention_ms(log, now=now)),
             }
             current = table_properties.read(log.spark, log.silver) or {}
             if any(current.get(name) != text for name, text in properties.items()):
@@ -260,7 +261,7 @@ def confirm_or_roll_back(log: TopicLog, before: int, committed: int | None, *, n
         own_versions.append(committed)
         before, committed = (
             committed,
-            _revert_to(log, committed - 1, anew=not keeping.is_delta_restore_safe(log, committed - 1, now=now)),
+            _revert_to(log, committed - 1, anew=not retention.is_delta_restore_safe(log, committed - 1, now=now)),
         )
     if not own_versions:
         return True
@@ -306,5 +307,5 @@ def _overwrite(log: TopicLog, plan: RestorePlan, *, anew: bool) -> int | None:
 def _revert_to(log: TopicLog, version: int, *, anew: bool) -> int | None:
     """Revert silver to ``version`` with RESTORE, or by rewriting its rows. Return the commit version."""
     if anew:
-        return past.rewrite(log.spark, log.silver, version, partitioned_by=("bucket",))
-    return past.restore(log.spark, log.silver, version)
+        return history.rewrite(log.spark, log.silver, version, partitioned_by=("bucket",))
+    return history.restore(log.spark, log.silver, version)

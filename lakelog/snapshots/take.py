@@ -6,20 +6,20 @@ import logging
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.delta import tables
 from lakelog.errors import Conflict, LakelogError, Refused
-from lakelog.latest.control_rows import read_last_merge_time
 from lakelog.latest.merge import get_end_positions
-from lakelog.latest.progress import Progress, read_progress, read_stored_progress
-from lakelog.log import extent
-from lakelog.log.tail import LogEnd, read_log_end
+from lakelog.metadata import extent, snapshot_registry
+from lakelog.metadata.control_rows import read_last_merge_time
+from lakelog.metadata.progress import Progress, read_progress, read_stored_progress
+from lakelog.metadata.snapshot_registry import SnapshotEntry
+from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.records import as_datetime
+from lakelog.model.results import Merged, Snapshot
+from lakelog.model.retry import MAX_ATTEMPTS, attempts
 from lakelog.model.snapshot_id import FOREVER, SnapshotId, check_name, compute_expiry, is_due, is_on_epoch_history
 from lakelog.model.topic_log import TopicLog
-from lakelog.results import Merged, Snapshot
-from lakelog.retry import MAX_ATTEMPTS, attempts
-from lakelog.snapshots import keeping, point, registry
-from lakelog.snapshots.registry import SnapshotEntry
+from lakelog.snapshots import retention, time_travel
+from lakelog.storage import tables
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -78,7 +78,7 @@ def take_snapshot(
         return _handle_below_log_start(log, entry, end, below[0])
     for attempt in attempts(log.name):
         if attempt or entries is None:
-            entries = registry.read_entries(log.spark, log.root, log.uuid)
+            entries = snapshot_registry.read_entries(log.spark, log.root, log.uuid)
         same_id = [other for other in entries if other.id.text == entry.id.text]
         existing = (
             next((other for other in entries if other.name == name), None)
@@ -93,12 +93,12 @@ def take_snapshot(
                 return snapshot
             continue
         if earlier:
-            point.require_files(log, version)
+            time_travel.require_files(log, version)
         if name is not None:
-            keeping.extend_retention(log, [*entries, entry], now=now)
-        if registry.add(log.spark, log.root, entry):
+            retention.extend_retention(log, [*entries, entry], now=now)
+        if snapshot_registry.add(log.spark, log.root, entry):
             older = [other for other in same_id if _is_older(other, entry, earlier=earlier)]
-            registry.repoint(log.spark, log.root, *[_repoint(other, entry) for other in older])
+            snapshot_registry.repoint(log.spark, log.root, *[_repoint(other, entry) for other in older])
             return entry.to_result(log.root, created=not same_id or bool(older))
     raise Conflict(
         f"{log.name}: could not register the snapshot after {MAX_ATTEMPTS} commit conflicts. Nothing was created."
@@ -218,10 +218,12 @@ def _reuse_existing(
     Return None if the entry was changed or deleted concurrently.
     """
     older = _is_older(existing, requested, earlier=earlier)
-    updated = registry.with_later_expiry(_repoint(existing, requested) if older else existing, requested.kept_until)
+    updated = snapshot_registry.with_later_expiry(
+        _repoint(existing, requested) if older else existing, requested.kept_until
+    )
     if updated != existing:
-        keeping.extend_retention(log, [*entries, updated], now=now)
-        write = registry.repoint if older else registry.extend_expiry
+        retention.extend_retention(log, [*entries, updated], now=now)
+        write = snapshot_registry.repoint if older else snapshot_registry.extend_expiry
         if not write(log.spark, log.root, updated):
             return None
     return updated.to_result(log.root, created=older)
@@ -280,7 +282,7 @@ def _take_if_due(
         log.config.number("max.record.bytes.between.snapshots"),
     )
     state = read_stored_progress(log.spark, log.silver, version)
-    last = find_newest(registry.read_entries(log.spark, log.root, log.uuid), end)
+    last = find_newest(snapshot_registry.read_entries(log.spark, log.root, log.uuid), end)
     before = last.id.ends if last is not None else {index: tail.state.origin for index, tail in end.tails.items()}
     if not moved and state.next == before:
         return None

@@ -12,9 +12,9 @@ import pytest
 from pyspark.sql import SparkSession
 
 from lakelog import Lake
-from lakelog.terminal.words import fill_topic
+from lakelog.job.placeholders import fill_topic
 from tests.conftest import CliResult
-from tests.house.test_house import get_module_name, parse_modules
+from tests.conventions.test_conventions import get_module_name, parse_modules
 
 Cli = Callable[..., CliResult]
 # Python calls and keyword arguments, which mean nothing on the command line.
@@ -62,7 +62,7 @@ def test_cli_errors_have_no_python_syntax() -> None:
     assert len(texts) > 60
     # CommitLog is reachable only from Python.
     wrong = [(where, text) for where, text in texts if "commit_log" not in where and PYTHON.search(text)]
-    assert not wrong, "give both spellings with lakelog.text.choose_hint"
+    assert not wrong, "give both spellings with lakelog.model.text.choose_hint"
 
 
 def test_python_errors_have_no_cli_options() -> None:
@@ -78,7 +78,7 @@ def test_python_errors_have_no_cli_options() -> None:
             for node in ast.walk(tree)
             if isinstance(node, ast.Constant) and node not in allowed and re.search(r"(?<![\w-])--[a-z]", _text(node))
         ]
-    assert not wrong, "give both spellings with lakelog.text.choose_hint"
+    assert not wrong, "give both spellings with lakelog.model.text.choose_hint"
 
 
 def test_topic_placeholder_is_filled_only_in_commands() -> None:

@@ -21,9 +21,9 @@ from pyspark.sql import SparkSession
 
 from lakelog.cli import demo
 from lakelog.cli import doctor as doctor_module
+from lakelog.cli.console import output
 from lakelog.errors import InvalidConfig
-from lakelog.terminal import output
-from lakelog.terminal.settings import Settings, load
+from lakelog.job.settings import Settings, load
 from tests.conftest import CliResult
 from tests.docs.pages import find_block, matches, split_commands
 

@@ -11,8 +11,8 @@ import pytest
 import typer
 from pyspark.sql import SparkSession
 
+from lakelog.cli.console.help import SECTIONS
 from lakelog.cli.main import app
-from lakelog.terminal.help import SECTIONS
 from tests.conftest import CliResult
 
 Cli = Callable[..., CliResult]

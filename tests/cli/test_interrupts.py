@@ -94,7 +94,7 @@ def test_signal_stops_command_cleanly(
     assert topic.verify().problems == []
 
 
-@pytest.mark.parametrize("module", ["typer", "lakelog.cli.records", "lakelog.terminal.output"])
+@pytest.mark.parametrize("module", ["typer", "lakelog.cli.records", "lakelog.cli.console.output"])
 def test_ctrl_c_during_imports(module: str) -> None:
     script = (
         "import os, signal, sys, time\n"
@@ -135,7 +135,7 @@ def test_signal_while_reading_stdin(tmp_path: Path, spark: object) -> None:
 
 def test_signal_in_finalizer_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
     """Python swallows an exception that a signal handler raises inside a finalizer."""
-    from lakelog.running import interrupt
+    from lakelog.job import interrupt
 
     monkeypatch.setattr(interrupt, "REPEAT_SECONDS", 0.2)
     signals, ended = interrupt.Signals(), []
@@ -155,8 +155,8 @@ def test_signal_in_finalizer_is_repeated(monkeypatch: pytest.MonkeyPatch) -> Non
 
 def test_shutdown_and_report_are_not_interrupted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Both may take longer than the interval at which a running command is interrupted again."""
-    from lakelog.delta import stopping
-    from lakelog.running import interrupt
+    from lakelog.job import interrupt
+    from lakelog.storage import stopping
 
     monkeypatch.setattr(interrupt, "REPEAT_SECONDS", 0.1)
     signals, done = interrupt.Signals(), []
@@ -216,7 +216,7 @@ def test_signal_prints_no_traceback(scenario: str) -> None:
     script = f"""
 import signal, sys
 from lakelog.cli.main import app, main
-from lakelog.running.interrupt import Signals
+from lakelog.job.interrupt import Signals
 {scenario}
 signals = Signals()
 app.command("work")(lambda: work(signals))

@@ -13,7 +13,7 @@ import pyarrow
 import pytest
 from deltalake import write_deltalake
 
-from lakelog.delta.table_properties import FORMAT, FORMAT_VERSION
+from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION
 from tests.races.processes import REPOSITORY
 
 MANY = ["sql", "--engine", "duckdb", "FROM range(100000)", "--format"]

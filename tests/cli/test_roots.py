@@ -15,19 +15,19 @@ from pyspark.sql import SparkSession
 
 from lakelog import Invalid, InvalidRequest, Lake, NotReady
 from lakelog.cli import doctor
-from lakelog.terminal import root
-from lakelog.terminal.settings import Settings
+from lakelog.cli.console import root
+from lakelog.job.settings import Settings
 from tests.conftest import CliResult
 
 ROOT = Path(__file__).parent.parent.parent
 Cli = Callable[..., CliResult]
 NO_SPARK = """
 import sys
-from lakelog.delta import session
+from lakelog.storage import session
 def started(*a, **k): raise SystemExit("Spark was started")
-from lakelog.terminal import settings
+from lakelog.job import settings
 settings.local_session = started
-from lakelog.terminal import root
+from lakelog.cli.console import root
 from lakelog.cli.main import main
 if sys.argv[1] == "nobody":
     import os
@@ -128,7 +128,7 @@ EARLY = [
 def test_early_errors_do_not_start_spark(
     call: str, code: int, fragment: str, place: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from lakelog.terminal import settings
+    from lakelog.job import settings
 
     monkeypatch.chdir(place)
     monkeypatch.setattr(settings, "local_session", lambda **_: pytest.fail("Spark was started"))

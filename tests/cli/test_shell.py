@@ -20,7 +20,7 @@ from tests.conftest import NOON, CliResult
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.running.interrupt import Signals
+    from lakelog.job.interrupt import Signals
 
 VERBS = {"append": [], "sql": [], "erase": [], "explain": [], "status": [], "latest": [], "topic": ["list", "describe"]}
 

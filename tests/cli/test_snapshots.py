@@ -12,9 +12,9 @@ import pytest
 from pyspark.sql import SparkSession
 
 from lakelog import Lake
+from lakelog.cli.console.context import CommandContext
 from lakelog.cli.readers import POLL_SECONDS
-from lakelog.readers import read
-from lakelog.terminal.context import CommandContext
+from lakelog.log import read
 from tests.conftest import CliResult
 from tests.tables import read_versions
 

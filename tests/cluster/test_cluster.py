@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from lakelog import Lake
-from lakelog.delta.session import LOOPBACK
-from lakelog.native.stores import use_settings
+from lakelog.storage.deltars.stores import use_settings
+from lakelog.storage.session import LOOPBACK
 from tests.cluster.servers import BUCKET, Store, fetch_s3_jars, run_standalone_cluster, run_versitygw
 from tests.conftest import CliResult
 from tests.races.processes import race

@@ -15,15 +15,15 @@ import pytest
 
 from lakelog import Lake
 from lakelog.errors import NotFound
-from lakelog.native.stores import use_settings
-from lakelog.native.table import Table
-from lakelog.running.interrupt import Interrupted
-from lakelog.running.run import report_failed_start
-from lakelog.running.runs import get_runs_table, record
-from lakelog.terminal.settings import Settings
+from lakelog.job.interrupt import Interrupted
+from lakelog.job.run import report_failed_start
+from lakelog.job.runs import get_runs_table, record
+from lakelog.job.settings import Settings
+from lakelog.storage.deltars.stores import use_settings
+from lakelog.storage.deltars.table import Table
 from tests.cluster.servers import ACCESS, BUCKET, REGION, SECRET, Store, run_moto
 from tests.conftest import CliResult
-from tests.running import runs
+from tests.job import runs
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -151,6 +151,6 @@ def test_interrupted_run_is_recorded_on_s3_without_spark(
     )
 
     use_settings({**store.spark, "spark.hadoop.fs.s3a.endpoint": "http://127.0.0.1:1"}, s3_writer="")
-    monkeypatch.setattr("lakelog.running.runs.WRITE_TIMEOUT_SECONDS", 1.0)
+    monkeypatch.setattr("lakelog.job.runs.WRITE_TIMEOUT_SECONDS", 1.0)
     silent = report_failed_start(store.root, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0)
     assert "timed out after 1 seconds" in str(silent.recorded)

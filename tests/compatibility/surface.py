@@ -53,7 +53,7 @@ def load_modules():
 
 def describe_json_fields():
     """Return the fields of every result class, which are the fields of the JSON output."""
-    from lakelog.results import Result
+    from lakelog.model.results import Result
 
     return {
         value.__name__: [field.name for field in dataclasses.fields(value)]
@@ -87,7 +87,7 @@ def describe_settings():
 
 def describe_imports():
     """Return, by defining module, the exported names and the types in their signatures."""
-    from lakelog.results import Result
+    from lakelog.model.results import Result
 
     modules = load_modules()
     imports, pending = {}, [(name, getattr(lakelog, name)) for name in lakelog.__all__] + [("Result", Result)]

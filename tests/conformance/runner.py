@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any
 from lakelog import Lake
 from lakelog.errors import LakelogError
 from tests.conformance import support
+from tests.conformance.case_run import CaseRun, stringify_keys
 from tests.conformance.cases import START, Case, Step
-from tests.conformance.looks import Checker
-from tests.conformance.picture import StateReader
+from tests.conformance.checker import Checker
 from tests.conformance.script import NumberedStep, Script, build_script
-from tests.conformance.seat import CaseRun, stringify_keys
+from tests.conformance.topic_state import StateReader
 from tests.conftest import Clock
 
 if TYPE_CHECKING:

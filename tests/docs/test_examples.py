@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from lakelog.terminal.settings import Settings
+from lakelog.job.settings import Settings
 from tests.docs.pages import PAGES, ROOT, matches, parse_blocks, read_page, split_commands
-from tests.native.test_choice import list_engine_commands
+from tests.storage.deltars.test_engine_selection import list_engine_commands
 
 
 @dataclass(frozen=True)

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from lakelog.cleaning.tombstones import TombstoneUpdate
-from tests.latest.test_silver_by_hand import CLEANED, append_records, read_live
+from lakelog.maintenance.cleaner.tombstones import TombstoneUpdate
+from tests.latest.test_manual_changes import CLEANED, append_records, read_live
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic

@@ -13,9 +13,9 @@ from pyspark.sql import SparkSession
 from lakelog import Damaged, Lake, LogIncomplete, NotFound, Topic
 from lakelog.latest import rebuild
 from lakelog.latest.merge import get_end_positions
-from lakelog.log.tail import read_log_end
+from lakelog.metadata.tail import read_log_end
 from tests.conftest import CliResult, Clock
-from tests.native.damages import list_data_files
+from tests.storage.deltars.damages import list_data_files
 from tests.tables import read_versions
 
 

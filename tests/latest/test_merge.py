@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 
 from lakelog import Lake
-from lakelog.delta import table_properties, tables
-from lakelog.delta.statement import override_conf
 from lakelog.latest import fold, upsert
 from lakelog.latest.merge import get_end_positions
-from lakelog.latest.progress import read_progress, read_stored_progress
 from lakelog.latest.upsert import build_bitmap_filter
-from lakelog.log.tail import read_log_end
+from lakelog.metadata.progress import read_progress, read_stored_progress
+from lakelog.metadata.tail import read_log_end
 from lakelog.model.records import round_offset_down
+from lakelog.storage import table_properties, tables
+from lakelog.storage.statement import override_conf
 
 COLUMN = {"compaction.strategy": "column", "compaction.strategy.column": "version"}
 

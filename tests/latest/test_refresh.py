@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from lakelog import Topic
-from lakelog.latest import status, views
+from lakelog.latest import checks, views
 from lakelog.log import bronze
-from lakelog.snapshots import point
+from lakelog.snapshots import time_travel
 
 
 class StaleContext:
@@ -70,8 +70,8 @@ def frames(monkeypatch: pytest.MonkeyPatch) -> None:
     def shown(rows: FakeFrame, types: Any) -> FakeFrame:
         return FakeFrame(*rows.read_by, types)
 
-    monkeypatch.setattr(status, "require_valid_progress", sound)
-    monkeypatch.setattr(point, "read_rows", lambda log, at: FakeFrame(log))
+    monkeypatch.setattr(checks, "require_valid_progress", sound)
+    monkeypatch.setattr(time_travel, "read_rows", lambda log, at: FakeFrame(log))
     monkeypatch.setattr(bronze, "read_records", FakeFrame)
     for name in ("select_live", "select_deleted"):
         monkeypatch.setattr(views, name, shown)

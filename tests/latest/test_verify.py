@@ -12,11 +12,11 @@ from deltalake import DeltaTable
 
 from lakelog import Damaged
 from lakelog.latest.verify import _check_partition
-from lakelog.log import inspection
+from lakelog.metadata import inspection
 from lakelog.model.log_state import PartitionState
 from lakelog.model.segments import Tail
 from lakelog.snapshots import restore
-from tests.native.damages import UNREADABLE, append_external_row, delete_rows
+from tests.storage.deltars.damages import UNREADABLE, append_external_row, delete_rows
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic

@@ -231,8 +231,8 @@ def test_cli_accepts_the_csv_options(house: Lake, text: Topic, cli: Callable[...
 def test_executors_do_not_need_lakelog_installed(tmp_path: Path) -> None:
     from pyspark import cloudpickle
 
-    from lakelog.formats import csv as module
-    from lakelog.formats import files
+    from lakelog.ingest.formats import csv as module
+    from lakelog.ingest.formats import files
 
     for one in (module, files):
         cloudpickle.register_pickle_by_value(one)

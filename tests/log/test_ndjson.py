@@ -74,7 +74,7 @@ def test_non_json_numbers_are_accepted_as_strings(lake: Lake) -> None:
 @pytest.mark.long
 def test_variant_null_becomes_sql_null(lake: Lake) -> None:
     """SQL treats a VARIANT null as a value. Printing the record must still give the original JSON."""
-    from lakelog.terminal.rows import iter_records
+    from lakelog.cli.console.rows import iter_records
 
     topic = lake.create_topic("t", key="STRING", value="VARIANT")
     topic.append([{"key": key, "value": {"x": 1}} for key in "ab"])

@@ -6,8 +6,8 @@ from unittest.mock import Mock
 import pytest
 
 from lakelog import Damaged
-from lakelog.log import inspection
-from lakelog.operations import missing, repair
+from lakelog.maintenance import missing_records, repair
+from lakelog.metadata import inspection
 
 HEALTHY = {
     "partition": 0,
@@ -43,5 +43,9 @@ def test_repair_ignores_wording(monkeypatch, stats, expected):
     except Damaged:
         action = "reject"
     else:
-        action = "locate gaps" if missing.find_missing_ranges(Mock(), Mock(tails={}), problems).counted else "rebuild"
+        action = (
+            "locate gaps"
+            if missing_records.find_missing_ranges(Mock(), Mock(tails={}), problems).counted
+            else "rebuild"
+        )
     assert action == expected

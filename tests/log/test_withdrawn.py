@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from lakelog.log.rows import WITHDRAWN_SEGMENT
 from lakelog.log.withdrawn import compute_ledger_changes
+from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT
 
 Rows = list[tuple[dict[str, Any], dict[str, Any]]]
 

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
+from lakelog.cli.console.output import format_cell
+from lakelog.cli.console.rows import to_display_value
+from lakelog.model.delta_types import DeltaType
 from lakelog.model.json_values import to_json_value
-from lakelog.model.kinds import DeltaType
-from lakelog.terminal.output import format_cell
-from lakelog.terminal.rows import to_display_value
 
 TEXT = DeltaType("string")
 

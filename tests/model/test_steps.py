@@ -6,7 +6,7 @@ import random
 
 from hypothesis import given
 
-from lakelog.model.steps import BatchEnd, plan_step_ends
+from lakelog.model.merge_steps import BatchEnd, plan_step_ends
 from tests.strategies import limit_examples, random_generators
 
 PARTITIONS = 4

@@ -1,6 +1,6 @@
 """Counts and sizes in messages."""
 
-from lakelog.text import format_count, format_size
+from lakelog.model.text import format_count, format_size
 
 
 def test_counts_agree_with_their_noun():

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import Conflict, ExpectedOffsetMismatch, GateFailed, InvalidConfig, InvalidRecords
-from lakelog.inputs import staging
-from lakelog.quality import quarantine, verdicts
+from lakelog.ingest import staging
+from lakelog.metadata import verdicts
+from lakelog.quality import quarantine
 from tests.conftest import Clock
 from tests.quality.folders import make_metric_rule, rows, stock, write
 from tests.tables import read_versions

@@ -16,7 +16,7 @@ from tests.quality.folders import make_metric_rule, rows, stock, write
 
 if TYPE_CHECKING:
     from lakelog import Topic
-    from lakelog.quality_results import Verdict
+    from lakelog.model.results import Verdict
 
 TABLE = [
     rows("positive", "_tombstone OR value > 0"),

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog.quality import conditions, engine
-from lakelog.quality.folder import read_builtin_suite
+from lakelog.quality.suite_loader import read_builtin_suite
 from lakelog.quality.suites import STAGES, parse_suite
 
 if TYPE_CHECKING:

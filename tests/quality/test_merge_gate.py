@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import Conflict, GateFailed, InvalidConfig, InvalidRequest, NotFound, Refused
-from lakelog.quality import verdicts
+from lakelog.metadata import verdicts
 from tests.conftest import Clock
 from tests.quality.folders import make_metric_rule, rows, stock, write
 from tests.tables import read_versions

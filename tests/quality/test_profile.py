@@ -11,8 +11,8 @@ import pytest
 
 from lakelog import GateFailed, InvalidConfig, InvalidRequest
 from lakelog.quality import profile
-from lakelog.quality.folder import read_builtin_suite
 from lakelog.quality.profile import Proposal
+from lakelog.quality.suite_loader import read_builtin_suite
 from lakelog.quality.suites import STAGES, Suite, parse_suite
 from tests.conftest import CliResult, Clock
 from tests.quality.folders import rows, write
@@ -215,7 +215,7 @@ def test_generated_suites_accept_their_source_data(
     with pytest.raises(InvalidRequest, match="s3://bucket/suites is not a local folder"):
         orders.init_suites("s3://bucket/suites")
 
-    monkeypatch.setattr("lakelog.terminal.settings.Settings.open_lake", lambda self: lake)
+    monkeypatch.setattr("lakelog.job.settings.Settings.open_lake", lambda self: lake)
     told = cli(["--root", lake.root, "check", "--init", "orders", "--folder", f"file:{tmp_path}/other"])
     assert (told.code, told.out.splitlines()[0]) == (0, f"orders: wrote 6 suite files to {tmp_path}/other"), told.err
     assert (tmp_path / "other" / "orders" / "table.json").is_file() and not Path("file:").exists()

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from lakelog.quality import engine, judgement
+from lakelog.quality import engine, findings
 from lakelog.quality.rowwise import ROW_WISE
 from lakelog.quality.suites import parse_suite
 from tests.quality.folders import rows, stock
@@ -91,5 +91,5 @@ def test_sql_conditions_match_great_expectations(spark: SparkSession) -> None:
     assert {one.rule: one.observed for one in told if one.outcome == "broken"} == {}
     assert {one.rule: one.failing for one in told} == dict(zip([check.name for check in checks], counted, strict=True))
     for check, failing, rows_about, one in zip(checks, counted, about, told, strict=True):
-        ours = judgement.build_row_finding(check, checked=rows_about, failing=failing, aside=False)
+        ours = findings.build_row_finding(check, checked=rows_about, failing=failing, aside=False)
         assert (check.name, ours.outcome) == (one.rule, one.outcome)

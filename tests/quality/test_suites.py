@@ -12,7 +12,7 @@ import pytest
 
 from lakelog.errors import InvalidConfig
 from lakelog.quality import rowwise, suites
-from lakelog.quality.folder import read_builtin_suite
+from lakelog.quality.suite_loader import read_builtin_suite
 from lakelog.quality.suites import STAGES, parse_suite
 from tests.quality.folders import make_metric_rule, rows, stock
 
@@ -220,9 +220,9 @@ def test_builtin_suites_are_valid() -> None:
 
 def test_great_expectations_is_imported_lazily() -> None:
     text = (
-        "import sys, lakelog.topic, lakelog.quality.engine as engine\n"
+        "import sys, lakelog.api.topic, lakelog.quality.engine as engine\n"
         "from lakelog.quality import suites\n"
-        "engine.require_understood([])\n"
+        "engine.validate_checks([])\n"
         "assert engine.run([], None, parameters={}) == []\n"
         "assert not [name for name in sys.modules if name.startswith('great_expectations')]\n"
     )

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
-from lakelog.delta import table_properties
+from lakelog.storage import table_properties
 from tests.tables import read_append_metadata
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from lakelog import Conflict, Lake
-from lakelog.log.tail import read_log_end
+from lakelog.metadata.tail import read_log_end
 from tests.oracle import Model, Record, Rule
 from tests.races.operations import OPERATIONS
 from tests.races.operations.cleaning import is_cleaned, segmented

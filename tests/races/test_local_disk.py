@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from lakelog import Lake
-from lakelog.delta import tables
+from lakelog.storage import tables
 from tests.races.processes import race
 from tests.races.test_races import assert_contiguous_and_unique
 

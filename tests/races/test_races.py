@@ -18,9 +18,9 @@ from typing import Any
 import pytest
 
 from lakelog import Conflict, Damaged, Lake
-from lakelog.delta import lock, statement
 from lakelog.log import append as appending
 from lakelog.log import guard
+from lakelog.storage import lock, statement
 from tests.races.processes import race
 from tests.sessions import create_session
 from tests.tables import read_append_metadata, read_commits

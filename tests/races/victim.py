@@ -21,11 +21,10 @@ from pathlib import Path
 from typing import Any
 
 from lakelog import Lake, local_session
-from lakelog.cleaning import clean
-from lakelog.delta import statement
-from lakelog.operations import delete
-from lakelog.snapshots import maintain
-from lakelog.transfer import manifest
+from lakelog.maintenance import delete, maintain
+from lakelog.maintenance.cleaner import clean
+from lakelog.maintenance.transfer import manifest
+from lakelog.storage import statement
 from tests.conftest import NOON, QUICK_SPARK
 from tests.races.operations import OPERATIONS
 

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import Lake, Position
-from lakelog.delta import table_properties
 from lakelog.errors import Conflict, Damaged, FencedEpoch, InvalidRequest, LogIncomplete, NotFound, Refused
 from lakelog.snapshots import restore
+from lakelog.storage import table_properties
 from tests.snapshots.test_snapshots import DAY, append_records, create_topic, read_live
 from tests.tables import read_versions
 
@@ -236,7 +236,7 @@ def test_next_write_finishes_restore_and_fences_stale_merge(lake: Lake, monkeypa
         other.restore("s", dry_run=True)
     # Simulate a stale merge. Silver is already at the snapshot, so only the fence can stop it.
     from lakelog.latest import upsert
-    from lakelog.latest.progress import LogPosition, read_progress
+    from lakelog.metadata.progress import LogPosition, read_progress
 
     known = read_progress(orders.log)
     version = read_versions(lake.root, "t")["bronze"] - 1

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import Lake
-from lakelog.delta import table_properties
 from lakelog.errors import InvalidConfig, InvalidRequest, NotFound, Refused
-from lakelog.snapshots import registry
-from tests.lake.test_names import read_commit_time
+from lakelog.metadata import snapshot_registry
+from lakelog.storage import table_properties
+from tests.api.test_names import read_commit_time
 from tests.sessions import create_session
 from tests.tables import read_versions
 from tests.templates import cache_lake
@@ -232,14 +232,14 @@ def test_one_concurrent_writer_gets_the_name(lake: Lake) -> None:
     append_records(orders, a="1")
     orders.merge()
     first = orders.snapshot("zero")
-    entry = registry.read_entries(lake.spark, lake.root, orders.uuid)[0]
+    entry = snapshot_registry.read_entries(lake.spark, lake.root, orders.uuid)[0]
     answers: list[bool] = []
 
     def write(number: int) -> None:
-        raced = registry.SnapshotEntry(
+        raced = snapshot_registry.SnapshotEntry(
             "t", orders.uuid, "race", entry.id, number, 0, entry.rule, entry.created, entry.kept_until, note=str(number)
         )
-        answers.append(registry.add(create_session(lake.spark), lake.root, raced))
+        answers.append(snapshot_registry.add(create_session(lake.spark), lake.root, raced))
 
     threads = [threading.Thread(target=write, args=(number,)) for number in range(4)]
     for thread in threads:

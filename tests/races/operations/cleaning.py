@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from lakelog import Lake
-from lakelog.log.tail import read_log_end
+from lakelog.metadata.tail import read_log_end
 from tests.conftest import NOON
-from tests.laws import topics
 from tests.oracle import Model, Record, Rule
+from tests.properties import topics
 from tests.races.operations.state import (
     KIND,
     LATER,

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from lakelog import Lake, Refused, Topic
-from lakelog.delta import table_properties
 from lakelog.model.records import as_datetime
+from lakelog.storage import table_properties
 from tests.conftest import NOON
-from tests.laws import topics
+from tests.properties import topics
 from tests.races.operations.state import (
     KEEP_DAYS,
     KIND,

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from lakelog import Lake, Topic
-from tests.laws import topics
-from tests.laws.test_readers import apply, load_state, normalize_state
 from tests.oracle import Model, Record, Rule
+from tests.properties import topics
+from tests.properties.test_readers import apply, load_state, normalize_state
 from tests.strategies import NOON, RuleCase
 
 KIND = RuleCase(

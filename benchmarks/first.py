@@ -1,0 +1,126 @@
+"""Compare the first load of 4 million records with a plain Delta write: ``python -m benchmarks first``.
+
+Each round starts three processes: a plain write, lakelog's append and merge, and a plain write with Zstandard. Each
+loads twice. The first load includes JIT compilation, as a scheduled job does. All resulting tables must be equal.
+
+Findings:
+
+- A DataFrame that only selects from files is read twice, because ``localCheckpoint`` costs 4 to 6 CPU-s.
+- Zstandard level 1 needs less CPU than Snappy (6.3 against 7.3 CPU-s) and half the bytes. Level 3 needs 9.8.
+- A first merge counts key hashes (6 CPU-s), then reads the log again and writes it (11). A window over complete rows
+  followed by a MERGE into the empty table needs 54.
+- Bronze's twelve columns and silver's thirteen cost 3 to 4 CPU-s more as Parquet than the input's four.
+- These do not help: caching the aggregation (3.5 CPU-s more if keys repeat), shuffling by hash first (1 less if keys
+  are unique, more otherwise), and aggregating keys instead of hashes (equal for short keys).
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import statistics
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+
+from benchmarks.measure import list_file_sizes, measure_block
+from benchmarks.merge import make_data
+from benchmarks.table import Line, show
+
+KINDS = ("plain", "lakelog", "zstd")
+DIGEST = "count(*) AS records", "sum(CAST(xxhash64(key, payload, version) AS DECIMAL(38))) AS digest"
+
+
+def run(kind: str, data: Path, work: Path) -> dict[str, dict[str, float]]:
+    """Run one variant, and return each step's metrics and a digest of the final table."""
+    from lakelog import Lake, local_session
+
+    spark = local_session(master="local[2]", memory="6g")
+    frame = spark.read.parquet(str(data / "base"))
+    metrics: dict[str, dict[str, float]] = {}
+
+    def step(name: str, folder: Path, action: Callable[[], object]) -> None:
+        folder.mkdir(parents=True, exist_ok=True)
+        metrics[name] = {}
+        with measure_block(folder, metrics[name]):
+            action()
+        metrics[name]["mb"] = (
+            sum(size for path, size in list_file_sizes(folder).items() if path.endswith(".parquet")) / 1e6
+        )
+
+    def record_digest(table: object) -> None:
+        row = table.selectExpr("key", *fields).selectExpr(*DIGEST).collect()[0]  # type: ignore[attr-defined]
+        metrics["held"] = {"records": row["records"], "digest": str(row["digest"])}
+
+    fields = ["payload", "version"]
+    if kind == "lakelog":
+        lake = Lake(spark, str(work / "lake"))
+        shaped = frame.selectExpr("key", "struct(payload, version) AS value")
+        for load in ("first", "again"):
+            topic = lake.create_topic(load, key="STRING", value="payload STRING, version BIGINT")
+            step(f"append {load}", work / "lake" / load / "bronze", lambda topic=topic: topic.append(shaped))
+            step(f"merge {load}", work / "lake" / load / "silver", topic.merge)
+        record_digest(topic.latest())
+        return metrics
+    options = {"compression": "zstd"} if kind == "zstd" else {}
+    for load in ("first", "again"):
+        table = work / load
+        step(
+            f"plain {load}",
+            table,
+            lambda table=table: frame.write.format("delta").mode("append").options(**options).save(str(table)),
+        )
+    record_digest(spark.read.format("delta").load(str(work / "again")))
+    return metrics
+
+
+def main(keys: int, rounds: int) -> None:
+    """Run the variants alternately in separate processes and print the results."""
+    root = Path(tempfile.mkdtemp(prefix="lakelog-bench-"))
+    try:
+        make_data(root / "data", keys, [10], 1)
+        samples: dict[tuple[str, str], list[dict[str, float]]] = {}
+        for _ in range(rounds):
+            digests = []
+            for kind in KINDS:
+                command = [sys.executable, "-m", "benchmarks.first", kind, str(root / "data"), str(root / "work")]
+                process = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
+                shutil.rmtree(root / "work")
+                metrics = json.loads(process.stdout.splitlines()[-1])
+                digests.append(metrics.pop("held"))
+                for name, entry in metrics.items():
+                    samples.setdefault((kind, name), []).append(entry)
+                sys.stderr.write(f"  {kind}: { ({name: entry['cpu_s'] for name, entry in metrics.items()}) }\n")
+            if any(entry != digests[0] for entry in digests):
+                raise SystemExit(f"The tables differ: {digests}")
+        for time, title in (("first", "in a new process"), ("again", "again in that process")):
+            show(f"First load of {keys:,} records, {title}", _build_lines(samples, time))
+    finally:
+        shutil.rmtree(root, ignore_errors=True)
+
+
+def _build_lines(samples: dict[tuple[str, str], list[dict[str, float]]], load: str) -> list[Line]:
+    def compute_medians(kind: str, name: str) -> tuple[float, float, float]:
+        runs = samples[kind, f"{name} {load}"]
+        cpu, wall, mb = (statistics.median(sample[field] for sample in runs) for field in ("cpu_s", "wall_s", "mb"))
+        return cpu, wall, mb
+
+    plain, append, merge, zstd = (
+        compute_medians("plain", "plain"),
+        compute_medians("lakelog", "append"),
+        compute_medians("lakelog", "merge"),
+        compute_medians("zstd", "plain"),
+    )
+    return [
+        Line("plain Delta write", plain[0], plain[1], None, plain[2]),
+        Line("plain Delta write, Zstandard", zstd[0], zstd[1], plain[0], zstd[2]),
+        Line("lakelog append", append[0], append[1], plain[0], append[2]),
+        Line("lakelog merge", merge[0], merge[1], plain[0], merge[2]),
+        Line("lakelog append and merge", append[0] + merge[0], append[1] + merge[1], plain[0], append[2] + merge[2]),
+    ]
+
+
+if __name__ == "__main__":
+    sys.stdout.write(json.dumps(run(sys.argv[1], Path(sys.argv[2]), Path(sys.argv[3]))) + "\n")

@@ -1,0 +1,46 @@
+"""Import paths of earlier releases. Public names stay importable from the modules that used to define them."""
+
+from __future__ import annotations
+
+import importlib
+import sys
+from importlib.abc import Loader, MetaPathFinder
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+
+MOVED_MODULES = {
+    "lakelog.cleaning_results": "lakelog.model.results",
+    "lakelog.commit_log": "lakelog.api.commit_log",
+    "lakelog.delta.session": "lakelog.storage.session",
+    "lakelog.inputs.identity": "lakelog.ingest.identity",
+    "lakelog.inputs.inference": "lakelog.ingest.inference",
+    "lakelog.lake.lake": "lakelog.api.lake",
+    "lakelog.quality.verbs": "lakelog.model.point_in_time",
+    "lakelog.quality_results": "lakelog.model.results",
+    "lakelog.reader_results": "lakelog.model.results",
+    "lakelog.readers.bootstrap": "lakelog.latest.bootstrap",
+    "lakelog.readers.read": "lakelog.log.read",
+    "lakelog.results": "lakelog.model.results",
+    "lakelog.snapshots.point": "lakelog.snapshots.time_travel",
+    "lakelog.sources.streaming": "lakelog.api.sources.streaming",
+    "lakelog.status_results": "lakelog.model.results",
+    "lakelog.topic": "lakelog.api.topic",
+}
+REMOVED_PACKAGES = ("lakelog.delta", "lakelog.inputs", "lakelog.lake", "lakelog.readers", "lakelog.sources")
+
+
+class _AliasImporter(MetaPathFinder, Loader):
+    def find_spec(self, fullname: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        if fullname in MOVED_MODULES or fullname in REMOVED_PACKAGES:
+            return ModuleSpec(fullname, self, is_package=fullname in REMOVED_PACKAGES)
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        if module.__name__ in MOVED_MODULES:
+            # The import statement returns whatever is in sys.modules, so both names refer to one module.
+            sys.modules[module.__name__] = importlib.import_module(MOVED_MODULES[module.__name__])
+
+
+def install() -> None:
+    """Register the aliases. Nothing is imported until one is used."""
+    sys.meta_path.append(_AliasImporter())

@@ -1,0 +1,167 @@
+"""A topic as a commit log: the worked example of KIP-27 as a small helper.
+
+A writer reads the log to its end and then appends with consecutive expected offsets, one batch at a time. While its
+appends succeed, it has seen every earlier record, so its decisions still hold. If another writer appends first, the
+append is rejected; `CommitLog.catch_up` returns the missed records, and the writer decides again.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+from lakelog.api.append import append_prepared, create_append_gate
+from lakelog.api.topic import Topic
+from lakelog.errors import ExpectedOffsetMismatch, FencedEpoch, InvalidRequest
+from lakelog.ingest.sources import FileOptions
+from lakelog.log.append import AppendOptions
+from lakelog.model.arguments import is_int
+from lakelog.model.results import Appended
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+
+class CommitLog:
+    """One partition of a topic that only a writer who has read all of it can append to.
+
+    Args:
+        topic: The topic. ``check.expected.offsets`` must be on, with scope ``partition``.
+        partition: The partition to use as the log.
+
+    Raises:
+        InvalidRequest: The topic does not check expected offsets per partition, or the partition does not exist.
+
+    Example:
+        >>> log = CommitLog(counters)
+        >>> state = {row["key"]: row["value"] for row in log.bootstrap().collect()}
+        >>> log.append([{"key": "visits", "value": state.get("visits", 0) + 1}])
+    """
+
+    def __init__(self, topic: Topic, partition: int = 0) -> None:
+        _require_checks(topic)
+        if not is_int(partition) or not 0 <= partition < topic.partitions:
+            raise InvalidRequest(
+                f"{topic.name}: there is no partition {partition!r}; partitions are 0 to {topic.partitions - 1}."
+            )
+        self.topic = topic
+        self.partition = partition
+        self.position: int | None = None
+        self.epoch: int | None = None
+        # A topic recreated under the same name may end at the same offset.
+        self._uuid: str | None = None
+        self._in_flight = threading.Lock()
+
+    def bootstrap(self) -> DataFrame:
+        """Read the entire partition and move the position to its end.
+
+        Returns:
+            The columns of `Topic.read`, ordered by offset.
+        """
+        from pyspark.sql import functions as F
+
+        current, start = self.topic.position(), self.topic.start()
+        end = current.offsets[self.partition]
+        records = self.topic.read(self.partition, start.offsets[self.partition]).filter(F.col("offset") < end)
+        self.position, self.epoch, self._uuid = end, current.epoch, current.uuid
+        return records
+
+    def append(self, records: Sequence[Mapping[str, Any]]) -> Appended:
+        """Append records at the current position and advance it.
+
+        Args:
+            records: Record dicts as `Topic.append` takes them, without partition and expected offset.
+
+        Raises:
+            InvalidRequest: `bootstrap` was not called, the topic no longer checks expected offsets, or ``records`` is
+                not a list of dicts.
+            ExpectedOffsetMismatch: Another writer appended offsets ``expected`` to ``actual``. Nothing was written.
+                Call `catch_up`, then decide again.
+            FencedEpoch: The log was restored or the topic was recreated. Call `bootstrap` again.
+        """
+        if self.position is None:
+            raise InvalidRequest(f"{self.topic.name}: nothing was read yet: call bootstrap() first.")
+        if not isinstance(records, Sequence) or not all(isinstance(record, Mapping) for record in records):
+            raise InvalidRequest(
+                f"{self.topic.name}: a commit log takes a list of records, each a dict. Nothing was written."
+            )
+        with self._in_flight:
+            placed = [{**record, "partition": self.partition} for record in records]
+            try:
+                appended = self._append(placed, self.position)
+            except ExpectedOffsetMismatch as mismatch:
+                missed = f"offsets [{self.position}, {mismatch.actual}) of partition {self.partition}"
+                raise ExpectedOffsetMismatch(
+                    f"{self.topic.name}: {missed} were written by another writer. Nothing was written. Call catch_up()"
+                    " to read them, then decide again.",
+                    partition=self.partition,
+                    record=0,
+                    expected=self.position,
+                    actual=mismatch.actual,
+                    duplicate_of=mismatch.duplicate_of,
+                ) from mismatch
+            if self.partition in appended.offsets:
+                self.position = appended.offsets[self.partition][1]
+            return appended
+
+    def _append(self, placed: list[dict[str, Any]], position: int) -> Appended:
+        """Append under the configuration that was just checked. A concurrent change to it causes a conflict."""
+        context = self.topic._context
+        context.prepare_write()
+        self._require_same(context.uuid)
+        _require_checks(self.topic)
+        gate = create_append_gate(context, whole=True, now=context.clock())
+        return append_prepared(
+            context, placed, FileOptions(), AppendOptions({self.partition: position}, epoch=self.epoch, gate=gate)
+        )
+
+    def catch_up(self) -> DataFrame:
+        """Return the records that others appended since the position, in order, and move the position to the end.
+
+        Raises:
+            InvalidRequest: `bootstrap` was not called.
+            FencedEpoch: The log was restored or the topic was recreated. Call `bootstrap` again.
+            OffsetOutOfRange: The log no longer contains all changes after the position. Call `bootstrap` again.
+        """
+        from pyspark.sql import functions as F
+
+        if self.position is None:
+            raise InvalidRequest(f"{self.topic.name}: nothing was read yet: call bootstrap() first.")
+        current = self.topic.position()
+        self._require_same(current.uuid)
+        if current.epoch != self.epoch:
+            raise FencedEpoch(
+                f"{self.topic.name}: the log was restored or repaired since it was read: epoch {current.epoch}"
+                f" instead of {self.epoch}. Records may have been removed and their offsets reused. Call bootstrap()"
+                " and decide again.",
+                expected=self.epoch,
+                actual=current.epoch,
+            )
+        # The other partitions are positioned at their ends.
+        fetched = self.topic.read(since=replace(current, offsets={**current.offsets, self.partition: self.position}))
+        self.position = fetched.next.offsets[self.partition]
+        return fetched.records.filter(F.col("partition") == self.partition)
+
+    def _require_same(self, uuid: str | None) -> None:
+        """Raise `FencedEpoch` if the topic was recreated since it was read."""
+        if uuid != self._uuid:
+            raise FencedEpoch(
+                f"{self.topic.name}: the topic was deleted and recreated since it was read. Nothing was"
+                " written. Call bootstrap() and decide again.",
+                expected=self._uuid,
+                actual=uuid,
+            )
+
+
+def _require_checks(topic: Topic) -> None:
+    """Reject a topic that does not check expected offsets per partition."""
+    if (
+        not topic.config.flag("check.expected.offsets")
+        or topic.config.text("check.expected.offsets.scope") != "partition"
+    ):
+        raise InvalidRequest(
+            f"{topic.name}: a commit log needs check.expected.offsets=true with check.expected.offsets.scope=partition."
+            " Nothing was written."
+        )

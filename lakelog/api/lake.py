@@ -1,0 +1,405 @@
+"""`Lake`: a collection of topics and their default settings under one root."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from lakelog.api import lake_settings, lake_snapshots, sql
+from lakelog.api.context import ContextAttribute
+from lakelog.api.lake_context import LakeContext
+from lakelog.errors import InvalidRequest
+from lakelog.model.names import check_root, get_scheme, resolve_root
+from lakelog.model.point_in_time import At
+from lakelog.model.results import Restored, Snapshot, TopicDeleted, Upgraded, render_html_table
+from lakelog.model.snapshot_id import Keep, check_name, parse_duration_ms
+from lakelog.snapshots import time_travel
+from lakelog.snapshots.plan import TRUNCATE
+from lakelog.storage.deltars.stores import require_native
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, SparkSession
+
+    from lakelog.api.topic import Topic
+
+
+def system_clock() -> int:
+    """Return the current time in epoch milliseconds."""
+    return time.time_ns() // 1_000_000
+
+
+class Lake:
+    """A collection of topics, stored under a path or in a catalog schema.
+
+    Opening a lake reads nothing. Creating the first topic initializes the root.
+
+    Without a Spark session, as in ``Lake("./lake")``, the lake is read-only and starts no JVM. This requires the
+    ``native`` extra. It supports `topics`, `topic`, `describe`, `snapshots`, `sql` with DuckDB, and the read
+    methods of topics, which then return `Rows` instead of DataFrames. Every other method raises `NotReady`
+    (NEEDS_SPARK) before it validates its arguments.
+
+    Args:
+        spark: The Spark session: your cluster's, or one from `local_session`. To open the lake without Spark, pass
+            None, or pass the root as the only argument.
+        root: A path or URI (it must contain a ``/``), or a catalog schema such as ``main.lakelog``.
+        clock: Returns the current time in epoch milliseconds. Intended for tests.
+
+    Raises:
+        InvalidRequest: The root is invalid, or it requires Spark and no session was given.
+
+    Example::
+
+        lake = Lake(local_session(), "./lake")
+        orders = lake.topic("orders")
+    """
+
+    root = ContextAttribute[str]()
+    clock = ContextAttribute[Callable[[], int]]()
+
+    def __init__(
+        self,
+        spark: SparkSession | str | os.PathLike[str] | None,
+        root: str | os.PathLike[str] | None = None,
+        *,
+        clock: Callable[[], int] = system_clock,
+    ) -> None:
+        session, location = (None, spark) if isinstance(spark, (str, os.PathLike)) and root is None else (spark, root)
+        if isinstance(location, os.PathLike) and get_scheme(os.fspath(location).replace(":/", "://", 1)):
+            raise InvalidRequest(
+                f"Invalid root {location}: pathlib collapses the // in a URI. Pass a string such as 's3a://bucket/lake'."
+            )
+        # A path object always means a directory, even if it looks like a schema name.
+        location = os.path.join(os.curdir, os.fspath(location)) if isinstance(location, os.PathLike) else location
+        if not isinstance(location, str) or isinstance(session, (str, os.PathLike)):
+            raise InvalidRequest("Invalid arguments. Use Lake(spark, root), or Lake(root) to read without Spark.")
+        check_root(location)
+        location = resolve_root(location).rstrip("/") or "/"
+        if session is None:
+            require_native(location)
+        self._context = LakeContext(session, location, clock)
+
+    def __repr__(self) -> str:
+        return f"<Lake {self.root}>"
+
+    def _repr_html_(self) -> str:
+        columns = ["topic", "key", "value", "partitions", "rule"]
+        descriptions = [
+            topic.describe() for topic in (self._context.open_all(self._context.open_topic) if self.is_lake() else [])
+        ]
+        return render_html_table(
+            columns, [[info.topic, info.key, info.value, str(info.partitions), info.rule] for info in descriptions]
+        )
+
+    @property
+    def spark(self) -> SparkSession:
+        """The Spark session.
+
+        Raises:
+            NotReady: The lake was opened without a session (NEEDS_SPARK).
+        """
+        return self._context.spark
+
+    @property
+    def has_session(self) -> bool:
+        """Whether the lake was opened with a Spark session."""
+        return self._context.session is not None
+
+    def is_lake(self) -> bool:
+        """Return whether the root contains a lake. Starts no Spark job."""
+        return self._context.is_lake()
+
+    # ---- topics ----
+
+    def topics(self) -> list[str]:
+        """Return the sorted names of the lake's topics. Starts no Spark job.
+
+        Raises:
+            NotFound: The root is not a lake.
+        """
+        return self._context.list_topics()
+
+    def topic(self, name: str) -> Topic:
+        """Open an existing topic.
+
+        Args:
+            name: The topic name.
+
+        Raises:
+            TopicNotFound: The topic does not exist. The message lists the existing topics.
+            Damaged: The topic is registered, but its log cannot be read.
+        """
+        return self._context.open_registered(name)
+
+    def create_topic(
+        self,
+        name: str,
+        *,
+        key: str | None = None,
+        value: str | None = None,
+        partitions: int = 1,
+        config: Mapping[str, Any] | None = None,
+        like: Any = None,
+        key_columns: Sequence[str] = (),
+        decode: str | Mapping[str, Any] | None = None,
+    ) -> Topic:
+        """Create a topic with its log, latest table and views.
+
+        Args:
+            name: The topic name, matching ``[a-z][a-z0-9_]*``.
+            key: The key type: an atomic type, or a field list such as ``order_id BIGINT, region STRING``.
+                Defaults to BINARY.
+            value: The value type: any type or a field list. Defaults to BINARY.
+            partitions: The number of log partitions. It cannot be changed later.
+            config: Settings by Kafka name. A valid but probably unintended setting produces a Python warning.
+            like: A file or DataFrame from which to infer the types that are not given. See `lakelog.types_like`.
+            key_columns: The columns of ``like`` that form the key.
+            decode: Read ``like`` as a file of messages, as in `Topic.append`. ``"debezium"`` also orders the topic by
+                the database's log position.
+
+        Returns:
+            The new topic.
+
+        Raises:
+            InvalidRequest: The name is invalid or taken. An interrupted creation of that topic is completed first.
+            InvalidConfig: A type or setting is invalid. Nothing was written.
+            Damaged: The topic is registered and has files, but its log is missing. Nothing was written.
+            Conflict: Another process is creating the topic. Retry.
+
+        Cost: one commit on each of three small Delta tables.
+
+        Example::
+
+            orders = lake.create_topic("orders", key="order_id BIGINT", value="status STRING", partitions=4)
+        """
+        self._context.require_session("create_topic")
+        from lakelog.api import lifecycle
+
+        return lifecycle.create_topic(
+            self._context,
+            name,
+            key=key,
+            value=value,
+            partitions=partitions,
+            config=config,
+            like=like,
+            key_columns=key_columns,
+            decode=decode,
+        )
+
+    def import_topic(self, directory: str | os.PathLike[str], *, name: str | None = None) -> Topic:
+        """Create a topic from a directory written by `Topic.export`.
+
+        The import keeps the latest table, the log after the snapshot, offsets, epochs and settings, and registers
+        the snapshot at which the log starts. The topic gets a new UUID. Idempotency tokens and consumer positions
+        are not imported.
+
+        After an interruption, repeat the call. It completes the import if the log already exists (as does
+        `create_topic`), and starts over otherwise. Of two concurrent imports, one succeeds. The other waits and
+        raises `InvalidRequest` on a local disk, or raises `Conflict` elsewhere.
+
+        Args:
+            directory: The export directory.
+            name: The new topic's name. Defaults to the exported topic's name.
+
+        Returns:
+            The new topic.
+
+        Raises:
+            NotFound: The directory is not a complete export (NOT_AN_EXPORT).
+            Damaged: Exported files are missing or modified, in which case nothing was imported. Also raised if an
+                interrupted import has since lost its latest table.
+            InvalidRequest: The topic already exists.
+            Conflict: Another process is creating the topic.
+
+        Cost: reads every file twice (once for its checksum) and writes both tables once.
+
+        Example::
+
+            copy = lake.import_topic("./exports/orders", name="orders_copy")
+        """
+        self._context.require_session("import_topic")
+        from lakelog.api import lifecycle
+
+        return lifecycle.import_topic(self._context, directory, name=name)
+
+    def delete_topic(self, name: str, *, dry_run: bool = False) -> TopicDeleted:
+        """Permanently delete a topic's tables, files and catalog views.
+
+        This also removes the remains of an interrupted creation or deletion. Temporary views are not dropped.
+
+        The deletion is recorded in the log first, so that running appends fail and the next write completes an
+        interrupted deletion. If another process deletes and recreates the topic meanwhile, the new topic is kept.
+
+        Args:
+            name: The topic name.
+            dry_run: Only report what would be deleted.
+
+        Returns:
+            The tables that were deleted, or would be.
+
+        Raises:
+            TopicNotFound: The topic does not exist.
+            Invalid: One of the tables was not created by lakelog, or this process cannot remove directories at that
+                location. Nothing was deleted.
+
+        Cost: removes every file. Under a path, starts three small Spark jobs.
+        """
+        self._context.require_session("delete_topic")
+        from lakelog.api import lifecycle
+
+        return lifecycle.delete_topic(self._context, name, dry_run=dry_run)
+
+    # ---- SQL ----
+
+    def sql(self, query: str, *, at: At = None, engine: str = "spark") -> DataFrame:
+        """Run a read-only SQL query against the lake's topics.
+
+        A topic ``orders`` has the views ``orders`` (live rows), ``orders_deleted`` (tombstones) and ``orders_log``.
+        They exist only for this query, in which they shadow session views of the same name. Use `Topic.register`
+        to add them to the session.
+
+        Args:
+            query: A single SELECT, WITH ... SELECT, VALUES, SHOW, DESCRIBE or EXPLAIN statement.
+            at: The snapshot name, version or timestamp at which to read latest tables. Topics without it are skipped.
+            engine: ``spark`` or ``duckdb``. DuckDB needs no Spark session, uses its own SQL dialect, and loads the
+                referenced views into memory.
+
+        Returns:
+            A DataFrame, or `Rows` with DuckDB.
+
+        Raises:
+            InvalidRequest: The statement is invalid or is not a query. Nothing was run.
+            NotFound: A referenced table or view does not exist. The message lists the available views.
+            Damaged: A referenced latest table is damaged.
+            NotReady: The engine is unavailable: DuckDB is not installed, or the lake has no Spark session.
+
+        Example::
+
+            lake.sql("SELECT status, count(*) FROM orders GROUP BY status").show()
+        """
+        return sql.run_query(self._context, query, at=at, engine=engine)
+
+    @contextmanager
+    def reading(self, at: At = None) -> Iterator[None]:
+        """Translate read errors from actions on a `sql` result into lakelog errors. See `Topic.reading`.
+
+        Args:
+            at: The value that was passed to `sql`.
+        """
+        with time_travel.translate_read_errors(partial(sql.find_file_owners, self._context), [at], self.root):
+            yield
+
+    # ---- snapshots ----
+
+    def snapshot(self, name: str, *, keep: Keep = None, note: str | None = None) -> list[Snapshot]:
+        """Take a snapshot of every topic under the same name.
+
+        Topics are processed one by one, so the snapshots are not consistent across topics. After an interruption or
+        an error from `Topic.snapshot`, repeat the call. Topics that already have the snapshot keep it.
+
+        Args:
+            name: The snapshot name. See `Topic.snapshot` for all three arguments.
+            keep: How long to keep the snapshots.
+            note: A free-text description.
+
+        Returns:
+            One snapshot per topic. ``created`` is False for those that already existed.
+
+        Raises:
+            InvalidRequest: ``name`` or ``keep`` is invalid.
+            Refused: Every topic already has this snapshot (SNAPSHOT_EXISTS). Nothing was written.
+
+        Cost: one `Topic.snapshot` per topic.
+
+        Example::
+
+            lake.snapshot("before_migration", keep="30 days")
+        """
+        self._context.require_session("snapshot")
+        check_name(name)
+        parse_duration_ms(keep)
+        return lake_snapshots.snapshot_lake(self._context, name, keep=keep, note=note)
+
+    def snapshots(self) -> list[Snapshot]:
+        """List the snapshots of all topics, sorted by topic, epoch and end offsets.
+
+        Cost: one small Spark job, or none without a session.
+        """
+        return lake_snapshots.list_lake_snapshots(self._context)
+
+    def restore(self, name: str, *, log: str = TRUNCATE, dry_run: bool = False) -> list[Restored]:
+        """Restore every topic that has the named snapshot. Other topics are not changed.
+
+        Topics are restored one by one. After an interruption or an error from `Topic.restore`, repeat the call. It
+        skips topics that are already restored and have had no appends since.
+
+        Args:
+            name: The snapshot name.
+            log: What to do with log records after the snapshot. See `Topic.restore`.
+            dry_run: Only report what would change.
+
+        Returns:
+            One result per topic that has the snapshot. ``repeated`` is True for skipped topics.
+
+        Raises:
+            NotFound: No topic has the snapshot (SNAPSHOT_NOT_FOUND).
+
+        Cost: one `Topic.restore` per topic.
+        """
+        self._context.require_session("restore")
+        return lake_snapshots.restore_lake(self._context, name, log=log, dry_run=dry_run)
+
+    # ---- settings and storage format ----
+
+    def describe(self) -> list[dict[str, Any]]:
+        """List the lake-wide defaults. Starts no Spark job.
+
+        Returns:
+            One dict per setting: ``name`` (Kafka's broker name), ``value``, ``origin`` (``lake`` or ``default``)
+            and ``says`` (a description).
+        """
+        return lake_settings.describe_defaults(self._context)
+
+    def configure(self, settings: Mapping[str, Any]) -> None:
+        """Set lake-wide defaults. They apply to every topic that does not override them.
+
+        Args:
+            settings: Values by Kafka broker setting name. None removes a default.
+
+        Raises:
+            InvalidConfig: A name or value is invalid, or the defaults would not work for a topic with no settings
+                of its own (the ``column`` strategy needs per-topic fields). Nothing was written.
+            LogIncomplete: A topic's ordering rule would change, but its log no longer has all the records needed to
+                rebuild the latest table. Nothing was written.
+
+        Cost: one commit and a metadata read per topic. A setting that maps to a Delta table property adds one
+        commit per affected latest table.
+
+        Example::
+
+            lake.configure({"log.cleanup.policy": "compact,delete"})
+        """
+        self._context.require_session("configure")
+        lake_settings.configure_lake(self._context, settings)
+
+    def upgrade(self) -> Upgraded:
+        """Upgrade the lake's tables and catalog views to the current storage format.
+
+        A lake in an older format is read-only until it is upgraded. Stop writers that run an older lakelog first,
+        because they reject an upgraded lake. The call is idempotent and resumes an interrupted upgrade.
+
+        Returns:
+            The format version and a description of each change.
+
+        Raises:
+            NotFound: The root is not a lake.
+            Conflict: Concurrent writers caused repeated commit conflicts. Retry.
+
+        Cost: two commits on each table of each topic, and one for the lake.
+        """
+        self._context.require_session("upgrade")
+        return lake_settings.upgrade_lake(self._context)

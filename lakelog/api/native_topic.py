@@ -1,0 +1,244 @@
+"""The read-only methods of `Topic`, implemented without Spark."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, Any, cast
+
+from lakelog.api.context import ContextAttribute, TopicContext
+from lakelog.api.inspection import describe_topic, list_snapshot_positions, list_snapshots
+from lakelog.errors import build_needs_spark_error
+from lakelog.latest import native_scan, views
+from lakelog.log import native_scan as log
+from lakelog.log import validate_position
+from lakelog.metadata.progress import read_progress, require_within_log
+from lakelog.metadata.status import read_lag, read_status
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.arguments import validate_int
+from lakelog.model.config import TopicConfig
+from lakelog.model.conversions import to_pandas, to_polars
+from lakelog.model.delta_types import DeltaType
+from lakelog.model.names import TableRef
+from lakelog.model.ordering import OrderingRule
+from lakelog.model.point_in_time import At, is_snapshot_reference, parse_version_or_time
+from lakelog.model.records import list_flat_columns
+from lakelog.model.results import Lag, Position, Snapshot, TopicDescription, TopicStatus
+from lakelog.snapshots import native_scan as snapshots
+from lakelog.snapshots.time_travel import Point, find_snapshot
+from lakelog.storage.deltars import time_travel
+from lakelog.storage.deltars.rows import Rows
+from lakelog.storage.deltars.table import Table
+from lakelog.storage.errors import build_damaged_file_error, translate_errors
+
+if TYPE_CHECKING:
+    import pandas
+    import polars
+    import pyarrow
+
+
+class NativeTopic:
+    """A read-only topic of a `Lake` without a Spark session. Methods reload the configuration they depend on."""
+
+    root = ContextAttribute[str]()
+    name = ContextAttribute[str]()
+    clock = ContextAttribute[Callable[[], int]]()
+    lake_defaults = ContextAttribute[Callable[[], Mapping[str, str]]]()
+    bronze = ContextAttribute[TableRef]()
+    silver = ContextAttribute[TableRef]()
+    partitions = ContextAttribute[int]()
+    config = ContextAttribute[TopicConfig]()
+    rule = ContextAttribute[OrderingRule]()
+    uuid = ContextAttribute[str]()
+
+    def __init__(self, context: TopicContext) -> None:
+        self._context = context
+
+    def __eq__(self, other: object) -> bool:
+        return self._context == other._context if isinstance(other, NativeTopic) else NotImplemented
+
+    def __getattr__(self, attribute: str) -> Any:
+        if attribute.startswith("_") or not _is_topic_attribute(attribute):
+            raise AttributeError(f"'Topic' object has no attribute {attribute!r}")
+        raise build_needs_spark_error(f"topic.{attribute}", self.root)
+
+    def __repr__(self) -> str:
+        types = f"key {self.key.simpleString()}, value {self.value.simpleString()}"
+        return f"<Topic {self.name}: root {self.root}, {types}, partitions {self.partitions}, rule {self.rule}>"
+
+    def refresh(self) -> None:
+        """Reload the topic's types and configuration. See `Topic.refresh`."""
+        self._context.refresh()
+
+    @property
+    def key(self) -> DeltaType:
+        """The declared key type."""
+        return cast("DeltaType", self._context.types.key)
+
+    @property
+    def value(self) -> DeltaType:
+        """The declared value type."""
+        return cast("DeltaType", self._context.types.value)
+
+    # ---- reading ----
+
+    @property
+    def columns(self) -> list[str]:
+        """The column names of `latest`, as of the last refresh."""
+        return [name for name, _, _ in list_flat_columns(self.key, self.value)] + list(native_scan.METADATA_COLUMNS)  # type: ignore[arg-type]
+
+    def describe(self) -> TopicDescription:
+        """Return the topic's schema, tables and settings. See `Topic.describe`."""
+        return describe_topic(self._context)
+
+    def ends(self) -> dict[int, int]:
+        """Return each partition's log end offset. See `Topic.ends`."""
+        return read_log_end(self._context.log).ends()
+
+    def status(self) -> TopicStatus:
+        """Return the topic's status. See `Topic.status`.
+
+        Cost: reads the latest table's tombstone flags, the log's control column and the verdict summaries.
+        """
+        self.refresh()
+        return read_status(self._context.log, now=self.clock())[0]
+
+    def latest(self, at: At = None) -> Rows:
+        """Return the latest row of each live key. See `Topic.latest`."""
+        self.refresh()
+        return native_scan.read_flat_rows(self._open_latest(at), self.key, self.value, deleted=False)
+
+    def deleted(self, at: At = None) -> Rows:
+        """Return the tombstones in the latest table. See `Topic.deleted`."""
+        self.refresh()
+        return native_scan.read_flat_rows(self._open_latest(at), self.key, self.value, deleted=True)
+
+    def reading(self, *points: At) -> AbstractContextManager[None]:
+        """Translate errors from converting rows to Python. `Rows` translates file errors itself."""
+        return translate_errors(self.name)
+
+    def to_arrow(self, at: At = None) -> pyarrow.Table:
+        """Return `latest` as an Arrow table."""
+        return self.latest(at).toArrow()
+
+    def to_pandas(self, at: At = None) -> pandas.DataFrame:
+        """Return `latest` as a pandas DataFrame. See `Topic.to_pandas`."""
+        return to_pandas(self.to_arrow(at))
+
+    def to_polars(self, at: At = None) -> polars.DataFrame:
+        """Return `latest` as a Polars DataFrame. See `Topic.to_polars`."""
+        return to_polars(self.to_arrow(at))
+
+    def read(
+        self,
+        partition: int | None = None,
+        offset: int | None = None,
+        limit: int | None = None,
+        *,
+        since: Position | None = None,
+        max_records: int | None = None,
+    ) -> Rows:
+        """Return log records in partition and offset order. See `Topic.read`.
+
+        Raises:
+            NotReady: ``since`` or ``max_records`` was passed. Both require Spark (NEEDS_SPARK).
+            OffsetOutOfRange: ``offset`` is outside the partition's log (outside every partition's, if none is
+                given). For an offset below the log start, the error names the snapshot to load.
+            InvalidRequest: The partition does not exist.
+        """
+        if since is not None or max_records is not None:
+            raise build_needs_spark_error("topic.read from a position (since=)", self.root)
+        validate_int("partition", partition)
+        validate_int("offset", offset)
+        validate_int("limit", limit, least=0)
+        self.refresh()
+        bronze = Table(self.bronze)
+        if partition is not None:
+            log.require_partition(bronze, partition, self.partitions)
+        if offset is not None:
+            end = read_log_end(self._context.log, bronze=bronze)
+            validate_position.require_within(
+                self._context.log, end, partition, offset, lambda: list_snapshot_positions(self._context)
+            )
+        rows = log.read_records(bronze, self.value, partition=partition, offset=offset).orderBy(*log.POSITION_COLUMNS)
+        return rows if limit is None else rows.limit(limit)
+
+    def read_views(self, names: Sequence[str], at: At = None) -> dict[str, Rows]:
+        """Return the named views, without reloading the configuration. Both latest-table views share one version.
+
+        Raises:
+            Damaged: The latest table is damaged.
+            NotFound: ``at`` does not exist, even if only the log view is requested (SNAPSHOT_NOT_FOUND).
+        """
+        live_view, deleted_view, log_view = views.list_view_names(self.name)
+        rows_by_view: dict[str, Rows] = {}
+        # Open the latest table first, so that it is never ahead of the log view.
+        if at is not None or live_view in names or deleted_view in names:
+            silver = self._open_latest(at)
+            for view, deleted in ((live_view, False), (deleted_view, True)):
+                rows_by_view[view] = native_scan.read_flat_rows(silver, self.key, self.value, deleted=deleted)
+        if log_view in names:
+            rows_by_view[log_view] = log.read_records(Table(self.bronze), self.value).orderBy(*log.POSITION_COLUMNS)
+        return {name: rows_by_view[name] for name in names}
+
+    def snapshots(self) -> list[Snapshot]:
+        """List the topic's snapshots. See `Topic.snapshots`."""
+        return list_snapshots(self._context)
+
+    def describe_snapshot(self, name: str) -> Snapshot:
+        """Return one snapshot. See `Topic.describe_snapshot`."""
+        self.refresh()
+        return find_snapshot(self._context.log, name).to_result(self.root)
+
+    def lag(self, *, cleaning: bool = False) -> Lag:
+        """Return the lag of each consumer group. See `Topic.lag`."""
+        self.refresh()
+        return read_lag(
+            self._context.log, read_log_end(self._context.log, pin=True), cleaning=cleaning, now=self.clock()
+        )
+
+    def require_sound(self) -> None:
+        """Raise `Damaged` if the latest table is missing or its merge progress is invalid."""
+        read_progress(self._context.log)
+
+    def require_whole(self) -> None:
+        """Raise `Damaged` if either table is inconsistent or has lost a data file. Checks each local file's size."""
+        silver = native_scan.open_latest_table(self.silver)
+        merged = read_progress(self._context.log, silver=silver)
+        bronze = Table(self.bronze)
+        for table in (bronze, silver):
+            broken = table.find_broken_files()
+            if broken:
+                more = f" (and {len(broken) - 1} more)" if len(broken) > 1 else ""
+                raise build_damaged_file_error(table.ref, f"{broken[0]}{more}")
+        require_within_log(self.name, merged, read_log_end(self._context.log, bronze=bronze).ends())
+
+    # ---- helpers ----
+
+    def _open_latest(self, at: Point) -> Table:
+        """Open the latest table at a snapshot, version or timestamp, or open and validate its current version.
+
+        Raises:
+            NotFound: The snapshot or version does not exist (SNAPSHOT_NOT_FOUND).
+        """
+        if isinstance(at, str) and at.lower() == "now":
+            at = None
+        if isinstance(at, Snapshot):
+            at = at.name or at.id
+        if is_snapshot_reference(at):
+            return snapshots.open_snapshot(
+                self.name, self.root, self.silver, find_snapshot(self._context.log, str(at), any_point=True)
+            )
+        point = parse_version_or_time(at)
+        if point is None:
+            table = native_scan.open_latest_table(self.silver)
+            read_progress(self._context.log, silver=table)
+            return table
+        return time_travel.open_table_at(self.silver, point, now=self.clock())
+
+
+def _is_topic_attribute(name: str) -> bool:
+    # Imported lazily because it loads all the write paths.
+    from lakelog.api.topic import Topic
+
+    return name in dir(Topic)

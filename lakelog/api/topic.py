@@ -1,0 +1,1368 @@
+"""A topic: its log (bronze), its latest table (silver), its configuration and the operations on them."""
+
+from __future__ import annotations
+
+import datetime
+import logging
+import os
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any, overload
+
+from lakelog.api import (
+    append,
+    bulk_load,
+    cleaning,
+    configuration,
+    consumers,
+    erasure,
+    explain,
+    inspection,
+    integrity,
+    latest,
+    merge,
+    quality,
+    quarantine,
+    records,
+    restore,
+    snapshots,
+    state_transfer,
+    truncation,
+)
+from lakelog.api.context import ContextAttribute, TopicContext
+from lakelog.errors import InvalidRequest
+from lakelog.ingest.formats.csv import CsvOptions
+from lakelog.ingest.identity import InputIdentity
+from lakelog.ingest.sources import FileOptions
+from lakelog.latest import checks
+from lakelog.latest.bootstrap import Bootstrap
+from lakelog.log import read, validate_position
+from lakelog.log.read import Fetched
+from lakelog.log.tokens import Token
+from lakelog.maintenance.cleaner.roll import roll
+from lakelog.metadata import positions, verdicts
+from lakelog.metadata.status import read_lag, read_status
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.arguments import validate_int, validate_share
+from lakelog.model.config import TopicConfig
+from lakelog.model.conversions import to_pandas, to_polars
+from lakelog.model.mapping import RowMapping
+from lakelog.model.names import TableRef
+from lakelog.model.ordering import OrderingRule
+from lakelog.model.point_in_time import Time, parse_version_or_time
+from lakelog.model.records import Types
+from lakelog.model.results import (
+    Appended,
+    Cleaned,
+    Committed,
+    Dropped,
+    Erased,
+    Explained,
+    Exported,
+    Initialized,
+    Lag,
+    Loaded,
+    Maintained,
+    Merged,
+    Position,
+    RecordsDeleted,
+    Repaired,
+    Requeued,
+    Restored,
+    Rolled,
+    Snapshot,
+    SnapshotDeleted,
+    TopicDescription,
+    TopicStatus,
+    Truncated,
+    Validated,
+    Verdict,
+    Verified,
+    WhatIf,
+    render_html_table,
+)
+from lakelog.model.snapshot_id import Keep, check_name, parse_duration_ms
+from lakelog.model.topic_log import TopicLog
+from lakelog.quality import pages
+from lakelog.quality.requeue import Correction
+from lakelog.quality.selection import Fix, Selection
+from lakelog.snapshots import time_travel
+from lakelog.snapshots.plan import KEEP, TRUNCATE
+from lakelog.snapshots.time_travel import Point
+
+if TYPE_CHECKING:
+    import pandas
+    import polars
+    import pyarrow
+    from pyspark.sql import DataFrame, SparkSession
+
+logging.getLogger("lakelog").addHandler(logging.NullHandler())
+
+
+class Topic:
+    """A topic of a lake. Get one from `Lake.create_topic` or `Lake.topic`. Each operation reloads the configuration."""
+
+    spark = ContextAttribute["SparkSession"]("session")
+    root = ContextAttribute[str]()
+    name = ContextAttribute[str]()
+    clock = ContextAttribute[Callable[[], int]]()
+    lake_defaults = ContextAttribute[Callable[[], Mapping[str, str]]]()
+    bronze = ContextAttribute[TableRef]()
+    silver = ContextAttribute[TableRef]()
+    partitions = ContextAttribute[int]()
+    config = ContextAttribute[TopicConfig]()
+    rule = ContextAttribute[OrderingRule]()
+
+    def __init__(
+        self,
+        spark: SparkSession,
+        root: str,
+        name: str,
+        clock: Callable[[], int],
+        lake_defaults: Callable[[], Mapping[str, str]],
+    ) -> None:
+        self._context = TopicContext(spark, root, name, clock, lake_defaults)
+
+    def __eq__(self, other: object) -> bool:
+        return self._context == other._context if isinstance(other, Topic) else NotImplemented
+
+    def __repr__(self) -> str:
+        return f"<Topic {self.name}: {', '.join(f'{name} {fact}' for name, fact in self._summarize().items())}>"
+
+    def _repr_html_(self) -> str:
+        return render_html_table(["topic", *self._summarize()], [[self.name, *self._summarize().values()]])
+
+    def _summarize(self) -> dict[str, str]:
+        types = {"key": self.types.key.simpleString(), "value": self.types.value.simpleString()}
+        return {"root": self.root, **types, "partitions": str(self.partitions), "rule": str(self.rule)}
+
+    @property
+    def uuid(self) -> str:
+        """The topic's unique id. A topic recreated under the same name gets a new one."""
+        return self._context.uuid
+
+    @property
+    def types(self) -> Types:
+        """The declared types of key and value."""
+        return self._context.types
+
+    @property
+    def log(self) -> TopicLog:
+        """The topic's tables, types and configuration, as the internal packages take them."""
+        return self._context.log
+
+    # ---- configuration and status ----
+
+    def refresh(self) -> None:
+        """Reload the topic's types and configuration. Starts no Spark job.
+
+        Raises:
+            TopicNotFound: The topic does not exist, or its table does not belong to lakelog.
+            InvalidConfig: A newer version of lakelog wrote the topic.
+            Damaged: A table property has an invalid value.
+        """
+        self._context.refresh()
+
+    def describe(self) -> TopicDescription:
+        """Return the topic's id, types, and each setting with its effective value and origin."""
+        return inspection.describe_topic(self._context)
+
+    def status(self) -> TopicStatus:
+        """Return record and key counts, offsets, merge lag, the last quality verdict and the cleaner's backlog."""
+        self.refresh()
+        result, self._context.cached_end = read_status(self.log, known=self._context.cached_end, now=self.clock())
+        return result
+
+    def configure(self, settings: Mapping[str, Any] | None = None, *, value: str | None = None) -> TopicDescription:
+        """Change settings or widen the value type.
+
+        After the ordering rule of a non-empty topic changes, merges are rejected until ``merge(rebuild=True)`` runs.
+
+        Args:
+            settings: New values by setting name. None removes a setting.
+            value: The new value type: the current one with added fields or wider types. Existing records read NULL
+                for added fields. A wider type enables Delta type widening, which some readers do not support.
+
+        Returns:
+            The topic's description. Its ``warnings`` report a required rebuild.
+
+        Raises:
+            InvalidConfig: A setting is unknown, invalid or fixed, or the type is not a widening.
+            LogIncomplete: The ordering rule would change, but the log no longer contains every record.
+
+        Example:
+            >>> orders.configure({"delete.retention.ms": 3_600_000})
+        """
+        return configuration.configure_topic(self._context, settings, value=value)
+
+    def require_whole_for(self, lake_defaults: Mapping[str, str]) -> None:
+        """Check that the topic can work under new lake-wide defaults.
+
+        Raises:
+            LogIncomplete: The defaults change the ordering rule, but the log no longer contains every record.
+            InvalidConfig: The defaults are invalid for this topic.
+        """
+        configuration.validate_lake_defaults(self._context, lake_defaults)
+
+    # ---- writing ----
+
+    def append(
+        self,
+        source: Any,
+        *,
+        format: str | None = None,
+        delimiter: str = ",",
+        encoding: str = "utf-8",
+        null: str | None = None,
+        expected_offset: Mapping[int, int] | None = None,
+        token: str | Token | None = None,
+        epoch: int | None = None,
+        problems: int = 20,
+        decode: str | Mapping[str, Any] | None = None,
+        select: str | Sequence[str] | None = None,
+        where: str | None = None,
+        delete_when: str | None = None,
+        preset: str | None = None,
+    ) -> Appended:
+        """Append records to the log in one atomic commit.
+
+        The source is one of:
+
+        - A DataFrame (Spark, pandas, polars, Arrow) of records: ``key``, ``value``, and optionally ``headers``,
+          ``timestamp``, ``tombstone``, ``partition`` and ``expected_offset``. Spark's Kafka source has this form.
+        - A DataFrame of flat columns: the fields of key and value, and optionally ``_headers``, ``_timestamp``,
+          ``_tombstone``, ``_partition`` and ``_expected_offset``.
+        - A path or a list of paths: NDJSON or CSV (optionally ``.gz``), or Parquet.
+        - A dict or an iterable of dicts, shaped like NDJSON lines and consumed in batches. Values may also be
+          `bytes`, `Decimal`, `datetime`, `date`, `UUID` or NaN. ``timestamp`` is milliseconds or a `datetime`.
+
+        Times without a zone are UTC. The default partition is ``pmod(xxhash64(key), partitions)`` and the default
+        timestamp is now. The topic's ``unknown.columns`` setting decides what happens to columns that it lacks.
+
+        An append runs four to six small Spark jobs, plus a sort if it touches several partitions. Lists, cached
+        DataFrames, Parquet files and simple selections from them are read twice. A file that grows or becomes invalid
+        in between fails with SOURCE_CHANGED; one that shrinks raises `Damaged`, and that commit must be undone. Other
+        input, mapped input, and files from jobs and directory sources are cached in memory or on local disk. CSV uses
+        one task per file, and a remote CSV file is fetched whole (at most 2 GB).
+
+        Options add cost: a lookup for a token, a job for per-record expected offsets, a key scan for per-key ones,
+        and a pass over JSON input for a mapping or ``unknown.columns=add``. Quality row rules run in the existing
+        passes, other expectations take one to three jobs each, and the verdict is one small commit. Quarantining
+        reads the batch once more (twice without a token) and runs one MERGE.
+
+        Args:
+            source: The records.
+            format: ``ndjson``, ``csv`` or ``parquet``. By default, the file extension decides.
+            delimiter: The CSV delimiter.
+            encoding: The CSV encoding, by its Python name, such as ``cp1252``.
+            null: The unquoted CSV text that means NULL. By default an empty field is NULL and ``""`` is an empty
+                string, but an empty field is not accepted as the whole value unless the row is flagged as a delete.
+            expected_offset: Partition to its required log end offset (KIP-27); -1 is unconditional. Records may also
+                carry their own. Any mismatch rejects the whole batch.
+            token: A name for the batch. It is written at most once, and a repeat returns the original result.
+            epoch: The log epoch that the writer expects.
+            problems: The number of invalid records that an error lists.
+            decode: Decode files or a Spark DataFrame of messages: ``"debezium"``, ``"json"``, or a mapping with the
+                formats of ``key`` and ``value`` and further decoder options.
+            select: Spark SQL expressions that rename, cast or drop input columns, as a list or separated by commas.
+            where: A Spark SQL condition on the input columns. Other rows are skipped.
+            delete_when: A Spark SQL condition on the input columns. Matching rows are deletes.
+            preset: ``"dms"`` for AWS DMS files: ``Op = 'D'`` is a delete, and ``LOAD*`` files go first.
+
+        Returns:
+            The offset range [first, end) in each partition. Offsets are consecutive and follow input order:
+            DataFrames by Spark partition, files by path and then by position.
+
+        Raises:
+            FencedEpoch: ``epoch`` is out of date, or the log was restored during the append.
+            InvalidRecords: Some records are invalid. The error lists the first ones and counts all.
+            InvalidRequest: Columns, files, partitions, expressions or expected offsets are invalid.
+            InvalidConfig: A mapping or decoder option is malformed.
+            ExpectedOffsetMismatch: An expected offset does not match. The error names the first such record, the
+                offset it would get, and where the log already has the same records.
+            GateFailed: Quality rules rejected the batch or could not be evaluated (GATE_BROKEN).
+            Conflict: There were too many commit conflicts. Retry.
+            TopicNotFound: The topic was deleted.
+            Damaged: Another program changed the log, or its history is unreadable. Only after this error or
+                OUTCOME_UNKNOWN may the batch have been written; a token or expected offsets make a retry safe.
+
+        Example:
+            >>> topic.append({"key": {"id": 1}, "value": {"item": "bolt"}})
+            >>> topic.append("changes.csv", select="order_id AS id, item", delete_when="is_deleted")
+        """
+        mapping = RowMapping.of(select, where, delete_when, preset)
+        files = FileOptions(format, CsvOptions(delimiter, encoding, null), decode)
+        return append.append_records(
+            self._context,
+            source,
+            files,
+            mapping,
+            expected_offset=expected_offset,
+            token=token,
+            epoch=epoch,
+            problems=problems,
+        )
+
+    def load(
+        self,
+        source: str | Sequence[str],
+        *,
+        format: str | None = None,
+        delimiter: str = ",",
+        encoding: str = "utf-8",
+        null: str | None = None,
+        identity: str | InputIdentity,
+        chunk: int = 1_000_000,
+        tell: Callable[[int, int], None] = lambda done, total: None,
+        problems: int = 20,
+        select: str | Sequence[str] | None = None,
+        where: str | None = None,
+        delete_when: str | None = None,
+    ) -> Loaded:
+        """Write large ordered files in chunks. An interrupted load resumes and writes each record exactly once.
+
+        The files are read once and cached in memory or on local disk. Each chunk is one commit.
+
+        Args:
+            source: A path or a list of paths.
+            format: As in `append`.
+            delimiter: As in `append`.
+            encoding: As in `append`.
+            null: As in `append`.
+            identity: Identifies the input across attempts, for example by name, size and digest. The result of
+                `identity.identify_files` also detects files that change while they are read.
+            chunk: Records per commit.
+            tell: Called with (records done, total records) after each chunk.
+            problems: The number of invalid records that an error lists.
+            select: As in `append`. Use the same mapping in every attempt.
+            where: As in `append`.
+            delete_when: As in `append`.
+
+        Returns:
+            The offsets and chunk counts of the whole load, including earlier attempts.
+
+        Raises:
+            Conflict: Validation settings changed, or there were too many commit conflicts. Run it again to resume.
+            ExpectedOffsetMismatch: Another writer appended between chunks. Earlier chunks are committed.
+            InvalidRecords: Some records are invalid. This attempt wrote nothing.
+            GateFailed: Quality rules rejected the input, which each attempt checks in full. It wrote nothing.
+            FencedEpoch: The topic was restored during the load. Run it again to write what was removed.
+            Refused: The load started more than ``producer.id.expiration.ms`` ago or with different input, or its
+                files changed while they were read. Nothing was written.
+        """
+        mapping = RowMapping.of(select, where, delete_when)
+        files = FileOptions(format, CsvOptions(delimiter, encoding, null))
+        return bulk_load.load_files(
+            self._context, source, files, mapping, identity=identity, chunk=chunk, tell=tell, problems=problems
+        )
+
+    def merge(
+        self,
+        *,
+        max_records: int | None = None,
+        rebuild: bool = False,
+        expected_version: int | None = None,
+        accept: str | None = None,
+        reason: str | None = None,
+    ) -> Merged:
+        """Merge new log records into the latest table in one commit. Records already merged are skipped.
+
+        Args:
+            max_records: Merge about this many records, rounded up to complete commits, and leave the rest.
+            rebuild: Recompute the latest table from the entire log. Required once after the ordering rule changes.
+            expected_version: Merge only if the latest table is at this version.
+            accept: The run id of a merge that the topic's expectations rejected. Merges exactly those records and
+                records the decision.
+            reason: Why the run is accepted.
+
+        Returns:
+            The new version of the latest table (None if there was nothing to merge) and record counts by outcome.
+
+        Raises:
+            Refused: The latest table was built under another ordering rule. Merge with ``rebuild=True``.
+            LogIncomplete: A rebuild needs records that are no longer in the log.
+            VersionMismatch: The latest table is not at ``expected_version``.
+            GateFailed: The topic's expectations reject the result, or could not be evaluated.
+            Conflict: Too many commit conflicts with other merges. Retry later.
+
+        Example:
+            >>> merged = orders.merge()
+            >>> print(merged.inserted, merged.updated, merged.deleted, merged.late)
+
+        Cost: reads the new part of the log, scans the keys of the affected buckets once and runs one MERGE. Late
+        records rewrite no data file. A merge suite adds one Spark job for its row rules, one to three for each
+        aggregate expectation, and a small commit for the verdict.
+        """
+        validate_int("max_records", max_records, least=1)
+        return merge.merge_topic(
+            self._context,
+            max_records=max_records,
+            rebuild=rebuild,
+            expected_version=expected_version,
+            accept=accept,
+            reason=reason,
+        )
+
+    # ---- reading the latest table ----
+
+    def latest(self, at: Point = None) -> DataFrame:
+        """Return the live rows: one per partition and key, unordered.
+
+        Args:
+            at: Read the table as of a snapshot (name, id or `Snapshot`), a version number, or a time (a datetime or
+                ISO 8601 text, UTC unless it has a zone).
+
+        Returns:
+            The fields of the key and the value (``key`` and ``value`` for atomic types), then ``_partition``,
+            ``_offset``, ``_timestamp`` and ``_version``.
+
+        Raises:
+            NotFound: The snapshot does not exist, or the version has expired (``snapshot.retention.ms``).
+            Damaged: The table was changed outside lakelog. Earlier versions can still be read.
+
+        Example:
+            >>> orders.latest().where("status = 'shipped'").show()
+            >>> orders.latest(at="friday").count()
+        """
+        return latest.read_live(self._context, at)
+
+    def deleted(self, at: Point = None) -> DataFrame:
+        """Return the tombstones with their payload, in the columns of `latest`."""
+        return latest.read_deleted(self._context, at)
+
+    def rows(self, at: Point = None) -> DataFrame:
+        """Return the latest table as stored: one row per partition and key, tombstones included, unordered."""
+        self.refresh()
+        return time_travel.read_rows(self.log, at)
+
+    @contextmanager
+    def reading(self, *points: Point) -> Iterator[None]:
+        """Translate Spark's errors while evaluating the lazy results of `latest`, `deleted` or `diff` at ``points``.
+
+        Raises:
+            NotFound: Files of that version were removed (SNAPSHOT_NOT_FOUND).
+            Damaged: A table file is missing or corrupt.
+        """
+        with time_travel.translate_read_errors(lambda _: [self.log], points or (None,), self.name):
+            yield
+
+    def to_arrow(self, at: Point = None) -> pyarrow.Table:
+        """Collect `latest` into an Arrow table. For the log, use ``topic.read().toArrow()``."""
+        rows = self.latest(at)
+        with self.reading(at):
+            return rows.toArrow()
+
+    def to_pandas(self, at: Point = None) -> pandas.DataFrame:
+        """Collect `latest` into a pandas DataFrame, with nullable integer and boolean types."""
+        return to_pandas(self.to_arrow(at))
+
+    def to_polars(self, at: Point = None) -> polars.DataFrame:
+        """Collect `latest` into a polars DataFrame.
+
+        Raises:
+            NotReady: polars is not installed.
+        """
+        return to_polars(self.to_arrow(at))
+
+    def register(self, at: Point = None) -> None:
+        """Register the topic's temporary views, for example ``orders``, ``orders_deleted`` and ``orders_log``."""
+        latest.register_views(self._context, at)
+
+    def require_sound(self) -> None:
+        """Raise `Damaged` if the latest table was changed outside lakelog."""
+        checks.require_valid_progress(self.log)
+
+    # ---- reading the log ----
+
+    def ends(self) -> dict[int, int]:
+        """Return each partition's log end offset: the offset its next record will get."""
+        return read_log_end(self.log).ends()
+
+    def position(self) -> Position:
+        """Return the position at the end of the log."""
+        end = self._context.read_end()
+        return Position(end.ends(), end.epoch, self.log.uuid)
+
+    def start(self) -> Position:
+        """Return the position at the start of the log."""
+        end = self._context.read_end()
+        return Position(end.starts(), end.epoch, self.log.uuid)
+
+    def offset_for(self, at: str | datetime.datetime) -> Position:
+        """Return the position of each partition's first record with a timestamp at or after a time.
+
+        A partition without such a record is positioned at its end.
+
+        Args:
+            at: A datetime or ISO 8601 text, UTC unless it has a zone.
+
+        Raises:
+            InvalidRequest: ``at`` is not a time.
+        """
+        when = parse_version_or_time(at)
+        if not isinstance(when, datetime.datetime):
+            raise InvalidRequest(f"offset_for({at!r}): give a time like 2026-05-06T12:00:00.")
+        return records.find_position_at(self._context, when)
+
+    @overload
+    def read(self, partition: int | None = None, offset: int | None = None, limit: int | None = None) -> DataFrame: ...
+
+    @overload
+    def read(self, *, since: Position, max_records: int | None = None) -> Fetched: ...
+
+    def read(
+        self,
+        partition: int | None = None,
+        offset: int | None = None,
+        limit: int | None = None,
+        *,
+        since: Position | None = None,
+        max_records: int | None = None,
+    ) -> DataFrame | Fetched:
+        """Read log records, tombstones included, ordered by partition and offset.
+
+        Args:
+            partition: Read only this partition.
+            offset: Read from the first record at or above this offset to the current log end. Without it, the
+                DataFrame reflects the log at the time it is evaluated.
+            limit: The maximum number of records.
+            since: Read every partition from this position to the current log end.
+            max_records: With ``since``, the maximum number of records, split evenly among partitions with unread
+                records. Without it, only complete appends are returned.
+
+        Returns:
+            A DataFrame with the columns partition, offset, timestamp, key, value, headers, tombstone and epoch. With
+            ``since``, a `Fetched` with those ``records`` and the ``next`` position.
+
+        Raises:
+            OffsetOutOfRange: ``offset`` is outside the partition (outside every partition, if none is given), or the
+                log no longer contains all changes after ``since``. The error names the snapshot to load.
+            FencedEpoch: A restore removed records that the consumer has read. ``expected`` is where to rewind to.
+            InvalidRequest: The partition does not exist, or the position belongs to another topic.
+
+        Example:
+            >>> batch = orders.read(since=position, max_records=1000)
+            >>> position = batch.next
+
+        Cost: polling an unchanged log reads no record, and starts at most one small Spark job.
+        """
+        if since is not None:
+            if (partition, offset, limit) != (None, None, None):
+                raise InvalidRequest(
+                    f"{self.name}: since= cannot be combined with partition, offset or limit. Use max_records to limit"
+                    " the result."
+                )
+            return records.read_since(self._context, since, max_records)
+        if max_records is not None:
+            raise InvalidRequest(f"{self.name}: max_records requires since=. Use limit to read by offset.")
+        for argument, number in (("partition", partition), ("offset", offset)):
+            validate_int(argument, number)
+        validate_int("limit", limit, least=0)
+        return records.read_records(self._context, partition, offset, limit)
+
+    def follow(
+        self, since: Position | None = None, *, max_records: int = 10_000, wait: float | None = None
+    ) -> Iterator[Fetched]:
+        """Iterate over the log in bounded batches.
+
+        Args:
+            since: The position to start from. Defaults to the log start.
+            max_records: The maximum size of a batch.
+            wait: Poll forever, sleeping this many seconds when there is nothing new. By default, stop at the log end.
+
+        Returns:
+            `Fetched` batches. Store a batch's ``next`` position after processing it.
+
+        Raises:
+            OffsetOutOfRange: The log was truncated beyond the position, possibly during the iteration.
+            FencedEpoch: A restore removed records that were already read.
+
+        Example:
+            >>> for batch in orders.follow(orders.committed("billing")):
+            ...     process(batch.records)
+            ...     orders.commit("billing", batch.next)
+        """
+        position = self.start() if since is None else since
+        return read.follow(lambda at: records.read_since(self._context, at, max_records), position, wait)
+
+    # ---- consumers and exports ----
+
+    def fetch(self, partition: int, offset: int, epoch: int) -> Validated:
+        """Validate the fetch position of a replica of one partition, as in KIP-630.
+
+        Args:
+            partition: The partition number.
+            offset: The next offset the replica would read.
+            epoch: The epoch of the last record it read.
+
+        Returns:
+            VALID, DIVERGING with the offset to rewind to, or SNAPSHOT with the snapshot to load.
+
+        Raises:
+            InvalidRequest: The partition does not exist, or the epoch is newer than the topic's.
+            OffsetOutOfRange: The log no longer contains all later changes, and no snapshot covers the gap.
+        """
+        list_snapshots = partial(inspection.list_snapshot_positions, self._context)
+        return validate_position.validate_fetch(
+            self.log, self._context.read_end(), partition, offset, epoch, list_snapshots
+        )
+
+    def validate(self, position: Position) -> Validated:
+        """Check a consumer's position as `read` would, but return the outcome instead of raising an error.
+
+        A consumer needs a snapshot if a tombstone at or after its position has expired. Under a versioned ordering
+        rule that also applies at the log start, because a late record that lost to the tombstone may remain.
+
+        Returns:
+            VALID, DIVERGING with the position to rewind to, or SNAPSHOT with the snapshot to load (call `bootstrap`
+            if none is named).
+
+        Raises:
+            InvalidRequest: The position belongs to another topic, lacks partitions, or has a newer epoch.
+        """
+        list_snapshots = partial(inspection.list_snapshot_positions, self._context)
+        return validate_position.validate(self.log, self._context.read_end(), position, list_snapshots)
+
+    def bootstrap(self, snapshot: Point = None) -> Bootstrap:
+        """Return the starting state for a new consumer.
+
+        Args:
+            snapshot: A snapshot name, version or time. Defaults to the current latest table.
+
+        Returns:
+            One version of the latest table and the log position that follows it, with no gap or overlap.
+
+        Raises:
+            Conflict: The topic is being restored or repaired. Retry later.
+            OffsetOutOfRange: The log no longer contains all changes after the snapshot.
+            NotFound: The snapshot does not exist.
+            Refused: The snapshot was taken under another ordering rule (RULE_CHANGED).
+            Damaged: The latest table does not match the log.
+        """
+        return state_transfer.bootstrap_consumer(self._context, snapshot)
+
+    def commit(self, group: str, position: Position) -> Committed:
+        """Commit a consumer group's position, replacing its previous one.
+
+        The log is not truncated beyond the position for ``offsets.retention.ms``, and `lag` reports the group. Commit
+        a batch's ``next`` position only after its effects are durable. A concurrent truncation may miss a group's
+        first commit; the group's next read then raises `OffsetOutOfRange`.
+
+        Args:
+            group: The group name, 1 to 255 printable characters.
+            position: A readable position that covers every partition.
+
+        Returns:
+            The stored position and its expiry time.
+
+        Raises:
+            OffsetOutOfRange: The position is beyond the log end, or the log no longer contains all later changes.
+            FencedEpoch: A restore removed records that the group has read.
+            InvalidRequest: The group name is invalid, or the position belongs to another topic.
+            Conflict: Too many commit conflicts with other consumers. Retry later.
+        """
+        positions.validate_group_name(group)
+        return consumers.commit_position(self._context, group, position)
+
+    def committed(self, group: str) -> Position | None:
+        """Return a group's last committed position, even if it has expired, or None if there is none."""
+        self.refresh()
+        return next(
+            (consumer.position for consumer in positions.read_groups(self.log) if consumer.group == group), None
+        )
+
+    def forget(self, group: str) -> bool:
+        """Remove a group's position, so that it no longer holds back truncation. Return whether there was one."""
+        self.refresh()
+        return positions.unregister(self.log, group)
+
+    def lag(self, *, cleaning: bool = False) -> Lag:
+        """Report each consumer group's lag in offsets, records and time, and whether its position is still valid.
+
+        Args:
+            cleaning: Also report the cleaner's backlog, as `status` does. This costs more than the lag itself.
+        """
+        end = self._context.read_end()
+        return read_lag(self.log, end, cleaning=cleaning, now=self.clock())
+
+    def export(self, directory: str | os.PathLike[str], snapshot: Point = None) -> Exported:
+        """Export a snapshot, the log after it, and the topic's types, settings and epochs as Parquet files.
+
+        `Lake.import_topic` recreates the topic from the export under any root. The manifest, with a checksum for each
+        file, is written last. The directory is first recorded in ``_lakelog/exports``, so that `erase` can find it.
+
+        Args:
+            directory: A path, or a URI that both Spark and pyarrow can open. It must be new, empty, or contain an
+                interrupted export.
+            snapshot: A snapshot name, version or time. Defaults to the current latest table.
+
+        Returns:
+            The exported offsets and the numbers of rows, records, files and bytes.
+
+        Raises:
+            InvalidRequest: The directory contains other files (NOT_EMPTY).
+            OffsetOutOfRange: The log no longer contains all changes after the snapshot.
+            NotFound: The snapshot or its files do not exist (SNAPSHOT_NOT_FOUND).
+            Refused: The snapshot was taken under another ordering rule (RULE_CHANGED).
+            Conflict: The topic is being restored or repaired, or a key was erased during the export.
+
+        Cost: reads and writes the data once, then reads the files again for their checksums.
+        """
+        return state_transfer.export_topic(self._context, directory, snapshot)
+
+    # ---- snapshots ----
+
+    def snapshot(
+        self, name: str | None = None, *, keep: Keep = None, note: str | None = None, at: Point = None
+    ) -> Snapshot:
+        """Merge, then take a snapshot of the latest table that can be queried, compared and restored.
+
+        Writers are not blocked, and the snapshot ends on a commit boundary. Its id consists of the end offsets of all
+        partitions and the epoch, as in KIP-630. If a snapshot with that id exists, it is returned under the requested
+        name.
+
+        Args:
+            name: a letter followed by letters, digits, ``.``, ``_`` or ``-``. Unnamed snapshots expire according to
+                ``snapshot.retention.ms`` and ``snapshot.retention.count``. The newest snapshot never expires.
+            keep: how long to keep a named snapshot, regardless of Delta's retention: ``90 days``, ``12 hours``,
+                ``2 weeks``, ``forever``, a timedelta or milliseconds. Defaults to ``snapshot.retention.ms``.
+            note: a free-text description.
+            at: a version of the latest table, or a time. Snapshot that state instead of merging.
+
+        Returns:
+            The snapshot. ``created`` is False if it already existed.
+
+        Raises:
+            InvalidRequest: ``name`` or ``keep`` is invalid. Nothing was merged.
+            Refused: the name is in use (SNAPSHOT_EXISTS), or the state is below the log start offset
+                (SNAPSHOT_BELOW_LOG_START).
+            NotFound: the version has expired, or its files were removed.
+            Damaged: the version belongs to another topic.
+            LakelogError: `merge` failed. No snapshot was taken.
+
+        Example:
+            topic.snapshot("before-backfill", keep="90 days")
+            topic.latest(at="before-backfill").show()
+
+        Cost: a merge, a few metadata reads and one small commit, whatever the number of keys. If ``keep`` exceeds the
+        latest table's retention, one more commit extends it.
+        """
+        lifetime_ms = parse_duration_ms(keep)
+        if name is not None:
+            check_name(name)
+        return snapshots.take_snapshot(self._context, name, lifetime_ms=lifetime_ms, note=note, at=at)
+
+    def snapshots(self) -> list[Snapshot]:
+        """List the topic's snapshots, sorted by epoch and then by end offsets.
+
+        Cost: one read of the snapshot registry.
+        """
+        return inspection.list_snapshots(self._context)
+
+    def latest_snapshot(self) -> Snapshot | None:
+        """Return the newest snapshot that the log has not diverged from, or None if there is none.
+
+        Cost: reads the snapshot registry and the log end.
+        """
+        return snapshots.find_latest_snapshot(self._context)
+
+    def describe_snapshot(self, name: str) -> Snapshot:
+        """Return one snapshot.
+
+        Args:
+            name: a snapshot name or id, or ``latest`` or ``earliest`` for the last or first of `snapshots`.
+
+        Raises:
+            NotFound: there is no such snapshot (SNAPSHOT_NOT_FOUND).
+
+        Cost: one read of the snapshot registry.
+        """
+        self.refresh()
+        return time_travel.find_snapshot(self.log, name).to_result(self.log.root)
+
+    def delete_snapshot(self, name: str | Snapshot, *, dry_run: bool = False) -> SnapshotDeleted:
+        """Delete a snapshot. Its version of the latest table stays readable for as long as Delta retains it.
+
+        Args:
+            name: a snapshot name or id, ``latest`` or ``earliest``. Pass a `Snapshot` to delete exactly that one, and
+                never a newer snapshot with the same name or end offsets.
+            dry_run: report what would be deleted without changing anything.
+
+        Returns:
+            The deleted snapshot. ``warning`` is set if no other snapshot covers the records removed from the log.
+            `Topic.verify` then cannot recompute the latest table until a new snapshot is taken.
+
+        Raises:
+            NotFound: there is no such snapshot (SNAPSHOT_NOT_FOUND).
+
+        Cost: a registry read and one small commit. If the snapshot is a separate table, the next `maintain` drops it.
+        """
+        return snapshots.delete_snapshot(self._context, name, dry_run=dry_run)
+
+    def expire_snapshots(self, *, dry_run: bool = False) -> list[SnapshotDeleted]:
+        """Delete expired snapshots.
+
+        Named snapshots expire when their ``keep`` period ends, others according to ``snapshot.retention.ms`` and
+        ``snapshot.retention.count``. The `latest_snapshot` is always kept. The log start offset does not move.
+
+        Args:
+            dry_run: report what would be deleted without changing anything.
+
+        Returns:
+            The deleted snapshots.
+
+        Cost: that of `latest_snapshot`, plus one small commit if any snapshot has expired.
+        """
+        return snapshots.expire_snapshots(self._context, dry_run=dry_run)
+
+    def diff(self, before: Point, after: Point = None) -> DataFrame:
+        """Return the keys that were added, changed or removed between two points.
+
+        A key that was rewritten with an equal value does not count as changed.
+
+        Args:
+            before: a snapshot, a version of the latest table, or a time.
+            after: the point to compare with. Defaults to the current state.
+
+        Returns:
+            An unordered DataFrame with the columns ``partition``, ``key``, ``change`` (added, changed or removed),
+            ``before`` and ``after`` (the values, NULL if the key was absent), ``before_offset`` and ``after_offset``.
+
+        Raises:
+            NotFound: a point is no longer readable (SNAPSHOT_NOT_FOUND). Missing files are only detected when the
+                DataFrame is evaluated; evaluate it inside `reading` to get this error.
+
+        Example:
+            topic.diff("before-backfill").groupBy("change").count().show()
+
+        Cost: two reads of the latest table and one join by key, when the DataFrame is evaluated.
+        """
+        self.refresh()
+        return time_travel.diff(self.log, before, after)
+
+    def restore(self, to: Point, *, log: str = TRUNCATE, dry_run: bool = False, unless_there: bool = False) -> Restored:
+        """Restore the latest table to a snapshot, version or time.
+
+        With ``log="truncate"``, later records move from the log to quarantine (reason RESTORED), and a new epoch
+        fences the writers and readers of the old one. The tokens of those records are released, so their batches can
+        be appended again. A partition whose log no longer contains every row of the snapshot is emptied and restarts
+        at the snapshot's end offset. With ``log="keep"``, only the latest table is rewound, and the next merge replays
+        the log. Configuration, types and other snapshots are never changed.
+
+        The restore is atomic. If it is interrupted, `status` shows it as pending and the next write finishes it.
+
+        Args:
+            to: a `Snapshot`, a snapshot name or id, a version of the latest table, or a time.
+            log: ``truncate`` or ``keep``.
+            dry_run: report what would change without changing anything.
+            unless_there: do nothing, and set ``repeated`` in the result, if the topic was already restored to this
+                target and nothing has been appended since.
+
+        Returns:
+            The resulting epoch and end offsets, the ranges truncated or left to replay, and the fenced groups.
+
+        Raises:
+            NotFound: the snapshot does not exist, or its files were removed (SNAPSHOT_NOT_FOUND).
+            Refused: the snapshot was built with a different ordering rule (RULE_CHANGED).
+            OffsetOutOfRange: with ``keep``, the log starts after the snapshot's end.
+            LogIncomplete: with ``keep``, later deletes were removed from the log, or it diverges from the snapshot.
+            Damaged: the log was modified outside lakelog. Only ``truncate`` recovers from a manual RESTORE or DELETE.
+            Conflict: every attempt hit a commit conflict. The message states whether the restore is pending.
+
+        Example:
+            topic.restore("before-backfill", dry_run=True)
+            topic.restore("before-backfill")
+
+        Cost: reads metadata, copies the truncated records and counts those to replay. It grows with the number of keys
+        only if the log was cleaned (offsets are compared), the snapshot is a separate table or its version had too
+        short a retention (rows are rewritten), or in a dry run (keys are compared).
+        """
+        if log not in (TRUNCATE, KEEP):
+            raise InvalidRequest(f"log must be truncate or keep, not {log!r}. Nothing was changed.")
+        return restore.restore_topic(self._context, to, log=log, dry_run=dry_run, unless_there=unless_there)
+
+    # ---- cleaning and retention ----
+
+    def plan_cleaning(self, *, force: bool = False, max_bytes: int | None = None, roll_idle: bool = False) -> Cleaned:
+        """Return what `clean` would do now, without writing anything.
+
+        The merge and the segment roll that precede a clean are simulated, so the plan matches the real run. Arguments,
+        result and errors are those of `clean`, with ``dry_run`` set in the result.
+
+        Cost: the reads of a merge and of `clean`.
+        """
+        validate_int("max_bytes", max_bytes, least=1)
+        return cleaning.plan_cleaning(self._context, force=force, max_bytes=max_bytes, roll_idle=roll_idle)
+
+    def clean(
+        self, *, dry_run: bool = False, force: bool = False, max_bytes: int | None = None, roll_idle: bool = False
+    ) -> Cleaned:
+        """Compact the log: remove superseded records, expired tombstones and unkeyed records from closed segments.
+
+        The rules follow Kafka's log cleaner (KIP-58, KIP-354, KIP-534). New records are merged first, and
+        ``cleanup.policy=delete`` then drops old segments. A partition is compacted if it exceeds
+        ``min.cleanable.dirty.ratio`` or ``max.compaction.lag.ms``, up to the active segment or the first segment within
+        ``min.compaction.lag.ms``. Live rows, offsets, record order and the log end do not change.
+
+        The first clean to keep a tombstone sets its delete horizon (``delete.retention.ms``). A clean at or after that
+        time removes it from the log and the latest table. If the ordering rule compares versions, the deleted key's
+        version is retained for ``tombstone.version.retention.ms``.
+
+        Args:
+            dry_run: return the plan without changing anything, like `plan_cleaning`.
+            force: ignore the dirty ratio. The active segment and ``min.compaction.lag.ms`` are still respected.
+            max_bytes: the maximum size of dirty segments to clean, dirtiest partition first. At least one segment is
+                cleaned. Previously cleaned segments do not count, but are rewritten if they have superseded records.
+            roll_idle: first close active segments older than ``segment.ms``. Otherwise, as in Kafka, only an append
+                closes a segment, so an idle partition's last segment is never cleaned. The CLI and jobs enable this.
+
+        Returns:
+            What was removed from each partition and segment or why it was skipped, and the tombstone counts. A failed
+            partition has ``error`` set and does not stop the others; the next clean retries it.
+
+        Raises:
+            InvalidRequest: ``max_bytes`` is not a positive integer.
+            Conflict: every attempt hit a commit conflict, or the ordering rule changed concurrently.
+
+        Example:
+            topic.roll()
+            print(topic.clean(force=True).records)
+
+        Cost: a merge, two metadata reads and a scan of the latest table's flags. If there is anything to remove, also
+        two passes over the affected segments (one commit per 64 MB), two small files per partition and one MERGE for
+        tombstones. Appends can run concurrently, but may have to be retried while old segments are dropped.
+        """
+        if dry_run:
+            return self.plan_cleaning(force=force, max_bytes=max_bytes, roll_idle=roll_idle)
+        validate_int("max_bytes", max_bytes, least=1)
+        return cleaning.clean_log(self._context, force=force, max_bytes=max_bytes, roll_idle=roll_idle)
+
+    def roll(self) -> Rolled:
+        """Close every non-empty active segment so that it can be cleaned. The next append starts a new segment.
+
+        Returns:
+            The base offset of the next segment in each rolled partition.
+
+        Raises:
+            Conflict: every attempt hit a commit conflict. Nothing was changed.
+
+        Cost: one commit with a small file per partition. Concurrent appends retry.
+        """
+        self._context.prepare_write()
+        return Rolled(self.name, roll(self.log, lambda tail: True, now=self.clock()))
+
+    def truncate(self, to_snapshot: str, *, dry_run: bool = False) -> Truncated:
+        """Move each partition's log start to a snapshot's end offset and delete the records below it.
+
+        Unmerged records are merged first. The latest table, the log end and all offsets stay the same, and a log start
+        never moves back. Concurrent appends get a retryable error.
+
+        Args:
+            to_snapshot: A snapshot name or id, ``latest`` or ``earliest``.
+            dry_run: Report what would be deleted and what still needs it, without changing anything.
+
+        Returns:
+            The log start offsets before and after, and the numbers of records and bytes deleted.
+
+        Raises:
+            NotFound: The snapshot does not exist (SNAPSHOT_NOT_FOUND).
+            OffsetOutOfRange: A restore removed records that the snapshot contains.
+            Refused: A kept snapshot or a consumer group needs the records (LOG_HELD), or the snapshot was taken under
+                another ordering rule (RULE_CHANGED).
+            Damaged: Records are missing from the log and no snapshot covers them.
+            Conflict: Too many commit conflicts. Retry later.
+
+        Cost: a merge and a scan of the offsets below the new start. Only files that span it are rewritten.
+        """
+        return truncation.truncate_log(self._context, to_snapshot, dry_run=dry_run)
+
+    def delete_records(self, partition: int, offset: int, *, dry_run: bool = False) -> RecordsDeleted:
+        """Advance a partition's log start offset and remove the records below it, like Kafka's DeleteRecords.
+
+        New records are merged first. No rows are removed from the latest table.
+
+        Args:
+            partition: the partition number.
+            offset: the new log start offset, or -1 for the log end. An offset below the current start has no effect.
+            dry_run: validate the request and report what would be removed, without changing anything.
+
+        Returns:
+            The old and new log start offsets, and the number of records removed.
+
+        Raises:
+            InvalidRequest: there is no such partition.
+            OffsetOutOfRange: the offset is below -1 or past the log end.
+            Refused: ``cleanup.policy`` does not include ``delete`` (POLICY_VIOLATION), or a snapshot or consumer group
+                still needs the records (LOG_HELD).
+            Conflict: the log state changed concurrently, or every attempt hit a commit conflict.
+
+        Cost: a merge and the removal of entire segments. Only the segment that contains the offset is rewritten.
+        """
+        validate_int("partition", partition, needed=True)
+        validate_int("offset", offset, needed=True)
+        return truncation.delete_records(self._context, partition, offset, dry_run=dry_run)
+
+    def erase(self, key: Any, *, dry_run: bool = False) -> Erased:
+        """Permanently remove a key, such as a person's data, and return a receipt.
+
+        Every record of the key is removed from all partitions of the log, the latest table and the quarantine.
+        Offsets, record order and the log end do not change. In addition:
+
+        - Named snapshots, snapshot copies and the newest snapshot become separate tables without the key. Expired
+          snapshots are deleted.
+        - Registered exports are rewritten, or listed in ``held`` if that is not possible.
+        - Observed values and error messages can quote any record, so they are removed from all of the topic's
+          verdicts and run reports. Counts, rules and names are kept.
+        - The key's digest is stored in ``_lakelog/erased``, even if the key was not found. No restore, import or
+          requeue in this lake can bring its old records back. New records with the key are accepted as usual.
+
+        Old data files and the min/max statistics in ``_delta_log`` can contain the key until their retention ends.
+        ``held`` lists them with that date. Call `erase` again afterwards to get a ``complete`` receipt.
+
+        Consumers at the log end are not notified; append a delete first if they must see one. Consumers that lag in an
+        affected partition get OFFSET_OUT_OF_RANGE and must bootstrap again.
+
+        These are not searched: moved exports, input files, ``--report`` files, external copies, unparsed quarantine
+        rows (counted in ``unread``), and topics imported from this one earlier.
+
+        Args:
+            key: the key as it appears in a record. For a STRUCT key, a dict of all fields.
+            dry_run: report what would be removed without changing anything.
+
+        Returns:
+            The receipt, which identifies the key only by its digest.
+
+        Raises:
+            InvalidRequest: the key does not match the topic's key type.
+            Damaged: the latest table was modified or rolled back outside lakelog, or a snapshot is unreadable. Nothing
+                was erased.
+            Refused: the ordering rule has changed (RULE_CHANGED). Run ``merge(rebuild=True)`` first, since a rebuild
+                needs the complete log.
+            Conflict: every attempt hit a commit conflict. If the erasure had started, the next write finishes it.
+
+        Example:
+            receipt = topic.erase("customer-42")
+            print(receipt.complete, receipt.held)
+
+        Cost: scans the keys of all tables, old files and exports before and after, rewrites the files that contain the
+        key, and copies the snapshots that do. Appends wait during this. Then runs `expire_snapshots` and VACUUM.
+        """
+        return erasure.erase_key(self._context, key, dry_run=dry_run)
+
+    def explain(self, key: Any, *, config: Mapping[str, Any] | None = None) -> Explained:
+        """Explain a key's current row: which record won, why the others lost, and what the cleaner will do with each.
+
+        Args:
+            key: the key as a Python value or in its NDJSON form. For a STRUCT key, a dict of all fields.
+            config: ordering settings to evaluate in place of the topic's own. The topic is not changed.
+
+        Returns:
+            The key's records (`ExplainedRecord`) by partition and offset, including unmerged ones. A delete that was
+            cleaned from the log appears with ``in_log=False`` while its version is retained.
+
+        Raises:
+            InvalidRequest: the key does not match the topic's key type, or a setting is not an ordering setting.
+            InvalidConfig: a setting has an invalid value.
+
+        Cost: one scan of the log, because keys are not indexed.
+        """
+        return explain.explain_key(self._context, key, config=config)
+
+    def what_if(self, config: Mapping[str, Any]) -> WhatIf:
+        """Count the keys whose latest record would differ under other ordering settings. The topic is not changed.
+
+        Args:
+            config: the settings to evaluate, such as ``{"compaction.strategy": "timestamp"}``.
+
+        Returns:
+            How many keys would change, be deleted or come back, with examples.
+
+        Raises:
+            InvalidRequest: a setting is not an ordering setting.
+            InvalidConfig: a setting has an invalid value.
+
+        Cost: computes the latest records from the log under both rules, and joins the results.
+        """
+        return explain.compare_ordering(self._context, config)
+
+    # ---- maintenance ----
+
+    def maintain(self) -> Maintained:
+        """Expire snapshots, compact small files and vacuum the topic's tables. Readers and writers are not blocked.
+
+        Files are compacted in closed log segments and in the latest table. Snapshots that outlive
+        ``snapshot.retention.ms`` are copied to separate tables. VACUUM never removes a file that a snapshot needs,
+        even if the table's retention was changed. The lake's system tables (``_lakelog/runs`` and others) are also
+        compacted once they have many files. Work that is already done is skipped.
+
+        Returns:
+            What was compacted, expired, copied, dropped and vacuumed.
+
+        Raises:
+            Conflict: another writer changed the same files. Completed steps are kept; call again to continue.
+
+        Cost: rewrites files below Delta's target size, lists all files, and writes each snapshot copy in full.
+        """
+        return snapshots.maintain_topic(self._context)
+
+    def verify(self, *, sample: float = 1.0) -> Verified:
+        """Check the log and recompute the latest table, without changing either.
+
+        Detects commits by other writers, duplicate or missing offsets, and rows of the latest table that differ from
+        the log. The recomputation shares no code with the merge. If the log is truncated, it starts from the oldest
+        snapshot that reaches the log start.
+
+        Args:
+            sample: The share of keys to recompute, above 0 and at most 1. The same keys are chosen each time.
+
+        Returns:
+            The problems found, including the first keys that differ.
+
+        Raises:
+            InvalidRequest: ``sample`` is out of range.
+            Damaged: A table file is missing or corrupt.
+
+        Cost: reads the log's history, scans the log twice and joins the result with the latest table.
+        """
+        validate_share("sample", sample)
+        return integrity.verify_topic(self._context, sample=sample)
+
+    def repair(self) -> Repaired:
+        """Repair a topic whose tables were changed outside lakelog. A healthy topic is left unchanged.
+
+        If the log was changed (by RESTORE or DELETE), a new epoch starts at its actual end, so that reused offsets can
+        be detected, and the latest table is rebuilt. If only the latest table is wrong, it is rebuilt. A truncated log
+        is replayed from the oldest usable snapshot. Interrupted operations are finished, except a restore whose
+        snapshot is gone or whose log has changed: that restore is abandoned.
+
+        Returns:
+            What was found and what was repaired.
+
+        Raises:
+            Damaged: The log contains records from another writer, or a table file is missing or corrupt.
+            LogIncomplete: Neither the log nor a snapshot can reproduce the latest table.
+
+        Cost: that of `verify`, then one commit to the log and a rebuild, or a restore and a merge.
+        """
+        return integrity.repair_topic(self._context)
+
+    # ---- data quality ----
+
+    def check(self, *, page: str | None = None) -> Verdict:
+        """Audit the current version of the latest table with the topic's table suite, and record the verdict.
+
+        A topic without a table suite is checked against the default suite.
+
+        Args:
+            page: A local file to which the recent verdicts are written as HTML. See `write_page`.
+
+        Returns:
+            The verdict. A failed audit does not raise, so check ``ok``.
+
+        Raises:
+            InvalidConfig: A suite is invalid.
+            NotReady: Great Expectations (the ``quality`` extra) is not installed.
+            Damaged: The latest table is damaged.
+
+        Cost: one Spark job over the table for all row rules, one to three for each other rule, and one small commit.
+        Nothing is cached.
+
+        Example::
+
+            verdict = orders.check()
+            if not verdict.ok:
+                print(verdict.findings)
+        """
+        verdict = quality.audit_topic(self._context)
+        if page is not None:
+            self.write_page(page)
+        return verdict
+
+    def verdicts(self, *, door: str | None = None, limit: int = 100) -> list[Verdict]:
+        """List the verdicts of the topic's gates and audits, newest first, with a finding for each rule.
+
+        Args:
+            door: The validation stage: ``append``, ``merge`` or ``table``. None selects all three.
+            limit: The maximum number of verdicts.
+
+        Cost: at most one small Spark job.
+        """
+        self.refresh()
+        return verdicts.read_verdicts(self.log, door=door, limit=limit)
+
+    def write_page(self, path: str) -> None:
+        """Write the 100 most recent verdicts to a self-contained HTML page that works offline.
+
+        Args:
+            path: A local file.
+
+        Raises:
+            InvalidRequest: The file cannot be written.
+
+        Cost: at most one small Spark job.
+        """
+        pages.write(path, self.name, self.verdicts())
+
+    def init_suites(self, path: str | None = None) -> Initialized:
+        """Generate starter suites from the topic's schema and a profile of its latest table.
+
+        Existing files are kept. If a stage would have too many rules, the lowest-priority ones are omitted.
+
+        Args:
+            path: A local directory. Defaults to the ``quality.suites`` setting.
+
+        Returns:
+            The files written and kept, the profile, and the names of omitted rules.
+
+        Raises:
+            InvalidRequest: No directory is given or configured, or it is not local and writable.
+            InvalidConfig: An existing default suite is invalid.
+
+        Cost: one Spark job over the latest table, plus one per low-cardinality string column.
+        """
+        return quality.init_suites(self._context, path)
+
+    def quarantined(
+        self,
+        *,
+        rule: str | None = None,
+        key: Any = None,
+        source: str | None = None,
+        token: str | None = None,
+        since: Time = None,
+        until: Time = None,
+        closed: bool = False,
+    ) -> DataFrame:
+        """Return the quarantined records: those excluded by the append gate or removed from the log by a restore.
+
+        Args:
+            rule: Only records that violate this rule.
+            key: Only records with this key (a dict for a STRUCT key). Closed records have no key.
+            source: Only records with this ``source``.
+            token: Only records from the append with this idempotency token.
+            since: Only records quarantined at or after this time.
+            until: Only records quarantined before this time.
+            closed: Return requeued and dropped records instead. They have no content, and have the extra columns
+                ``outcome``, ``closed_at`` and ``note``.
+
+        Returns:
+            An unordered DataFrame with the columns of `read`, plus ``reason``, ``rules`` (the violated rules),
+            ``source``, ``token``, ``time``, ``raw``, ``batch`` and ``record`` (the index in the request). An
+            unparseable record has its input in ``raw``, and NULL for value, headers and tombstone.
+            ``lakelog quarantine list`` sorts by time, batch, epoch, partition, offset and record.
+
+        Example::
+
+            orders.quarantined(rule="amount_not_negative").show()
+        """
+        selection = Selection(rule=rule, key=key, source=source, token=token, since=since, until=until)
+        return quarantine.read_quarantined(self._context, selection, closed=closed)
+
+    def requeue(
+        self,
+        *,
+        rule: str | None = None,
+        key: Any = None,
+        partition: int | None = None,
+        first: int | None = None,
+        end: int | None = None,
+        source: str | None = None,
+        token: str | None = None,
+        fix: Mapping[str, str] | None = None,
+        corrected: Any = None,
+        overwrite: bool = False,
+        dry_run: bool = False,
+    ) -> Requeued:
+        """Append quarantined records to the log, optionally corrected, and remove them from the quarantine.
+
+        Without filters, all records are requeued. They are appended as one batch, in their original order and
+        partitions, with new offsets. A fix that changes a key moves the record to the new key's partition, unless
+        its partition was set explicitly. If any record still violates a critical row rule, none is appended.
+
+        Records keep their versions. Where offsets decide (the ``offset`` strategy, equal or missing versions, or
+        ``tombstone.unversioned=win_by_offset``), a requeued record could replace a newer one. That requires
+        ``overwrite``.
+
+        If the append fails, the records remain in quarantine. The next requeue recovers from an interruption, and no
+        record is lost or appended twice.
+
+        Args:
+            rule: Only records that violate this rule.
+            key: Only records with this key (a dict for a STRUCT key).
+            partition: Only records of this partition.
+            first: Only records that a restore removed from this offset or later.
+            end: Only records that a restore removed from below this offset.
+            source: Only records with this ``source`` in `quarantined`, such as a file or a restore.
+            token: Only records from the append with this idempotency token.
+            fix: SQL expressions by target column: a key or value field, ``_timestamp``, ``_headers``, ``_tombstone``
+                or ``_partition``. Expressions can reference all of these and ``_raw``.
+            corrected: Replacement records in any form that `append` accepts. Supply one per selected record, in the
+                order of ``lakelog quarantine list``.
+            overwrite: Allow overwriting newer records of the same keys.
+            dry_run: Only report the record count and the keys that would be overwritten.
+
+        Returns:
+            The record count, the new offsets and the overwritten keys.
+
+        Raises:
+            Refused: Newer records would be overwritten (WOULD_OVERWRITE). The error lists their keys.
+            InvalidRequest: A fix is invalid, would be rounded or truncated, or does not completely replace an
+                unparseable record. Also raised if the number of corrected records is wrong.
+            GateFailed: Some records still violate a rule.
+            Conflict: A concurrent command took over the records, or the log kept changing.
+
+        Cost: one append, two MERGEs on the quarantine, and a scan of the keys in the latest table and the unmerged
+        log (the entire log with ``win_by_offset``).
+
+        Example::
+
+            orders.requeue(rule="amount_not_negative", fix={"amount": "abs(amount)"})
+        """
+        if fix and corrected is not None:
+            raise InvalidRequest("Give a fix or corrected records, not both.")
+        selection = Selection(rule, key, partition, first, end, source, token)
+        correction = Correction(Fix(fix or {}), corrected)
+        return quarantine.requeue_records(self._context, selection, correction, overwrite=overwrite, dry_run=dry_run)
+
+    def drop(
+        self,
+        reason: str,
+        *,
+        rule: str | None = None,
+        key: Any = None,
+        partition: int | None = None,
+        first: int | None = None,
+        end: int | None = None,
+        source: str | None = None,
+        token: str | None = None,
+        dry_run: bool = False,
+    ) -> Dropped:
+        """Permanently discard quarantined records. Without filters, all records are dropped.
+
+        Their content is cleared. The violated rules and the reason stay visible in ``quarantined(closed=True)``.
+        Records claimed by a concurrent requeue are skipped and not counted.
+
+        Args:
+            reason: Why the records are dropped. It is stored with them.
+            rule: Only records that violate this rule.
+            key: Only records with this key (a dict for a STRUCT key).
+            partition: Only records of this partition.
+            first: Only records that a restore removed from this offset or later.
+            end: Only records that a restore removed from below this offset.
+            source: Only records with this ``source`` in `quarantined`.
+            token: Only records from the append with this idempotency token.
+            dry_run: Only count the records.
+
+        Returns:
+            The number of dropped records and the reason.
+
+        Raises:
+            InvalidRequest: The reason is empty.
+
+        Cost: one MERGE. `maintain` removes the content from storage after Delta's retention period.
+        """
+        if not reason.strip():
+            raise InvalidRequest(f"{self.name}: dropping records requires a reason, which is stored with them.")
+        selection = Selection(rule, key, partition, first, end, source, token)
+        return quarantine.drop_records(self._context, selection, reason, dry_run=dry_run)

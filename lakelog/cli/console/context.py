@@ -1,0 +1,236 @@
+"""Options shared by all commands, the context a command runs in, and the decorator that registers it."""
+
+from __future__ import annotations
+
+import inspect
+import re
+import sys
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+from typer.core import TyperCommand
+
+from lakelog.cli.console import output
+from lakelog.errors import UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
+from lakelog.job.interrupt import Signals
+from lakelog.job.placeholders import fill_topic_in_error
+from lakelog.storage.object_store import describe_concurrency_risk
+from lakelog.storage.session import get_conf
+
+if TYPE_CHECKING:
+    from lakelog.api.lake import Lake
+    from lakelog.api.sources.configured import Source
+    from lakelog.job.settings import Settings
+    from lakelog.model.results import Result
+
+Root = Annotated[
+    str | None, typer.Option("--root", help="Lake root: a path containing a /, or a catalog schema. [env LAKELOG_ROOT]")
+]
+Config = Annotated[
+    str | None,
+    typer.Option(
+        "--config",
+        metavar="FILE",
+        help="Configuration file. Default: the nearest lakelog.toml in this directory or above. [env LAKELOG_CONFIG]",
+    ),
+]
+Json = Annotated[bool, typer.Option("--json", help="Print the result as one JSON object on stdout.")]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmation of destructive operations.")]
+Debug = Annotated[bool, typer.Option("--debug", help="Show the traceback of an error.")]
+Engine = Annotated[
+    str,
+    typer.Option(metavar="auto|native|spark", help="Read engine. native needs no Java; auto uses it when possible."),
+]
+TopicArgument = Annotated[str, typer.Argument(metavar="TOPIC", help="Topic name.")]
+Limit = Annotated[int | None, typer.Option("--limit", "-n", min=0, help="Maximum number of rows.")]
+FormatOption = Annotated[
+    str, typer.Option("--format", metavar="table|json|csv", help="Output format. json prints one object per line.")
+]
+Delimiter = Annotated[
+    str | None,
+    typer.Option(
+        metavar="CHAR",
+        help="CSV delimiter, for example ';' or '\\t' (tab). Default: comma.",
+        callback=lambda text: "\t" if text == "\\t" else text,
+    ),
+]
+Encoding = Annotated[
+    str | None, typer.Option(metavar="NAME", help="CSV encoding, for example cp1252 or utf-16. Default: utf-8.")
+]
+COMMON_OPTIONS: dict[str, Any] = {"root": Root, "config": Config, "json": Json, "yes": Yes, "debug": Debug}
+# Matches a leading SQL comment, but not an option (--name or --name=value) or a bare --.
+LEADING_SQL_COMMENT = re.compile(r"--(?![A-Za-z][\w-]*(?:=|\Z)|\Z)")
+DEFAULTS: dict[str, Any] = {"root": None, "config": None, "json": False, "yes": False, "debug": False}
+
+
+def filter_specified(**options: str | None) -> dict[str, Any]:
+    """Return the options that the user specified, even those set to their default value."""
+    return {name: text for name, text in options.items() if text is not None}
+
+
+@dataclass(frozen=True)
+class CommandContext:
+    """The context of one command: its common options, given before or after its name, and its signal state."""
+
+    root: str | None = None
+    config: str | None = None
+    json: bool = False
+    yes: bool = False
+    debug: bool = False
+    signals: Signals = field(default_factory=Signals)
+
+    def settings(self) -> Settings:
+        """Load the settings. The command line overrides the environment, which overrides lakelog.toml."""
+        from lakelog.job.settings import load
+
+        return load(root=self.root, config=self.config)
+
+    def lake(
+        self,
+        topics: Sequence[str] = (),
+        *,
+        creating: bool = False,
+        writing: bool = False,
+        sources: Sequence[Source] = (),
+    ) -> Lake:
+        """Open the lake on a Spark session. Checks that need no Spark run first, so that mistakes fail fast."""
+        from lakelog.cli.console import root
+
+        settings = self.settings().with_sources(sources)
+        root.validate_lake(settings, topics, creating=creating, writing=writing)
+        with output.show_spinner("starting Spark"):
+            lake = settings.open_lake()
+        self.signals.register_session(lake.spark)
+        if creating or writing:
+            warning = describe_concurrency_risk(lake.root, lambda name: get_conf(lake.spark, name))
+            if warning:
+                output.print_message(f"Warning: {warning}")
+        return lake
+
+    def open_for_reading(self, topics: Sequence[str] = (), engine: str = "auto") -> Lake:
+        """Open the lake for reading, without Spark if ``engine`` and the root allow it."""
+        from lakelog.cli.console import root
+
+        settings = self.settings()
+        native = root.choose_engine(settings, engine) == "native"
+        if not native:
+            return self.lake(topics)
+        root.validate_lake(settings, topics, spark=False)
+        return settings.open_native()
+
+    def print_result(self, result: Result, text: Callable[[Any], None]) -> None:
+        """Print a result as JSON if ``--json`` was given, otherwise with the ``text`` printer."""
+        if self.json:
+            output.print_line(result.to_json())
+        else:
+            text(result)
+
+    def require_stdin_available(self, files: Sequence[str]) -> None:
+        """Raise `InvalidRequest` if a command inside the shell names stdin, which the shell itself is reading."""
+        if "-" in files and not self.signals.ends_session:
+            raise InvalidRequest("Commands in the shell cannot read standard input (-). Specify a file.")
+
+    @property
+    def will_prompt(self) -> bool:
+        """Whether `confirm` will prompt the user, who should see a preview first."""
+        return not self.yes and sys.stdin.isatty()
+
+    def confirm(self, action: str) -> None:
+        """Ask the user to confirm a destructive operation.
+
+        Raises:
+            InvalidRequest: The user declined, or stdin is not a terminal and ``--yes`` was not given.
+        """
+        if self.yes:
+            return
+        if not sys.stdin.isatty():
+            raise InvalidRequest(
+                f"{action}: cannot ask for confirmation without a terminal. Nothing was written. Pass --yes to confirm."
+            )
+        if not typer.confirm(f"{action}?", err=True):
+            raise InvalidRequest(f"{action}: cancelled. Nothing was written.")
+
+
+def _translate_spark_error(error: Exception, topic: object) -> LakelogError | None:
+    """Translate a Spark error raised outside the API, such as while printing rows. Return None for other errors."""
+    if not type(error).__module__.startswith(("pyspark", "py4j")):
+        return None
+    from lakelog.storage.errors import translate_error
+
+    name = topic if isinstance(topic, str) else None
+    translation = translate_error(error, name or "The lake")
+    return translation and fill_topic_in_error(translation, name)
+
+
+class SqlCommand(TyperCommand):
+    """A command that takes SQL text, which may start with a ``--`` comment."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Move SQL that looks like an option behind a ``--`` separator, then parse as usual."""
+        position = next(
+            (index for index, argument in enumerate(args) if argument == "--" or LEADING_SQL_COMMENT.match(argument)),
+            len(args),
+        )
+        if args[position:] and args[position] != "--":
+            args = [*args[:position], *args[position + 1 :], "--", args[position]]
+        return super().parse_args(ctx, args)
+
+
+def register_command(
+    app: typer.Typer, name: str | None = None, *, example: str, kind: type[TyperCommand] | None = None
+) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Register the decorated function as a command of ``app``.
+
+    The function takes a `CommandContext`, followed by the command's own parameters. The common options are added for it.
+    If the command has its own ``--config NAME=VALUE``, then ``--config FILE`` must precede the command name.
+
+    ``example`` appears in the help. A test runs it against the topic ``orders`` and the file ``orders.ndjson``.
+    """
+
+    def register(function: Callable[..., None]) -> Callable[..., None]:
+        own = list(inspect.signature(function, eval_str=True).parameters.values())[1:]
+        own_names = {parameter.name for parameter in own}
+        common = {
+            option: kind
+            for option, kind in COMMON_OPTIONS.items()
+            if not (option == "config" and "setting" in own_names)
+        }
+        keyword = inspect.Parameter.KEYWORD_ONLY
+        parameters = [parameter.replace(kind=keyword) for parameter in own]
+        parameters += [
+            inspect.Parameter(option, keyword, default=DEFAULTS[option], annotation=kind)
+            for option, kind in common.items()
+        ]
+        parameters.append(inspect.Parameter("context", keyword, annotation=typer.Context))
+
+        def command(*, context: typer.Context, **arguments: Any) -> None:
+            before: CommandContext = context.find_root().obj or CommandContext()
+            after = {option: arguments.pop(option) for option in common}
+            options = {option: after.get(option) or getattr(before, option) for option in COMMON_OPTIONS}
+            call = CommandContext(**options, signals=before.signals)
+            try:
+                try:
+                    function(call, **arguments)
+                except NotReady as error:
+                    # Fall back to Spark for table features that delta-rs does not support.
+                    if error.name != UNSUPPORTED_FEATURE or arguments.get("engine") != "auto":
+                        raise
+                    function(call, **{**arguments, "engine": "spark"})
+            except LakelogError as error:
+                topic = arguments.get("topic")
+                raise fill_topic_in_error(error, topic if isinstance(topic, str) else None) from error.__cause__
+            except Exception as error:
+                translation = _translate_spark_error(error, arguments.get("topic"))
+                if translation is None:
+                    raise
+                raise translation from error
+
+        command.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
+        command.__annotations__ = {parameter.name: parameter.annotation for parameter in parameters}
+        command.__name__, command.__doc__ = function.__name__, function.__doc__
+        app.command(name, cls=kind, epilog=f"\b\nExample:\n  {example}")(command)
+        return function
+
+    return register

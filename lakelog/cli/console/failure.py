@@ -1,0 +1,38 @@
+"""Convert whatever ended a command into a `LakelogError`."""
+
+from __future__ import annotations
+
+import signal
+
+import typer
+
+from lakelog.errors import InvalidRequest, LakelogError
+from lakelog.job.interrupt import Interrupted
+
+# The base class of Typer's usage errors. Its module differs between Typer releases, so look it up by name.
+UsageError: type[Exception] = next(kind for kind in typer.BadParameter.__mro__ if kind.__name__ == "ClickException")
+
+
+def convert_failure(caught: BaseException | None, received: int | None) -> LakelogError:
+    """Return an error with a name and an exit code for whatever ended a command.
+
+    Args:
+        caught: The exception that was raised, if any.
+        received: The signal that was received, if any. It takes precedence, because it caused the exception.
+    """
+    if received is not None:
+        return Interrupted(received)
+    if isinstance(caught, LakelogError):
+        return caught
+    if isinstance(caught, (KeyboardInterrupt, typer.Abort)):
+        return Interrupted(signal.SIGINT)
+    if isinstance(caught, UsageError):
+        return InvalidRequest(caught.format_message())  # type: ignore[attr-defined]
+    return LakelogError(f"{type(caught).__name__}: {_shorten_message(str(caught))}", name="UNEXPECTED")
+
+
+def _shorten_message(message: str) -> str:
+    """Shorten the message of an unexpected error and drop its Java stack trace."""
+    lines = [line.strip() for line in message.splitlines() if line.strip() and not line.startswith(("\tat ", "\t..."))]
+    text = " ".join(lines[:2])
+    return text if len(text) <= 500 else f"{text[:500]} … (use --debug for the full error)"

@@ -1,0 +1,173 @@
+"""Command-line input: files, standard input, settings and keys."""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import io
+import json
+import os
+import re
+import sys
+import tempfile
+from collections.abc import Iterator, Sequence
+from decimal import Decimal
+from pathlib import Path
+from typing import Any, TextIO
+
+from lakelog.errors import GateFailed, InvalidConfig, InvalidRecords, InvalidRequest, LakelogError, NotFound
+from lakelog.ingest.identity import expand_glob
+from lakelog.ingest.invalid_records import format_location
+from lakelog.ingest.sources import detect_format
+from lakelog.job.placeholders import fill_topic
+
+STDIN = "standard input"
+# The number of invalid records that an error lists.
+MAX_LISTED = 20
+
+
+def require_files(files: Sequence[str], form: str | None, *, messages: bool = False) -> None:
+    """Check, without Spark, that the files exist and their format is known.
+
+    Raises:
+        InvalidRequest: The format is unknown, or standard input is combined with files.
+        NotFound: A file does not exist.
+    """
+    if "-" in files:
+        if len(files) > 1:
+            raise InvalidRequest(
+                "- (standard input) cannot be combined with files. Append the files with a separate command."
+            )
+        detect_format([], form or "ndjson", messages=messages)
+        return
+    missing = [path for path in files if not _is_uri(path) and not os.path.exists(path) and not glob.glob(path)]
+    if missing:
+        others = f" Also missing: {', '.join(missing[1:])}." if len(missing) > 1 else ""
+        raise NotFound(f"{missing[0]}: there is no such file.{others} Nothing was written.", files=missing)
+    detect_format(files, form, messages=messages)
+
+
+@contextlib.contextmanager
+def resolve_files(files: Sequence[str], form: str | None) -> Iterator[list[str]]:
+    """Yield absolute paths for Spark, with patterns expanded. Standard input is copied to a temporary file."""
+    if "-" not in files:
+        yield [path if _is_uri(path) else os.path.abspath(path) for named in files for path in expand_glob(named)]
+        return
+    with tempfile.TemporaryDirectory(prefix="lakelog-") as folder:
+        file = Path(folder, f"stdin.{form or 'ndjson'}")
+        with file.open("wb") as copy:
+            while block := sys.stdin.buffer.read(1 << 20):
+                copy.write(block)
+        try:
+            yield [str(file)]
+        except LakelogError as error:
+            error.args = (_replace_stdin_path(str(error), str(file)),)
+            error.details = _replace_stdin_path(dict(error.details), str(file))
+            if isinstance(error, InvalidRecords):
+                error.problems = list(error.details["problems"])
+            raise
+
+
+def open_stdin() -> TextIO:
+    """Return standard input as text. Call this before reading from it.
+
+    Invalid UTF-8 becomes surrogate escapes, as in command-line arguments, and is rejected where it is used.
+    """
+    if isinstance(sys.stdin, io.TextIOWrapper):
+        sys.stdin.reconfigure(errors="surrogateescape")
+    return sys.stdin
+
+
+@contextlib.contextmanager
+def write_problems(file: Path | None, topic: str | None = None) -> Iterator[int]:
+    """Write every rejected record to a file, one per line. Yield the number of records that an error should list.
+
+    Raises:
+        InvalidRequest: The file cannot be written.
+    """
+    if file is None:
+        try:
+            yield MAX_LISTED
+        except InvalidRecords as error:
+            if error.count > 1:
+                error.args = (f"{error} --problems FILE lists them all.",)
+            raise
+        return
+    try:
+        file.write_text("", encoding="utf-8")
+    except OSError as error:
+        raise InvalidRequest(f"--problems {file}: {error.strerror}. Name a file that can be written.") from error
+    try:
+        yield 2**31 - 1
+    except (InvalidRecords, GateFailed) as error:
+        problems = list(error.details.get("problems", ()))
+        with file.open("w", encoding="utf-8") as stream:
+            stream.writelines(
+                f"{format_location(problem)}: {fill_topic(problem['reason'], topic)}\n" for problem in problems
+            )
+        first_problems = {
+            "records": [problem["record"] for problem in problems[:MAX_LISTED]],
+            "problems": problems[:MAX_LISTED],
+        }
+        error.details = {**error.details, **first_problems}
+        error.args = (f"{error} All of them are listed in {file}.",)
+        raise
+
+
+def parse_settings(texts: Sequence[str] | None, option: str = "--config") -> dict[str, str | None]:
+    """Parse the NAME=VALUE arguments of an option.
+
+    Raises:
+        InvalidConfig: An argument has no ``=``.
+    """
+    pairs: dict[str, str | None] = {}
+    for text in texts or []:
+        name, equals, value = text.partition("=")
+        if not equals:
+            hint = " (A lakelog.toml goes before the command: lakelog --config FILE …)" if option == "--config" else ""
+            raise InvalidConfig(f"{option} {text}: write NAME=VALUE.{hint}")
+        pairs[name.strip()] = value
+    return pairs
+
+
+def parse_key(text: str | None, topic: Any) -> Any:
+    """Parse a key from the command line.
+
+    Strings are literal, bytes are text or ``{"hex": …}``, and other types are JSON. A key with one field may be
+    given as that field's value.
+
+    Raises:
+        InvalidRequest: The key is not valid JSON.
+    """
+    if text is None:
+        return None
+    key_type = topic.types.key
+    fields = getattr(key_type, "fields", [])
+    inner = fields[0].dataType if len(fields) == 1 and not text.lstrip().startswith("{") else key_type
+    name = inner.simpleString()
+    try:
+        value = (
+            text
+            if name == "string" or (name == "binary" and not text.startswith('{"hex"'))
+            else json.loads(text, parse_float=Decimal)
+        )
+    except ValueError as error:
+        raise InvalidRequest(
+            f"key {text}: a key of {topic.name} is {key_type.simpleString()}: write it as JSON."
+        ) from error
+    return value if inner is key_type else {fields[0].name: value}
+
+
+def _is_uri(path: str) -> bool:
+    return re.match(r"[A-Za-z][A-Za-z0-9+.-]+:", path) is not None
+
+
+def _replace_stdin_path(detail: Any, file: str) -> Any:
+    """Replace the temporary file's path with "standard input" in an error's message or details."""
+    if isinstance(detail, str):
+        return detail.replace(f"file://{file}", STDIN).replace(file, STDIN)
+    if isinstance(detail, dict):
+        return {name: _replace_stdin_path(value, file) for name, value in detail.items()}
+    if isinstance(detail, list):
+        return [_replace_stdin_path(value, file) for value in detail]
+    return detail

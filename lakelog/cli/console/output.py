@@ -1,0 +1,351 @@
+"""Console output: data goes to stdout (as a table, JSON or CSV), messages go to stderr."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import io
+import json
+import os
+import sys
+import textwrap
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import InvalidRequest, LakelogError
+from lakelog.model.config import did_you_mean
+from lakelog.model.text import format_count
+
+if TYPE_CHECKING:
+    from lakelog.model.results import (
+        Appended,
+        Loaded,
+        Merged,
+        Repaired,
+        TopicDeleted,
+        TopicDescription,
+        Upgraded,
+        Verified,
+    )
+
+FORMATS = ("table", "json", "csv")
+# Table widths when stdout is not a terminal: for descriptions, and for data.
+TEXT_WIDTH, MAX_WIDTH = 100, 4000
+# The minimum column width in a table of limited width.
+MIN_COLUMN_WIDTH = 10
+
+
+def validate_format(form: str) -> None:
+    """Raise `InvalidRequest` if the output format is unknown."""
+    if form not in FORMATS:
+        raise InvalidRequest(f"--format {form}: must be one of {', '.join(FORMATS)}.{did_you_mean(form, FORMATS)}")
+
+
+def print_message(text: str) -> None:
+    """Print a line to stderr. A write error is ignored, so that the command keeps its own exit code."""
+    try:
+        sys.stderr.write(text + "\n")
+        sys.stderr.flush()
+    except OSError:
+        sys.stderr = open(os.devnull, "w")
+
+
+def print_error(name: str, message: object) -> None:
+    """Print an error to stderr on one line."""
+    print_message(f"Error ({name}): {' '.join(str(message).split())}")
+
+
+def print_failure(error: LakelogError, *, as_json: bool) -> None:
+    """Print the error that ended a command to stderr and, with ``as_json``, to stdout as a JSON object."""
+    print_error(error.name, error)
+    if as_json:
+        print_json(error.to_dict())
+
+
+def print_line(text: str) -> None:
+    """Print a line of data to stdout.
+
+    Raises:
+        LakelogError: The disk is full (OUTPUT_NOT_WRITTEN, exit code 1). Changes to the lake remain in effect.
+    """
+    try:
+        sys.stdout.write(text + "\n")
+    except OSError as error:
+        raise _translate_write_error(error) from error
+
+
+def flush() -> None:
+    """Flush stdout. Raises the same errors as `print_line`."""
+    try:
+        sys.stdout.flush()
+    except OSError as error:
+        raise _translate_write_error(error) from error
+
+
+def _translate_write_error(error: OSError) -> Exception:
+    """Translate a full disk under stdout into OUTPUT_NOT_WRITTEN. Return other errors unchanged."""
+    if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+        return error
+    # Python would otherwise try to flush the buffer again at exit.
+    sys.stdout = open(os.devnull, "w")
+    return LakelogError(
+        f"Cannot write to standard output: {error.strerror}. Any changes the command made remain in effect.",
+        name="OUTPUT_NOT_WRITTEN",
+    )
+
+
+def print_json(content: Mapping[str, Any]) -> None:
+    """Print a JSON object to stdout. Use ASCII escapes if stdout cannot encode it (a non-UTF-8 file name, say)."""
+    try:
+        print_line(json.dumps(content, default=str, ensure_ascii=False))
+    except UnicodeEncodeError:
+        print_line(json.dumps(content, default=str))
+
+
+@contextlib.contextmanager
+def show_spinner(description: str) -> Iterator[None]:
+    """Show a spinner while the block runs, if stderr is a terminal."""
+    if not sys.stderr.isatty():
+        yield
+        return
+    from rich.console import Console
+
+    with Console(stderr=True).status(description):
+        yield
+
+
+# ---- tables of rows ----
+
+
+def print_table(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, width: int = MAX_WIDTH) -> None:
+    """Print a table that fits the terminal, or is at most ``width`` wide if stdout is not a terminal."""
+    from rich import box
+    from rich.cells import cell_len
+    from rich.console import Console
+    from rich.table import Table
+    from rich.text import Text
+
+    values = [list(row) for row in rows]
+    is_terminal = sys.stdout.isatty()
+    buffer = io.TextIOWrapper(
+        io.BytesIO(), encoding=sys.stdout.encoding or "utf-8", errors=sys.stdout.errors, newline="\n"
+    )
+    console = Console(file=buffer, force_terminal=is_terminal, width=None if is_terminal else width, highlight=False)
+    grid = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False)
+    spare_width = console.width - MIN_COLUMN_WIDTH * len(columns) if width < MAX_WIDTH else 0
+    for index, name in enumerate(columns):
+        # When the width is limited, the last columns wrap first. No value is truncated.
+        needed = (
+            max(cell_len(format_cell(entry)) for entry in (name, *(row[index] for row in values)))
+            + 2
+            - MIN_COLUMN_WIDTH
+            if spare_width > 0
+            else 0
+        )
+        no_wrap = index < len(columns) - 1 and 0 < spare_width >= needed
+        spare_width -= needed if no_wrap else 0
+        numeric = bool(values) and all(isinstance(row[index], (int, float, Decimal, type(None))) for row in values)
+        grid.add_column(Text(name), justify="right" if numeric else "left", overflow="fold", no_wrap=no_wrap)
+    for row in values:
+        grid.add_row(*[Text(format_cell(value)) for value in row])
+    console.print(grid)
+    buffer.seek(0)
+    for text in buffer.read().splitlines():
+        print_line(text.rstrip())
+
+
+def format_cell(value: Any) -> str:
+    """Format a table cell: NULL for None, JSON for nested values, and escapes for control characters."""
+    if value is None:
+        return "NULL"
+    if isinstance(value, bool):
+        return str(value).lower()
+    if isinstance(value, Decimal):
+        return f"{value:f}"
+    if isinstance(value, (dict, list)):
+        value = json.dumps(value, default=str, ensure_ascii=False)
+    text = str(value)
+    return text if text.isprintable() else "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+
+
+# ---- results as text ----
+
+
+def print_appended(result: Appended) -> None:
+    """Print the result of an append."""
+    action = "already appended" if result.repeated else "appended"
+    print_line(
+        f"{result.topic}: {action} {format_count(result.records, 'record')}{format_offset_ranges(result.offsets)}"
+    )
+    print_quarantined(result.topic, result.quarantined)
+    print_warnings(result.warnings)
+    if result.repeated:
+        print_message(
+            f"Token {result.token} was already committed, so this is the original result. Nothing was written."
+        )
+    if result.expected_offsets_checked is False:
+        print_message("Expected offsets were not checked: check.expected.offsets is false.")
+
+
+def print_quarantined(topic: str, records: int) -> None:
+    """Print how many records were quarantined, if any, and how to list them."""
+    if records:
+        print_message(f"{format_count(records, 'record')} quarantined. See `lakelog quarantine list {topic}`.")
+
+
+def print_warnings(warnings: Mapping[str, int]) -> None:
+    """Print the warnings of an append to stderr."""
+    from lakelog.model.results import format_warnings
+
+    for warning in format_warnings(warnings):
+        print_message(f"Warning: {warning}")
+
+
+def print_loaded(result: Loaded) -> None:
+    """Print the result of a bulk load."""
+    resumed = f", {result.found} of them from an earlier attempt" if result.found else ""
+    print_line(
+        f"{result.topic}: loaded {format_count(result.records, 'record')} in {format_count(result.chunks, 'chunk')}"
+        f"{resumed}{format_offset_ranges(result.offsets)}"
+    )
+    print_warnings(result.warnings)
+
+
+def format_offset_ranges(offsets: Mapping[int, tuple[int, int]]) -> str:
+    """Format the half-open offset range of each partition as the suffix of a line."""
+    ranges = [
+        f"[{first}, {end}) of partition {index}" for index, (first, end) in sorted(offsets.items()) if end > first
+    ]
+    return f": offsets {', '.join(ranges)}" if ranges else ""
+
+
+def print_verified(result: Verified) -> None:
+    """Print the result of a verification, with one line per problem."""
+    counts = {"record": result.records, "key": result.keys, "commit": result.commits}
+    checked = ", ".join(format_count(number, noun) for noun, number in counts.items())
+    success = "no problems found" if result.unproved is None else "the log is valid, the latest table was NOT checked"
+    summary = success if result.ok else format_count(len(result.problems), "problem")
+    if result.warnings:
+        summary += f", {format_count(len(result.warnings), 'warning')}"
+    print_line(f"{result.topic}: {summary} ({checked})")
+    for problem in result.problems:
+        print_line(f"  {problem}")
+    for row in result.differences:
+        actual = "none" if row["found"] is None else row["found"]
+        expected = "none" if row["expected"] is None else row["expected"]
+        print_line(
+            f"    partition {row['partition']}, key {format_cell(row['key'])}: {row['difference']}:"
+            f" offset {expected} expected, {actual} found"
+        )
+    for warning in result.warnings:
+        print_message(f"Warning: {warning}")
+    if result.unproved is not None:
+        print_message(f"{result.topic}: {result.unproved}: lakelog snapshot create {result.topic}")
+    elif result.share < 1:
+        print_message(f"{result.share:.2%} of the keys were recomputed.")
+    if result.base is not None:
+        print_message(f"The log no longer contains every record, so verification started from {result.base}.")
+
+
+def print_repaired(result: Repaired) -> None:
+    """Print the problems a repair found and the actions it took."""
+    if not result.problems:
+        print_line(
+            f"{result.topic}: {'nothing to repair' if result.done else 'no problems found'}, nothing was changed"
+        )
+        for action in result.done:
+            print_line(f"  {action}")
+        return None
+    print_line(f"{result.topic}: found {format_count(len(result.problems), 'problem')}")
+    for problem in result.problems:
+        print_line(f"  {problem}")
+    print_line(f"{result.topic}: repaired (epoch {result.epoch}, the latest table is at version {result.version})")
+    for action in result.done:
+        print_line(f"  {action}")
+    return None
+
+
+def print_upgraded(result: Upgraded) -> None:
+    """Print each step of an upgrade."""
+    if not result.done:
+        return print_line(f"{result.root}: already at format {result.format}")
+    for action in result.done:
+        print_line(action)
+    return None
+
+
+def print_merged(result: Merged) -> None:
+    """Print the counts of a merge, and examples of records that arrived late after a delete."""
+    if result.version is None:
+        return print_line(f"{result.topic}: nothing to merge")
+    main_counts = f"{result.inserted} inserted, {result.updated} updated, {result.deleted} deleted"
+    optional = (
+        "late",
+        "late_after_delete",
+        "duplicates",
+        "invalid_versions",
+        "ignored_deletes",
+        "unkeyed",
+        "remaining",
+    )
+    extras = [f"{getattr(result, name)} {name.replace('_', ' ')}" for name in optional if getattr(result, name)]
+    extras += [f"snapshot {result.snapshot}"] * bool(result.snapshot)
+    print_line(
+        f"{result.topic}: merged {format_count(result.records, 'record')} into version {result.version}: "
+        + ", ".join([main_counts, *extras])
+    )
+    for example in result.late_after_delete_examples:
+        location = f"partition {example['partition']}, offset {example['offset']}, key {format_cell(example['key'])}"
+        print_line(f"  late after delete: {location}: superseded by the delete at offset {example['lost_to']}")
+    if result.snapshot_error is not None:
+        print_message(f"Warning: the automatic snapshot failed: {result.snapshot_error['message']}")
+    return None
+
+
+def print_topic_created(result: TopicDescription) -> None:
+    """Print a summary of a new topic, and its warnings."""
+    shape = (
+        f"key {result.key}, value {result.value}, {format_count(result.partitions, 'partition')}, rule {result.rule}"
+    )
+    print_line(f"created topic {result.topic}: {shape}")
+    print_topic_warnings(result)
+
+
+def print_topic_deleted(result: TopicDeleted) -> None:
+    """Print the topic and the tables that were deleted, or would be."""
+    action = "would delete" if result.dry_run else "deleted"
+    print_line(f"{action} topic {result.topic}: {', '.join(result.tables) or 'no tables remained'}")
+
+
+def print_topic_warnings(result: TopicDescription) -> None:
+    """Warn about settings that are valid but probably unintended."""
+    for warning in result.warnings.values():
+        print_message(f"Warning: {warning}")
+
+
+def print_topic_description(result: TopicDescription) -> None:
+    """Print a topic's properties and settings."""
+    fields = ("topic", "uuid", "key", "value", "partitions", "rule", "bronze", "silver")
+    for name in fields:
+        wrapped = textwrap.wrap(str(getattr(result, name)), TEXT_WIDTH - 12, break_on_hyphens=False)
+        print_line("\n".join(f"{'' if index else name:<12}{text}" for index, text in enumerate(wrapped)))
+    print_line("")
+    print_settings(result.config)
+    print_topic_warnings(result)
+
+
+def print_settings(entries: Iterable[Mapping[str, Any]]) -> None:
+    """Print a table of settings with their values, origins and descriptions."""
+    rows = [[entry["name"], format_cell(entry["value"]), entry["origin"], entry["says"]] for entry in entries]
+    print_table(["setting", "value", "origin", "meaning"], rows, width=TEXT_WIDTH)
+
+
+def format_duration(ms: int | None) -> str:
+    """Format a duration, rounded down to one unit: ``90 s``, ``5 min``, ``3 d``."""
+    if ms is None:
+        return "-"
+    for size, unit in ((86_400_000, "d"), (3_600_000, "h"), (60_000, "min")):
+        if ms >= 2 * size:
+            return f"{ms // size} {unit}"
+    return f"{max(ms, 0) // 1000} s"

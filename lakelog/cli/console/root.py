@@ -1,0 +1,244 @@
+"""Check a lake root before Spark starts, and choose the engine that reads it."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+import tempfile
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, NotFound, NotReady, TopicNotFound
+from lakelog.job.settings import Settings
+from lakelog.model.config import did_you_mean
+from lakelog.model.names import check_root, get_scheme, to_local_path
+from lakelog.storage.deltars.stores import explain_unreadable
+from lakelog.storage.prerequisites import describe_missing_connector
+from lakelog.storage.table_properties import PREFIX
+
+ENGINES = ("auto", "native", "spark")
+NOT_WRITABLE = "Make it writable for the current user, or use another root."
+
+
+def find_root_error(settings: Settings, *, spark: bool = True) -> LakelogError | None:
+    """Return the error that makes the root unusable, or None.
+
+    Checks its name and that it is not a file. With ``spark``, also checks its catalog or file system connector.
+    """
+    root = settings.lake_root()
+    try:
+        check_root(root)
+    except InvalidRequest as error:
+        return error
+    if "/" not in root:
+        return _check_catalog_persistence(root, settings) if spark else None
+    missing = describe_missing_connector(get_scheme(root), settings.spark) if spark else ""
+    if missing:
+        return NotReady(f"{root}: {missing}")
+    folder = get_local_directory(settings)
+    if folder is not None and os.path.exists(folder) and not os.path.isdir(folder):
+        return InvalidRequest(f"{root} is a file. The lake root must be a directory.", name="NOT_A_LAKE")
+    return None
+
+
+def validate_lake(
+    settings: Settings, topics: Sequence[str] = (), *, creating: bool = False, writing: bool = False, spark: bool = True
+) -> None:
+    """Fail early on problems that are visible in the local file system.
+
+    Args:
+        settings: The settings that locate the lake.
+        topics: Topics that must exist.
+        creating: Whether the command may create the lake.
+        writing: Whether the command changes tables.
+        spark: Whether Spark will open the lake.
+
+    Raises:
+        LakelogError: The root is unusable or not a lake, a topic is missing, or a directory to write is read-only.
+    """
+    error = find_root_error(settings, spark=spark)
+    if error is not None:
+        raise error
+    root, folder = settings.lake_root(), get_local_directory(settings)
+    if folder is None:
+        return
+    if creating or writing:
+        reason = explain_not_writable(folder)
+        if reason:
+            raise NotReady(f"{root}: {reason}")
+    if not is_lake(folder):
+        if creating:
+            return
+        raise NotFound(f"{root} {explain_not_a_lake(folder)}", name="NOT_A_LAKE")
+    for name in topics:
+        if not _is_directory(folder / name / "bronze" / "_delta_log"):
+            _require_unlisted(settings, name)
+            existing = sorted(list_topic_directories(folder))
+            hint = f"{did_you_mean(name, existing)} Topics: {', '.join(existing) or 'none'}."
+            raise TopicNotFound(f"There is no topic {name} in {root}.{hint}", existing=existing)
+        reason = explain_not_writable(folder / name / "silver" / "_delta_log") if writing else ""
+        if reason:
+            raise NotReady(f"{name}: {reason}")
+
+
+def get_local_directory(settings: Settings) -> Path | None:
+    """Return the root's local directory, or None for a remote path or a catalog schema."""
+    root = settings.lake_root()
+    path = to_local_path(root) if "/" in root else None
+    if path is None or not path.startswith("/"):
+        return None
+    # Spark resolves a path without a scheme against its default file system.
+    default = settings.spark.get("spark.hadoop.fs.defaultFS", "file:///")
+    return Path(path) if path != root or default.startswith("file:") else None
+
+
+def is_lake(folder: Path) -> bool:
+    """Return whether a directory contains a lake. Raises `NotReady` if it cannot be accessed."""
+    return _is_directory(folder / "_lakelog" / "runs" / "_delta_log")
+
+
+def _is_directory(path: Path) -> bool:
+    try:
+        return stat.S_ISDIR(os.stat(path).st_mode)
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    except OSError as error:
+        raise NotReady(
+            f"Cannot access {path} ({error.strerror}). Make it readable for the current user, or use another root."
+        ) from error
+
+
+def explain_not_a_lake(folder: Path) -> str:
+    """Explain why a directory is not a lake and how to fix that. The text is meant to follow the root's name."""
+    if not os.path.exists(folder):
+        return "is not a lake: the directory does not exist. Run `lakelog topic create` to create a lake there."
+    topics = sorted(name for name in list_topic_directories(folder) if _is_topic(folder / name))
+    if topics:
+        return (
+            f"is no longer a lake: it contains the topic {topics[0]}, but _lakelog/runs, which lists the topics, is"
+            " missing. Restore that directory from a backup."
+        )
+    inside = sorted(entry.name for entry in _list_directory(folder) if is_lake(entry))
+    if inside:
+        return f"is not a lake, but its subdirectory {inside[0]} is. Use {folder / inside[0]} as the root."
+    if is_lake(folder.parent):
+        return f"is not a lake, but is inside one. Use {folder.parent} as the root."
+    if any(_list_directory(folder)):
+        return "is not a lake and is not empty. Use the root of an existing lake, or a new or empty directory."
+    return "is not a lake: it is empty. Run `lakelog topic create` to create a lake there."
+
+
+def list_topic_directories(folder: Path) -> Iterator[str]:
+    """Yield the names of the topic directories under a root."""
+    for entry in _list_directory(folder):
+        if _is_directory(entry / "bronze" / "_delta_log"):
+            yield entry.name
+
+
+def _is_topic(folder: Path) -> bool:
+    """Return whether the first commit of the directory's bronze table marks it as a lakelog table."""
+    try:
+        return PREFIX in (folder / "bronze" / "_delta_log" / f"{0:020}.json").read_text(errors="replace")
+    except OSError:
+        return False
+
+
+def _list_directory(folder: Path) -> list[Path]:
+    """List a directory. Return an empty list if it cannot be read."""
+    try:
+        return list(folder.iterdir())
+    except OSError:
+        return []
+
+
+def _require_unlisted(settings: Settings, name: str) -> None:
+    """Raise the more specific `TopicNotFound` of `Lake.topic` if a topic has no log but is still registered.
+
+    That happens when the log was removed by hand or the topic's deletion was interrupted.
+    """
+    if explain_spark_required(settings):
+        return
+    lake = settings.open_native()
+    listed: list[str] = []
+    with contextlib.suppress(LakelogError):
+        listed = lake.topics()
+    if name in listed:
+        lake.topic(name)
+
+
+def explain_not_writable(folder: Path) -> str:
+    """Return why a directory (or its nearest existing parent) is not writable, or an empty string if it is."""
+    existing = next(path for path in (folder, *folder.parents) if path.exists())
+    try:
+        if os.access(existing, os.W_OK | os.X_OK):
+            # Permission is not enough: some file systems never allow new directories.
+            os.rmdir(tempfile.mkdtemp(prefix=".lakelog-", dir=existing))
+            return ""
+        reason = "Permission denied"
+    except OSError as error:
+        reason = error.strerror or str(error)
+    return f"cannot write to {existing} ({reason}). {NOT_WRITABLE}"
+
+
+def _check_catalog_persistence(root: str, settings: Settings) -> LakelogError | None:
+    """Return an error if the root is in an in-memory catalog, which forgets its tables at exit but leaves the files."""
+    catalog = root.split(".")[0] if "." in root else "spark_catalog"
+    if catalog == "spark_catalog":
+        if settings.spark.get("spark.sql.catalogImplementation") == "hive":
+            return None
+        setting = '"spark.sql.catalogImplementation" = "hive" (a Hive metastore, or a local one in ./metastore_db)'
+    else:
+        if f"spark.sql.catalog.{catalog}" in settings.spark:
+            return None
+        setting = f'"spark.sql.catalog.{catalog}" = "…" (the catalog\'s implementation class)'
+    return InvalidConfig(
+        f"{root} is a catalog schema, but Spark has no persistent catalog, so its tables would be lost when the command"
+        f" ends. For a directory, use ./{root}. For a catalog, add this to lakelog.toml under [session.config]:"
+        f" {setting}.",
+        root=root,
+    )
+
+
+def validate_engine(engine: str) -> None:
+    """Raise `InvalidRequest` if the engine is unknown."""
+    if engine not in ENGINES:
+        raise InvalidRequest(f"--engine {engine}: must be one of {', '.join(ENGINES)}.{did_you_mean(engine, ENGINES)}")
+
+
+def choose_engine(settings: Settings, engine: str) -> str:
+    """Resolve ``--engine`` to ``native`` or ``spark``.
+
+    ``auto`` chooses native only for a local directory, where both engines are sure to see the same data. On an object
+    store, delta-rs takes its credentials from the environment and Spark from its settings, and the two may differ.
+
+    Raises:
+        InvalidRequest: The engine or the root is invalid.
+        NotReady: ``native`` was requested but cannot read this root.
+    """
+    validate_engine(engine)
+    check_root(settings.lake_root())
+    if engine == "spark":
+        return engine
+    if engine == "auto" and "/" in settings.lake_root() and get_local_directory(settings) is None:
+        return "spark"
+    reason = explain_spark_required(settings)
+    if reason and engine == "native":
+        raise NotReady(f"{settings.lake_root()} cannot be read without Spark: {reason}. Use --engine spark.")
+    return "spark" if reason else "native"
+
+
+def explain_spark_required(settings: Settings) -> str:
+    """Return why the lake cannot be read without Spark, or an empty string if it can."""
+    root = settings.lake_root()
+    if "/" in root and get_local_directory(settings) is None and ":" not in root:
+        return "the path has no scheme, and Spark's default file system is not the local one"
+    return explain_unreadable(root)
+
+
+def require_spark_engine(engine: str, feature: str) -> str:
+    """Return the engine for a feature that requires Spark. Raises `NotReady` if ``native`` was requested."""
+    validate_engine(engine)
+    if engine == "native":
+        raise NotReady(f"Spark is required for {feature}. Use --engine spark.")
+    return "spark"

@@ -1,0 +1,140 @@
+"""Collect and print the status of topics."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from lakelog.cli.console import output
+from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, TopicNotFound
+from lakelog.job.placeholders import fill_topic_in_error
+from lakelog.model.text import format_count, format_size
+
+if TYPE_CHECKING:
+    from lakelog.api.lake import Lake
+    from lakelog.api.topic import Topic
+    from lakelog.model.results import CleaningStatus, TopicStatus
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class TopicFailure:
+    """A topic whose status could not be read, with the error."""
+
+    topic: str
+    error: LakelogError
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the JSON entry that takes the place of a `TopicStatus`."""
+        return {"topic": self.topic, **self.error.to_dict()}
+
+
+def read_each_topic(
+    lake: Lake, names: Sequence[str], read: Callable[[Topic], T], engine: str
+) -> list[T | TopicFailure]:
+    """Call a function on each topic and return the results, with an `TopicFailure` for each topic that fails.
+
+    Args:
+        lake: The lake.
+        names: The topics to read. Empty means all topics.
+        read: The function to call.
+        engine: The value of ``--engine``.
+
+    Raises:
+        TopicNotFound: A topic in ``names`` does not exist.
+        NotReady: The command must be retried with Spark (UNSUPPORTED_FEATURE).
+    """
+    results: list[T | TopicFailure] = []
+    for name in names or lake.topics():
+        try:
+            results.append(read(lake.topic(name)))
+        except LakelogError as error:
+            if (names and isinstance(error, TopicNotFound)) or (error.name == UNSUPPORTED_FEATURE and engine == "auto"):
+                raise
+            # Skip a topic that another process has deleted since it was listed.
+            if not isinstance(error, TopicNotFound) or name in lake.topics():
+                results.append(TopicFailure(name, fill_topic_in_error(error, name)))
+    return results
+
+
+def print_status(topics: Sequence[TopicStatus | TopicFailure]) -> None:
+    """Print one table row per topic, then the quality and cleaning details. Problems go to stderr."""
+    columns = [
+        "topic",
+        "records",
+        "keys",
+        "live",
+        "tombstones",
+        "log",
+        "unmerged",
+        "waiting",
+        "bronze",
+        "silver",
+        "rule",
+    ]
+    unknown = ["-"] * (len(columns) - 2)
+    output.print_table(
+        columns,
+        [
+            _build_status_row(topic)
+            if not isinstance(topic, TopicFailure)
+            else [topic.topic, *unknown, topic.error.name]
+            for topic in topics
+        ],
+    )
+    for topic in topics:
+        if isinstance(topic, TopicFailure):
+            output.print_error(topic.error.name, topic.error)
+            continue
+        if topic.last_verdict is not None:
+            verdict, good = topic.last_verdict, topic.good_version
+            version = "" if verdict["version"] is None else f" (version {verdict['version']})"
+            audit = "no audit has passed yet" if good is None else f"the last good version is {good}"
+            output.print_line(
+                f"{topic.topic}: last quality check: {verdict['outcome']} at stage {verdict['door']}{version}; {audit}."
+            )
+        if topic.cleaning is not None and (
+            topic.cleaning.dirty_ratio
+            or topic.cleaning.tombstones_due
+            or topic.cleaning.past_retention_bytes
+            or topic.cleaning.cleaned_age_ms is not None
+        ):
+            output.print_line(f"{topic.topic}: {describe_cleaning(topic.cleaning)}.")
+        if topic.intent is not None:
+            output.print_message(
+                f"{topic.topic}: the {topic.intent} operation is unfinished. The next write will complete it."
+            )
+
+
+def describe_cleaning(state: CleaningStatus) -> str:
+    """Describe the cleaner's pending work and its last run."""
+    parts = [f"log size {format_size(state.log_bytes)}", *([state.to_clean] if state.to_clean else [])]
+    parts += [f"{format_count(state.tombstones_due, 'tombstone')} due"] * bool(state.tombstones_due)
+    parts += [f"overdue for {output.format_duration(state.overdue_ms)}"] * bool(state.overdue_ms)
+    if state.cleaned_age_ms is not None:
+        before, after = state.bytes_before, state.bytes_after
+        size = "" if before is None or after is None else f": {format_size(before)} -> {format_size(after)}"
+        parts.append(f"last clean {output.format_duration(state.cleaned_age_ms)} ago{size}")
+    return ", ".join(parts)
+
+
+def _build_status_row(topic: TopicStatus) -> list[Any]:
+    ends = [f"[{part.log_start_offset}, {part.log_end_offset})" for part in topic.partitions]
+    if len(ends) > 1:
+        ends = [f"{part.partition}: {span}" for part, span in zip(topic.partitions, ends, strict=True)]
+    shown = ", ".join(ends[:4]) + (", …" if len(ends) > 4 else "")
+    return [
+        topic.topic,
+        topic.records,
+        topic.keys,
+        topic.live,
+        topic.tombstones,
+        shown,
+        topic.unmerged_records,
+        output.format_duration(topic.unmerged_age_ms),
+        f"v{topic.bronze_version}",
+        f"v{topic.silver_version}",
+        topic.rule,
+    ]

@@ -1,0 +1,244 @@
+"""Collect the status page's data: each topic's status, runs, snapshots, checks, consumer groups and table sizes."""
+
+from __future__ import annotations
+
+import datetime
+import json
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, TypeVar
+
+from lakelog.api.lake import Lake
+from lakelog.cli.html import growth
+from lakelog.cli.html.growth import Series
+from lakelog.errors import LakelogError, NotFound
+from lakelog.model.names import TableRef, quote_literal
+from lakelog.model.results import TopicStatus
+from lakelog.model.snapshot_id import FOREVER
+from lakelog.storage.reader import open_table, select_if_exists
+
+# The maximum number of runs, commits and verdicts read per topic.
+MAX_RUNS, MAX_COMMITS, MAX_VERDICTS = 200, 500, 30
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class SnapshotLifetime:
+    """A snapshot's lifetime. ``until`` is None for no expiry. Unless ``kept``, retention may remove it earlier."""
+
+    name: str
+    id: str
+    version: int
+    created: datetime.datetime
+    until: datetime.datetime | None
+    kept: bool
+    form: str
+    automatic: bool
+    note: str
+
+
+@dataclass(frozen=True)
+class ConsumerGroup:
+    """A consumer group: its lag in offsets, its last commit, and whether it still blocks truncation (``holds``)."""
+
+    group: str
+    behind: int
+    committed: datetime.datetime
+    holds: bool
+
+
+@dataclass
+class TopicView:
+    """The data shown for one topic.
+
+    Attributes:
+        error: Why ``status`` could not be read.
+        runs: Run reports, newest first.
+        verdicts: Quality check results, newest first.
+        growth: The size in bytes over time, by table.
+        unread: The sections that could not be read, with the reasons.
+    """
+
+    name: str
+    status: TopicStatus | None = None
+    error: LakelogError | None = None
+    runs: list[dict[str, Any]] = field(default_factory=list)
+    snapshots: list[SnapshotLifetime] = field(default_factory=list)
+    verdicts: list[dict[str, Any]] = field(default_factory=list)
+    readers: list[ConsumerGroup] = field(default_factory=list)
+    growth: dict[str, Series] = field(default_factory=dict)
+    unread: list[str] = field(default_factory=list)
+
+    @property
+    def oldest_first(self) -> list[dict[str, Any]]:
+        """The runs in chronological order."""
+        return self.runs[::-1]
+
+
+@dataclass(frozen=True)
+class Overview:
+    """The data of the page, as read at the time ``at``."""
+
+    root: str
+    at: datetime.datetime
+    topics: list[TopicView]
+
+
+def read_overview(lake: Lake, statuses: Mapping[str, TopicStatus | LakelogError]) -> Overview:
+    """Read the page's data, given each topic's status or the error that reading it raised.
+
+    Cost: per topic, four small queries on the lake's metadata tables and the history of two tables. No topic data is
+    read.
+    """
+    now = lake.clock()
+    return Overview(
+        lake.root,
+        growth.from_epoch_ms(now),
+        [_read_topic(lake, name, status, now) for name, status in statuses.items()],
+    )
+
+
+def _read_topic(lake: Lake, name: str, status: TopicStatus | LakelogError, now: int) -> TopicView:
+    view = TopicView(name)
+
+    def try_read(section: str, read: Callable[[], T], default: T) -> T:
+        try:
+            return read()
+        except LakelogError as error:
+            view.unread.append(f"{section}: {error}")
+            return default
+
+    view.runs = try_read("runs", lambda: _read_runs(lake, name), [])
+    try:
+        if isinstance(status, LakelogError):
+            raise status
+        topic = lake.topic(name)
+    except LakelogError as error:
+        view.error = error
+        return view
+    view.status, predicate = status, f"uuid = {quote_literal(topic.uuid)}"
+    retention = topic.config.number("snapshot.retention.ms")
+    view.snapshots = try_read("snapshots", lambda: _read_snapshots(lake, predicate, retention), [])
+    view.verdicts = try_read("verdicts", lambda: _read_verdicts(lake, predicate), [])
+    offsets_retention = topic.config.number("offsets.retention.ms")
+    view.readers = try_read(
+        "readers", lambda: _read_consumer_groups(lake, predicate, status, now, offsets_retention), []
+    )
+    for table in ("bronze", "silver"):
+        ref = TableRef.of(lake.root, name, table)
+        view.growth[table] = try_read(f"the history of {table}", partial(_read_sizes, lake, ref), [])
+    return view
+
+
+def _read_runs(lake: Lake, topic: str) -> list[dict[str, Any]]:
+    table, predicate = TableRef.of(lake.root, "_lakelog", "runs"), f"verb = 'run' AND topic = {quote_literal(topic)}"
+    reports = []
+    for row in _select(lake, table, "report", predicate, f"ORDER BY started_at DESC LIMIT {MAX_RUNS}"):
+        try:
+            report = json.loads(row["report"])
+            (
+                growth.get_start_time(report),
+                growth.get_end_time(report),
+                report["steps"],
+                report["outcome"],
+                float(report["seconds"]),
+            )
+        except (ValueError, KeyError, TypeError):
+            # Skip rows that are not lakelog run reports.
+            continue
+        reports.append(report)
+    return reports
+
+
+def _read_snapshots(lake: Lake, predicate: str, retention: int) -> list[SnapshotLifetime]:
+    times = "unix_millis(created_at) AS created, unix_millis(kept_until) AS until"
+    table = TableRef.of(lake.root, "_lakelog", "snapshots")
+    rows = _select(lake, table, f"name, id, version, form, automatic, note, {times}", predicate, "ORDER BY created, id")
+    named = {row["id"] for row in rows if row["name"] is not None}
+    snapshots = []
+    for row in rows:
+        if row["name"] is None and row["id"] in named:
+            continue
+        created, kept = int(row["created"]), row["until"] is not None
+        until = int(row["until"]) if kept else FOREVER if retention < 0 else created + retention
+        snapshots.append(
+            SnapshotLifetime(
+                row["name"] or row["id"],
+                row["id"],
+                row["version"],
+                growth.from_epoch_ms(created),
+                None if until >= FOREVER else growth.from_epoch_ms(until),
+                kept,
+                row["form"],
+                bool(row["automatic"]),
+                row["note"] or "",
+            )
+        )
+    return snapshots
+
+
+def _read_verdicts(lake: Lake, predicate: str) -> list[dict[str, Any]]:
+    table, ms = TableRef.of(lake.root, "_lakelog", "verdicts"), "unix_millis(`at`)"
+    newest = f"ORDER BY ms DESC LIMIT {MAX_VERDICTS}"
+    runs = _select(lake, table, f"run, door, outcome, version, {ms} AS ms", f"{predicate} AND rule IS NULL", newest)
+    if not runs:
+        return []
+    rule_predicate = f"{predicate} AND rule IS NOT NULL AND {ms} >= {min(int(row['ms']) for row in runs)}"
+    rules = _select(
+        lake, table, "run, outcome, severity, count(*) AS n", rule_predicate, "GROUP BY run, outcome, severity"
+    )
+    for row in runs:
+        groups = [group for group in rules if group["run"] == row["run"]]
+        row["passed"] = sum(group["n"] for group in groups if group["outcome"] == "passed")
+        row["critical"] = sum(
+            group["n"] for group in groups if group["outcome"] != "passed" and group["severity"] == "critical"
+        )
+        row["warnings"] = sum(
+            group["n"] for group in groups if group["outcome"] != "passed" and group["severity"] != "critical"
+        )
+    return runs
+
+
+def _read_consumer_groups(
+    lake: Lake, predicate: str, status: TopicStatus, now: int, retention_ms: int
+) -> list[ConsumerGroup]:
+    table = TableRef.of(lake.root, "_lakelog", "positions")
+    groups = []
+    for row in _select(
+        lake, table, "group_id, offsets, unix_millis(committed_at) AS ms", predicate, "ORDER BY group_id"
+    ):
+        offsets = json.loads(row["offsets"])
+        behind = sum(
+            max(partition.log_end_offset - offsets.get(str(partition.partition), 0), 0)
+            for partition in status.partitions
+        )
+        groups.append(
+            ConsumerGroup(
+                row["group_id"], behind, growth.from_epoch_ms(int(row["ms"])), now < int(row["ms"]) + retention_ms
+            )
+        )
+    return groups
+
+
+def _read_sizes(lake: Lake, table: TableRef) -> Series:
+    try:
+        opened = open_table(lake.spark if lake.has_session else None, table)
+        history = opened.history(MAX_COMMITS)
+    except NotFound:
+        return []
+    commits = [
+        growth.Commit(
+            row["version"],
+            round(1000 * row["timestamp"].timestamp()),
+            row["operation"],
+            dict(row["operationMetrics"] or {}),
+        )
+        for row in history
+    ]
+    return growth.build_size_series(commits, opened.size())
+
+
+def _select(lake: Lake, table: TableRef, columns: str, predicate: str, suffix: str) -> list[dict[str, Any]]:
+    query = f"SELECT {columns} FROM t WHERE {predicate} {suffix}"  # noqa: S608 - topic names and ids are validated
+    return select_if_exists(lake.spark if lake.has_session else None, table, query)

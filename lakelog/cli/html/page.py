@@ -1,0 +1,135 @@
+"""Render the status page: one self-contained HTML file, without scripts or network requests."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import jinja2
+
+from lakelog.cli.console import output, status
+from lakelog.cli.html import charts, growth
+from lakelog.cli.html.overview import Overview, TopicView
+from lakelog.errors import InvalidRequest
+from lakelog.job import report_files
+from lakelog.model.text import format_count, format_size
+
+# The limits for the rows of a table and for the bars of the runs chart.
+MAX_ROWS, MAX_BARS = 20, 40
+
+
+@dataclass(frozen=True)
+class Chart:
+    """An inline SVG chart with its title and caption."""
+
+    title: str
+    caption: str
+    svg: str
+
+
+def write(path: str, overview: Overview) -> None:
+    """Write the page to a local file atomically. Raises `InvalidRequest` if the file cannot be written."""
+    try:
+        report_files.write(path, render(overview))
+    except OSError as error:
+        raise InvalidRequest(f"{path} cannot be written: {error.strerror or error}.") from error
+
+
+def render(overview: Overview) -> str:
+    """Render a summary of all topics, followed by the charts and tables of each."""
+    template = _create_environment().get_template("status.html")
+    title = Path(overview.root).name if "/" in overview.root else overview.root
+    return template.render(title=title, root=overview.root, now=overview.at, topics=overview.topics)
+
+
+def _create_environment() -> jinja2.Environment:
+    environment = jinja2.Environment(
+        loader=jinja2.PackageLoader(__name__.rpartition(".")[0]),
+        autoescape=True,
+        undefined=jinja2.StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        keep_trailing_newline=True,
+    )
+    environment.globals.update(max_rows=MAX_ROWS, draw_charts=_draw_charts, draw_snapshots=_draw_snapshots)
+    environment.filters.update(
+        integer="{:,}".format,
+        percent=charts.format_percent,
+        size=format_size,
+        seconds=lambda seconds: f"{float(seconds):.1f} s",
+        duration=output.format_duration,
+        age=lambda then, now: output.format_duration((now - then) // datetime.timedelta(milliseconds=1)),
+        time="{:%Y-%m-%d %H:%M:%S}".format,
+        from_epoch_ms=growth.from_epoch_ms,
+        start_time=growth.get_start_time,
+        end_time=growth.get_end_time,
+        cleaning_summary=status.describe_cleaning,
+    )
+    return environment
+
+
+def _draw_charts(topic: TopicView) -> list[Chart]:
+    """Draw each chart that the topic has data for."""
+    runs = topic.oldest_first
+    tables = {table: points for table, points in topic.growth.items() if points}
+    integer, size, percent = charts.format_integer, charts.format_bytes, charts.format_percent
+    definitions = [
+        (
+            "Merge lag",
+            "unmerged offsets before and after each run",
+            {"lag": growth.build_lag_series(runs)},
+            integer,
+            None,
+        ),
+        (
+            "Log end",
+            "sum of the log end offsets after each run",
+            {"log end": growth.build_log_end_series(runs)},
+            integer,
+            None,
+        ),
+        ("Table size", "data files after each commit", tables, size, None),
+        (
+            "Log size",
+            "keys, values and headers after each run",
+            {"log": growth.build_log_size_series(runs)},
+            size,
+            None,
+        ),
+        (
+            "Dirty ratio",
+            "of the dirtiest partition before cleaning",
+            {"dirty": growth.build_dirty_ratio_series(runs)},
+            percent,
+            1.0,
+        ),
+    ]
+    drawn = []
+    for title, caption, series, formatter, y_max in definitions:
+        if any(series.values()):
+            svg = charts.draw_lines(
+                series, alt_text=f"{topic.name}, {title}: {caption}", formatter=formatter, y_max=y_max
+            )
+            drawn.append(Chart(title, caption, svg))
+    recent = [
+        (growth.get_start_time(run), _get_step_seconds(run), run["outcome"] == "done") for run in runs[-MAX_BARS:]
+    ]
+    if recent:
+        caption = f"seconds per step, last {format_count(len(recent), 'run')}"
+        drawn.append(Chart("Runs", caption, charts.draw_bars(recent, alt_text=f"{topic.name}, runs: {caption}")))
+    return drawn
+
+
+def _get_step_seconds(run: Mapping[str, Any]) -> dict[str, float]:
+    steps = {str(step["step"]): float(step["seconds"]) for step in run["steps"]}
+    return {**steps, charts.OVERHEAD: max(float(run["seconds"]) - sum(steps.values()), 0.0)}
+
+
+def _draw_snapshots(topic: TopicView, now: datetime.datetime) -> Chart:
+    newest = topic.snapshots[-MAX_ROWS:]
+    rows = [(snapshot.name, snapshot.created, snapshot.until, snapshot.kept) for snapshot in newest]
+    svg = charts.draw_lifetimes(rows, now, alt_text=f"{topic.name}: timeline of snapshot lifetimes")
+    return Chart("", "solid: kept by name; hatched: kept by retention; arrow: continues beyond the chart", svg)

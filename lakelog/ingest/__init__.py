@@ -1,0 +1,1 @@
+"""Conversion of files, DataFrames, Python records and messages into a validated, staged batch."""

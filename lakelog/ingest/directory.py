@@ -1,0 +1,208 @@
+"""List the files of a source directory and fingerprint their contents."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import hashlib
+import logging
+import os
+import stat
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from lakelog.errors import InvalidRequest, NotFound, NotReady
+from lakelog.ingest.identity import BLOCK_BYTES
+from lakelog.model.names import get_scheme, to_local_path
+from lakelog.storage.filesystem import open_filesystem
+from lakelog.storage.object_store import S3_SCHEMES
+
+if TYPE_CHECKING:
+    from pyarrow import fs
+
+# The longest first line that is kept, in bytes.
+MAX_HEADER_BYTES = 1 << 16
+# Object stores where a directory exists only while it contains files.
+FLAT_SCHEMES = (*S3_SCHEMES, "gs")
+# The subdirectory that identifies a Delta table.
+DELTA_LOG = "_delta_log"
+
+
+@dataclass(frozen=True)
+class File:
+    """A file's name relative to the directory, its Spark path, its size in bytes and its mtime in nanoseconds."""
+
+    name: str
+    path: str
+    size: int
+    modified: int
+
+
+@dataclass(frozen=True)
+class Fingerprint:
+    """A file's SHA-256 digest, and its first line if that is complete within the size limit."""
+
+    digest: str
+    head: bytes | None
+
+
+def list_files(directory: str, *, recursive: bool) -> list[File]:
+    """List a directory's files in name order.
+
+    Symbolic links to files are included. Links to directories are not followed, so no file is listed twice. On S3
+    and Google Cloud Storage, a prefix without files is an empty directory.
+
+    Raises:
+        NotFound: The directory or bucket does not exist.
+        InvalidRequest: The file system cannot be opened, the directory is a Delta table, or a name is not UTF-8.
+        NotReady: A directory or a file's size cannot be read.
+    """
+    path = to_local_path(directory)
+    try:
+        files = (
+            _list_remote_files(directory, recursive) if path is None else _list_local_files(directory, path, recursive)
+        )
+    except OSError as error:
+        location = directory if error.filename in (None, path) else os.fsdecode(error.filename)
+        printable = location if _is_text(location) else ascii(location)
+        raise NotReady(f"{printable} cannot be read: {error.strerror or error}. Nothing was written.") from error
+    return sorted(files, key=lambda file: file.name)
+
+
+def _list_remote_files(directory: str, recursive: bool) -> list[File]:
+    """List the files of a directory in an object store."""
+    from pyarrow import fs
+
+    system, path = open_filesystem(directory)
+    path = path.rstrip("/")
+    file_type = system.get_file_info(path or "/").type
+    if file_type == fs.FileType.NotFound and get_scheme(directory) in FLAT_SCHEMES and _has_bucket(system, path):
+        return []
+    if file_type != fs.FileType.Directory:
+        raise _build_missing_error(directory)
+    entries = system.get_file_info(fs.FileSelector(path or "/", recursive=recursive))
+    if any(entry.base_name == DELTA_LOG for entry in entries):
+        raise _build_delta_table_error(directory)
+    names = {entry.path[len(path) :].lstrip("/"): entry for entry in entries if entry.type == fs.FileType.File}
+    return [
+        File(name, _join_path(directory, name), int(entry.size), int(entry.mtime_ns or 0))
+        for name, entry in names.items()
+    ]
+
+
+def _has_bucket(system: fs.FileSystem, path: str) -> bool:
+    """Return whether a path is inside an existing bucket. A bucket that cannot be checked is assumed to exist."""
+    from pyarrow import fs
+
+    bucket, _, below = path.partition("/")
+    try:
+        return bool(below) and system.get_file_info(bucket).type != fs.FileType.NotFound
+    except OSError:
+        return True
+
+
+def _list_local_files(directory: str, path: str, recursive: bool) -> list[File]:
+    """List the files of a local directory."""
+    try:
+        is_directory = stat.S_ISDIR(os.stat(path).st_mode)
+    except ValueError:
+        is_directory = False
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG):
+            raise
+        is_directory = False
+    if not is_directory:
+        raise _build_missing_error(directory)
+    files = []
+    for folder, folders, names in os.walk(path, onerror=_raise, followlinks=False):
+        if DELTA_LOG in folders:
+            raise _build_delta_table_error(directory)
+        linked = [name for name in folders if recursive and os.path.islink(os.path.join(folder, name))]
+        if linked:
+            logging.getLogger("lakelog").warning(
+                "%s: links to folders are not followed: %s", folder, ", ".join(sorted(linked))
+            )
+        for file in names:
+            full_path = os.path.join(folder, file)
+            name = os.path.relpath(full_path, path)
+            if not _is_text(name):
+                raise InvalidRequest(
+                    f"{full_path!r}: the file name is not valid UTF-8. Nothing was written. Rename the file."
+                )
+            # Skip broken and circular links, files removed since the listing, pipes and sockets.
+            with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+                status = _stat(full_path)
+                if status is not None and stat.S_ISREG(status.st_mode):
+                    files.append(File(name, _join_path(directory, name), status.st_size, status.st_mtime_ns))
+        if not recursive:
+            break
+    return files
+
+
+def _stat(path: str) -> os.stat_result | None:
+    try:
+        return os.stat(path)
+    except OSError as error:
+        if error.errno == errno.ELOOP:
+            return None
+        raise
+
+
+def _raise(error: OSError) -> None:
+    raise error
+
+
+def _is_text(name: str) -> bool:
+    try:
+        name.encode()
+    except UnicodeEncodeError:
+        return False
+    return True
+
+
+def _join_path(directory: str, name: str) -> str:
+    return f"{directory.rstrip('/')}/{name}"
+
+
+def _build_missing_error(directory: str) -> NotFound:
+    return NotFound(f"{directory}: there is no such directory. Nothing was written.")
+
+
+def _build_delta_table_error(directory: str) -> InvalidRequest:
+    return InvalidRequest(
+        f"{directory} is a Delta table and cannot be read as plain files. Nothing was written."
+        " Configure it as a table source."
+    )
+
+
+def fingerprint_file(file: File) -> Fingerprint:
+    """Fingerprint a file in one streaming read.
+
+    Raises:
+        NotFound: The file no longer exists.
+        NotReady: The file cannot be read.
+    """
+    system, path = open_filesystem(file.path)
+    digest, head = hashlib.sha256(), b""
+    try:
+        with system.open_input_stream(path, compression=None) as stream:
+            while block := stream.read(BLOCK_BYTES):
+                head = head or block[:MAX_HEADER_BYTES]
+                digest.update(block)
+    except FileNotFoundError as error:
+        raise NotFound(
+            f"{file.path} was removed after the directory was listed. The file was not appended. Run again."
+        ) from error
+    except OSError as error:
+        raise NotReady(f"{file.path} cannot be read: {error}. The file was not appended.") from error
+    line, end, _ = head.partition(b"\n")
+    return Fingerprint(digest.hexdigest(), line if end else None)
+
+
+def is_unchanged(file: File) -> bool:
+    """Return whether a file's size and modification time are unchanged since it was listed."""
+    from pyarrow import fs
+
+    system, path = open_filesystem(file.path)
+    info = system.get_file_info(path)
+    return info.type == fs.FileType.File and (int(info.size), int(info.mtime_ns or 0)) == (file.size, file.modified)

@@ -1,0 +1,1 @@
+"""Readers for each input format. Values are converted without rounding, truncating or guessing."""

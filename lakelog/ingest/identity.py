@@ -1,0 +1,174 @@
+"""Identify input files by name and content, never by time, to derive the idempotency token of a rerunnable job."""
+
+from __future__ import annotations
+
+import glob
+import hashlib
+import os
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from lakelog.errors import NotFound, Refused
+from lakelog.model.names import to_local_path
+from lakelog.storage.filesystem import open_filesystem
+
+BLOCK_BYTES = 1 << 20
+# Hadoop glob syntax that Python's glob lacks. Such patterns are left to Spark.
+HADOOP_GLOB = re.compile(r"[{}\\]|\[\^")
+
+
+def expand_glob(path: str) -> list[str]:
+    """Expand a local glob pattern to sorted paths, excluding hidden files.
+
+    An existing path, a pattern without matches and a remote URI are returned unchanged.
+    """
+    local = to_local_path(path)
+    if local is None or os.path.exists(local) or HADOOP_GLOB.search(local):
+        return [path]
+    matches = sorted(match for match in glob.glob(local) if not is_hidden(os.path.basename(match)))
+    return [f"{path.removesuffix(local)}{match}" for match in matches] or [path]
+
+
+def is_hidden(name: str) -> bool:
+    """Return whether Spark skips this name: ``.x``, ``_x`` (but not a partition, ``_day=1``) or ``x._COPYING_``."""
+    return name.startswith(".") or (name.startswith("_") and "=" not in name) or name.endswith("._COPYING_")
+
+
+@dataclass(frozen=True)
+class InputIdentity:
+    """The identity of a set of input files.
+
+    Attributes:
+        text: Equal for files with the same names and content in read order, which is by path, not argument order.
+        paths: The paths as given.
+        seen: The location, size and modification time of each visible file when the identity was computed.
+        earlier: The identity in argument order, as older lakelog versions computed it, if that differs from ``text``.
+    """
+
+    text: str
+    paths: tuple[str, ...] = field(default=(), compare=False)
+    seen: tuple[tuple[str, int, int], ...] = field(default=(), compare=False)
+    earlier: str | None = field(default=None, compare=False)
+
+    def require_unchanged(self) -> None:
+        """Check that the files are unchanged. Call this after reading them and before writing.
+
+        Raises:
+            Refused: A file was changed, added or removed since the identity was computed (SOURCE_CHANGED).
+
+        Cost: one stat per file.
+        """
+        try:
+            current = {
+                (file.place, file.size, file.modified)
+                for files in _list_files(self.paths)
+                for file in files
+                if not file.hidden
+            }
+        except NotFound:
+            current = set()
+        changed = sorted(location for location, _, _ in current.symmetric_difference(self.seen))
+        if changed:
+            raise Refused(
+                f"{changed[0]} changed while it was being read. Nothing was written. Retry when the file is complete.",
+                name="SOURCE_CHANGED",
+                file=changed[0],
+            )
+
+
+@dataclass(frozen=True)
+class _File:
+    """An input file: its full location (``place``), its path within ``system``, and its mtime in nanoseconds."""
+
+    place: str
+    system: Any
+    path: str
+    name: str
+    size: int
+    modified: int
+    hidden: bool
+
+    def line(self) -> bytes:
+        """Return the name, size and content digest as one line. Cost: the file is read once."""
+        content = hashlib.sha256()
+        with self.system.open_input_stream(self.path, compression=None) as stream:
+            while block := stream.read(BLOCK_BYTES):
+                content.update(block)
+        return f"{self.name}\t{self.size}\t{content.hexdigest()}\n".encode()
+
+
+def identify_files(paths: Sequence[str]) -> InputIdentity:
+    """Compute an identity from the names, sizes and SHA-256 digests of files. Directories are expanded.
+
+    Raises:
+        NotFound: A path does not exist.
+
+    Cost: every file is read once.
+    """
+    all_files = [file for files in _list_files(paths) for file in files]
+    in_argument_order = [file.line() for file in all_files]
+    in_read_order = [
+        line for _, line in sorted(zip(all_files, in_argument_order, strict=True), key=lambda pair: pair[0].place)
+    ]
+    text, earlier = (
+        _format_identity(order, lines)
+        for order, lines in ((sorted(paths, key=_normalize_path), in_read_order), (paths, in_argument_order))
+    )
+    seen = tuple((file.place, file.size, file.modified) for file in all_files if not file.hidden)
+    return InputIdentity(text, tuple(paths), seen, None if earlier == text else earlier)
+
+
+def _format_identity(paths: Sequence[str], lines: Sequence[bytes]) -> str:
+    first = paths[0].rstrip("/").rsplit("/", 1)[-1] if paths else ""
+    return f"{first[:200]}:{len(paths)}:{hashlib.sha256(b''.join(lines)).hexdigest()}"
+
+
+def _normalize_path(location: str) -> str:
+    """Normalize a path for sorting."""
+    local = to_local_path(location)
+    return location.rstrip("/") if local is None else os.path.abspath(local)
+
+
+def _list_files(paths: Sequence[str]) -> list[list[_File]]:
+    """List the files under each path, sorted. Raises `NotFound` if a path does not exist."""
+    from pyarrow import fs
+
+    listed = []
+    for location in paths:
+        system, path = open_filesystem(location)
+        info = system.get_file_info(path)
+        entries = [info]
+        if info.type == fs.FileType.Directory:
+            entries = system.get_file_info(fs.FileSelector(path, recursive=True))
+        if info.type == fs.FileType.NotFound:
+            raise NotFound(
+                f"{location}: there is no such file. Patterns are expanded only on the local disk; on other file"
+                " systems, list the files."
+            )
+        files = sorted(
+            (entry for entry in entries if entry.type == fs.FileType.File), key=lambda entry: str(entry.path)
+        )
+        base, prefix_length = _normalize_path(location), len(path.rstrip("/"))
+        relative_paths = [(entry, str(entry.path)[prefix_length:]) for entry in files]
+        listed.append(
+            [
+                _File(
+                    base + relative,
+                    system,
+                    entry.path,
+                    entry.base_name,
+                    int(entry.size),
+                    int(entry.mtime_ns or 0),
+                    _is_hidden_path(relative),
+                )
+                for entry, relative in relative_paths
+            ]
+        )
+    return listed
+
+
+def _is_hidden_path(relative: str) -> bool:
+    """Return whether Spark skips a file, given its path relative to the directory being read."""
+    return any(is_hidden(name) for name in relative.split("/"))

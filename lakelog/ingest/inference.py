@@ -1,0 +1,350 @@
+"""Infer a topic's types from sample files or a DataFrame.
+
+DataFrames and Parquet files have a schema. CSV and NDJSON are read in full, and each column gets the narrowest of
+BIGINT, DECIMAL, DOUBLE, BOOLEAN, DATE and TIMESTAMP that preserves all its values (``007`` is a STRING; Python's
+``True`` is a BOOLEAN). All other columns, including empty ones, are STRING.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, cast
+
+from lakelog.errors import InvalidRequest
+from lakelog.ingest.formats import arrow, csv, parquet
+from lakelog.ingest.formats.csv import CsvOptions
+from lakelog.ingest.formats.decoding import Decoding
+from lakelog.ingest.formats.ndjson import NESTING_HINT
+from lakelog.ingest.kafka import DerivedTopic, derive_topic
+from lakelog.ingest.sources import FileOptions, detect_format, escape_path, list_paths
+from lakelog.model.config import did_you_mean
+from lakelog.model.names import quote_identifier, strip_file_scheme
+from lakelog.model.records import FLAT_FIELDS, KAFKA_FIELDS, LTZ, RECORD_FIELDS
+from lakelog.model.text import choose_hint
+from lakelog.storage import frames, tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import Column, DataFrame, SparkSession
+    from pyspark.sql.types import DataType, StructType
+
+# Patterns of numbers and times. Numbers follow JSON, so text with leading zeros or a plus sign stays a string.
+INTEGER_PATTERN, DECIMAL_PATTERN = r"^-?(0|[1-9]\d*)$", r"^-?(0|[1-9]\d*)(\.\d+)?$"
+FLOAT_PATTERN = r"^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$"
+DATE_PATTERN = r"^\d{4}-\d{2}-\d{2}$"
+TIMESTAMP_PATTERN = r"^\d{4}-\d{2}-\d{2}[T ]\d{2}:\d{2}(:\d{2}(\.\d{1,6})?)?(Z|[-+]\d{2}:?\d{2})?$"
+
+
+def types_like(
+    spark: SparkSession,
+    source: Any,
+    key_columns: Sequence[str] = (),
+    *,
+    format: str | None = None,
+    delimiter: str = ",",
+    encoding: str = "utf-8",
+) -> dict[str, str]:
+    """Infer the key and value types of a topic for a source. Nothing is created.
+
+    CSV and NDJSON are read in full, in one or two Spark jobs. For DataFrames and Parquet, only the schema is read.
+
+    Args:
+        spark: The Spark session.
+        source: A Spark, pandas or polars DataFrame, an Arrow table, or one or more paths (NDJSON, CSV, Parquet).
+        key_columns: The columns of the key; all others form the value. Omit it if the source has a ``key`` column.
+        format: ``ndjson``, ``csv`` or ``parquet``. By default, the file extension decides.
+        delimiter: The CSV delimiter.
+        encoding: The CSV encoding, by its Python name.
+
+    Returns:
+        The ``key`` and ``value`` arguments for `Lake.create_topic`.
+
+    Raises:
+        InvalidRequest: The source is unsupported, empty or unreadable, or lacks a key column.
+    """
+    key_columns = [key_columns] if isinstance(key_columns, str) else list(key_columns)
+    schema = _infer_schema(spark, source, FileOptions(format, CsvOptions(delimiter, encoding)))
+    instant_type = _get_instant_type(spark)
+    if "key" in schema.names:
+        if key_columns:
+            raise InvalidRequest(
+                f"The source already has a column named key. Leave out {choose_hint('key_columns', '--key-columns')}."
+            )
+        _require_known(schema.names, (*RECORD_FIELDS, *KAFKA_FIELDS))
+        value = _format_type(schema["value"].dataType, instant_type) if "value" in schema.names else "BINARY"
+        return {"key": _format_type(schema["key"].dataType, instant_type), "value": value}
+    if not key_columns:
+        raise InvalidRequest(
+            f"Name the key columns ({choose_hint('key_columns=[…]', '--key-columns a,b')})."
+            f" Columns: {', '.join(schema.names)}."
+        )
+    missing = [name for name in key_columns if name not in schema.names]
+    if missing:
+        hint = did_you_mean(missing[0], schema.names)
+        raise InvalidRequest(
+            f"The source has no column {missing[0]}.{hint} Columns: {', '.join(schema.names)}.", column=missing[0]
+        )
+    fields = [field for field in schema.fields if field.name not in (*key_columns, *FLAT_FIELDS)]
+    if not fields:
+        raise InvalidRequest("All columns are key columns. A topic needs at least one value column.")
+    return {
+        "key": _format_fields([schema[name] for name in key_columns], instant_type),
+        "value": _format_fields(fields, instant_type),
+    }
+
+
+def infer_topic(
+    spark: SparkSession, source: Any, key_columns: Sequence[str], decode: str | Mapping[str, Any] | None, **options: Any
+) -> DerivedTopic:
+    """Infer a topic's types as `types_like` does, or with ``decode`` its types and ordering from files of messages."""
+    if not decode:
+        return DerivedTopic(config={}, warnings=(), **types_like(spark, source, key_columns, **options))
+    paths = list_paths(source)
+    if not paths:
+        raise InvalidRequest(f"With decode, like must be a file of messages, got {type(source).__name__}.")
+    detect_format(paths, options.get("format"), messages=True)
+    names = [key_columns] if isinstance(key_columns, str) else key_columns
+    with tables.translate_errors(", ".join(paths[:3])), tables.translate_input_errors():
+        lines = spark.read.text([escape_path(path) for path in paths]).selectExpr("binary(value)").toLocalIterator()
+        return derive_topic((bytes(line[0]) for line in lines), Decoding.of(decode, "decode"), names)
+
+
+def combine_settings(derived: DerivedTopic, settings: Mapping[str, str]) -> dict[str, str]:
+    """Add the derived ordering to the user's settings, unless they choose another strategy."""
+    strategy = derived.config.get("compaction.strategy")
+    return {**(derived.config if settings.get("compaction.strategy", strategy) == strategy else {}), **settings}
+
+
+def _require_known(names: Sequence[str], known: Sequence[str]) -> None:
+    for name in names:
+        if name not in known:
+            raise InvalidRequest(
+                f"Unknown column {name} beside key.{did_you_mean(name, known)} Known here: {', '.join(known)}.",
+                column=name,
+            )
+
+
+def _get_instant_type(spark: SparkSession) -> str:
+    """Return the SQL name of an instant in this session; ``spark.sql.timestampType`` can redefine TIMESTAMP."""
+    data_type = frames.parse_type(spark, "TIMESTAMP", what="value")
+    return "TIMESTAMP" if data_type.simpleString() == "timestamp" else LTZ.upper()
+
+
+def _format_fields(fields: Sequence[Any], instant_type: str) -> str:
+    return ", ".join(f"{_format_name(field.name)} {_format_type(field.dataType, instant_type)}" for field in fields)
+
+
+def _format_name(name: str) -> str:
+    return name if re.fullmatch(r"[a-z_][a-z0-9_]*", name) else quote_identifier(name)
+
+
+def _format_type(data_type: DataType, instant_type: str) -> str:
+    """Format a type as a user would declare it. VOID becomes STRING, and all timestamps become instants."""
+    from pyspark.sql.types import ArrayType, MapType, NullType, StructType, TimestampNTZType, TimestampType
+
+    if isinstance(data_type, StructType):
+        fields = (
+            f"{_format_name(field.name)}: {_format_type(field.dataType, instant_type)}" for field in data_type.fields
+        )
+        return f"STRUCT<{', '.join(fields)}>"
+    if isinstance(data_type, ArrayType):
+        return f"ARRAY<{_format_type(data_type.elementType, instant_type)}>"
+    if isinstance(data_type, MapType):
+        return (
+            f"MAP<{_format_type(data_type.keyType, instant_type)}, {_format_type(data_type.valueType, instant_type)}>"
+        )
+    if isinstance(data_type, (TimestampType, TimestampNTZType)):
+        return instant_type
+    return "STRING" if isinstance(data_type, NullType) else data_type.simpleString().upper()
+
+
+def _infer_schema(spark: SparkSession, source: Any, options: FileOptions) -> StructType:
+    if paths := list_paths(source):
+        return _infer_file_schema(spark, paths, options)
+    if hasattr(source, "sparkSession"):
+        return _get_input_schema(source)
+    if arrow.is_arrow(source):
+        return _get_input_schema(arrow.to_spark_frame(spark, source))
+    raise InvalidRequest(f"like takes a file or a frame (Spark, pandas, polars, Arrow), not {type(source).__name__}.")
+
+
+def _get_input_schema(frame: DataFrame) -> StructType:
+    from pyspark.sql.types import StructType
+
+    return StructType([field for field in frame.schema.fields if field.name not in (arrow.SRC, arrow.PROBLEM)])
+
+
+def _infer_file_schema(spark: SparkSession, paths: Sequence[str], options: FileOptions) -> StructType:
+    from pyspark.errors import AnalysisException
+
+    form, exact = detect_format(paths, options.form), [escape_path(path) for path in paths]
+    with tables.translate_errors(", ".join(paths[:3])), tables.translate_input_errors(), frames.activate_session(spark):
+        if form == "parquet":
+            try:
+                return spark.read.parquet(*exact).schema
+            except AnalysisException as error:
+                translated = parquet.translate_schema_error(error, exact)
+                if translated is not None:
+                    raise translated from error
+                if "PARQUET_TYPE_ILLEGAL" not in str(error):
+                    raise
+                return _get_input_schema(arrow.read_parquet(spark, exact))
+        return _infer_csv_schema(spark, exact, options) if form == "csv" else _infer_ndjson_schema(spark, exact)
+
+
+def _infer_csv_schema(spark: SparkSession, paths: Sequence[str], options: FileOptions) -> StructType:
+    from pyspark.sql import functions as F
+
+    frame, names = csv.read_csv(spark, paths, options.csv)
+    texts = {name: F.when(F.col(f"c{index}") != "", F.col(f"c{index}")) for index, name in enumerate(names)}
+    problem = F.min(
+        F.when(
+            F.col("problem").isNotNull(),
+            F.concat("src", F.lit(", line "), F.col("line").cast("string"), F.lit(": "), "problem"),
+        )
+    )
+    summary = frame.agg(problem.alias("problem"), *_build_type_counts(texts.values())).collect()[0]
+    if summary["problem"] is not None:
+        raise InvalidRequest(f"{strip_file_scheme(summary['problem'])}.")
+    return _build_text_schema(names, summary)
+
+
+def infer_text_types(rows: DataFrame, texts: Mapping[str, Column]) -> StructType:
+    """Infer the types of string columns in one Spark job. A column of only NULLs is VOID."""
+    summary = rows.agg(*_build_type_counts(texts.values())).collect()[0]
+    with frames.activate_session(rows.sparkSession):
+        return _build_text_schema(list(texts), summary)
+
+
+def _build_text_schema(names: Sequence[str], summary: Any) -> StructType:
+    from pyspark.sql.types import StructType
+
+    fields = [
+        f"{quote_identifier(name)} {_choose_narrowest_type(summary, index).replace('timestamp', LTZ)}"
+        for index, name in enumerate(names)
+    ]
+    return cast(StructType, StructType.fromDDL(", ".join(fields)))
+
+
+def _build_type_counts(texts: Any) -> Iterator[Column]:
+    """Yield, for each string column, the aggregate counts from which `_choose_narrowest_type` picks a type."""
+    from pyspark.sql import functions as F
+
+    for index, text in enumerate(texts):
+        point = F.instr(text, ".")
+        fraction = F.when(point > 0, F.length(text) - point).otherwise(0)
+        digits = F.length(F.regexp_replace(F.split_part(text, F.lit("."), F.lit(1)), "-", ""))
+        yield F.struct(
+            F.count(text).alias("texts"),
+            F.count(F.when(text.rlike(INTEGER_PATTERN), text.try_cast("bigint"))).alias("bigint"),
+            F.count(F.when(text.rlike(DECIMAL_PATTERN), 1)).alias("decimal"),
+            F.max(digits).alias("digits"),
+            F.max(fraction).alias("scale"),
+            F.count(F.when(text.rlike(FLOAT_PATTERN), text.try_cast("double"))).alias("double"),
+            F.count(F.when(text.isin("true", "false", "True", "False"), 1)).alias("boolean"),
+            F.count(F.when(text.rlike(DATE_PATTERN), text.try_cast("date"))).alias("date"),
+            F.count(F.when(text.rlike(TIMESTAMP_PATTERN), text.try_cast("timestamp"))).alias("timestamp"),
+        ).alias(f"f{index}")
+
+
+def _choose_narrowest_type(summary: Any, index: int) -> str:
+    """Return the narrowest type that holds every value of a column."""
+    counts = summary[f"f{index}"]
+    for type_name in ("bigint", "decimal", "double", "boolean", "date", "timestamp"):
+        if counts["texts"] and counts[type_name] == counts["texts"]:
+            if type_name != "decimal":
+                return type_name
+            if counts["digits"] + counts["scale"] <= 38:
+                return f"decimal({counts['digits'] + counts['scale']},{counts['scale']})"
+    return "string" if counts["texts"] else "void"
+
+
+def _infer_ndjson_schema(spark: SparkSession, paths: Sequence[str]) -> StructType:
+    """Infer the schema of NDJSON records, detecting dates and times. Fields are ordered as in the first lines."""
+    from pyspark.sql import functions as F
+    from pyspark.sql.types import StringType, StructType
+
+    text = spark.read.text(list(paths)).filter(F.trim("value") != "")
+    lines = text.select(
+        F.try_parse_json("value").alias("json"), F.col("value").alias("text"), F.col("_metadata.file_path").alias("src")
+    )
+    broken = F.min(F.when(F.col("json").isNull(), F.concat("src", F.lit(": "), F.substring("text", 1, 60))))
+    summary = lines.agg(broken.alias("broken"), F.schema_of_variant_agg("json").alias("seen")).collect()[0]
+    if summary["broken"] is not None:
+        raise InvalidRequest(f"{strip_file_scheme(summary['broken'])} is not a line of JSON.")
+    if not str(summary["seen"]).startswith("OBJECT<"):
+        raise InvalidRequest(
+            f"{strip_file_scheme(paths[0])}: NDJSON needs one JSON object per line, got {summary['seen']}."
+        )
+    seen = str(summary["seen"]).replace("OBJECT<", "STRUCT<")
+    schema = cast(StructType, cast(StructType, StructType.fromDDL(f"x {seen}"))["x"].dataType)
+    if "key" not in schema.names:
+        raise InvalidRequest(
+            f"{strip_file_scheme(paths[0])}: an NDJSON record needs a field named key. {NESTING_HINT} Fields: {', '.join(schema.names)}."
+        )
+    schema = StructType([field for field in schema.fields if field.name in ("key", "value")])
+    schema = _order_fields(schema, [json.loads(row["text"]) for row in lines.limit(100).collect()])
+    leaves = [path for path, leaf_type in _iter_leaves(schema, ()) if isinstance(leaf_type, StringType)]
+    typed: dict[tuple[str, ...], Any] = {}
+    if leaves:
+        texts = [
+            F.try_variant_get("json", "$" + "".join(f"[{json.dumps(name)}]" for name in path), "string")
+            for path in leaves
+        ]
+        facts = lines.agg(*_build_type_counts(texts)).collect()[0]
+        typed = {
+            path: leaf_type
+            for index, path in enumerate(leaves)
+            if (leaf_type := _choose_narrowest_type(facts, index)) in ("date", "timestamp")
+        }
+    return _refine_types(schema, (), typed)
+
+
+def _iter_leaves(schema: StructType, above: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], DataType]]:
+    """Yield the path and type of each field that is not a struct."""
+    from pyspark.sql.types import StructType
+
+    for field in schema.fields:
+        path = (*above, field.name)
+        if isinstance(field.dataType, StructType):
+            yield from _iter_leaves(field.dataType, path)
+        else:
+            yield path, field.dataType
+
+
+def _order_fields(schema: StructType, examples: Sequence[Any]) -> StructType:
+    """Order a schema's fields by their first appearance in the examples."""
+    from pyspark.sql.types import StructField, StructType
+
+    objects = [example for example in examples if isinstance(example, Mapping)]
+    order = list(dict.fromkeys(itertools.chain.from_iterable(objects)))
+    fields = []
+    for field in sorted(
+        schema.fields, key=lambda field: order.index(field.name) if field.name in order else len(order)
+    ):
+        data_type = field.dataType
+        if isinstance(data_type, StructType):
+            data_type = _order_fields(data_type, [example.get(field.name) for example in objects])
+        fields.append(StructField(field.name, data_type))
+    return StructType(fields)
+
+
+def _refine_types(schema: StructType, parent: tuple[str, ...], typed: Mapping[tuple[str, ...], str]) -> StructType:
+    """Apply the detected date and time types, and turn ``{"hex": …}`` objects into BINARY."""
+    from pyspark.sql.types import BinaryType, DateType, StructField, StructType, TimestampType
+
+    fields = []
+    for field in schema.fields:
+        data_type, path = field.dataType, (*parent, field.name)
+        if isinstance(data_type, StructType):
+            data_type = (
+                BinaryType()
+                if data_type.simpleString() == "struct<hex:string>"
+                else _refine_types(data_type, path, typed)
+            )
+        elif path in typed:
+            data_type = DateType() if typed[path] == "date" else TimestampType()
+        fields.append(StructField(field.name, data_type))
+    return StructType(fields)

@@ -1,0 +1,202 @@
+"""Open the input of an append: files, a DataFrame, Python records or messages."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import InvalidRequest
+from lakelog.ingest.formats import arrow, csv, parquet
+from lakelog.ingest.formats.csv import CsvOptions
+from lakelog.ingest.formats.decoding import Decoding
+from lakelog.ingest.formats.ndjson import serialize_records
+from lakelog.ingest.identity import is_hidden
+from lakelog.ingest.json_lines import JsonLines, require_string_map_keys
+from lakelog.ingest.kafka import KafkaRecords
+from lakelog.ingest.plans import is_repeatable
+from lakelog.ingest.request import RecordSource, Request
+from lakelog.ingest.tabular import BLOCK, CORRUPT, LINE, RAW, REST, SRC, TabularInput, get_column
+from lakelog.model.config import did_you_mean
+from lakelog.model.names import quote_identifier, to_local_path
+from lakelog.model.records import Types
+from lakelog.model.text import choose_hint
+from lakelog.storage import tables
+from lakelog.storage.filesystem import is_file
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, SparkSession
+
+FORMATS = {"ndjson": "ndjson", "jsonl": "ndjson", "json": "ndjson", "csv": "csv", "parquet": "parquet"}
+ORDER = ("src", "block", "row_order")
+# The special characters of Hadoop's glob patterns.
+GLOB_CHARACTERS = re.compile(r"([\[\]{}*?\\])")
+
+
+@dataclass(frozen=True)
+class FileOptions:
+    """How to read files: their format (by default from the extension), the CSV dialect, and message decoding."""
+
+    form: str | None = None
+    csv: CsvOptions = CsvOptions()
+    decode: str | Mapping[str, Any] | None = None
+
+
+def parse_request(
+    spark: SparkSession, source: Any, options: FileOptions | None, types: Types, *, raw: bool = False
+) -> Request:
+    """Parse an input that has to match the topic's types exactly, without mapping or schema drift."""
+    return open_input(spark, source, options or FileOptions(), types).request(types, raw=raw)
+
+
+def list_paths(source: Any) -> list[str]:
+    """Return the paths that a source consists of, or an empty list if it is anything else."""
+    items = source if isinstance(source, (list, tuple)) else [source]
+    return [os.fspath(item) for item in items] if all(isinstance(item, (str, os.PathLike)) for item in items) else []
+
+
+def open_input(spark: SparkSession, source: Any, options: FileOptions, types: Types) -> TabularInput | RecordSource:
+    """Open any source that `Topic.append` accepts. An iterator is consumed; the result can be parsed repeatedly.
+
+    Raises:
+        InvalidRequest: The source is unsupported, or the options do not apply to it.
+        NotFound: A file or table does not exist.
+    """
+    if paths := list_paths(source):
+        with tables.translate_errors(", ".join(paths[:3])), tables.translate_input_errors():
+            return _open_files(spark, paths, options)
+    if options != FileOptions(decode=options.decode):
+        raise InvalidRequest("format, delimiter, encoding and null are for files, but the source is not a file.")
+    if hasattr(source, "sparkSession"):
+        # Spark Connect resolves a DataFrame's sources on first use.
+        with tables.translate_input_errors():
+            if source.isStreaming:
+                raise InvalidRequest(
+                    "append does not accept a streaming DataFrame. Nothing was written. Append in foreachBatch."
+                )
+            if options.decode:
+                return KafkaRecords(source, Decoding.of(options.decode, "decode"))
+            level = source.storageLevel
+            return _open_frame(source, repeatable=level.useMemory or level.useDisk or is_repeatable(source))
+    if options.decode:
+        raise InvalidRequest(f"decode requires files or a Spark DataFrame of messages, got {type(source).__name__}.")
+    if isinstance(source, RecordSource):
+        return source
+    if arrow.is_arrow(source):
+        return _open_frame(arrow.to_spark_frame(spark, source), repeatable=True, held=True)
+    if isinstance(source, Iterable) and not isinstance(source, (bytes, bytearray)):
+        require_string_map_keys(types)
+        records = [source] if isinstance(source, Mapping) else source
+        return JsonLines(Request(serialize_records(spark, records, types), repeatable=True, held=True))
+    raise InvalidRequest(
+        f"append does not accept {type(source).__name__}. Pass a DataFrame (Spark, pandas, polars, Arrow), a path,"
+        " a list of paths, a dict, or an iterable of dicts."
+    )
+
+
+def _open_files(spark: SparkSession, paths: Sequence[str], options: FileOptions) -> TabularInput | RecordSource:
+    from pyspark.sql import functions as F
+
+    form = detect_format(paths, options.form, messages=bool(options.decode))
+    if form != "csv" and options.csv != CsvOptions():
+        raise InvalidRequest(f"delimiter, encoding and null apply only to CSV; these files are {form}.")
+    exact = [escape_path(path) for path in paths]
+    if options.decode:
+        return KafkaRecords.from_files(spark, exact, Decoding.of(options.decode, "decode"))
+    if form == "csv":
+        return _open_csv(spark, exact, options.csv)
+    if form == "parquet":
+        return _open_parquet(spark, exact)
+    path, start = F.col("_metadata.file_path"), F.col("_metadata.file_block_start")
+    lines = spark.read.text(exact).select(path.alias("src"), start.alias("block"), F.col("value").alias("text"))
+    return JsonLines(Request(lines, text_files=tuple(exact)))
+
+
+def detect_format(paths: Sequence[str], stated: str | None, *, messages: bool = False) -> str:
+    """Return ``ndjson``, ``csv`` or ``parquet``: the stated format, or else that of the file extensions.
+
+    Files of ``messages`` have one message per line, whatever their extension.
+
+    Raises:
+        InvalidRequest: An extension is unknown, or the files have different formats.
+    """
+    if messages:
+        for name in [stated] if stated else paths:
+            if FORMATS.get(name.removesuffix(".gz").rsplit(".", 1)[-1].lower(), stated or "ndjson") != "ndjson":
+                raise InvalidRequest(f"decode reads text files with one message per line, not {name}.")
+        return "ndjson"
+    if stated is not None:
+        if not isinstance(stated, str) or stated not in FORMATS:
+            raise InvalidRequest(
+                f"There is no file format {stated!r}.{did_you_mean(str(stated), FORMATS)}"
+                " Formats: ndjson, csv, parquet."
+            )
+        return FORMATS[stated]
+    formats = set()
+    for path in paths:
+        extension = path.rstrip("/").removesuffix(".gz").rsplit(".", 1)[-1].lower()
+        if extension not in FORMATS:
+            option = choose_hint("format='ndjson', 'csv' or 'parquet'", "--format ndjson, csv or parquet")
+            raise InvalidRequest(f"{path}: cannot detect the format from the file name. Specify {option}.")
+        formats.add(FORMATS[extension])
+    if len(formats) != 1:
+        raise InvalidRequest(f"Files of one append must have one format, got {', '.join(sorted(formats)) or 'none'}.")
+    return formats.pop()
+
+
+def escape_path(path: str) -> str:
+    """Escape glob characters if the path exists literally. Otherwise leave it as a pattern.
+
+    Raises:
+        InvalidRequest: Spark treats the name as hidden and would silently read nothing.
+    """
+    name = os.path.basename(path.rstrip("/"))
+    if is_hidden(name) and name.strip("."):
+        raise InvalidRequest(
+            f"{path}: Spark skips files whose names begin with _ or a dot, or end in ._COPYING_. Rename the file."
+        )
+    escaped = GLOB_CHARACTERS.sub(r"\\\1", path)
+    return escaped if escaped != path and (os.path.exists(to_local_path(path) or "") or is_file(path)) else path
+
+
+def _open_csv(spark: SparkSession, paths: Sequence[str], options: CsvOptions) -> TabularInput:
+    from pyspark.sql import functions as F
+
+    frame, names = csv.read_csv(spark, paths, options)
+    rows = frame.select(
+        F.col("src").alias(SRC),
+        F.lit(0).cast("bigint").alias(BLOCK),
+        F.col("line").alias(LINE),
+        F.col("problem").alias(CORRUPT),
+        F.col("rest").alias(REST),
+        F.col("raw").alias(RAW),
+        *[F.col(f"c{index}").alias(name) for index, name in enumerate(names)],
+    )
+    return TabularInput(
+        Request(rows, numbered=True),
+        flat="key" not in names,
+        text=frozenset(names),
+        null_is_delete=options.null is not None,
+    )
+
+
+def _open_parquet(spark: SparkSession, paths: Sequence[str]) -> TabularInput:
+    """Open Parquet files, with pyarrow if they have nanosecond timestamps, which Spark cannot read."""
+    from pyspark.sql import functions as F
+
+    frame = parquet.read_parquet(spark, paths)
+    if frame is None:
+        return _open_frame(arrow.read_parquet(spark, paths), repeatable=False)
+    location = [F.col("_metadata.file_path").alias(SRC), F.col("_metadata.file_block_start").alias(BLOCK)]
+    rows = frame.select(*location, *map(quote_identifier, frame.columns))
+    return TabularInput(Request(rows, repeatable=True), flat="key" not in frame.columns)
+
+
+def _open_frame(frame: DataFrame, *, repeatable: bool, held: bool = False) -> TabularInput:
+    from pyspark.sql import functions as F
+
+    arrow.require_unique_names(frame.columns)
+    rows = frame.withColumns({SRC: get_column(frame, SRC, "string"), BLOCK: F.lit(0).cast("bigint")})
+    return TabularInput(Request(rows, repeatable, held), flat="key" not in frame.columns)

@@ -1,0 +1,202 @@
+"""Job commands: call the `Topic` method for the parsed arguments and build the report."""
+
+from __future__ import annotations
+
+import json
+import sys
+import traceback
+from argparse import Namespace
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import InvalidRequest, LakelogError
+from lakelog.job.interrupt import Signals
+from lakelog.job.placeholders import fill_topic_in_error
+from lakelog.job.settings import get_root_override, load
+from lakelog.job.source_options import parse_message_options, select_sources
+from lakelog.model.mapping import RowMapping
+from lakelog.model.snapshot_id import parse_duration_ms
+
+if TYPE_CHECKING:
+    from lakelog.api.lake import Lake
+    from lakelog.api.sources.configured import Source
+    from lakelog.api.topic import Topic
+    from lakelog.job.settings import Settings
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """A job's JSON report and exit code, with the error's name and message if it failed."""
+
+    report: str
+    exit_code: int = 0
+    error: str = ""
+    message: str = ""
+
+
+@dataclass(frozen=True)
+class JobContext:
+    """A command's arguments (``given``), the lake, and the sources to append from."""
+
+    given: Namespace
+    lake: Lake
+    sources: Sequence[Source] = ()
+
+    @property
+    def topic(self) -> Topic:
+        """The topic."""
+        return self.lake.topic(self.given.topic)
+
+
+def run_command(args: Namespace, signals: Signals | None = None) -> Outcome:
+    """Open the lake and run the command. A `LakelogError` is returned as an outcome."""
+    if args.verb == "run":
+        return _run(args, signals or Signals())
+    try:
+        settings = load(root=args.root, config=args.config)
+        sources = _resolve_sources(args, settings) if args.verb == "append" else []
+        return _COMMANDS[args.verb](JobContext(args, settings.with_sources(sources).open_lake(), sources))
+    except LakelogError as error:
+        return build_failure(error, args.topic)
+
+
+def build_failure(error: LakelogError, topic: str | None = None, report: str | None = None) -> Outcome:
+    """Build the outcome of an error. The error itself is the report unless one is given."""
+    error = fill_topic_in_error(error, topic)
+    return Outcome(report or json.dumps(error.to_dict(), default=str), error.exit_code, error.name, str(error))
+
+
+def _run(args: Namespace, signals: Signals) -> Outcome:
+    """Run every step that is due. A run that cannot start also produces a report."""
+    from lakelog.api.lake import system_clock
+    from lakelog.job import report_files
+    from lakelog.job.run import report_failed_start, run
+
+    def as_error(error: BaseException) -> LakelogError:
+        # An unexpected exception is a bug, so keep its traceback.
+        if isinstance(error, Exception) and not isinstance(error, LakelogError) and signals.received is None:
+            traceback.print_exception(error)
+        return fill_topic_in_error(signals.as_error(error), args.topic)
+
+    files = {"report": args.report, "metrics": args.metrics_file}
+    root = get_root_override(args.root)
+    try:
+        settings = load(root=args.root, config=args.config)
+        root = settings.root or root
+        report_files.require_writable("--report", args.report)
+        report_files.require_writable("--metrics-file", args.metrics_file)
+        wait_ms = parse_duration_ms(args.wait, what="--wait") or 0
+        sources = settings.sources.get(args.topic, ())
+        lake = settings.with_sources(sources).open_lake()
+        signals.register_session(lake.spark)
+        for sentence in settings.check_configured_topics(lake):
+            sys.stderr.write(f"Warning: {sentence}\n")
+    except BaseException as error:
+        signals.defer()
+        report = report_failed_start(root, args.topic, as_error(error), clock=system_clock, **files)
+    else:
+        report = run(
+            lake,
+            args.topic,
+            sources,
+            signals=signals,
+            as_error=as_error,
+            wait_ms=wait_ms,
+            lookup=settings.lookup(args.topic),
+            **files,
+        )
+    failure = report.error or {}
+    return Outcome(report.to_json(), report.exit_code, str(failure.get("error", "")), str(failure.get("message", "")))
+
+
+def _get_file_options(args: Namespace) -> dict[str, Any]:
+    """Return the file options that were given."""
+    return {
+        name: getattr(args, name)
+        for name in ("format", "delimiter", "encoding", "null")
+        if getattr(args, name) is not None
+    }
+
+
+def _parse_mapping(args: Namespace) -> RowMapping:
+    return RowMapping.of(args.select, args.where, args.delete_when, args.preset)
+
+
+def _resolve_sources(args: Namespace, settings: Settings) -> list[Source]:
+    """Return the sources to append from, or an empty list if files were given."""
+    if args.files and args.sources:
+        raise InvalidRequest("--from cannot be combined with FILE. Give one or the other.")
+    messages = parse_message_options(args.mirror, args.decode)
+    mapping = _parse_mapping(args)
+    if args.files and args.mirror:
+        raise InvalidRequest("--mirror requires a Kafka source and cannot be combined with FILE.")
+    if args.files:
+        return []
+    if args.token is not None:
+        raise InvalidRequest(
+            "--token names a batch of files and requires FILE. Sources are appended exactly once without a token."
+        )
+    return select_sources(settings, args.topic, args.sources or (), _get_file_options(args), messages, mapping=mapping)
+
+
+def _append(work: JobContext) -> Outcome:
+    from lakelog.api.sources.append import append_from
+    from lakelog.ingest.identity import expand_glob, identify_files
+    from lakelog.log.ledger import InputToken
+
+    topic, args = work.topic, work.given
+    if not args.files:
+        return Outcome(json.dumps({"sources": [result.to_dict() for result in append_from(topic, work.sources)]}))
+    files = [path for named in args.files for path in expand_glob(named)]
+    token = args.token or InputToken.of(identify_files(files))
+    options = _get_file_options(args) | _parse_mapping(args).arguments() | parse_message_options(False, args.decode)
+    return Outcome(topic.append(files, **options, token=token).to_json())
+
+
+def _merge(work: JobContext) -> Outcome:
+    topic, args = work.topic, work.given
+    return Outcome(topic.merge(max_records=args.max_records, rebuild=args.rebuild).to_json())
+
+
+def _snapshot(work: JobContext) -> Outcome:
+    topic, args = work.topic, work.given
+    return Outcome(topic.snapshot(args.name, keep=args.keep, note=args.note).to_json())
+
+
+def _restore(work: JobContext) -> Outcome:
+    topic, args = work.topic, work.given
+    return Outcome(topic.restore(args.to, log=args.log, dry_run=args.dry_run, unless_there=True).to_json())
+
+
+def _check(work: JobContext) -> Outcome:
+    from lakelog.quality.findings import build_audit_error
+
+    topic, args = work.topic, work.given
+    verdict = topic.check(page=args.page)
+    error = build_audit_error(verdict)
+    return Outcome(verdict.to_json()) if error is None else build_failure(error, args.topic, verdict.to_json())
+
+
+def _clean(work: JobContext) -> Outcome:
+    topic, args = work.topic, work.given
+    cleaned = topic.clean(dry_run=args.dry_run, force=args.force, max_bytes=args.max_bytes, roll_idle=True)
+    # The report names any partition that failed. After a commit conflict, the next run resumes it.
+    failure = cleaned.failure
+    return Outcome(cleaned.to_json()) if failure is None else build_failure(failure, args.topic, cleaned.to_json())
+
+
+def _maintain(work: JobContext) -> Outcome:
+    return Outcome(work.topic.maintain().to_json())
+
+
+# ``run`` is dispatched separately, because it reports its own failure to open the lake.
+_COMMANDS: dict[str, Callable[[JobContext], Outcome]] = {
+    "append": _append,
+    "merge": _merge,
+    "snapshot": _snapshot,
+    "restore": _restore,
+    "check": _check,
+    "clean": _clean,
+    "maintain": _maintain,
+}

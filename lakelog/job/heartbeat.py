@@ -1,0 +1,78 @@
+"""A heartbeat thread that renews a run's lease during a long or blocked step.
+
+It writes with delta-rs, because Spark takes commit options from the session settings, which the step is using. Where
+delta-rs must not write (`stores.explain_unwritable`), there is no thread and the lease is renewed only between steps.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+import threading
+from collections.abc import Iterator
+from dataclasses import replace
+
+from lakelog.api.lake import Lake
+from lakelog.job.lease import HUNG_AFTER_MS, ROW_TYPE, Lease, get_lease_table
+from lakelog.job.runs import to_arrow
+from lakelog.model.names import to_local_path
+from lakelog.storage.deltars import table as native
+from lakelog.storage.deltars.stores import explain_unwritable
+from lakelog.storage.location import resolve_local_path
+from lakelog.storage.lock import table_lock
+
+# The maximum interval between heartbeats, in seconds.
+MAX_INTERVAL_SECONDS = 30.0
+
+
+@contextlib.contextmanager
+def keep_alive(lake: Lake, lease: Lease, *, lease_ms: int) -> Iterator[None]:
+    """Renew a lease whenever half of it has elapsed, for at most `HUNG_AFTER_MS` or until another run takes over.
+
+    Cost: one thread, plus a delta-rs query and a small commit per renewal.
+    """
+    # Spark may resolve a path that looks local on another machine, or on its default file system.
+    remote = to_local_path(lake.root) is not None and resolve_local_path(lake.spark, lake.root) is None
+    if remote or explain_unwritable(lake.root):
+        yield
+        return
+    ended = threading.Event()
+    thread = threading.Thread(target=_renew_until_stopped, args=(lake, lease, lease_ms, ended), daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join(2)
+
+
+def _renew_until_stopped(lake: Lake, lease: Lease, lease_ms: int, ended: threading.Event) -> None:
+    started = lake.clock()
+    while not ended.wait(min(MAX_INTERVAL_SECONDS, lease_ms / 8000)):
+        now = lake.clock()
+        if now > started + HUNG_AFTER_MS:
+            return
+        if now < lease.until - lease_ms // 2:
+            continue
+        try:
+            if _read_latest_number(lake.root, lease.topic) > lease.number:
+                # The run notices at its next step.
+                return
+            renewed = replace(lease, until=now + lease_ms)
+            with table_lock(None, get_lease_table(lake.root)):
+                if not ended.is_set():
+                    native.append(get_lease_table(lake.root), to_arrow(renewed.row()))
+            lease = renewed
+        except BaseException as error:
+            # Leases are advisory, so retry at the next heartbeat. A delta-rs panic is not an Exception.
+            logging.getLogger("lakelog").info("%s: could not renew lease %d: %s", lease.topic, lease.number, error)
+
+
+def _read_latest_number(root: str, topic: str) -> int:
+    """Return the topic's highest lease number, or 0 if it has none."""
+    quoted = topic.replace("'", "''")
+    rows = native.Table(get_lease_table(root)).query_rows(
+        f"SELECT report FROM t WHERE verb = '{ROW_TYPE}' AND topic = '{quoted}'"  # noqa: S608
+    )
+    return max((int(json.loads(row["report"])["number"]) for row in rows), default=0)

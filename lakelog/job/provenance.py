@@ -1,0 +1,63 @@
+"""Provenance for run reports: package versions, a configuration digest, and table versions and offsets."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import hashlib
+import importlib.metadata
+import json
+import platform
+from collections.abc import Sequence
+from typing import Any
+
+from lakelog.api.lake import Lake
+from lakelog.api.sources.configured import Source
+from lakelog.api.topic import Topic
+from lakelog.metadata.progress import read_progress
+from lakelog.metadata.tail import read_log_end
+
+
+def read_topic_state(topic: Topic) -> dict[str, Any]:
+    """Return a topic's table versions, epoch and offsets, or an empty dict if they cannot be read."""
+    try:
+        end = read_log_end(topic.log)
+        latest = read_progress(topic.log)
+    except Exception:
+        return {}
+    return {
+        "bronze": end.version,
+        "silver": latest.version,
+        "epoch": end.epoch,
+        "ends": {str(index): offset for index, offset in end.ends().items()},
+        "merged": {str(index): offset for index, offset in sorted(latest.next.items())},
+    }
+
+
+def hash_configuration(topic: Topic, sources: Sequence[Source]) -> str:
+    """Return the SHA-256 of what determines a run's behaviour: the topic's types, effective settings and sources."""
+    described = topic.describe()
+    settings = {item["name"]: item["value"] for item in described.config}
+    content = [
+        described.uuid,
+        described.key,
+        described.value,
+        described.partitions,
+        settings,
+        [dataclasses.asdict(item) for item in sources],
+    ]
+    return hashlib.sha256(json.dumps(content, sort_keys=True, default=str).encode()).hexdigest()
+
+
+def get_versions(lake: Lake | None) -> dict[str, str]:
+    """Return the versions of lakelog, Python, Spark and Delta. Spark's comes from the session, if there is one."""
+    from lakelog import __version__
+
+    installed = {"lakelog": __version__, "python": platform.python_version()}
+    for name, package in (("spark", "pyspark"), ("delta", "delta-spark")):
+        with contextlib.suppress(importlib.metadata.PackageNotFoundError):
+            installed[name] = importlib.metadata.version(package)
+    if lake is not None:
+        with contextlib.suppress(Exception):
+            installed["spark"] = lake.spark.version
+    return installed

@@ -1,0 +1,120 @@
+"""Write a run's JSON report and its Prometheus metrics, the latter for node_exporter's textfile collector.
+
+prometheus_client is imported on demand, so that runs without a metrics file do not need it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from lakelog.errors import InvalidRequest
+from lakelog.model.results import DONE, Run, still_overdue_ms
+
+if TYPE_CHECKING:
+    from prometheus_client.samples import Sample
+
+LAST_SUCCESS = "lakelog_run_last_success_timestamp_seconds"
+# The help text of each gauge. Users' alerts depend on the names and labels, so never change them.
+GAUGES = {
+    LAST_SUCCESS: "End time of the last successful run.",
+    "lakelog_run_end_timestamp_seconds": "End time of the last run.",
+    "lakelog_run_exit_code": "Exit code of the last run.",
+    "lakelog_run_seconds": "Duration of the last run, by step.",
+    "lakelog_run_count": "Files, records and keys processed by the last run, by kind.",
+    "lakelog_run_retries": "Retries after commit conflicts in the last run.",
+    "lakelog_compaction_overdue_seconds": "Time by which compaction exceeds max.compaction.lag.ms after the last run.",
+}
+
+
+def require_writable(option: str, file: str | os.PathLike[str] | None) -> None:
+    """Raise `InvalidRequest` if an output file cannot be written. ``option`` names the argument in the error."""
+    if file is None:
+        return
+    folder = Path(file).absolute().parent
+    if (
+        not folder.is_dir()
+        or not os.access(folder, os.W_OK | os.X_OK)
+        or (Path(file).exists() and not Path(file).is_file())
+    ):
+        raise InvalidRequest(f"{option} {file} cannot be written. Specify a file in an existing, writable directory.")
+
+
+def write(file: str | os.PathLike[str], text: str) -> None:
+    """Replace a file atomically. On `OSError`, the previous file is unchanged."""
+    target = Path(file).absolute()
+    descriptor, name = tempfile.mkstemp(prefix=f".{target.name}.", dir=target.parent)
+    try:
+        with open(descriptor, "w", encoding="utf-8") as stream:
+            stream.write(text)
+        os.chmod(name, 0o644)
+        os.replace(name, target)
+    except BaseException:
+        with contextlib.suppress(OSError):
+            os.remove(name)
+        raise
+
+
+def format_metrics(run: Run, previous: str = "") -> str:
+    """Format a run's metrics in the Prometheus text format.
+
+    A failed run carries over the time of the last success from ``previous``, the file's old content. If it does not
+    know its root, it carries that over too, because alerts would lose track of a series whose labels change.
+    """
+    from prometheus_client import CollectorRegistry, Gauge, generate_latest
+
+    earlier = [sample for sample in _parse_samples(previous) if sample.labels.get("topic") == run.topic]
+    root = run.root or next((sample.labels.get("root", "") for sample in earlier), "")
+    labels = {"root": root, "topic": run.topic}
+    end = run.ended_at.timestamp()
+    successes = [sample.value for sample in earlier if (sample.name, sample.labels) == (LAST_SUCCESS, labels)]
+    samples: dict[str, list[tuple[dict[str, str], float]]] = {
+        LAST_SUCCESS: [({}, time) for time in ([end] if run.outcome == DONE else successes)],
+        "lakelog_run_end_timestamp_seconds": [({}, end)],
+        "lakelog_run_exit_code": [({}, run.exit_code)],
+        "lakelog_run_seconds": [({"step": step.step}, step.seconds) for step in run.steps],
+        "lakelog_run_count": [({"kind": kind}, number) for kind, number in sorted(run.counts.items())],
+        "lakelog_run_retries": [({}, len(run.retries))],
+        "lakelog_compaction_overdue_seconds": [({}, ms / 1000) for ms in _get_overdue_ms(run)],
+    }
+    registry = CollectorRegistry()
+    for name, description in GAUGES.items():
+        extra_names = {label for extra, _ in samples[name] for label in extra}
+        gauge = Gauge(name, description, [*labels, *extra_names], registry=registry)
+        for extra, value in samples[name]:
+            gauge.labels(**labels, **extra).set(value)
+    return generate_latest(registry).decode()
+
+
+def _parse_samples(text: str) -> Iterator[Sample]:
+    """Yield lakelog's samples from a metrics file, skipping malformed lines."""
+    from prometheus_client.parser import text_string_to_metric_families
+
+    for line in text.split("\n"):
+        with contextlib.suppress(ValueError, IndexError):
+            for family in text_string_to_metric_families(line):
+                if family.name in GAUGES:
+                    yield from family.samples
+
+
+def _get_overdue_ms(run: Run) -> list[int]:
+    """Return the longest overdue time of any uncleaned partition, or nothing if the run never reached cleaning."""
+    reports = [
+        step.report
+        for step in run.steps
+        if step.step == "clean" and isinstance(step.report, dict) and "partitions" in step.report
+    ]
+    return [max(map(still_overdue_ms, report["partitions"]), default=0) for report in reports]
+
+
+def write_metrics(file: str | os.PathLike[str], run: Run) -> None:
+    """Replace a metrics file with a run's metrics. On `OSError`, the previous file is unchanged."""
+    try:
+        previous = Path(file).read_text(encoding="utf-8")
+    except (OSError, UnicodeDecodeError):
+        previous = ""
+    write(file, format_metrics(run, previous))

@@ -1,0 +1,243 @@
+"""Settings from ``lakelog.toml``, the environment and the command line: the lake root, Spark options and sources.
+
+::
+
+    root = "./lake"              # a path with a "/" (relative to this file), or a schema such as spark_catalog.sales
+
+    [session]                    # for local Spark; Databricks and spark-submit provide their own session
+    master = "local[*]"
+    memory = "4g"                # JVM heap size
+
+    [session.config]             # passed to Spark unchanged
+    "spark.sql.shuffle.partitions" = "8"
+
+    [topics.orders]
+    sources = [
+        "./in/orders",
+        {directory = "./in/shop", name = "shop", pattern = "*.csv", delimiter = ";"},
+        {table = "./raw/orders"},
+        {kafka = "orders", bootstrap_servers = "broker:9092", mirror = true, decode = {value = "json"}},
+    ]
+
+The command line overrides the environment (``LAKELOG_ROOT``, ``LAKELOG_CONFIG``), which overrides the file.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from lakelog.api.sources.configured import Lookup, Source, parse_sources
+from lakelog.api.sources.kafka_source import KafkaSource
+from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
+from lakelog.model.config import did_you_mean
+from lakelog.model.names import resolve_root
+from lakelog.storage.session import get_launcher_session, local_session
+
+if sys.version_info >= (3, 11):
+    import tomllib
+else:
+    import tomli as tomllib
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+    from lakelog.api.lake import Lake
+
+CONFIG_FILE = "lakelog.toml"
+KEYS = ("root", "session", "topics")
+SESSION_KEYS = ("master", "memory", "config")
+TOPIC_KEYS = ("sources",)
+
+
+@dataclass(frozen=True)
+class Settings:
+    """The resolved settings.
+
+    Attributes:
+        root: The lake root, or None if it is not set.
+        spark: Additional Spark configuration.
+        file: The lakelog.toml that was read, if any.
+        sources: The configured sources by topic.
+        kafka: Whether the session needs Spark's Kafka connector.
+    """
+
+    root: str | None = None
+    master: str = "local[*]"
+    memory: str = "4g"
+    spark: Mapping[str, str] = field(default_factory=dict)
+    file: Path | None = None
+    sources: Mapping[str, tuple[Source, ...]] = field(default_factory=dict)
+    kafka: bool = False
+
+    def lake_root(self) -> str:
+        """Return the lake root. Raises `InvalidRequest` if it is not set."""
+        if not self.root:
+            raise InvalidRequest(
+                f'No lake root is set. Pass --root PATH, set LAKELOG_ROOT, or add root = "./lake" to a {CONFIG_FILE} in this'
+                " directory or above."
+            )
+        return self.root
+
+    def with_sources(self, sources: Sequence[Source]) -> Settings:
+        """Return settings for a session that can read the given sources."""
+        return replace(self, kafka=self.kafka or any(isinstance(source, KafkaSource) for source in sources))
+
+    def lookup(self, topic: str) -> Lookup:
+        """Describe where a topic's sources were looked up, for use in error messages."""
+        if self.file is None:
+            return Lookup(
+                None, f"No {CONFIG_FILE} was found in {Path.cwd()} or above. Run from its directory, or pass --config."
+            )
+        problem = (
+            None
+            if topic in self.sources
+            else f"{self.file} has no [topics.{topic}] section.{did_you_mean(topic, self.sources)}"
+        )
+        return Lookup(str(self.file), problem)
+
+    def check_configured_topics(self, lake: Lake) -> list[str]:
+        """Return a warning for each configured topic that does not exist. Reads the lake table if any is configured."""
+        known: list[str] = []
+        with contextlib.suppress(LakelogError):
+            known = lake.topics() if self.sources else []
+        if not known:
+            # Opening a topic reports a missing or empty lake.
+            return []
+        missing = [name for name in self.sources if name not in known]
+        return [f"{self.file}: there is no topic {name} in {self.root}.{did_you_mean(name, known)}" for name in missing]
+
+    def open_session(self) -> SparkSession:
+        """Return the Databricks, spark-submit or active session, or start a local one with these settings."""
+        return get_launcher_session() or local_session(
+            master=self.master, memory=self.memory, config=self.spark, kafka=self.kafka
+        )
+
+    def open_lake(self) -> Lake:
+        """Open the lake on the session from `open_session`.
+
+        Raises:
+            InvalidRequest: No root is set.
+            NotReady: Spark cannot start.
+        """
+        root = self.lake_root()
+        from lakelog.api.lake import Lake
+        from lakelog.storage.deltars.stores import use_settings
+        from lakelog.storage.object_store import explain_spark_only_writes
+
+        session = self.open_session()
+        # A run that is interrupted by a signal is recorded without Spark.
+        use_settings(self.spark, s3_writer=explain_spark_only_writes(session, root))
+        return Lake(session, root)
+
+    def open_native(self) -> Lake:
+        """Open the lake read-only, without a Spark session.
+
+        Raises:
+            InvalidRequest: No root is set, or it cannot be read without Spark.
+        """
+        from lakelog.api.lake import Lake
+        from lakelog.storage.deltars.stores import use_settings
+
+        use_settings(self.spark)
+        return Lake(None, self.lake_root())
+
+
+def load(
+    *,
+    root: str | None = None,
+    config: str | None = None,
+    folder: Path | None = None,
+    environment: Mapping[str, str] = os.environ,
+) -> Settings:
+    """Combine the command line, the environment and lakelog.toml.
+
+    Args:
+        root: The value of ``--root``.
+        config: The value of ``--config``. None searches for lakelog.toml in ``folder`` and its parents.
+        folder: The base for that search and for a relative ``--root``. Defaults to the working directory.
+        environment: The source of LAKELOG_ROOT and LAKELOG_CONFIG.
+
+    Raises:
+        InvalidConfig: The file is missing, is not TOML, or has an unknown key or a value of the wrong type.
+    """
+    base = folder or Path.cwd()
+    config_path = config or environment.get("LAKELOG_CONFIG")
+    file = base / config_path if config_path else find_config_file(base)
+    content = _read(file) if file else {}
+    session = content.get("session", {})
+    return Settings(
+        root=get_root_override(root, base, environment)
+        or (resolve_root(content["root"], file.absolute().parent) if file and "root" in content else None),
+        master=session.get("master", Settings.master),
+        memory=session.get("memory", Settings.memory),
+        spark={
+            name: str(value).lower() if isinstance(value, bool) else str(value)
+            for name, value in session.get("config", {}).items()
+        },
+        file=file,
+        sources=_parse_sources(file, content.get("topics", {})) if file else {},
+    )
+
+
+def get_root_override(
+    root: str | None, folder: str | os.PathLike[str] = "", environment: Mapping[str, str] = os.environ
+) -> str:
+    """Return the root from the command line or the environment, or an empty string if neither sets it."""
+    return resolve_root(root or environment.get("LAKELOG_ROOT") or "", folder)
+
+
+def find_config_file(folder: Path) -> Path | None:
+    """Find the nearest lakelog.toml in a directory or its parents."""
+    start = folder.absolute()
+    return next((parent / CONFIG_FILE for parent in (start, *start.parents) if (parent / CONFIG_FILE).is_file()), None)
+
+
+def _read(file: Path) -> dict[str, Any]:
+    try:
+        content = tomllib.loads(file.read_text(encoding="utf-8"))
+    except OSError as error:
+        raise InvalidConfig(f"{file} cannot be read: {error.strerror}.", file=str(file)) from error
+    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+        raise InvalidConfig(f"{file} is not valid TOML: {error}.", file=str(file)) from error
+    _validate_section(file, "", content, KEYS, {"root": str, "session": dict, "topics": dict})
+    _validate_section(
+        file, "session.", content.get("session", {}), SESSION_KEYS, {"master": str, "memory": str, "config": dict}
+    )
+    return content
+
+
+def _parse_sources(file: Path, topics: Mapping[str, Any]) -> dict[str, tuple[Source, ...]]:
+    """Parse the sources of each topic.
+
+    Relative paths start at the file's directory, even if the file itself is a symlink. Symlinked directories are
+    resolved, as they are in the working directory's path, so a source has the same identity however it is reached.
+    """
+    sources = {}
+    for name, section in topics.items():
+        if not isinstance(section, dict):
+            raise InvalidConfig(f"{file}: topics.{name} must be a table.", setting=f"topics.{name}", file=str(file))
+        _validate_section(file, f"topics.{name}.", section, TOPIC_KEYS, {"sources": list})
+        sources[name] = parse_sources(
+            section.get("sources", []), where=f"{file}: topics.{name}.sources", folder=file.parent.resolve()
+        )
+    return sources
+
+
+def _validate_section(
+    file: Path, prefix: str, table: Mapping[str, Any], known: tuple[str, ...], types: Mapping[str, type]
+) -> None:
+    for name, value in table.items():
+        if name not in known:
+            hint = did_you_mean(name, known) or f" Known: {', '.join(prefix + key for key in known)}."
+            raise InvalidConfig(
+                f"{file}: there is no setting {prefix}{name}.{hint}", setting=prefix + name, file=str(file)
+            )
+        if not isinstance(value, types[name]):
+            expected = "a table" if types[name] is dict else "a list" if types[name] is list else "a string"
+            raise InvalidConfig(f"{file}: {prefix}{name} must be {expected}.", setting=prefix + name, file=str(file))

@@ -1,0 +1,48 @@
+"""Checks that the latest table is intact and was built under the current ordering rule."""
+
+from __future__ import annotations
+
+from lakelog.errors import Damaged
+from lakelog.metadata.progress import read_progress
+from lakelog.model.hints import rebuild_hint
+from lakelog.model.names import TableRef
+from lakelog.model.topic_log import TopicLog
+from lakelog.storage import commit_file
+from lakelog.storage.commit_file import CommitFile
+
+# The commit at which this process last validated each latest table.
+_validated_commits: dict[TableRef, CommitFile] = {}
+
+
+def require_valid_progress(log: TopicLog) -> None:
+    """Check the latest table's merge progress before reading it. Without valid progress its rows are unreliable.
+
+    Raises:
+        Damaged: The control rows are missing or duplicated.
+
+    Cost: same as `read_progress`, or two stat calls for an unchanged local table.
+    """
+    if commit_file.is_current(log.spark, log.silver, _validated_commits.get(log.silver)):
+        return
+    newest = commit_file.find_latest(log.spark, log.silver)
+    read_progress(log)
+    if newest is not None:
+        _validated_commits[log.silver] = newest
+
+
+def check_rule_changed(log: TopicLog, name: str) -> dict[str, str]:
+    """Return a warning, keyed by setting, if the latest table was built with a different ordering rule.
+
+    Cost: same as `read_progress`.
+    """
+    try:
+        state = read_progress(log)
+    except Damaged:
+        return {}
+    if state.empty or state.rule == log.rule:
+        return {}
+    warning = (
+        f"{name}: the latest table was built with the rule {state.rule}, but the topic now uses {log.rule}. Merges"
+        f" will fail until you run {rebuild_hint(name)} once."
+    )
+    return {"compaction.strategy": warning}

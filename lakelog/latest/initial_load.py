@@ -1,0 +1,137 @@
+"""Fast path for merging a large range into an empty latest table, in a first merge or a rebuild.
+
+There are no stored rows to compare with, and most keys have only one record. Instead of sorting entire rows, this reads
+the log twice: once for the key hashes, to find repeated keys, and once to write. Only the records of repeated keys are
+ranked, without their values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from lakelog.latest.compare import ChangeSet, add_null_stored_columns, collect_metrics
+from lakelog.latest.fold import BROADCAST_MAX_ROWS, SINGLE_TASK_MAX_RECORDS, RankedRange, add_ranks, read_with_versions
+from lakelog.metadata.progress import COUNTS
+from lakelog.model.topic_log import TopicLog
+from lakelog.storage import frames, tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import Column, DataFrame
+
+UNIQUE_KEY, REPEATED_KEY = "hash IS NOT NULL AND records = 1", "hash IS NOT NULL AND records > 1"
+# Counts that need ranking for repeated keys. For all other keys, the tombstone flag determines them.
+RANKED_COUNTS = ("inserted", "deleted", "late", "duplicates", "ignored_deletes")
+
+
+def is_large_range(start: Mapping[int, int], ends: Mapping[int, int]) -> bool:
+    """Return whether a range has too many records for a single task."""
+    return sum(end - start[index] for index, end in ends.items()) > SINGLE_TASK_MAX_RECORDS
+
+
+def compute_initial_changes(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> ChangeSet:
+    """Compute the changes to an empty latest table from ``start`` to ``ends`` (exclusive) at log version ``at``.
+
+    Cost: two reads of the range, the first of keys only, and an aggregation by key hash. If keys repeat, their records
+    are read once more without values, shuffled and sorted, and the final read is joined on (partition, offset).
+    """
+    size = sum(end - start[index] for index, end in ends.items())
+    rows = read_with_versions(log, start, ends, at)
+    with tables.translate_errors(log.silver):
+        by_hash = _aggregate_by_hash(rows)
+        totals = {row["partition"]: row.asDict() for row in _collect_totals(log, by_hash)}
+        repeated = sum(total["repeated"] for total in totals.values())
+        if repeated:
+            ranking = _rank_repeated_keys(log, rows, by_hash, repeated, size)
+            for row in collect_metrics(log, ranking, add_null_stored_columns(ranking), ranking.is_winner()):
+                totals[row["partition"]] |= {
+                    name: totals[row["partition"]][name] + (row[name] or 0) for name in RANKED_COUNTS
+                }
+            rows = _select_winners(rows, by_hash, ranking, totals)
+        else:
+            rows = rows.filter("key IS NOT NULL")
+    counts = {index: {name: int(total.get(name) or 0) for name in COUNTS} for index, total in totals.items()}
+    return ChangeSet(
+        rows, counts, list(range(log.config.number("silver.buckets"))), least=None, replaced=None, touched=0
+    )
+
+
+def _hash_key() -> Column:
+    """Hash the key, preserving NULL."""
+    from pyspark.sql import functions as F
+
+    return F.when(F.col("key").isNotNull(), F.xxhash64("key"))
+
+
+def _aggregate_by_hash(rows: DataFrame) -> DataFrame:
+    """Aggregate by partition and key hash: record count, any tombstone, last offset and invalid versions."""
+    from pyspark.sql import functions as F
+
+    invalid = F.col("invalid") if "invalid" in rows.columns else F.lit(False)
+    narrow = rows.select(
+        "partition", _hash_key().alias("hash"), "tombstone", "offset", invalid.cast("int").alias("invalid")
+    )
+    return narrow.groupBy("partition", "hash").agg(
+        F.count(F.lit(1)).alias("records"),
+        F.max("tombstone").alias("tombstone"),
+        F.max("offset").alias("offset"),
+        F.sum("invalid").alias("invalid"),
+    )
+
+
+def _collect_totals(log: TopicLog, by_hash: DataFrame) -> list[Any]:
+    """Collect each partition's totals, the outcomes of single-record keys, and the number of repeated keys."""
+    from pyspark.sql import functions as F
+
+    zero = F.lit(0).cast("bigint")
+    return (
+        by_hash.groupBy("partition")
+        .agg(
+            F.sum("records").alias("records"),
+            F.coalesce(F.sum(F.expr("if(hash IS NULL, records, 0)")), zero).alias("unkeyed"),
+            F.sum("invalid").alias("invalid_versions")
+            if log.rule.strategy == "header"
+            else zero.alias("invalid_versions"),
+            F.expr(f"count_if({UNIQUE_KEY} AND NOT tombstone)").alias("inserted"),
+            F.expr(f"count_if({UNIQUE_KEY} AND tombstone)").alias("deleted"),
+            *[zero.alias(name) for name in RANKED_COUNTS[2:]],
+            F.expr(f"count_if({REPEATED_KEY})").alias("repeated"),
+        )
+        .collect()
+    )
+
+
+def _rank_repeated_keys(log: TopicLog, rows: DataFrame, by_hash: DataFrame, repeated: int, size: int) -> RankedRange:
+    """Rank the records of repeated keys, without their values."""
+    from pyspark.sql import functions as F
+
+    keys = by_hash.filter(REPEATED_KEY).select("partition", "hash")
+    keys = F.broadcast(keys) if repeated <= BROADCAST_MAX_ROWS else keys
+    invalid = ["invalid"] * ("invalid" in rows.columns)
+    narrow = rows.select(
+        "partition", "offset", "key", "tombstone", "version", "bucket", *invalid, _hash_key().alias("hash")
+    )
+    narrow = narrow.join(keys, ["partition", "hash"], "left_semi").drop("hash")
+    return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, narrow)), size)
+
+
+def _select_winners(
+    rows: DataFrame, by_hash: DataFrame, ranking: RankedRange, totals: Mapping[int, Mapping[str, int]]
+) -> DataFrame:
+    """Drop the losing records: anti-join the losers, or semi-join the winners if only they can be broadcast."""
+    from pyspark.sql import functions as F
+
+    join_keys = ["partition", "offset"]
+    winner_count = sum(total["inserted"] + total["deleted"] for total in totals.values())
+    loser_count = sum(total["records"] - total["unkeyed"] for total in totals.values()) - winner_count
+    if loser_count > BROADCAST_MAX_ROWS >= winner_count:
+        winning = (
+            by_hash.filter(UNIQUE_KEY)
+            .select(*join_keys)
+            .unionAll(ranking.rows.filter(ranking.is_winner()).select(*join_keys))
+        )
+        return rows.join(F.broadcast(winning), join_keys, "left_semi")
+    losing = ranking.rows.filter(~ranking.is_winner()).select(*join_keys)
+    return rows.filter("key IS NOT NULL").join(
+        F.broadcast(losing) if loser_count <= BROADCAST_MAX_ROWS else losing, join_keys, "left_anti"
+    )

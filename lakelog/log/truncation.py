@@ -1,0 +1,198 @@
+"""Remove rows from the log: truncate its tail for a restore, or delete what lies below its start offset."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import TABLE_LOCKED, Conflict
+from lakelog.log import withdrawn
+from lakelog.log.guard import STATE_MOVED, build_state_assertion, build_state_guard
+from lakelog.log.state import build_state_metadata, build_state_row
+from lakelog.log.tokens import TOKEN_PARTITION
+from lakelog.metadata.log_rows import build_control_frame, build_segment_filter, read_log_rows
+from lakelog.metadata.tail import LogEnd
+from lakelog.model.log_state import PartitionState
+from lakelog.model.names import quote_identifier
+from lakelog.model.topic_log import TopicLog
+from lakelog.storage import frames, tables
+from lakelog.storage.commits import build_tag_conf, build_tag_predicate, create_commit_tag, is_tag_set
+from lakelog.storage.errors import has_error_marker
+from lakelog.storage.statement import lock_for_commit, override_conf
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+MAX_LONG = 2**63 - 1
+DeleteRange = tuple[int, int, int, int, int, str | None]
+
+
+@dataclass(frozen=True)
+class Truncation:
+    """How a restore truncates one partition.
+
+    Attributes:
+        leave: The first offset whose record is rolled back.
+        drop: The first offset whose rows are deleted.
+        start: The new log start offset. If the log no longer has every row of the snapshot, it restarts empty:
+            ``start`` equals ``end``, ``drop`` is 0, and the snapshot holds the state below ``leave``.
+        end: The new log end offset.
+    """
+
+    leave: int
+    drop: int
+    start: int
+    end: int
+
+    @property
+    def anew(self) -> bool:
+        """Whether the log restarts empty at the snapshot's end offset."""
+        return self.drop < self.end and self.start == self.end
+
+
+def truncate_tail(
+    log: TopicLog,
+    end: LogEnd,
+    states: Mapping[int, PartitionState],
+    cuts: Mapping[int, Truncation],
+    more: Sequence[tuple[Any, ...]],
+    epochs: Mapping[int, int],
+    *,
+    now: int,
+) -> bool:
+    """Truncate partitions and write their new state rows in one MERGE.
+
+    Tokens of removed records are deleted, so their batches can be appended again. Their source ledger entries are
+    withdrawn, and reinstated if a later restore brings the records back.
+
+    Args:
+        log: The topic's log.
+        end: The known log end, whose state rows must still be current.
+        states: The new state of each partition.
+        cuts: How to truncate each partition.
+        more: Additional control rows to commit.
+        epochs: The epoch of the last restored record in each partition.
+        now: The current time in milliseconds.
+
+    Returns:
+        False if the state has changed. In that case nothing was written, and the caller should read it again.
+
+    Raises:
+        Conflict: Waiting for the table lock timed out.
+
+    Cost: reads the token rows and the affected files, and rewrites the files that also contain surviving rows.
+    """
+    restore_points = {
+        index: (truncation.leave, truncation.end, epochs.get(index)) for index, truncation in cuts.items()
+    }
+    removed_tokens, ledger_rows = withdrawn.plan_ledger_changes(
+        log, restore_points, max(state.epoch for state in states.values())
+    )
+    rows = [*(build_state_row(state, log.uuid) for state in states.values()), *more, *ledger_rows]
+    range_ddl = "m_segment_low BIGINT, m_segment_high BIGINT, m_low BIGINT, m_high BIGINT"
+    ranges: list[DeleteRange] = [
+        (index, 0, MAX_LONG, truncation.drop, MAX_LONG, None) for index, truncation in sorted(cuts.items())
+    ]
+    ranges += [(TOKEN_PARTITION, segment, segment, offset, offset, batch) for segment, offset, batch in removed_tokens]
+    empty_range = [
+        f"CAST({number} AS BIGINT) AS {name}"
+        for number, name in zip((1, 0, 1, 0), _parse_column_names(range_ddl), strict=True)
+    ]
+    written = build_control_frame(log.spark, log.types, rows, now)
+    source = written.selectExpr("*", *empty_range).unionByName(
+        frames.create_local_frame(log.spark, f"partition INT, {range_ddl}, m_batch STRING", ranges).coalesce(1),
+        allowMissingColumns=True,
+    )
+    columns = ", ".join(quote_identifier(name) for name in written.columns)
+    values = ", ".join(f"s.{quote_identifier(name)}" for name in written.columns)
+    touched = ", ".join(str(index) for index in sorted({*cuts, TOKEN_PARTITION}))
+    known = {index: end.tails[index] for index in states}
+    view = f"lakelog_{uuid.uuid4().hex}"
+    read_log_rows(log).createOrReplaceTempView(view)
+    try:
+        source.createOrReplaceTempView(f"{view}_source")
+        guard_sql = build_state_guard(quote_identifier(view), log, known)
+        guarded: DataFrame = log.spark.sql(f"SELECT * FROM {quote_identifier(f'{view}_source')} WHERE {guard_sql}")  # noqa: S608
+        ends = {**end.ends(), **{index: truncation.end for index, truncation in cuts.items()}}
+        return (
+            tables.merge(
+                guarded,
+                log.table,
+                on=f"t.partition IN ({touched}) AND t.segment >= 0"
+                f" AND t.offset >= {min(truncation.drop for truncation in cuts.values())}"
+                " AND t.partition = s.partition AND t.segment BETWEEN s.m_segment_low AND s.m_segment_high"
+                " AND t.offset BETWEEN s.m_low AND s.m_high AND (s.m_batch IS NULL OR t.batch = s.m_batch)",
+                clauses=f"WHEN MATCHED THEN DELETE WHEN NOT MATCHED AND s.control IS NOT NULL THEN INSERT ({columns})"  # noqa: S608
+                f" VALUES ({values})",
+                user_metadata=build_state_metadata("restore", states, checked=end.version, ends=ends),
+            )
+            is not None
+        )
+    except Conflict as error:
+        if error.name == TABLE_LOCKED:
+            raise
+        return False
+    finally:
+        log.spark.catalog.dropTempView(view)
+        log.spark.catalog.dropTempView(f"{view}_source")
+
+
+def drop_segments(log: TopicLog, end: LogEnd, segments: Sequence[tuple[int, int]], *, user_metadata: str) -> bool:
+    """Delete entire segments, given as (partition, segment), in one commit if the log state is unchanged.
+
+    The state is checked because a restored log may reuse the same segments.
+
+    Returns:
+        False if the state has changed. In that case nothing was deleted, and the caller should read it again.
+
+    Raises:
+        Conflict: A concurrent commit changed data that this transaction read.
+
+    Cost: one small Spark job over the state rows. The segments' files are not read.
+    """
+    known = {index: end.tails[index] for index, _ in segments}
+    by_partition: dict[int, list[int]] = {}
+    for index, segment in sorted(segments):
+        by_partition.setdefault(index, []).append(segment)
+    view = f"lakelog_{uuid.uuid4().hex}"
+    read_log_rows(log).createOrReplaceTempView(view)
+    try:
+        # The dummy row forces the guard to run and is then filtered out, so the segments are replaced with no rows.
+        row = build_control_frame(
+            log.spark, log.types, [build_state_row(tail.state, log.uuid) for tail in known.values()][:1], 0
+        )
+        row.createOrReplaceTempView(f"{view}_row")
+        empty = log.spark.sql(
+            f"SELECT * FROM {quote_identifier(f'{view}_row')} WHERE NOT {build_state_assertion(quote_identifier(view), known)}"  # noqa: S608
+        )
+        tables.replace(empty, log.table, build_segment_filter(by_partition), user_metadata=user_metadata)
+    except Exception as error:
+        if not has_error_marker(error, STATE_MOVED):
+            raise
+        return False
+    finally:
+        log.spark.catalog.dropTempView(view)
+        log.spark.catalog.dropTempView(f"{view}_row")
+    return True
+
+
+def delete_rows(log: TopicLog, where: str, *, user_metadata: str) -> None:
+    """Delete rows in one unguarded commit. ``where`` must not match rows that may have been appended since.
+
+    Raises:
+        Conflict: A concurrent commit changed data that this transaction read.
+    """
+    tag = create_commit_tag(user_metadata)
+    with (
+        lock_for_commit(log.spark, log.table),
+        tables.translate_errors(log.table),
+        override_conf(log.spark, build_tag_conf(tag)),
+    ):
+        condition = where if is_tag_set(log.spark, tag) else f"({where}) AND {build_tag_predicate('segment', tag)}"
+        log.spark.sql(f"DELETE FROM {log.table.sql()} WHERE {condition}").collect()  # noqa: S608 - internal predicate, quoted names
+
+
+def _parse_column_names(ddl: str) -> list[str]:
+    return [column.split()[0] for column in ddl.split(",")]

@@ -1,0 +1,1 @@
+"""The log cleaner: compaction, tombstone expiry and retention, modeled on Kafka's."""

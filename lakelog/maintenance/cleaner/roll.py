@@ -1,0 +1,62 @@
+"""Roll (close) active segments without an append, on request or because they are idle."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Callable
+from dataclasses import replace
+
+from lakelog.errors import Conflict
+from lakelog.log import state
+from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.segments import Tail
+from lakelog.model.topic_log import TopicLog
+
+
+def has_records(tail: Tail) -> bool:
+    """Return whether the active segment contains an append."""
+    return tail.batch is not None and tail.active < tail.end
+
+
+def is_old(tail: Tail, roll_ms: int, now: int) -> bool:
+    """Return whether the active segment is older than ``segment.ms`` or ``max.compaction.lag.ms`` allows."""
+    return tail.first_ms is not None and now - tail.first_ms > roll_ms
+
+
+def select_rollable(end: LogEnd, predicate: Callable[[Tail], bool]) -> dict[int, Tail]:
+    """Return the partitions whose active segment has records and satisfies ``predicate``."""
+    return {index: tail for index, tail in end.tails.items() if has_records(tail) and predicate(tail)}
+
+
+def simulate_roll(end: LogEnd, predicate: Callable[[Tail], bool]) -> LogEnd:
+    """Return the log end that `roll` would produce, without writing."""
+    tails = {
+        index: replace(tail, state=replace(tail.state, rolled=tail.end))
+        for index, tail in select_rollable(end, predicate).items()
+    }
+    return replace(end, tails={**end.tails, **tails})
+
+
+def roll(log: TopicLog, predicate: Callable[[Tail], bool], *, now: int) -> dict[int, int]:
+    """Close the non-empty active segments that satisfy ``predicate``. The next append starts a new segment.
+
+    Returns:
+        The base offset of the next segment in each rolled partition.
+
+    Raises:
+        Conflict: every attempt hit a commit conflict. Nothing was changed.
+
+    Cost: one small file per rolled partition. Concurrent appends retry.
+    """
+    for _ in attempts(log.name):
+        end = read_log_end(log, pin=True)
+        state.require_writable(log, end)
+        tails = select_rollable(end, predicate)
+        states = {index: tail.state.next(uuid.uuid4().hex, rolled=tail.end) for index, tail in tails.items()}
+        if not states or state.change_state(log, end, states, "roll", now=now):
+            return {index: tail.end for index, tail in sorted(tails.items())}
+    raise Conflict(
+        f"{log.name}: could not roll the log after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
+        " Try again later."
+    )

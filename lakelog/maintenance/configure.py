@@ -1,0 +1,132 @@
+"""Change a topic's settings or widen its value type."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import json
+import uuid
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import Conflict, Damaged, InvalidConfig
+from lakelog.latest import evolution, views
+from lakelog.log import state
+from lakelog.metadata.progress import read_progress
+from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.model import config
+from lakelog.model.config import RULE_SETTINGS
+from lakelog.model.log_state import CONFIGURE, Intent
+from lakelog.model.ordering import OrderingRule
+from lakelog.model.records import Types, list_flat_columns, make_nullable
+from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.topic_log import TopicLog
+from lakelog.model.widening import plan_type_changes
+from lakelog.snapshots import retention
+from lakelog.storage import table_properties, tables
+from lakelog.storage.table_properties import PREFIX, TYPES
+
+if TYPE_CHECKING:
+    from pyspark.sql.types import DataType
+
+
+def validate_rule_change(log: TopicLog, rule: OrderingRule) -> None:
+    """Reject a new ordering rule if the log lacks records that the rebuild would need.
+
+    Returning to the rule that built the latest table needs no rebuild. Any other change costs one count over the log.
+
+    Raises:
+        LogIncomplete: Records are missing from the log.
+    """
+    if rule == log.rule:
+        return
+    with contextlib.suppress(Damaged):
+        if read_progress(log).rule == rule:
+            return
+    state.require_complete_log(log, log.name, read_log_end(log))
+
+
+def change_settings(
+    log: TopicLog, stored: Mapping[str, str], settings: Mapping[str, Any], lake: Mapping[str, str], *, now: int
+) -> None:
+    """Change a topic's settings.
+
+    Costs one commit on the log (two with removals), which aborts running appends, and one on the latest table for
+    settings that it also stores. After an interruption between the two, the next merge updates the latest table.
+
+    Args:
+        log: The topic.
+        stored: Its stored settings.
+        settings: Name to new value; None removes the setting.
+        lake: The lake's defaults.
+        now: The time in milliseconds.
+
+    Raises:
+        InvalidConfig: A setting is unknown, invalid or fixed, or ``snapshot.retention.ms`` is too short for a
+            retained snapshot. Nothing was changed.
+        LogIncomplete: The ordering rule would change but the log is incomplete. Nothing was changed.
+    """
+    after, changes = config.apply_changes(stored, settings, lake)
+    rule = OrderingRule.from_config(after)
+    rule.version_type(log.types.value)
+    if set(settings) & set(RULE_SETTINGS):
+        validate_rule_change(log, rule)
+    retention.require_sufficient_retention(log, after, now=now)
+    table_properties.change(log.spark, log.table, {PREFIX + name: text for name, text in changes.items()})
+    retention.apply_retention(log, after, now=now)
+
+
+def widen(log: TopicLog, value: DataType, *, now: int) -> None:
+    """Widen a topic's value type.
+
+    Costs opening and closing an intent, and one metadata commit per table and changed field. No data is rewritten.
+
+    Raises:
+        InvalidConfig: The type is not wider, or its columns clash with the key's. Nothing was changed.
+        Conflict: Every attempt hit a commit conflict.
+    """
+    plan_type_changes(log.types.value, value)
+    list_flat_columns(log.types.key, value)
+    log.rule.version_type(value)
+    from pyspark.sql.types import StructType
+
+    arguments = {"value": StructType().add("value", value).jsonValue()}
+    for _ in attempts(log.name):
+        end = read_log_end(log)
+        state.require_writable(log, end)
+        # Recheck after a concurrent type change. Types change only under an intent, so this is valid for ``end``.
+        plan_type_changes(_read_value_type(log), value)
+        intent = Intent(CONFIGURE, uuid.uuid4().hex, arguments)
+        states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
+        if state.change_state(log, end, states, "intent", now=now):
+            return complete_type_change(log, read_log_end(log), intent, now=now)
+    raise Conflict(f"{log.name}: gave up after {MAX_ATTEMPTS} commit conflicts. Nothing was changed. Retry later.")
+
+
+def complete_type_change(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
+    """Complete a type change: the log, the declared types, the latest table, then the views. Idempotent.
+
+    Raises:
+        InvalidConfig: The log's values cannot be widened to the type. The intent is closed and nothing was changed.
+    """
+    from pyspark.sql.types import StructType
+
+    wanted = StructType.fromJson(json.loads(json.dumps(intent.arguments["value"])))["value"].dataType
+    try:
+        changes = plan_type_changes(_read_value_type(log), wanted)
+    except InvalidConfig:
+        state.complete_intent(log, intent, now=now)
+        raise
+    evolution.apply(log.spark, log.table, changes)
+    # Delta adds fields at the end, regardless of their position in the requested type.
+    value = make_nullable(_read_value_type(log))
+    table_properties.change(log.spark, log.table, {TYPES: evolution.serialize_types(log.types.key, value)})
+    wider = dataclasses.replace(log, types=Types(log.types.key, value))
+    evolution.reconcile(wider, tables.read(log.spark, log.silver).schema)
+    views.create(log.spark, log.name, log.root, log.silver, log.table, wider.types)
+    state.complete_intent(wider, intent, now=now)
+
+
+def _read_value_type(log: TopicLog) -> DataType:
+    """Read the value type from the log table's schema."""
+    return tables.read(log.spark, log.table).schema["value"].dataType

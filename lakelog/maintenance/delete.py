@@ -1,0 +1,149 @@
+"""Delete a topic: commit the intent so that writers see it, then drop its tables, the log last."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import uuid
+from typing import TYPE_CHECKING
+
+from lakelog.errors import Conflict, Damaged, Invalid, InvalidRequest, LakelogError
+from lakelog.latest import views
+from lakelog.log import state
+from lakelog.maintenance import maintain
+from lakelog.maintenance.create import get_topic_tables, is_foreign
+from lakelog.metadata import snapshot_registry
+from lakelog.metadata.tail import scan_log_end
+from lakelog.model.log_state import DELETE, Intent
+from lakelog.model.names import TableRef
+from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.topic_log import TopicLog
+from lakelog.storage import table_properties, tables
+from lakelog.storage.filesystem import is_leftover_directory, list_directory, remove, require_removable
+from lakelog.storage.location import resolve_local_path
+from lakelog.storage.lock import table_lock
+from lakelog.storage.table_properties import IDENTITY
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+
+def begin(log: TopicLog, *, now: int) -> None:
+    """Commit the deletion intent. Concurrent appends then fail, and the next write finishes the deletion.
+
+    No intent is written to a log that is unreadable or in an older format.
+
+    Raises:
+        Conflict: every attempt hit a commit conflict. Nothing was deleted.
+
+    Cost: a small file per partition, in one commit.
+    """
+    for _ in attempts(log.name):
+        try:
+            end = scan_log_end(log)
+            if end.format < table_properties.FORMAT_VERSION or (
+                end.intent is not None and end.intent.operation == DELETE
+            ):
+                return
+            intent = Intent(DELETE, uuid.uuid4().hex)
+            states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
+            if state.change_state(log, end, states, "intent", now=now):
+                return
+        except Conflict:
+            raise
+        except LakelogError:
+            return
+    raise Conflict(
+        f"{log.name}: could not start the deletion after {MAX_ATTEMPTS} commit conflicts. Nothing was deleted."
+        " Try again later."
+    )
+
+
+def list_tables(spark: SparkSession, root: str, name: str) -> list[TableRef]:
+    """List the topic's existing tables, including partially deleted ones.
+
+    Raises:
+        Invalid: one of the tables does not belong to lakelog.
+    """
+    existing = []
+    for table in get_topic_tables(root, name):
+        try:
+            properties = table_properties.read(spark, table)
+        except Damaged:  # Partially deleted.
+            existing.append(table)
+            continue
+        if is_foreign(spark, table, properties):
+            raise Invalid(f"{table} does not belong to lakelog. Nothing was deleted.", name="NOT_A_TOPIC")
+        if properties is not None or (table.path is not None and is_leftover_directory(spark, table.path)):
+            existing.append(table)
+    return existing
+
+
+def read_topic_uuid(spark: SparkSession, root: str, name: str) -> str | None:
+    """Read the topic's UUID without a Spark job. Return None if its log is missing or unreadable."""
+    try:
+        return (table_properties.read(spark, get_topic_tables(root, name)[0]) or {}).get(IDENTITY)
+    except Damaged:
+        return None
+
+
+def require_droppable(spark: SparkSession, root: str, existing: list[TableRef]) -> None:
+    """Raise `InvalidRequest` if this session cannot remove the tables' directories. Call this before `begin`."""
+    if "/" in root:
+        for table in existing:
+            require_removable(spark, str(table))
+
+
+def drop(spark: SparkSession, root: str, name: str, deleted: str | None) -> None:
+    """Drop a topic's views, tables and files. The log is dropped last, because it reserves the topic's name.
+
+    Missing and partially deleted tables are tolerated. The session's temporary views are left to the caller.
+
+    Args:
+        spark: the session.
+        root: the lake root.
+        name: the topic name.
+        deleted: the topic's UUID, or None if its log was missing or unreadable. If the log now has a different UUID,
+            the name has been reused, and the new topic is left alone.
+
+    Raises:
+        InvalidRequest: the directories could not be removed.
+    """
+    log, latest = get_topic_tables(root, name)
+
+    def was_recreated() -> bool:
+        return read_topic_uuid(spark, root, name) not in (None, deleted)
+
+    if "/" not in root:
+        if not was_recreated():
+            views.drop(spark, name, root)
+        copies = {
+            snapshot.copy
+            for snapshot in snapshot_registry.read_entries(spark, root)
+            if snapshot.topic == name and snapshot.copy is not None
+        }
+        if deleted is not None:
+            # Drop unregistered copies too, since maintenance will never run on this topic again.
+            copies |= set(maintain.list_copies(spark, root, name, deleted))
+        for table in [*(TableRef.of(root, name, copy) for copy in (*sorted(copies), "quarantine")), latest, log]:
+            if not was_recreated():
+                tables.drop(spark, table)
+        return
+    # Remove table by table: once the log is gone, another process may create a new topic in this directory.
+    for entry in sorted(list_directory(spark, f"{root}/{name}"), key=lambda entry: entry == "bronze"):
+        table = TableRef.of(root, name, entry)
+        # Check under the lock. A new topic creates its log first, and needs this lock to create the table.
+        with table_lock(spark, table), tables.translate_errors(table):
+            if was_recreated():
+                return
+            remove(spark, str(table))
+            if table in (log, latest) and table_properties.read(spark, table) is not None and not was_recreated():
+                raise InvalidRequest(
+                    f"{table} still exists: Spark did not remove it and raised no error. Remove it directly from"
+                    " storage, then delete the topic again.",
+                    name="NOT_REMOVABLE",
+                )
+    folder = resolve_local_path(spark, f"{root}/{name}")
+    if folder is not None:
+        with contextlib.suppress(OSError):
+            os.rmdir(folder)

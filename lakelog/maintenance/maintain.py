@@ -1,0 +1,248 @@
+"""Table maintenance: compact small files and vacuum old ones without breaking a retained snapshot.
+
+A snapshot that outlives ``snapshot.retention.ms`` would force silver to retain every file removed since. It is
+promoted (copied to a separate table) so that silver's retention can return to the configured value.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import re
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from lakelog.errors import Conflict, Damaged, NotFound
+from lakelog.latest import erased, silver
+from lakelog.metadata import snapshot_registry
+from lakelog.metadata.commit_metadata import build_metadata
+from lakelog.metadata.snapshot_registry import SnapshotEntry
+from lakelog.metadata.tail import LogEnd
+from lakelog.model.names import TableRef
+from lakelog.model.results import Maintained
+from lakelog.model.retry import MAX_ATTEMPTS
+from lakelog.model.topic_log import TopicLog
+from lakelog.snapshots import retention, time_travel
+from lakelog.storage import filesystem, history, table_properties, tables
+from lakelog.storage.lock import get_lock_path, table_lock
+from lakelog.storage.reader import read_commit_ages
+from lakelog.storage.table_properties import IDENTITY
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+COPY_PREFIX, COPY_NAME = "snapshot_", re.compile("snapshot_[0-9a-f]{12}")
+# The lake's system tables. Every run, verdict and offset commit adds a small file to one of them.
+SYSTEM_TABLES = ("runs", "snapshots", "verdicts", "positions", "erased", "exports")
+MIN_FILES_TO_COMPACT = 32
+# Grace period for an unregistered copy on storage without locks.
+COPY_GRACE_MS = 3_600_000
+
+
+def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int) -> Maintained:
+    """Run the steps of `Topic.maintain` that follow snapshot expiry. Each step is idempotent."""
+    compacted = {"bronze": _optimize_log(log, end), "silver": _optimize_silver(log)}
+    promoted = promote(log, now=now)
+    retention.apply_retention(log, log.config, now=now)
+    dropped = drop_unused_copies(log)
+    vacuumed = [log.table, log.silver]
+    if (table_properties.read(log.spark, log.quarantine) or {}).get(IDENTITY) == log.uuid:
+        vacuumed.append(log.quarantine)
+    for table in vacuumed:
+        history.vacuum(log.spark, table, user_metadata=_build_commit_metadata(end) if table == log.table else None)
+    compacted |= _compact_system_tables(log)
+    files = {name: (removed, added) for name, (removed, added) in compacted.items() if removed}
+    return Maintained(log.name, files, list(expired), promoted, dropped, [str(table) for table in vacuumed])
+
+
+def _build_commit_metadata(end: LogEnd) -> str:
+    """Build the metadata for a bronze commit that changes no records."""
+    return build_metadata("maintain", checked=end.version, ends=end.ends())
+
+
+def _optimize_log(log: TopicLog, end: LogEnd) -> tuple[int, int]:
+    """Compact the files of bronze's closed segments, which receive no appends."""
+    closed = [
+        f"(partition = {index} AND segment >= 0 AND segment < {tail.active})"
+        for index, tail in sorted(end.tails.items())
+        if tail.active
+    ]
+    return (
+        history.optimize(log.spark, log.table, " OR ".join(closed), user_metadata=_build_commit_metadata(end))
+        if closed
+        else (0, 0)
+    )
+
+
+def _optimize_silver(log: TopicLog) -> tuple[int, int]:
+    """Compact silver's files, except for the control rows, which every merge rewrites.
+
+    If an external overwrite removed the partitioning, compact the entire table.
+    """
+    is_partitioned = tables.read_partition_columns(log.spark, log.silver) == ("bucket",)
+    return history.optimize(log.spark, log.silver, "bucket >= 0" if is_partitioned else None)
+
+
+def _compact_system_tables(log: TopicLog) -> dict[str, tuple[int, int]]:
+    """Compact and vacuum the system tables that have many files. Skip a table after a commit conflict."""
+    compacted = {}
+    for name in SYSTEM_TABLES:
+        table = TableRef.of(log.root, "_lakelog", name)
+        if (
+            table_properties.read(log.spark, table) is None
+            or len(history.list_input_files(tables.read(log.spark, table))) < MIN_FILES_TO_COMPACT
+        ):
+            continue
+        try:
+            compacted[f"_lakelog/{name}"] = history.optimize(log.spark, table)
+            history.vacuum(log.spark, table)
+        except Conflict as error:
+            logging.getLogger("lakelog").warning(
+                "%s: skipped compacting %s because of a concurrent write: %s", log.name, table, error
+            )
+    return compacted
+
+
+def promote(log: TopicLog, *, now: int) -> list[str]:
+    """Copy snapshots older than ``snapshot.retention.ms`` to separate tables. Return their names or ids."""
+    entries = [entry for entry in snapshot_registry.read_entries(log.spark, log.root, log.uuid) if entry.copy is None]
+    if not entries:
+        return []
+    ages, retention, promoted = read_commit_ages(log.spark, log.silver), silver.compute_retention(log.config), []
+    for entry in entries:
+        if ages.get(entry.version, 0) <= retention:
+            continue
+        # The name depends on the number of erasures, so a leftover copy from before an erasure is never reused.
+        erasure_count = len(erased.read_erasures(log.spark, log.root, log.uuid))
+        identity = f"{entry.uuid} {entry.id.text} {entry.version} {erasure_count or ''}".rstrip()
+        try:
+            if materialize_snapshot(log, entry, derive_copy_name(identity)):
+                promoted.append(entry.name or entry.id.text)
+        except NotFound as error:
+            logging.getLogger("lakelog").warning("%s", error)
+    return promoted
+
+
+def exclude_erased_keys(log: TopicLog, name: str | None) -> None:
+    """If a newly named snapshot contains erased keys, copy it to a separate table without them.
+
+    Cost: scans the snapshot's keys only if the topic has erasures.
+    """
+    erasures = erased.read_erasures(log.spark, log.root, log.uuid)
+    if name is None or not erasures:
+        return
+    for entry in snapshot_registry.read_entries(log.spark, log.root, log.uuid):
+        if entry.name == name and entry.copy is None:
+            rows = history.read_pinned(log.spark, log.silver, entry.version).filter("bucket >= 0")
+            with tables.translate_errors(log.silver):
+                if rows.count() > erased.exclude_erased(rows, log.uuid, erasures).count():
+                    materialize_snapshot(
+                        log, entry, derive_copy_name(f"{entry.uuid} {entry.id.text} {entry.version} {len(erasures)}")
+                    )
+
+
+def derive_copy_name(text: str) -> str:
+    """Derive the table name of a snapshot copy from text that uniquely identifies it."""
+    return f"{COPY_PREFIX}{hashlib.sha256(text.encode()).hexdigest()[:12]}"
+
+
+def materialize_snapshot(log: TopicLog, entry: SnapshotEntry, name: str) -> bool:
+    """Copy a snapshot to a separate table and register it. Return False if it was changed or deleted concurrently.
+
+    A concurrent `drop_copy` that read the registry earlier may still remove the table. After registering, check under
+    the lock that the table exists, and copy it again if not.
+
+    Raises:
+        NotFound: the snapshot cannot be read.
+        Conflict: the copy was removed on every attempt.
+    """
+    table = TableRef.of(log.root, log.name, name)
+    _copy(log, entry, table)
+    if not snapshot_registry.register_copy(log.spark, log.root, entry, name):
+        return False
+    for _ in range(MAX_ATTEMPTS):
+        with table_lock(log.spark, table):
+            if _copy_exists(log, table):
+                return True
+        _copy(log, entry, table)
+    raise Conflict(
+        f"{log.name}: another process removed the copy of snapshot {entry.name or entry.id.text} {MAX_ATTEMPTS} times."
+        " Try again."
+    )
+
+
+def _copy_exists(log: TopicLog, table: TableRef) -> bool:
+    return (table_properties.read(log.spark, table) or {}).get(IDENTITY) == log.uuid
+
+
+def _copy(log: TopicLog, entry: SnapshotEntry, table: TableRef) -> None:
+    """Copy a snapshot without its erased keys. This takes one commit, so an existing copy is complete."""
+    if _copy_exists(log, table):
+        return
+    rows = time_travel.read_stored(log, time_travel.locate(log, entry))
+    rows = erased.exclude_erased(rows, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid))
+    try:
+        tables.create(rows, table, partitioned_by=("bucket",), properties=silver.build_table_properties(log))
+    except Conflict:
+        table_properties.wait_for(log.spark, table, IDENTITY, log.uuid)
+
+
+def list_copies(spark: SparkSession, root: str, topic: str, uuid: str) -> dict[str, TableRef]:
+    """List a topic's snapshot copies (``snapshot_…``) by name, whether or not they are registered.
+
+    In a catalog, an unrelated table or another topic's view can have a matching name. There, only tables that carry
+    the topic's identity or cannot be read are included, at the cost of one properties read per matching table.
+    """
+    if "/" in root:
+        names = [name for name in filesystem.list_directory(spark, f"{root}/{topic}") if name.startswith(COPY_PREFIX)]
+        return {name: TableRef.of(root, topic, name) for name in names}
+    names = [name.removeprefix(f"{topic}_") for name in tables.list_tables(spark, root, f"{topic}_{COPY_PREFIX}")]
+    candidates = {name: TableRef.of(root, topic, name) for name in names if COPY_NAME.fullmatch(name)}
+    return {name: table for name, table in candidates.items() if _may_belong_to(spark, table, uuid)}
+
+
+def _may_belong_to(spark: SparkSession, table: TableRef, uuid: str) -> bool:
+    try:
+        return (table_properties.read(spark, table) or {}).get(IDENTITY) == uuid
+    except Damaged:
+        return True
+
+
+def drop_unused_copies(log: TopicLog) -> list[str]:
+    """Drop unused snapshot copies and return their names. Warn about and keep a copy whose age cannot be read."""
+    # List the copies first, so that the registry read includes any that are registered in between.
+    existing = list_copies(log.spark, log.root, log.name, log.uuid)
+    needed = {entry.copy for entry in snapshot_registry.read_entries(log.spark, log.root, log.uuid)}
+    dropped = []
+    for name in existing:
+        try:
+            if name not in needed and drop_copy(log, name):
+                dropped.append(name)
+        except Damaged as error:
+            logging.getLogger("lakelog").warning("%s: could not drop an unused snapshot copy: %s", log.name, error)
+    return dropped
+
+
+def drop_copy(log: TopicLog, name: str) -> bool:
+    """Drop a copy and its files unless a snapshot uses it. Return whether it was dropped.
+
+    Catalogs and object stores have no lock. There, keep a copy that is incomplete or less than an hour old, because
+    `materialize_snapshot` may be about to register it.
+    """
+    table = TableRef.of(log.root, log.name, name)
+    try:
+        with table_lock(log.spark, table), tables.translate_errors(table):
+            if name in {entry.copy for entry in snapshot_registry.read_entries(log.spark, log.root, log.uuid)}:
+                return False
+            if (
+                get_lock_path(log.spark, table) is None
+                and min(read_commit_ages(log.spark, table).values()) < COPY_GRACE_MS
+            ):
+                return False
+            if table.path is None:
+                tables.drop(log.spark, table)
+            else:
+                filesystem.remove(log.spark, table.path)
+    except NotFound:
+        return False
+    return True

@@ -1,0 +1,1 @@
+"""Export of a topic to Parquet files with checksums, and its import into another lake."""

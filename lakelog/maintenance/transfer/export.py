@@ -1,0 +1,153 @@
+"""Export a topic to a directory: a snapshot of the latest table, the log after it, and a manifest."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from lakelog.errors import Conflict, InvalidRequest, OffsetOutOfRange
+from lakelog.latest import erased, evolution, merge, silver
+from lakelog.maintenance.transfer import export_registry, manifest
+from lakelog.maintenance.transfer.manifest import LOG, SILVER, Manifest
+from lakelog.metadata.progress import Progress
+from lakelog.metadata.tail import LogEnd
+from lakelog.model.log_state import CONFIGURE, TRUNCATE
+from lakelog.model.positions import SnapshotPosition, find_usable_snapshots
+from lakelog.model.results import Exported
+from lakelog.model.topic_log import TopicLog
+from lakelog.storage import frames, history
+from lakelog.storage.statement import use_writer_conf
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+
+def export(
+    log: TopicLog,
+    directory: str,
+    place: SnapshotPosition,
+    merged: Progress,
+    stored: DataFrame,
+    end: LogEnd,
+    *,
+    now: int,
+) -> Exported:
+    """Export a topic to a directory that is new, empty, or left by an interrupted export.
+
+    The export is registered (`exports`) before any file is written, so that an erasure can find it.
+
+    Args:
+        log: the topic's log.
+        directory: a path or URI that both Spark and pyarrow can write to.
+        place: the snapshot to export.
+        merged: the merge progress at the snapshot.
+        stored: the silver rows at the snapshot.
+        end: the pinned log end.
+        now: the time in milliseconds.
+
+    Raises:
+        InvalidRequest: the directory is not empty.
+        OffsetOutOfRange: the log no longer contains all changes after the snapshot.
+        Conflict: a restore or repair is pending, or a key was erased during the export.
+
+    Cost: copies the snapshot and the log after it, then reads each file again for its checksum.
+    """
+    if end.intent is not None and end.intent.operation not in (CONFIGURE, TRUNCATE):
+        raise Conflict(
+            f"{log.name}: cannot export while the operation {end.intent.operation} is pending. Nothing was exported."
+            " Try again later. If it was interrupted, the next write will finish it."
+        )
+    merge.require_same_log(log, merged, end)
+    if not find_usable_snapshots({index: tail.state for index, tail in end.tails.items()}, end.ends(), [place]):
+        raise OffsetOutOfRange(
+            f"{log.name}: {place} cannot be exported: the log no longer contains all later changes. Nothing was"
+            " exported. Merge, then export the latest table or a newer snapshot.",
+            starts=end.starts(),
+            ends=dict(place.ends),
+        )
+    if manifest.is_occupied(directory):
+        raise InvalidRequest(
+            f"{directory} is not empty. Nothing was exported. Use a new or empty directory.", name="NOT_EMPTY"
+        )
+    export_registry.register(log, directory, now=now)
+    erasures = erased.read_erasures(log.spark, log.root, log.uuid)
+    root = directory.rstrip("/")
+    # Versions from before an erasure still contain the key.
+    rows, records = (
+        erased.exclude_erased(silver.drop_control_rows(log, stored), log.uuid, erasures),
+        _read_log_tail(log, place, end),
+    )
+    with use_writer_conf(log.spark):
+        rows.write.mode("overwrite").parquet(f"{root}/{SILVER}")
+        records.write.mode("overwrite").parquet(f"{root}/{LOG}")
+    written = log.spark.read.schema(rows.schema).parquet(f"{root}/{SILVER}")
+    counts = (written.filter("control IS NULL").count(), records.filter("control IS NULL").count())
+    settings = {
+        setting.name: _format_setting(setting.value)
+        for setting in log.config.effective()
+        if setting.origin != "default"
+    }
+    states = {
+        str(index): {
+            "epoch": tail.state.epoch,
+            "epochs": [list(pair) for pair in tail.state.epochs],
+            "origin": tail.state.origin,
+            "deletes_from": tail.state.deletes_from,
+            "cleaned": tail.state.cleaned,
+            "forgotten": tail.state.forgotten,
+            "end": tail.end,
+        }
+        for index, tail in sorted(end.tails.items())
+    }
+    marks = {str(index): [mark.offset, mark.epoch, mark.control] for index, mark in sorted(merged.marks.items())}
+    files = manifest.list_files(directory)
+    if erased.read_erasures(log.spark, log.root, log.uuid) != erasures:
+        manifest.remove(directory, files)
+        raise Conflict(f"{log.name}: a key was erased during the export. Nothing was exported. Run the export again.")
+    manifest.write(
+        directory,
+        Manifest(
+            log.name,
+            log.uuid,
+            evolution.serialize_types(log.types.key, log.types.value),
+            log.partitions,
+            settings,
+            log.rule.to_json(),
+            end.epoch,
+            str(place.point),
+            states,
+            marks,
+            *counts,
+            end.version,
+            files,
+        ),
+    )
+    return Exported(
+        log.name,
+        directory,
+        str(place.point),
+        dict(sorted(place.ends.items())),
+        end.ends(),
+        end.epoch,
+        *counts,
+        len(files),
+        sum(file.octets for file in files),
+    )
+
+
+def _format_setting(value: object) -> str:
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def _read_log_tail(log: TopicLog, place: SnapshotPosition, end: LogEnd) -> DataFrame:
+    """Read bronze's records and batch rows from the snapshot's end offsets to the log end."""
+    from pyspark.sql import functions as F
+
+    spans = [(index, place.ends[index], tail.end) for index, tail in sorted(end.tails.items())]
+    limits = frames.create_local_frame(log.spark, "l_partition INT, l_start BIGINT, l_end BIGINT", spans)
+    rows = history.read_pinned(log.spark, log.table, end.version).filter(F.col("segment") >= 0)
+    inside = (
+        (F.col("partition") == F.col("l_partition"))
+        & (F.col("offset") >= F.col("l_start"))
+        & (F.col("offset") < F.col("l_end"))
+    )
+    return rows.join(F.broadcast(limits), inside, "left_semi")

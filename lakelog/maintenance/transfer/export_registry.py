@@ -1,0 +1,170 @@
+"""The export registry, ``_lakelog/exports`` (``lakelog_exports`` in a catalog), and erasure of keys from exports.
+
+It has one row per topic and directory, added before the first file is written. Rows are never removed, because a
+missing directory (on an unmounted disk, say) may be back for the next erasure. Moved or copied exports are not tracked.
+
+To erase a key, new files are written next to the old ones, the manifest is replaced atomically, and the old files are
+deleted. After an interruption, imports reject the unlisted files (`Damaged`) until the key is erased again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import Conflict, NotFound
+from lakelog.latest.erased import build_key_digest_sql
+from lakelog.maintenance.transfer import manifest
+from lakelog.maintenance.transfer.manifest import LOG, SILVER, Manifest
+from lakelog.model.names import TableRef
+from lakelog.model.records import as_datetime
+from lakelog.model.results import Holder
+from lakelog.model.topic_log import TopicLog
+from lakelog.storage import frames, tables
+from lakelog.storage.errors import summarize_error
+from lakelog.storage.lock import table_lock
+from lakelog.storage.small_table import SmallTable
+from lakelog.storage.statement import disable_codegen, use_writer_conf
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+COLUMNS = "uuid STRING, topic STRING, directory STRING, exported_at TIMESTAMP"
+REMEDY = "Remove the directory, or make it readable and writable and run erase again."
+
+
+@dataclass(frozen=True)
+class ExportOccurrences:
+    """The number of rows of a key in a topic's exports, and the exports that could not be searched or rewritten."""
+
+    rows: int
+    held: Sequence[Holder]
+
+
+def get_table(root: str) -> TableRef:
+    """Return the lake's exports table."""
+    return TableRef.of(root, "_lakelog", "exports")
+
+
+def register(log: TopicLog, directory: str, *, now: int) -> None:
+    """Register an export before it is written, with one small MERGE. The first call creates the table.
+
+    Raises:
+        Conflict: every attempt hit a commit conflict.
+    """
+    row = (log.uuid, log.name, directory, as_datetime(now))
+    clauses = "WHEN MATCHED THEN UPDATE SET t.exported_at = s.exported_at WHEN NOT MATCHED THEN INSERT *"
+    _open_table(log).merge(log.spark, [row], on="t.uuid = s.uuid AND t.directory = s.directory", clauses=clauses)
+
+
+def find_key(log: TopicLog, digest: str) -> ExportOccurrences:
+    """Count a key's rows by scanning the key column of the topic's exports."""
+    return _visit_exports(
+        log, lambda directory, metadata: sum(rows for rows, _ in _count_key_rows(log, directory, digest).values())
+    )
+
+
+def erase_key(log: TopicLog, digest: str) -> ExportOccurrences:
+    """Remove a key from the topic's exports. Idempotent.
+
+    Cost: scans the keys of all exports, then rewrites and checksums those that contain the key.
+    """
+    # The lock only works on a local disk. Elsewhere, a second process notices the missing files and reports them.
+    with table_lock(log.spark, get_table(log.root)):
+        return _visit_exports(log, lambda directory, metadata: _rewrite_without_key(log, directory, metadata, digest))
+
+
+def _open_table(log: TopicLog) -> SmallTable:
+    return SmallTable(get_table(log.root), COLUMNS)
+
+
+def _list_directories(log: TopicLog) -> list[str]:
+    from pyspark.sql import functions as F
+
+    rows = _open_table(log).read(log.spark)
+    if rows is None:
+        return []
+    with tables.translate_errors(get_table(log.root)), disable_codegen(log.spark):
+        return sorted(row[0] for row in rows.filter(F.col("uuid") == log.uuid).select("directory").collect())
+
+
+def _visit_exports(log: TopicLog, action: Callable[[str, Manifest], int]) -> ExportOccurrences:
+    """Sum ``action`` over the existing exports. Report incomplete or unreadable ones, which may contain any key."""
+    rows, unsearched = 0, []
+    for directory in _list_directories(log):
+        try:
+            metadata = manifest.read(directory)
+            rows += action(directory, metadata) if metadata.uuid == log.uuid else 0
+        except NotFound:
+            leftovers = manifest.list_files(directory)
+            if leftovers:
+                remedy = "Export to it again, or remove the directory."
+                unsearched.append(
+                    Holder(f"the export {directory}, which is incomplete: not searched", len(leftovers), None, remedy)
+                )
+        except Exception as error:
+            where = f"the export {directory}, which could not be searched or rewritten: {summarize_error(error)}"
+            unsearched.append(Holder(where, None, None, REMEDY))
+    return ExportOccurrences(rows, unsearched)
+
+
+def _read_part(log: TopicLog, directory: str, part: str) -> DataFrame:
+    return log.spark.read.parquet(f"{directory.rstrip('/')}/{part}")
+
+
+def _build_key_condition(log: TopicLog, digest: str) -> str:
+    return f"{build_key_digest_sql(log.uuid, log.types.key)} = '{digest}'"
+
+
+def _count_key_rows(log: TopicLog, directory: str, digest: str) -> dict[str, tuple[int, int]]:
+    """Count the key's rows in the silver and log parts, as (all rows, rows included in the manifest's counts)."""
+    from pyspark.sql import functions as F
+
+    counts = {}
+    for part in (SILVER, LOG):
+        hits = _read_part(log, directory, part).filter(_build_key_condition(log, digest))
+        sums = frames.sum_columns(hits, held=F.lit(1), counted=F.when(F.col("control").isNull(), 1).otherwise(0))
+        counts[part] = (sums["held"], sums["counted"])
+    return counts
+
+
+def _rewrite_without_key(log: TopicLog, directory: str, metadata: Manifest, digest: str) -> int:
+    """Rewrite an export without a key. Return the number of rows removed.
+
+    Missing and modified files keep their manifest entries, so that imports still reject a damaged export.
+    """
+    listed_paths = {file.path for file in metadata.files}
+    present = set(manifest.list_files(directory))
+    # Remove the leftovers of an interrupted erasure.
+    manifest.remove(directory, [file for file in present if file.path not in listed_paths])
+    counts = _count_key_rows(log, directory, digest)
+    changed = [part for part, (rows, _) in counts.items() if rows]
+    if not changed:
+        return 0
+    for part in changed:
+        kept = _read_part(log, directory, part).filter(f"NOT {_build_key_condition(log, digest)}")
+        with use_writer_conf(log.spark):
+            kept.write.mode("append").parquet(f"{directory.rstrip('/')}/{part}")
+    old = [file for file in metadata.files if file.path.split("/")[0] in changed]
+    retained = [file for file in metadata.files if file not in old or file not in present]
+    new = [file for file in manifest.list_files(directory) if file.path not in listed_paths]
+    updated = replace(
+        metadata,
+        files=sorted([*retained, *new], key=lambda file: file.path),
+        rows=metadata.rows - counts[SILVER][1],
+        records=metadata.records - counts[LOG][1],
+        states={index: _mark_cleaned(state) for index, state in metadata.states.items()}
+        if LOG in changed
+        else metadata.states,
+    )
+    manifest.write(directory, updated)
+    if not {*new, *present.intersection(retained)} <= set(manifest.list_files(directory)):
+        raise Conflict(f"{directory}: another process modified this export at the same time.")
+    manifest.remove(directory, old)
+    return sum(rows for rows, _ in counts.values())
+
+
+def _mark_cleaned(state: Mapping[str, Any]) -> dict[str, Any]:
+    """Mark a partition as missing records at any offset, so that consumers below its end must bootstrap again."""
+    return {**state, "cleaned": state["end"], "deletes_from": state["end"]}

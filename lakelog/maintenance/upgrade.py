@@ -1,0 +1,92 @@
+"""Upgrade a topic's tables to the current storage format.
+
+Format 1 (lakelog 0.1) stores the log state as one row per epoch, and does not record the last merged append. Such a
+topic is read-only until it is upgraded, because an older lakelog may still be writing to it.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import uuid
+
+from lakelog.errors import Conflict
+from lakelog.latest import upsert, views
+from lakelog.log import bronze, state
+from lakelog.metadata.progress import Progress, read_progress
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.retry import MAX_ATTEMPTS, attempts
+from lakelog.model.topic_log import TopicLog
+from lakelog.storage import table_properties
+from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION
+
+
+def upgrade(log: TopicLog, *, now: int) -> list[str]:
+    """Upgrade a topic's tables. Idempotent: after an interruption the topic is readable and the next call resumes.
+
+    The log gets its state rows, then the format property that stops older versions from writing. Silver gets the last
+    merged append of each partition, then its format property. Catalog views are recreated regardless of the format.
+
+    Returns:
+        A description of each change made.
+
+    Raises:
+        Conflict: every attempt hit a commit conflict.
+
+    Cost: two commits per table, a small file per partition, and one statement per catalog view.
+    """
+    changes = []
+    if _write_state_rows(log, now=now):
+        changes.append(f"{log.table}: a state row for each partition")
+    if _read_format(log, silver_too=False) < FORMAT_VERSION:
+        table_properties.change(log.spark, log.table, {FORMAT: str(FORMAT_VERSION)})
+        changes.append(f"{log.table}: format {FORMAT_VERSION}")
+    if _read_format(log, silver_too=True) < FORMAT_VERSION:
+        _record_merged_batches(log, now=now)
+        table_properties.change(log.spark, log.silver, {FORMAT: str(FORMAT_VERSION)})
+        changes.append(f"{log.silver}: format {FORMAT_VERSION}")
+    views.create(log.spark, log.name, log.root, log.silver, log.table, log.types)
+    return changes
+
+
+def _read_format(log: TopicLog, *, silver_too: bool) -> int:
+    tables = [log.table, log.silver] if silver_too else [log.table]
+    return min(int((table_properties.read(log.spark, table) or {}).get(FORMAT, "1")) for table in tables)
+
+
+def _write_state_rows(log: TopicLog, *, now: int) -> bool:
+    """Write a state row for every partition that has none. Return whether any was written."""
+    for _ in attempts(log.name):
+        end = read_log_end(log)
+        old = {index: tail.state for index, tail in end.tails.items() if not tail.state.sequence}
+        if not old:
+            return False
+        identity = uuid.uuid4().hex
+        if state.change_state(
+            log, end, {index: previous.next(identity) for index, previous in old.items()}, "upgrade", now=now
+        ):
+            return True
+    raise Conflict(
+        f"{log.name}: could not upgrade the log after {MAX_ATTEMPTS} commit conflicts. Nothing was changed."
+        " Try again later."
+    )
+
+
+def _record_merged_batches(log: TopicLog, *, now: int) -> None:
+    """Record the last merged append of each partition in silver's control rows."""
+    for _ in attempts(log.name):
+        before = read_progress(log, from_rows=True)
+        end = read_log_end(log, pin=True)
+        merged = {index: offset - 1 for index, offset in before.next.items() if offset > 0}
+        batches = bronze.find_batches_ending_at(log, merged, end.version) if merged else {}
+        marks = {
+            index: dataclasses.replace(
+                mark, control=json.dumps({**before.controls[index], "batch": batches.get(index)}, sort_keys=True)
+            )
+            for index, mark in before.marks.items()
+        }
+        if upsert.write_progress(log, before, Progress(marks, by_hand=before.by_hand), now=now):
+            return
+    raise Conflict(
+        f"{log.name}: could not upgrade the latest table after {MAX_ATTEMPTS} commit conflicts. Try again later."
+    )

@@ -1,0 +1,210 @@
+"""Log integrity checks: every record belongs to a batch, every batch is complete, and offsets are unique."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Any
+
+from lakelog.metadata.log_rows import STATE_SEGMENT
+from lakelog.model.log_state import PartitionState
+from lakelog.model.records import build_lookup
+from lakelog.model.text import format_count
+from lakelog.model.topic_log import TopicLog
+from lakelog.storage import tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+
+class ProblemKind(Enum):
+    """The category of a problem, which determines how a repair handles it."""
+
+    FOREIGN_RECORDS = auto()
+    MISSING_RECORDS = auto()
+    INCONSISTENT_METADATA = auto()
+
+
+@dataclass(frozen=True)
+class Problem:
+    """An integrity problem in one partition of the log."""
+
+    kind: ProblemKind
+    message: str
+
+
+def check_log(log: TopicLog) -> tuple[int, list[str]]:
+    """Return the record count and the messages of `classify_problems`."""
+    records, classified = classify_problems(log)
+    return records, [problem.message for problem in classified]
+
+
+def classify_problems(log: TopicLog) -> tuple[int, list[Problem]]:
+    """Check every offset of the log and return the record count and a list of problems.
+
+    A log can start above 0 and have gaps from cleaning or from a mirrored source, so batches are checked by record
+    count instead of offset range.
+
+    Cost: one scan of the log's offsets, with two shuffles of one row per batch.
+    """
+    rows = _compute_partition_stats(log).collect()
+    return sum(row["records"] for row in rows), describe_problems(rows, log.partitions)
+
+
+def describe_problems(rows: Iterable[Any], partitions: int) -> list[Problem]:
+    """Turn per-partition statistics into problems."""
+    return [
+        Problem(kind, f"partition {row['partition']}: {text}")
+        for row in rows
+        for kind, text in _check_partition(row, partitions)
+    ]
+
+
+def _check_partition(row: Any, partitions: int) -> Iterator[tuple[ProblemKind, str]]:
+    if row["partition"] is None or row["partition"] >= partitions:
+        records = format_count(row["records"], "record")
+        yield ProblemKind.FOREIGN_RECORDS, f"the topic has no such partition, but the log has {records} in it"
+        return
+    if row["state"] is None:
+        yield ProblemKind.INCONSISTENT_METADATA, "there is no state row"
+        return
+    start = PartitionState.from_row(row["partition"], row["state"]["epoch"], "", row["state"]["control"]).start
+    if row["twice"]:
+        yield ProblemKind.FOREIGN_RECORDS, f"{format_count(row['twice'], 'offset')} given twice"
+    if row["strange"]:
+        yield ProblemKind.FOREIGN_RECORDS, f"{format_count(row['strange'], 'record')} added by another writer"
+    if row["unended"]:
+        yield ProblemKind.INCONSISTENT_METADATA, f"{format_count(row['unended'], 'record')} without a batch row"
+    if row["missing"]:
+        yield ProblemKind.MISSING_RECORDS, f"{format_count(row['missing'], 'record')} missing from committed batches"
+    if row["between"]:
+        yield ProblemKind.MISSING_RECORDS, f"entire batches are missing ({format_count(row['between'], 'offset')})"
+    if row["outside"]:
+        batches = format_count(row["outside"], "batch", "batches")
+        yield ProblemKind.INCONSISTENT_METADATA, f"{batches} with records beyond the batch's last offset"
+    if row["first"] is not None and row["first"] < start:
+        yield ProblemKind.INCONSISTENT_METADATA, f"offset {row['first']} is below the log start offset {start}"
+
+
+def find_missing_ranges(log: TopicLog) -> dict[int, tuple[int, int]]:
+    """Return, for each partition with missing records, the (first, end) offset range that covers them all.
+
+    The range spans all incomplete or missing batches. Cost: same as `check_log`.
+    """
+    return {
+        row["partition"]: (row["hole"], row["below"])
+        for row in _compute_partition_stats(log).collect()
+        if row["missing"] or row["between"]
+    }
+
+
+def find_batch_mismatches(log: TopicLog, expected: Mapping[int, tuple[int, str]]) -> list[int]:
+    """List the partitions in which an offset is covered by a different batch than expected.
+
+    ``expected`` maps each partition to (offset, batch ID).
+
+    Cost: one small Spark job over the offsets of those partitions.
+    """
+    from pyspark.sql import functions as F
+
+    offset = build_lookup([expected.get(index, (-1, ""))[0] for index in range(log.partitions)], F.col("partition"))
+    rows = tables.read(log.spark, log.table).filter(F.col("partition").isin(sorted(expected)) & (F.col("segment") >= 0))
+    first = F.least(F.col("first"), F.col("end") + 1 - F.col("claimed") - F.coalesce("holes", F.lit(0)))
+    covering = (
+        _compute_batch_stats(rows)
+        .filter((first <= offset) & (F.greatest("last", "end") >= offset))
+        .select("partition", "batch")
+    )
+    with tables.translate_errors(log.table):
+        return sorted({row["partition"] for row in covering.collect() if row["batch"] != expected[row["partition"]][1]})
+
+
+def _compute_partition_stats(log: TopicLog) -> DataFrame:
+    """Aggregate batch statistics by partition. ``hole`` and ``below`` bound the missing offsets."""
+    from pyspark.sql import Window
+    from pyspark.sql import functions as F
+
+    table = tables.read(log.spark, log.table).filter(F.col("partition").isNull() | (F.col("partition") >= 0))
+    row_type = F.get_json_object("control", "$.type")
+    states = table.filter((F.col("segment") == STATE_SEGMENT) & (row_type != "segment")).groupBy("partition")
+    newest = states.agg(F.max(F.struct(-F.col("offset"), "epoch", "control")).alias("state"))
+    # Records below this offset may have been removed.
+    floor = F.greatest(
+        *[
+            F.coalesce(F.get_json_object("state.control", f"$.{name}").cast("bigint"), F.lit(0))
+            for name in ("cleaned", "start")
+        ]
+    )
+    batches = _compute_batch_stats(table.filter(F.col("segment").isNull() | (F.col("segment") >= 0)))
+    # Two batches share offsets if one starts before the previous one ends.
+    before = Window.partitionBy("partition").orderBy("first", "last").rowsBetween(Window.unboundedPreceding, -1)
+    batches = batches.withColumn("reached", F.max("last").over(before))
+    overlap = F.when(F.col("first") <= F.col("reached"), F.least("last", "reached") - F.col("first") + 1).otherwise(0)
+    has_batch_row = F.col("batch").isNotNull() & F.col("end").isNotNull()
+    joined = batches.join(newest, "partition", "full")
+    last_offset = F.coalesce("end", "last")
+    joined = joined.withColumn(
+        "behind",
+        F.coalesce(
+            F.lag(last_offset).over(Window.partitionBy("partition").orderBy(last_offset.asc_nulls_last())) + 1, F.lit(0)
+        ),
+    )
+    batch_start = F.col("end") + 1 - F.coalesce("claimed", "records") - F.coalesce("holes", F.lit(0))
+    # A batch that straddles the floor may have lost one record for each of its offsets below the floor.
+    shortfall, gap = (
+        F.col("claimed") - F.greatest(floor - batch_start, F.lit(0)) - F.col("records"),
+        batch_start - F.greatest("behind", floor),
+    )
+    counted = has_batch_row & (F.col("end") >= floor)
+    lacking, between = F.when(counted & (shortfall > 0), shortfall), F.when(counted & (gap > 0), gap)
+    hole = F.when(between.isNotNull(), F.greatest("behind", floor)).when(
+        lacking.isNotNull(), F.greatest(batch_start, floor)
+    )
+    return (
+        joined.groupBy("partition")
+        .agg(
+            F.coalesce(F.sum("records"), F.lit(0)).alias("records"),
+            F.coalesce(F.sum((F.col("records") - F.col("offsets")) + overlap), F.lit(0)).alias("twice"),
+            F.coalesce(
+                F.sum(F.when(F.col("batch").isNull(), F.col("records")).otherwise(F.col("unmarked"))), F.lit(0)
+            ).alias("strange"),
+            F.coalesce(
+                F.sum(F.when(F.col("batch").isNotNull() & F.col("end").isNull(), F.col("records") - F.col("unmarked"))),
+                F.lit(0),
+            ).alias("unended"),
+            F.coalesce(F.sum(lacking), F.lit(0)).alias("missing"),
+            F.coalesce(F.sum(between), F.lit(0)).alias("between"),
+            F.min(hole).alias("hole"),
+            F.max(F.when(lacking.isNotNull(), F.col("end") + 1).when(between.isNotNull(), batch_start)).alias("below"),
+            F.count_if(has_batch_row & (F.col("last") > F.col("end"))).alias("outside"),
+            F.min("first").alias("first"),
+            F.first("state", ignorenulls=True).alias("state"),
+        )
+        .orderBy("partition")
+    )
+
+
+def _compute_batch_stats(rows: DataFrame) -> DataFrame:
+    """Compute each batch's actual contents per partition, alongside the counts stored in its batch row."""
+    from pyspark.sql import functions as F
+
+    is_record = F.col("control").isNull()
+    row_type = F.get_json_object("control", "$.type")
+    end = F.when(row_type == "batch", F.col("offset"))
+    return (
+        rows.withColumn("is_record", is_record)
+        .groupBy("partition", "batch")
+        .agg(
+            F.count_if("is_record").alias("records"),
+            F.count_distinct(F.when(is_record, F.col("offset"))).alias("offsets"),
+            F.min(F.when(is_record, F.col("offset"))).alias("first"),
+            F.max(F.when(is_record, F.col("offset"))).alias("last"),
+            F.max(end).alias("end"),
+            F.max(F.when(row_type == "batch", F.get_json_object("control", "$.records").cast("bigint"))).alias(
+                "claimed"
+            ),
+            F.max(F.when(row_type == "batch", F.get_json_object("control", "$.holes").cast("bigint"))).alias("holes"),
+            F.count_if(is_record & (F.col("segment").isNull() | F.col("epoch").isNull())).alias("unmarked"),
+        )
+    )

@@ -1,0 +1,73 @@
+"""Consumer lag: how far each group is behind the log end, in offsets, remaining records and time."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from lakelog.errors import InvalidRequest
+from lakelog.metadata.extent import count_in_ranges
+from lakelog.metadata.log_rows import open_log
+from lakelog.metadata.positions import Registration
+from lakelog.metadata.tail import LogEnd
+from lakelog.model import positions
+from lakelog.model.positions import DIVERGING, SNAPSHOT, VALID
+from lakelog.model.results import GroupLag, Lag, Position
+from lakelog.model.topic_log import TopicLog
+
+
+def compute_lag(log: TopicLog, end: LogEnd, groups: Sequence[Registration], *, now: int) -> Lag:
+    """Compute the lag of every group, largest first.
+
+    Cost: if any group is behind, one Spark job over the offsets and append times after the lowest position.
+    """
+    ranges = list_unread_ranges(end, groups)
+    if len(ranges) > 100_000:
+        raise InvalidRequest(
+            f"{log.name}: {len(groups)} consumer groups are too many to report at once. Forget the unused ones."
+        )
+    backlog = count_in_ranges(open_log(log, end.version), ranges) if ranges else {}
+    lags = [
+        _build_group_lag(end, group, *backlog.get(group.group, (0, None)), now, log.rule.versioned) for group in groups
+    ]
+    lags.sort(key=lambda entry: (-sum(entry.offsets.values()), entry.group))
+    return Lag(log.name, end.ends(), end.epoch, lags)
+
+
+def _build_group_lag(
+    end: LogEnd, group: Registration, records: int, first: int | None, now: int, versioned: bool
+) -> GroupLag:
+    distance = {
+        index: max(tail.end - group.position.offsets.get(index, 0), 0) for index, tail in sorted(end.tails.items())
+    }
+    age = None if first is None else now - first
+    return GroupLag(
+        group.group,
+        group.position,
+        distance,
+        records,
+        age,
+        group.committed_ms,
+        group.expires_ms,
+        not group.is_active(now),
+        _classify_position(end, group.position, versioned),
+    )
+
+
+def _classify_position(end: LogEnd, position: Position, versioned: bool) -> str:
+    answers = {
+        positions.check_position(
+            tail.state, tail.end, position.offsets.get(index, 0), position.epoch, versioned=versioned
+        ).answer
+        for index, tail in end.tails.items()
+    }
+    return next(answer for answer in (SNAPSHOT, DIVERGING, VALID) if answer in answers)
+
+
+def list_unread_ranges(end: LogEnd, groups: Sequence[Registration]) -> list[tuple[str, int, int, int]]:
+    """Return the unread ranges as (group, partition, start offset, end offset)."""
+    return [
+        (group.group, index, group.position.offsets.get(index, 0), tail.end)
+        for group in groups
+        for index, tail in end.tails.items()
+        if group.position.offsets.get(index, 0) < tail.end
+    ]

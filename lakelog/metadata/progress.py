@@ -1,0 +1,377 @@
+"""Merge progress: each partition's last merged offset, epoch and batch ID, with the ordering rule and counts.
+
+The control rows in bucket -1 of the latest table are authoritative. The commit that writes them copies them into its
+user metadata, so the next merge only has to read the latest commit. Every merge checks and rewrites the control rows of
+all partitions, which keeps the two in agreement. If that check fails, the retry reads the rows.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import Damaged, NotFound
+from lakelog.metadata.commit_metadata import is_restore, preserves_data
+from lakelog.metadata.control_rows import collect_control_rows, hash_rows, read_control_rows
+from lakelog.model.hints import repair_hint
+from lakelog.model.names import TableRef
+from lakelog.model.ordering import OrderingRule
+from lakelog.model.snapshot_id import SnapshotId
+from lakelog.model.topic_log import TopicLog
+from lakelog.storage.commits import get_commit_tag
+from lakelog.storage.reader import TableReader, open_table
+
+if TYPE_CHECKING:
+    from pyspark.sql import Row, SparkSession
+
+COUNTS = (
+    "records",
+    "inserted",
+    "updated",
+    "deleted",
+    "late",
+    "late_after_delete",
+    "duplicates",
+    "invalid_versions",
+    "ignored_deletes",
+    "unkeyed",
+)
+# Number of recent commits to search for a manual rollback.
+ROLLBACK_SEARCH_LIMIT = 50
+# The commit metadata key, and the maximum length in characters. Larger progress is stored only in the control rows.
+METADATA_KEY, MAX_METADATA_LENGTH = "lakelog.progress", 32_768
+
+
+def format_new_epoch_advice() -> str:
+    """Build the advice for a latest table that disagrees with the log's history."""
+    return f"Run {repair_hint()} to start a new epoch at the log end and rebuild the latest table."
+
+
+def format_rebuild_advice() -> str:
+    """Build the advice for a missing or damaged latest table."""
+    return f"Run {repair_hint()} to rebuild the latest table."
+
+
+@dataclass(frozen=True)
+class LogPosition:
+    """A batch boundary in a partition: the next offset, the epoch, and the ID of the batch ending there, if any."""
+
+    end: int
+    epoch: int
+    batch: str | None
+
+
+@dataclass(frozen=True)
+class PartitionProgress:
+    """A partition's control row: the last merged offset, its epoch, and the remaining fields as JSON."""
+
+    offset: int
+    epoch: int
+    control: str
+
+    @property
+    def digest(self) -> str:
+        """A hash of the row, which a merge uses to detect concurrent changes."""
+        return hashlib.sha256(f"{self.offset} {self.epoch} {self.control}".encode()).hexdigest()
+
+
+def build_row_digest_sql(row: str = "") -> str:
+    """Build the SQL equivalent of `PartitionProgress.digest`. ``row`` is an optional table alias."""
+    alias = f"{row}." if row else ""
+    return f"sha2(concat_ws(' ', {alias}offset, {alias}epoch, {alias}control), 256)"
+
+
+@dataclass(frozen=True)
+class Progress:
+    """The merge progress of all partitions.
+
+    Attributes:
+        marks: The control row of each partition.
+        version: The version of the latest table, if known.
+        by_hand: Whether an external RESTORE or write put the table in this state.
+    """
+
+    marks: dict[int, PartitionProgress]
+    version: int | None = None
+    by_hand: bool = False
+
+    @classmethod
+    def start(
+        cls,
+        ends: Mapping[int, LogPosition],
+        counts: Mapping[int, Mapping[str, int]],
+        *,
+        rule: OrderingRule,
+        uuid: str,
+        generation: int,
+        remembers: bool = False,
+    ) -> Progress:
+        """Create the progress of a new or rebuilt table. ``remembers`` means deleted keys were carried over."""
+        common = {
+            "topic": uuid,
+            "rule": rule.to_json(),
+            "generation": generation,
+            **({"remembers": True} if remembers else {}),
+        }
+        return cls(
+            {
+                index: _build_partition_progress(position, common, counts.get(index, {}))
+                for index, position in sorted(ends.items())
+            }
+        )
+
+    def after(self, ends: Mapping[int, LogPosition], counts: Mapping[int, Mapping[str, int]]) -> Progress:
+        """Return the progress after merging up to ``ends``. Partitions that do not advance are unchanged."""
+        marks = dict(self.marks)
+        for index, position in ends.items():
+            if position.end > self.next[index]:
+                before, added = self.controls[index]["counts"], counts.get(index, {})
+                marks[index] = _build_partition_progress(
+                    position, self.controls[index], {n: before.get(n, 0) + added.get(n, 0) for n in COUNTS}
+                )
+        return Progress(marks)
+
+    def with_restore_id(self, identity: str) -> Progress:
+        """Tag the progress with a restore ID, which fences every merge that read the previous progress."""
+        marks = {
+            index: PartitionProgress(
+                mark.offset, mark.epoch, json.dumps({**self.controls[index], "restore": identity}, sort_keys=True)
+            )
+            for index, mark in self.marks.items()
+        }
+        return Progress(marks, by_hand=self.by_hand)
+
+    @property
+    def restore(self) -> str | None:
+        """The ID of the restore that produced this table, if all partitions record the same one."""
+        restore_ids = {control.get("restore") for control in self.controls.values()}
+        return restore_ids.pop() if len(restore_ids) == 1 else None
+
+    @cached_property
+    def controls(self) -> dict[int, dict[str, Any]]:
+        """The parsed control JSON of each partition."""
+        return {index: json.loads(mark.control) for index, mark in self.marks.items()}
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether every control row has a valid position, topic ID, rule, generation and counts."""
+        try:
+            numbers = [part for index, mark in self.marks.items() for part in (index, mark.offset, mark.epoch)]
+            for control in self.controls.values():
+                numbers += [control["generation"], *control["counts"].values()]
+            rules = {(control["topic"], control["rule"]) for control in self.controls.values()}
+            return all(isinstance(number, int) for number in numbers) and all(
+                topic and OrderingRule.from_json(rule) for topic, rule in rules
+            )
+        except (AttributeError, KeyError, TypeError, ValueError):
+            return False
+
+    @property
+    def next(self) -> dict[int, int]:
+        """The first unmerged offset of each partition."""
+        return {index: mark.offset + 1 for index, mark in self.marks.items()}
+
+    @property
+    def snapshot_id(self) -> SnapshotId:
+        """The snapshot ID of this state: its epoch and end offsets."""
+        return SnapshotId(max(mark.epoch for mark in self.marks.values()), self.next)
+
+    @property
+    def batches(self) -> dict[int, str]:
+        """The ID of each partition's last merged batch, where known. Format 1 did not store it."""
+        return {index: control["batch"] for index, control in self.controls.items() if control.get("batch")}
+
+    @property
+    def rule(self) -> OrderingRule:
+        """The ordering rule that the table was built with."""
+        return OrderingRule.from_json(next(iter(self.controls.values()))["rule"])
+
+    @property
+    def uuid(self) -> str:
+        """The ID of the topic that the table belongs to."""
+        return str(next(iter(self.controls.values()))["topic"])
+
+    @property
+    def empty(self) -> bool:
+        """Whether the table has no data rows: nothing was merged, and no deleted keys were carried over."""
+        return not self.totals()["records"] and not any(control.get("remembers") for control in self.controls.values())
+
+    @property
+    def generation(self) -> int:
+        """The number of rebuilds. If the count was ever lost, it restarted from a timestamp in milliseconds."""
+        return int(next(iter(self.controls.values()))["generation"])
+
+    @property
+    def fingerprint(self) -> str:
+        """A hash of all control rows, equal to the result of `select_fingerprint`."""
+        return hash_rows((index, mark.offset, mark.epoch, mark.control) for index, mark in self.marks.items())
+
+    def totals(self) -> dict[str, int]:
+        """Sum the counts of all partitions since the table was created or rebuilt."""
+        return {name: sum(control["counts"].get(name, 0) for control in self.controls.values()) for name in COUNTS}
+
+    def to_commit_metadata(self) -> str | None:
+        """Encode the progress as commit metadata. Return None if it is too long or would hide a manual rollback."""
+        if self.by_hand:
+            return None
+        text = json.dumps(
+            {METADATA_KEY: {str(index): [mark.offset, mark.epoch, mark.control] for index, mark in self.marks.items()}}
+        )
+        return text if len(text) <= MAX_METADATA_LENGTH else None
+
+
+def _build_partition_progress(
+    position: LogPosition, common: Mapping[str, Any], counts: Mapping[str, int]
+) -> PartitionProgress:
+    return PartitionProgress(
+        position.end - 1,
+        position.epoch,
+        json.dumps({**common, "batch": position.batch, "counts": dict(counts)}, sort_keys=True),
+    )
+
+
+def read_progress(
+    log: TopicLog, *, from_rows: bool = False, passing_over: Sequence[int] = (), silver: TableReader | None = None
+) -> Progress:
+    """Read the merge progress from silver's newest commit, or from its control rows if that commit is not a merge.
+
+    Args:
+        log: The topic's log.
+        from_rows: Ignore the commit metadata and read the control rows.
+        passing_over: Versions that must not be taken for manual changes.
+        silver: The table, if the caller has already opened it.
+
+    Raises:
+        Damaged: Silver is missing, belongs to another topic, or has invalid control rows.
+    """
+    silver = silver or open_silver(log)
+    try:
+        newest = silver.history(1)[0]
+    except NotFound as error:
+        raise build_missing_table_error(log.silver) from error
+    recorded, version = parse_commit_progress(newest), int(newest["version"])
+    if recorded is not None and not from_rows:
+        return validate_progress(log, recorded)
+    commits = silver.history(ROLLBACK_SEARCH_LIMIT) if recorded is None else []
+    state = parse_control_rows(log.silver, collect_control_rows(silver.at_version(version)), version)
+    by_hand = _was_rolled_back([commit for commit in commits if commit["version"] not in passing_over], state.marks)
+    return validate_progress(log, replace(state, by_hand=by_hand))
+
+
+def open_silver(log: TopicLog) -> TableReader:
+    """Open the latest table for `read_progress`. One of the two raises `Damaged` if the table is missing."""
+    try:
+        return open_table(log.spark, log.silver)
+    except NotFound as error:
+        raise build_missing_table_error(log.silver) from error
+
+
+def validate_progress(log: TopicLog, state: Progress) -> Progress:
+    """Check that the progress belongs to this log and covers all its partitions, and return it.
+
+    Raises:
+        Damaged: It belongs to another log, or its partitions do not match.
+    """
+    topic_ids = {control["topic"] for control in state.controls.values()}
+    if topic_ids != {log.uuid}:
+        raise Damaged(
+            f"{log.name}: {log.silver} is the latest table of another log. Put the correct table back, or run"
+            f" {repair_hint(log.name)} to rebuild it.",
+            expected=log.uuid,
+            actual=state.uuid,
+        )
+    if sorted(state.marks) != list(range(log.partitions)):
+        raise build_invalid_progress_error(log.silver)
+    return state
+
+
+def _was_rolled_back(rows: Sequence[Row], marks: Mapping[int, PartitionProgress]) -> bool:
+    """Return whether an external writer changed the progress since lakelog last recorded it in a commit.
+
+    Any RESTORE counts. Another external data change, such as an overwrite with older rows, counts if ``marks`` differ
+    from the recorded progress or none is recorded. ``rows`` is the history, newest first.
+    """
+    changed = False
+    for row in rows:
+        recorded = parse_commit_progress(row)
+        if recorded is not None:
+            return changed and recorded.marks != marks
+        if is_restore(row):
+            return True
+        changed = changed or _is_external_change(row)
+    return changed
+
+
+def _is_external_change(row: Row) -> bool:
+    """Return whether a commit may have changed rows and lacks the tag that lakelog puts on its own commits."""
+    tag = get_commit_tag(row) or ""
+    return row["version"] != 0 and not preserves_data(row) and not ('"commit"' in tag or '"lakelog' in tag)
+
+
+def parse_commit_progress(newest: Row) -> Progress | None:
+    """Parse the progress from a commit's metadata. Return None if the commit is not a merge."""
+    try:
+        encoded = json.loads(get_commit_tag(newest) or "{}").get(METADATA_KEY)
+    except (ValueError, AttributeError):
+        encoded = None
+    if encoded and newest["operation"].upper().startswith(("MERGE", "WRITE", "CREATE")):
+        return Progress(
+            {int(index): PartitionProgress(*mark) for index, mark in encoded.items()}, int(newest["version"])
+        )
+    return None
+
+
+def read_stored_progress(spark: SparkSession, table: TableRef, at: int | None = None) -> Progress:
+    """Read the progress from the control rows.
+
+    Raises:
+        Damaged: The control rows are missing, duplicated or invalid.
+    """
+    return parse_control_rows(table, read_control_rows(spark, table, at))
+
+
+def parse_control_rows(
+    table: object, rows: Sequence[Mapping[str, Any]], version: int | None = None, *, remedy: str | None = None
+) -> Progress:
+    """Parse and validate control rows. ``remedy`` replaces the default advice in the error.
+
+    Raises:
+        Damaged: The control rows are missing, duplicated or invalid.
+    """
+    state = Progress(
+        {row["partition"]: PartitionProgress(row["offset"], row["epoch"], row["control"]) for row in rows}, version
+    )
+    if not rows or len(state.marks) < len(rows) or not state.is_valid:
+        raise build_invalid_progress_error(table, remedy)
+    return state
+
+
+def build_invalid_progress_error(table: object, remedy: str | None = None) -> Damaged:
+    """Build the error for a latest table whose progress cannot be read."""
+    advice = remedy or format_rebuild_advice()
+    return Damaged(f"{table}: the control rows that track merge progress are missing or invalid. {advice}")
+
+
+def build_missing_table_error(table: object) -> Damaged:
+    """Build the error for a latest table that does not exist."""
+    return Damaged(f"{table}: the latest table is missing. {format_rebuild_advice()}")
+
+
+def require_within_log(topic: str, state: Progress, ends: Mapping[int, int]) -> None:
+    """Check that the merge progress is not ahead of the log.
+
+    Raises:
+        Damaged: Some partition was merged beyond its log end.
+    """
+    for index, end in sorted(ends.items()):
+        if end < state.next[index]:
+            raise Damaged(
+                f"{topic}: the latest table has merged partition {index} up to offset {state.next[index]}, but the log"
+                f" ends at {end}: the log lost records. {format_new_epoch_advice()}",
+                expected=state.next[index],
+                actual=end,
+            )

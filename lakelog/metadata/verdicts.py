@@ -1,0 +1,226 @@
+"""The table of gate and audit verdicts: ``_lakelog/verdicts``, or ``lakelog_verdicts`` in a catalog.
+
+Each run has a summary row, in which ``rule`` is NULL, and one row per rule. A verdict is written after the operation
+that it describes, so an interrupted operation may have none.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import Conflict, NotFound
+from lakelog.model.names import TableRef
+from lakelog.model.records import as_datetime
+from lakelog.model.results import PASSED, Finding, Verdict
+from lakelog.model.topic_log import TopicLog
+from lakelog.storage import frames, table_properties, tables
+from lakelog.storage.reader import select_if_exists
+from lakelog.storage.statement import disable_codegen
+from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, Row
+
+COLUMNS = (
+    "run STRING, uuid STRING, topic STRING, door STRING, version BIGINT, rule STRING, type STRING, severity STRING,"
+    " outcome STRING, observed STRING, description STRING, checked BIGINT, failing BIGINT, keys STRING, suite STRING,"
+    " at TIMESTAMP, details STRING"
+)
+
+LOGGER = logging.getLogger("lakelog")
+# Keep record content out of the file statistics in the Delta log.
+STATS_PROPERTIES = {"delta.dataSkippingStatsColumns": "uuid,version,at"}
+
+
+def locate_table(root: str) -> TableRef:
+    """Return the location of a lake's verdicts table."""
+    return TableRef.of(root, "_lakelog", "verdicts")
+
+
+def record(log: TopicLog, verdict: Verdict, *, now: int) -> None:
+    """Store a verdict in one small commit, creating the table if needed."""
+    time, table = as_datetime(now), locate_table(log.root)
+    details = {
+        "records": verdict.records,
+        "quarantined": verdict.quarantined,
+        "from": _stringify_keys(verdict.from_offsets),
+        "to": _stringify_keys(verdict.to_offsets),
+        "reason": verdict.reason,
+        "accepts": verdict.accepts,
+        "epochs": _stringify_keys(verdict.to_epochs),
+        "batches": _stringify_keys(verdict.to_batches),
+    }
+    common = (verdict.run, log.uuid, verdict.topic, verdict.door, verdict.version)
+    rows: list[tuple[Any, ...]] = [
+        (
+            *common,
+            None,
+            None,
+            None,
+            verdict.outcome,
+            None,
+            None,
+            verdict.records,
+            None,
+            None,
+            verdict.suite,
+            time,
+            json.dumps(details),
+        )
+    ]
+    rows += [
+        (
+            *common,
+            finding.rule,
+            finding.type,
+            finding.severity,
+            finding.outcome,
+            finding.observed,
+            finding.description,
+            finding.checked,
+            finding.failing,
+            json.dumps(finding.keys),
+            verdict.suite,
+            time,
+            None,
+        )
+        for finding in verdict.findings
+    ]
+    frame = frames.create_local_frame(log.spark, COLUMNS, rows).coalesce(1)
+    with disable_codegen(log.spark):
+        if table_properties.read(log.spark, table) is None:
+            try:
+                tables.create(frame, table, properties={FORMAT: str(FORMAT_VERSION), **STATS_PROPERTIES})
+                return
+            except Conflict:
+                table_properties.wait_for(log.spark, table, FORMAT)
+        tables.append(frame, table)
+
+
+def record_after_commit(log: TopicLog, verdict: Verdict, operation: str, *, now: int) -> str | None:
+    """Store the verdict of a committed batch or merge, and return its run ID.
+
+    On failure, log a warning and return None, because the operation itself has succeeded.
+    """
+    try:
+        record(log, verdict, now=now)
+    except Exception as error:
+        LOGGER.warning("%s: the %s was written, but its verdict could not be recorded: %s", log.name, operation, error)
+        return None
+    return verdict.run
+
+
+def _stringify_keys(by_partition: Mapping[int, Any]) -> dict[str, Any]:
+    return {str(partition): value for partition, value in sorted(by_partition.items())}
+
+
+def read_rows(log: TopicLog) -> DataFrame | None:
+    """Return a topic's verdict rows as a lazy DataFrame, or None if the table does not exist."""
+    from pyspark.sql import functions as F
+
+    properties = table_properties.read(log.spark, locate_table(log.root))
+    if properties is None:
+        return None
+    table_properties.require_readable(str(locate_table(log.root)), properties)
+    return tables.read(log.spark, locate_table(log.root)).filter(F.col("uuid") == log.uuid)
+
+
+def read_verdicts(log: TopicLog, *, door: str | None = None, limit: int = 100) -> list[Verdict]:
+    """Read a topic's latest verdicts with their findings, newest first. Cost: at most one small Spark job."""
+    from pyspark.sql import functions as F
+
+    stored = read_rows(log)
+    if stored is None:
+        return []
+    if door is not None:
+        stored = stored.filter(F.col("door") == door)
+    rank = F.dense_rank().over(frames.build_global_window(F.col("at").desc(), "run"))
+    newest = stored.withColumn("n", rank).filter(F.col("n") <= limit).withColumn("ms", F.unix_millis("at"))
+    with tables.translate_errors(locate_table(log.root)), disable_codegen(log.spark):
+        collected = newest.orderBy("n", F.col("rule").asc_nulls_first()).collect()
+    return _parse_verdicts(collected)
+
+
+def find_verdict(log: TopicLog, run_id: str) -> Verdict:
+    """Find a verdict among the latest 1,000 by its run ID or a unique prefix of it.
+
+    Raises:
+        NotFound: No run or several runs match (RUN_NOT_FOUND). The message lists the newest runs.
+    """
+    recent = read_verdicts(log, limit=1000)
+    matches = [verdict for verdict in recent if verdict.run.startswith(run_id)] if run_id else []
+    if len(matches) != 1:
+        newest = [verdict.run for verdict in recent[:5]]
+        raise NotFound(
+            f"{log.name}: there is no run {run_id!r}, or the prefix is ambiguous."
+            f" Newest runs: {', '.join(newest) or 'none'}.",
+            name="RUN_NOT_FOUND",
+            existing=newest,
+        )
+    return matches[0]
+
+
+def read_summary(log: TopicLog) -> tuple[dict[str, Any] | None, int | None]:
+    """Return the topic's newest verdict as a status shows it, and the newest version that passed an audit."""
+    query = f"""
+        SELECT run, door, outcome, version, unix_millis(`at`) AS ms,
+               max(CASE WHEN door = 'table' AND outcome = '{PASSED}' THEN version END) OVER (PARTITION BY uuid) AS good
+        FROM t WHERE rule IS NULL AND uuid = :uuid ORDER BY ms DESC LIMIT 1
+    """
+    rows = select_if_exists(log.spark, locate_table(log.root), query, uuid=log.uuid)
+    if not rows:
+        return None, None
+    verdict = {name: rows[0][name] for name in ("run", "door", "outcome", "version")}
+    return {**verdict, "at": as_datetime(rows[0]["ms"])}, rows[0]["good"]
+
+
+def _parse_verdicts(table_rows: Sequence[Row]) -> list[Verdict]:
+    """Assemble verdicts from table rows, preserving their order."""
+    findings: dict[str, list[Finding]] = {}
+    for row in table_rows:
+        if row["rule"] is not None:
+            findings.setdefault(row["run"], []).append(
+                Finding(
+                    row["rule"],
+                    row["type"],
+                    row["severity"],
+                    row["outcome"],
+                    row["description"] or "",
+                    row["observed"] or "",
+                    row["checked"],
+                    row["failing"],
+                    json.loads(row["keys"] or "[]"),
+                )
+            )
+    verdicts = []
+    for row in table_rows:
+        if row["rule"] is None:
+            details = json.loads(row["details"] or "{}")
+            starts, ends, epochs, batches = (
+                {int(partition): value for partition, value in (details.get(field) or {}).items()}
+                for field in ("from", "to", "epochs", "batches")
+            )
+            verdicts.append(
+                Verdict(
+                    row["run"],
+                    row["topic"],
+                    row["door"],
+                    row["outcome"],
+                    findings.get(row["run"], []),
+                    row["suite"],
+                    as_datetime(row["ms"]),
+                    row["version"],
+                    details.get("records"),
+                    details.get("quarantined") or 0,
+                    starts,
+                    ends,
+                    details.get("reason"),
+                    details.get("accepts"),
+                    epochs,
+                    batches,
+                )
+            )
+    return verdicts

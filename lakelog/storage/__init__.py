@@ -1,0 +1,1 @@
+"""Access to Delta tables, Spark sessions and file systems. Their errors are translated into lakelog's here."""

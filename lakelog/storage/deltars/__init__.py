@@ -1,0 +1,1 @@
+"""Access to Delta tables through delta-rs, without a JVM."""

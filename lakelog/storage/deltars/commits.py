@@ -1,0 +1,124 @@
+"""Read commit files directly from a table's ``_delta_log`` directory."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from itertools import takewhile
+from types import MappingProxyType
+from typing import Any, NamedTuple
+
+from lakelog.errors import Damaged, NotFound
+from lakelog.model.names import TableRef, to_local_path
+from lakelog.storage.commit_file import parse_commit_info
+from lakelog.storage.deltars.stores import get_storage_options, get_table_uri
+
+# Number of commit files fetched from an object store in parallel.
+PARALLEL_READS = 16
+
+
+class Commit(NamedTuple):
+    """A commit's version, ``commitInfo`` and time in milliseconds, and whether its file exists."""
+
+    version: int
+    info: Mapping[str, Any] = MappingProxyType({})
+    ms: int = 0
+    is_there: bool = False
+
+
+def read_recent_commits(ref: TableRef, version: int, limit: int) -> list[Commit]:
+    """Read up to ``limit`` consecutive commits, from ``version`` backwards.
+
+    The result always has an entry for ``version``, even if its file is missing. Files are read by name because
+    delta-rs's ``history`` assigns wrong versions when there are later commits or commits without ``commitInfo``.
+
+    Cost: opens one file per commit.
+    """
+    versions = range(version, max(-1, version - max(1, limit)), -1)
+    path = to_local_path(ref.path or "")
+    commits = (
+        _read_remote_commits(ref, versions)
+        if path is None
+        else (_read_local_commit(path, number) for number in versions)
+    )
+    return list(takewhile(lambda commit: commit.is_there, commits)) or [Commit(version)]
+
+
+def _read_local_commit(folder: str, version: int) -> Commit:
+    try:
+        with open(os.path.join(folder, "_delta_log", f"{version:020}.json"), "rb") as file:
+            return _parse_commit(version, file.read(), os.fstat(file.fileno()).st_mtime_ns // 1_000_000)
+    except FileNotFoundError:
+        return Commit(version)
+
+
+def _read_remote_commits(ref: TableRef, versions: Sequence[int]) -> Iterator[Commit]:
+    from deltalake.fs import DeltaStorageHandler
+    from pyarrow.fs import PyFileSystem
+
+    store = PyFileSystem(DeltaStorageHandler(get_table_uri(ref), get_storage_options(ref) or None))
+
+    def read(version: int) -> Commit:
+        try:
+            with store.open_input_file(f"_delta_log/{version:020}.json") as file:
+                return _parse_commit(version, file.read(), None)
+        except FileNotFoundError:
+            return Commit(version)
+
+    with ThreadPoolExecutor(PARALLEL_READS) as pool:
+        for start in range(0, len(versions), PARALLEL_READS):
+            yield from pool.map(read, versions[start : start + PARALLEL_READS])
+
+
+def _parse_commit(version: int, content: bytes, modified_ms: int | None) -> Commit:
+    """Parse a commit file.
+
+    The commit time is the in-commit timestamp if there is one. Otherwise it is the modification time of a local
+    file, as in Delta, or the ``commitInfo`` timestamp in an object store.
+    """
+    info = parse_commit_info(content.splitlines()) or {}
+    commit_ms = info.get("inCommitTimestamp", modified_ms)
+    return Commit(version, info, int((info.get("timestamp") or 0) if commit_ms is None else commit_ms), is_there=True)
+
+
+def require_contiguous_commits(ref: TableRef, version: int, at: int | None) -> None:
+    """Check that a local Delta log has no gaps after its latest checkpoint. delta-rs does not detect them.
+
+    Raises:
+        Damaged: A commit is missing.
+        NotFound: A commit is missing and a specific version (``at``) was requested.
+    """
+    path = to_local_path(ref.path or "")
+    if path is None:
+        return
+    names = os.listdir(os.path.join(path, "_delta_log"))
+    checkpoints = {int(name[:20]) for name in names if re.match(r"\d{20}\.checkpoint\.", name)}
+    commits = {int(name[:20]) for name in names if re.fullmatch(r"\d{20}\.json", name)}
+    base = max((number for number in checkpoints if number <= version), default=-1)
+    missing = next((number for number in range(base + 1, version + 1) if number not in commits), None)
+    if missing is None:
+        return
+    if at is not None:
+        raise NotFound(
+            f"{ref}: that version cannot be read any more or does not exist: commit {missing} is missing.",
+            name="SNAPSHOT_NOT_FOUND",
+        )
+    raise Damaged(f"{ref}: commit {missing} of its Delta log is missing. Restore the file or the table from a backup.")
+
+
+def find_latest_version(folder: str) -> int | None:
+    """Return the highest version that has a commit or checkpoint file, or None."""
+    return max(
+        (int(name[:20]) for name in os.listdir(folder) if re.match(r"\d{20}\.(json\Z|checkpoint\.)", name)),
+        default=None,
+    )
+
+
+def find_oldest_version(folder: str) -> int:
+    """Return the oldest readable version: 0 if its commit file exists, otherwise the oldest checkpoint."""
+    names = os.listdir(folder)
+    first = 0 if f"{0:020}.json" in names else None
+    checkpoints = (int(name[:20]) for name in names if re.match(r"\d{20}\.checkpoint\.", name))
+    return min(checkpoints, default=0) if first is None else first

@@ -1,0 +1,264 @@
+"""One version of a Delta table, read with delta-rs: properties, history, files and SQL queries."""
+
+from __future__ import annotations
+
+import datetime
+import os
+import re
+import sys
+import time
+from collections.abc import Iterator
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote, unquote
+
+from lakelog.errors import NotFound, NotReady
+from lakelog.model import delta_types
+from lakelog.model.delta_types import DeltaType
+from lakelog.model.json_values import EPOCH
+from lakelog.model.names import TableRef, to_local_path
+from lakelog.storage.commit_file import get_operation_parameters
+from lakelog.storage.deltars import commits
+from lakelog.storage.deltars.commits import Commit
+from lakelog.storage.deltars.dialect import translate
+from lakelog.storage.deltars.opening import open_table, translate_deltars_errors
+from lakelog.storage.deltars.stores import explain_unreadable, get_table_uri
+
+if TYPE_CHECKING:
+    import pyarrow
+
+# Table properties for in-commit timestamps. The second is set only if they were enabled after version 0.
+IN_COMMIT_TIMESTAMPS, IN_COMMIT_TIMESTAMPS_VERSION = (
+    "delta.enableInCommitTimestamps",
+    "delta.inCommitTimestampEnablementVersion",
+)
+# Spark writes INT96 timestamps by default, for example in a manual OPTIMIZE. DataFusion would read them as
+# nanoseconds, which overflow silently before 1677 and after 2262.
+INT96_AS_MICROSECONDS = "SET datafusion.execution.parquet.coerce_int96 = 'us'"
+
+
+class Table:
+    """A Delta table pinned to version ``at``, or to the version that was current when it was opened.
+
+    Raises:
+        NotFound: The table or the version (SNAPSHOT_NOT_FOUND) does not exist.
+        Damaged: The Delta log cannot be read.
+    """
+
+    def __init__(self, ref: TableRef, at: int | None = None) -> None:
+        self.ref = ref
+        self.at = at
+        self._opened = open_table(ref, at)
+        self.version = int(self._opened.version())
+        commits.require_contiguous_commits(ref, self.version, at)
+
+    @property
+    def properties(self) -> dict[str, str]:
+        """The table's properties."""
+        return {name: str(text) for name, text in self._opened.metadata().configuration.items()}
+
+    @cached_property
+    def schema(self) -> DeltaType:
+        """The table's schema."""
+        return delta_types.from_json(self._opened.schema().to_json())
+
+    def history(self, limit: int) -> list[dict[str, Any]]:
+        """Return this version's commit and those before it, newest first, in the format of DESCRIBE HISTORY.
+
+        Cost: opens up to ``limit`` commit files.
+        """
+        with translate_deltars_errors(self.ref, self.at):
+            return [_to_history_row(commit) for commit in commits.read_recent_commits(self.ref, self.version, limit)]
+
+    def read_commit_time(self) -> float | None:
+        """Read this version's commit time in epoch seconds. Return None if its commit file is missing."""
+        with translate_deltars_errors(self.ref, self.at):
+            (newest,) = commits.read_recent_commits(self.ref, self.version, 1)
+        return newest.ms / 1000 if newest.is_there else None
+
+    def size(self) -> int:
+        """Return the total size of this version's data files in bytes. Reads only the Delta log."""
+        with translate_deltars_errors(self.ref, self.at):
+            return sum(int(size or 0) for size in self._opened.get_add_actions(flatten=True)["size_bytes"].to_pylist())
+
+    def files(self) -> list[str]:
+        """Return the URIs of this version's data files. Reads only the Delta log."""
+        with translate_deltars_errors(self.ref, self.at):
+            paths = self._opened.get_add_actions(flatten=True)["path"].to_pylist()
+        folder = quote(get_table_uri(self.ref), safe=":/")
+        return [path if ":/" in path else f"{folder}/{path}" for path in paths]
+
+    def find_broken_files(self) -> list[str]:
+        """Describe each data file that is missing or has the wrong size. Only local tables are checked.
+
+        Raises:
+            NotReady: Access to the files is denied.
+        """
+        path = to_local_path(self.ref.path or "")
+        if path is None:
+            return []
+        with translate_deltars_errors(self.ref, self.at):
+            actions = self._opened.get_add_actions(flatten=True)
+            files = zip(*(actions[name].to_pylist() for name in ("path", "size_bytes")), strict=True)
+            return [problem for name, size in files if (problem := _check_data_file(path, unquote(name), size))]
+
+    def list_record_files(self) -> list[tuple[int, int, int, int]]:
+        """Return the sorted (partition, minimum offset, rows, bytes) of each file that holds log records.
+
+        The minimum offset is 0 for a file without statistics. Reads only the Delta log.
+        """
+        with translate_deltars_errors(self.ref, self.at):
+            actions = self._opened.get_add_actions(flatten=True)
+            columns = dict(zip(actions.schema.names, (column.to_pylist() for column in actions.columns), strict=True))
+        unknown = [None] * actions.num_rows
+        names = ("partition.partition", "partition.segment", "min.offset", "num_records", "size_bytes")
+        files = zip(*(columns.get(name, unknown) for name in names), strict=True)
+        return sorted(
+            (int(partition), int(min_offset or 0), int(rows or 0), int(size or 0))
+            for partition, segment, min_offset, rows, size in files
+            if int(segment or 0) >= 0 and partition is not None
+        )
+
+    def find_version_at(self, at: datetime.datetime) -> int:
+        """Return the last version committed at or before a timestamp.
+
+        Raises:
+            NotFound: The timestamp is before the earliest available commit.
+        """
+        ms = (at - EPOCH) // datetime.timedelta(milliseconds=1)
+        times = self._read_commit_times()
+        versions = [version for version, commit_ms in times if commit_ms <= ms]
+        if not versions:
+            oldest = datetime.datetime.fromtimestamp(times[0][1] / 1000, tz=datetime.timezone.utc).isoformat()
+            raise NotFound(
+                f"{self.ref}: there is nothing to read at {at.isoformat()}: its versions go back to {oldest}.",
+                name="SNAPSHOT_NOT_FOUND",
+            )
+        return versions[-1]
+
+    def query_batches(self, query: str) -> Iterator[pyarrow.RecordBatch]:
+        """Run a DataFusion SQL query, in which this table is named ``t``, and yield the result in batches.
+
+        Raises:
+            Damaged: A file is missing or corrupt.
+            NotFound: A file of the requested past version has been removed (SNAPSHOT_NOT_FOUND).
+            NotReady: The table uses a feature that delta-rs does not support.
+        """
+        import pyarrow
+        from deltalake import QueryBuilder
+
+        with translate_deltars_errors(self.ref, self.at):
+            builder = QueryBuilder()
+            builder.execute(INT96_AS_MICROSECONDS)
+            yield from pyarrow.RecordBatchReader.from_stream(builder.register("t", self._opened).execute(query))
+
+    def query_rows(self, query: str) -> list[dict[str, Any]]:
+        """Run a query with a small result and return its rows as dicts. See `batches`."""
+        return [row for batch in self.query_batches(query) for row in batch.to_pylist()]
+
+    def select(self, query: str, **strings: str) -> list[dict[str, Any]]:
+        """Run a metadata query. See `TableReader.select`."""
+        return self.query_rows(translate(query, strings))
+
+    @property
+    def columns(self) -> list[str]:
+        """The column names."""
+        return list(self.schema.names)
+
+    def at_version(self, version: int) -> Table:
+        """Return the table at a version, reopening it only if that differs from this one."""
+        return self if version == self.version else Table(self.ref, version)
+
+    def aged_history(self) -> list[dict[str, Any]]:
+        """Return all commits, newest first, each with its ``age`` in milliseconds by the system clock."""
+        times, now = dict(self._read_commit_times()), time.time_ns() // 1_000_000
+        return [{**commit, "age": now - times[commit["version"]]} for commit in self.history(self.version + 1)]
+
+    def _read_commit_times(self) -> list[tuple[int, int]]:
+        """Return (version, milliseconds) for every available commit, oldest first.
+
+        As in Spark, a local table uses in-commit timestamps where enabled, and otherwise file modification times,
+        adjusted to be strictly increasing.
+
+        Cost: lists ``_delta_log`` and opens the commits with in-commit timestamps (all commits in an object store).
+        """
+        path = to_local_path(self.ref.path or "")
+        if path is None:
+            with translate_deltars_errors(self.ref, self.at):
+                return [
+                    (commit.version, commit.ms)
+                    for commit in reversed(commits.read_recent_commits(self.ref, self.version, self.version + 1))
+                ]
+        times: list[tuple[int, int]] = []
+        folder, enabled_from = os.path.join(path, "_delta_log"), self._find_in_commit_timestamps_start()
+        for name in sorted(
+            name for name in os.listdir(folder) if re.fullmatch(r"\d{20}\.json", name) and int(name[:20]) < enabled_from
+        ):
+            modified_ms = os.stat(os.path.join(folder, name)).st_mtime_ns // 1_000_000
+            times.append((int(name[:20]), max(modified_ms, times[-1][1] + 1) if times else modified_ms))
+        if enabled_from > self.version:
+            return times
+        with translate_deltars_errors(self.ref, self.at):
+            in_commit_times = [
+                (commit.version, commit.ms)
+                for commit in commits.read_recent_commits(self.ref, self.version, self.version + 1 - enabled_from)
+                if commit.is_there
+            ]
+        return times + in_commit_times[::-1]
+
+    def _find_in_commit_timestamps_start(self) -> int:
+        """Return the first version with an in-commit timestamp, or ``sys.maxsize`` if they are disabled."""
+        stored = self.properties
+        if stored.get(IN_COMMIT_TIMESTAMPS, "").lower() != "true":
+            return sys.maxsize
+        return int(stored.get(IN_COMMIT_TIMESTAMPS_VERSION, 0))
+
+
+def _check_data_file(folder: str, name: str, size: int) -> str:
+    """Describe a data file that is missing or has the wrong size. Return "" otherwise."""
+    try:
+        actual_size = os.stat(os.path.join(folder, name)).st_size
+    except (FileNotFoundError, NotADirectoryError):
+        return f"{name} is missing"
+    return "" if actual_size == size else f"{name} is corrupt: expected {size} bytes, found {actual_size}"
+
+
+def read_properties(ref: TableRef) -> dict[str, str] | None:
+    """Return a table's properties, or None if the table does not exist."""
+    try:
+        return Table(ref).properties
+    except NotFound:
+        return None
+
+
+def _to_history_row(commit: Commit) -> dict[str, Any]:
+    """Convert a commit to a DESCRIBE HISTORY row with the columns that lakelog uses."""
+    info = commit.info
+    columns = {name: info.get(name) for name in ("userMetadata", "engineInfo", "userName", "userId")}
+    metrics = info.get("operationMetrics")
+    return {
+        **columns,
+        "version": commit.version,
+        "operation": info.get("operation") or "",
+        # Naive local time, as PySpark returns it.
+        "timestamp": datetime.datetime.fromtimestamp(commit.ms / 1000),  # noqa: DTZ006
+        "operationParameters": get_operation_parameters(info),
+        "operationMetrics": {
+            name: str(value) for name, value in (metrics if isinstance(metrics, dict) else {}).items()
+        },
+    }
+
+
+def append(ref: TableRef, rows: pyarrow.Table) -> None:
+    """Append rows to a lakelog metadata table in one commit. Topics are always written by Spark.
+
+    Raises:
+        NotReady: delta-rs is not installed or cannot access the table.
+    """
+    reason = "catalog tables require Spark" if ref.path is None else explain_unreadable(ref.path)
+    if reason:
+        raise NotReady(f"{ref} cannot be written without Spark: {reason}.")
+    from deltalake import write_deltalake
+
+    with translate_deltars_errors(ref):
+        write_deltalake(open_table(ref, None), rows, mode="append")

@@ -1,0 +1,277 @@
+"""Translate Spark and Delta exceptions into lakelog errors."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Iterator
+from urllib.parse import unquote
+
+from lakelog.errors import Conflict, Damaged, InvalidRequest, LakelogError, NotFound, NotReady, Refused
+from lakelog.model.hints import rebuild_hint
+from lakelog.model.names import TableRef, get_scheme, strip_file_scheme
+from lakelog.storage.prerequisites import describe_missing_connector
+
+NOT_FOUND_CONDITIONS = (
+    "DELTA_TABLE_NOT_FOUND",
+    "DELTA_MISSING_DELTA_TABLE",
+    "DELTA_TABLE_ONLY_OPERATION",
+    "PATH_NOT_FOUND",
+    "TABLE_OR_VIEW_NOT_FOUND",
+    "DELTA_PATH_DOES_NOT_EXIST",
+    "SCHEMA_NOT_FOUND",
+    "DELTA_NOT_A_DELTA_TABLE",
+)
+VERSION_UNAVAILABLE_CONDITIONS = (
+    "DELTA_UNSUPPORTED_TIME_TRAVEL",
+    "DELTA_VERSIONS_NOT_CONTIGUOUS",
+    "DELTA_CANNOT_RECREATE",
+    "DELTA_TIMESTAMP",
+    "DELTA_VERSION_NOT_FOUND",
+    "DELTA_FILE_NOT_FOUND",
+    "VersionNotFound",
+    "DELTA_NO_RECREATABLE",
+)
+
+# Errors without a condition name: RESTORE's for vacuumed files, and Java's for a deleted table directory. Spark Connect
+# puts the exception class in parentheses.
+VERSION_FILES_MISSING = re.compile(r"Not all files from version \d+ are available in file system")
+DELTA_LOG_MISSING = re.compile(r"FileNotFoundException[:)] [^\n]*_delta_log")
+# Corrupt-file errors that have no condition name or are wrapped in another condition.
+CORRUPT_FILE = re.compile(r"\[FAILED_READ_FILE|ChecksumException|JsonParseException|is not a Parquet file")
+WRAPPER_CONDITIONS = ("STAGE_MATERIALIZATION_MULTIPLE_FAILURES", "FAILED_READ_FILE")
+MISSING_FILE = re.compile(r"Encountered error while reading file (\S+?)\. File does not exist")
+# Python's errors for out-of-range dates and timestamps.
+DATE_OUT_OF_RANGE = re.compile(r"(date|timestamp|year -?\d*) ?(value |is )?out of range|must have magnitude")
+UNKNOWN_VERSION = re.compile(r"time travel Delta table to version (\d+)\. Available versions: \[(\d+), (\d+)\]")
+
+# Error marker raised from SQL when a source returns different records than it did during staging.
+SOURCE_CHANGED = "LAKELOG_SOURCE_CHANGED"
+# The DataFrame was analyzed before the table's schema changed.
+SCHEMA_CHANGED = "DELTA_SCHEMA_CHANGE_SINCE_ANALYSIS"
+# Error marker raised from SQL when an append's log table no longer exists.
+LOG_GONE = "LAKELOG_LOG_GONE"
+
+
+def get_condition(error: BaseException) -> str:
+    """Return the error's Spark condition name, or an empty string."""
+    condition = getattr(error, "getCondition", lambda: None)() or ""
+    if not condition:
+        match = re.search(r"\[([A-Z][A-Z0-9_.]+)\]", str(error))
+        condition = match[1] if match else ""
+    return condition
+
+
+def has_error_marker(error: BaseException, marker: str) -> bool:
+    """Return whether a query raised this marker, as opposed to merely showing it in a printed plan."""
+    return f"[USER_RAISED_EXCEPTION] {marker}" in str(error)
+
+
+def is_schema_changed(error: BaseException) -> bool:
+    """Return whether the error means that a table's schema changed after a DataFrame was analyzed."""
+    return get_condition(error).startswith(SCHEMA_CHANGED)
+
+
+def _is_commit_conflict(error: BaseException) -> bool:
+    """Detect a commit conflict by exception class (classic), SQLSTATE (Spark Connect) or condition name."""
+    try:
+        import delta.exceptions as exceptions
+    except ImportError:
+        return False  # Spark is not installed, so this is no Spark commit
+
+    classes = tuple(
+        getattr(exceptions, name)
+        for name in dir(exceptions)
+        if name.startswith(("Concurrent", "DeltaConcurrent", "MetadataChanged", "ProtocolChanged"))
+    )
+    if isinstance(error, classes):
+        return True
+    state = getattr(error, "getSqlState", lambda: None)() or ""
+    return state == "2D521" or bool(
+        re.search(r"DELTA_(CONCURRENT_|METADATA_CHANGED|PROTOCOL_CHANGED|MAX_COMMIT_RETRIES)", get_condition(error))
+    )
+
+
+def build_unknown_version_error(table: object, version: int, known: tuple[int, int] | None = None) -> NotFound:
+    """Build the error for a nonexistent version. ``known`` holds the first and last available versions."""
+    listed = "" if known is None else f" Its versions are {known[0]} to {known[1]}."
+    # A number this large is probably a Unix timestamp.
+    hint = " To specify a time, use the format 2026-05-06T10:00:00Z." if version > 10**8 else ""
+    return NotFound(f"{table}: there is no version {version}.{listed}{hint}", name="SNAPSHOT_NOT_FOUND")
+
+
+def build_vacuumed_version_error(table: object, version: int) -> NotFound:
+    """Build the error for a version whose files were deleted, for example by VACUUM."""
+    return NotFound(
+        f"{table}: that version cannot be read any more or does not exist: files of version {version} were removed.",
+        name="SNAPSHOT_NOT_FOUND",
+    )
+
+
+def find_missing_file(error: BaseException | None) -> str | None:
+    """Return the decoded path of the missing data file that the error reports, or None."""
+    match = MISSING_FILE.search(str(error))
+    return unquote(strip_file_scheme(match[1])) if match else None
+
+
+def build_damaged_file_error(table: object, problem: str) -> Damaged:
+    """Build the error for a table with a missing or corrupt file."""
+    # If `table` is only a topic name, infer the table from the file path.
+    table_names = (
+        [str(table)]
+        if isinstance(table, TableRef)
+        else re.findall(r"[/.](bronze|silver|quarantine|runs|snapshots)/", problem)
+    )
+    is_silver = bool(table_names) and table_names[-1].endswith("silver")
+    rebuild_advice = (
+        f" Alternatively, if the log still has all its records, rebuild the latest table with {rebuild_hint()}."
+        if is_silver
+        else ""
+    )
+    return Damaged(
+        f"{table}: {problem.rstrip('.')}. A file of the table is missing or corrupt. Restore it from a backup before"
+        f" continuing.{rebuild_advice}"
+    )
+
+
+def summarize_error(error: BaseException) -> str:
+    """Return the most informative line of an error, skipping Py4J's wrapper and the stack trace."""
+    lines = str(error).strip().splitlines() or [type(error).__name__]
+    if lines[0].startswith("An error occurred while calling"):
+        java_lines = [line for line in lines[1:] if not line.startswith(("\tat ", "\t..."))] or lines
+        lines = [line for line in java_lines if CORRUPT_FILE.search(line)] or java_lines
+    return lines[0].removeprefix(": ").strip()[:300]
+
+
+def translate_error(error: BaseException, table: object) -> LakelogError | None:
+    """Return the lakelog error for a Spark or Delta exception on ``table``, or None if it is not recognized."""
+    condition, summary = get_condition(error), summarize_error(error)
+    if isinstance(error, (OverflowError, ValueError)) and DATE_OUT_OF_RANGE.search(str(error)):
+        return InvalidRequest(
+            f"{table}: a date or timestamp is outside the years 1 to 9999 that Python supports. Select it with CAST(…"
+            " AS STRING) in SQL."
+        )
+    if _is_commit_conflict(error):
+        return Conflict(
+            f"{table}: another writer committed first ({condition.split('.')[0] or type(error).__name__}). Nothing was"
+            " written. Try again."
+        )
+    if has_error_marker(error, SOURCE_CHANGED):
+        return Refused(
+            f"{table}: the source changed during the append and returned different records when read again. Nothing"
+            " was written. Try again once the input has stopped changing.",
+            name="SOURCE_CHANGED",
+        )
+    if condition.startswith(NOT_FOUND_CONDITIONS) or DELTA_LOG_MISSING.search(str(error)):
+        return NotFound(f"{table}: there is no Delta table or file of that name.")
+    if is_schema_changed(error):
+        return Conflict(f"{table}: the schema changed during the operation. Nothing was written. Try again.")
+    unknown = UNKNOWN_VERSION.search(str(error))
+    if unknown:
+        return build_unknown_version_error(table, int(unknown[1]), (int(unknown[2]), int(unknown[3])))
+    if condition.startswith(VERSION_UNAVAILABLE_CONDITIONS) or VERSION_FILES_MISSING.search(str(error)):
+        return NotFound(
+            f"{table}: that version cannot be read any more or does not exist: {summary}", name="SNAPSHOT_NOT_FOUND"
+        )
+    if (
+        condition.startswith(
+            (
+                "DELTA_TRUNCATED_TRANSACTION_LOG",
+                "DELTA_STATE_RECOVER",
+                "DELTA_LOG_FILE",
+                "FAILED_READ_FILE",
+                "DELTA_CHECKPOINT",
+            )
+        )
+        or (not condition or condition.startswith(WRAPPER_CONDITIONS))
+        and CORRUPT_FILE.search(str(error))
+    ):
+        missing_path = find_missing_file(error)
+        return build_damaged_file_error(
+            table, f"{missing_path.removeprefix(f'{table}/')} is missing" if missing_path else summary
+        )
+    return _translate_storage_error(error, table)
+
+
+# Java errors for a location that is not writable or has no file system connector.
+UNWRITABLE = re.compile(
+    r"DELTA_CANNOT_CREATE_LOG_PATH|Permission denied|AccessDenied|AccessControlException|Read-only file system|Mkdirs"
+    r" failed"
+)
+MISSING_CONNECTOR = re.compile(
+    r"No FileSystem for scheme \W?(\w+)|Class (org\.apache\.hadoop\.fs\.\S+|com\.google\.\S+) not found"
+)
+
+
+def _translate_storage_error(error: BaseException, table: object) -> LakelogError | None:
+    """Return the error for a location that Spark cannot open or write, or None for any other failure."""
+    message = "\n".join(line for line in str(error).splitlines() if not line.startswith(("\tat ", "\t...")))
+    location, scheme = str(table), get_scheme(str(table))
+    if MISSING_CONNECTOR.search(message):
+        remedy = "Add its connector to Spark's class path (spark.jars.packages), or use a different root."
+        advice = describe_missing_connector(scheme, {}) or f"Spark cannot open {scheme}://. {remedy}"
+        return NotReady(f"{location}: {advice}")
+    host = re.search(r"UnknownHostException(?::|\)) ([^\s:]+)", message)
+    if host:
+        return NotReady(f"{location}: unknown host {host[1]}. Check the root and the network settings.")
+    match = UNWRITABLE.search(message)
+    if match:
+        reason = "" if "_" in match[0] else f" ({match[0]})"
+        return NotReady(
+            f"{location}: the location is not writable{reason}. Give the current user write access, or use a different"
+            " root."
+        )
+    return None
+
+
+@contextlib.contextmanager
+def translate_input_errors() -> Iterator[None]:
+    """Translate errors raised while reading an append's input, attributing them to the input and not the topic."""
+    try:
+        yield
+    except LakelogError:
+        # Do not inspect the message: it may quote a record that contains a Spark condition name.
+        raise
+    except Exception as error:
+        # Spark Connect does not resolve a path until it is read.
+        missing_path = (
+            re.search(r"Path does not exist: (\S+?)\.?(?:\s|$)", str(error))
+            if get_condition(error).startswith("PATH_NOT_FOUND")
+            else None
+        )
+        if missing_path:
+            raise NotFound(
+                f"{strip_file_scheme(missing_path[1])}: there is no Delta table or file of that name."
+            ) from error
+        if get_condition(error).startswith(
+            (*NOT_FOUND_CONDITIONS, *VERSION_UNAVAILABLE_CONDITIONS)
+        ) or DELTA_LOG_MISSING.search(str(error)):
+            raise NotFound(
+                f"The input cannot be read: {summarize_error(error).rstrip('.')}. Nothing was written."
+            ) from error
+        if is_schema_changed(error):
+            raise InvalidRequest(
+                "The input DataFrame reads a table that was dropped or whose schema has changed. Nothing was written."
+                " Create the DataFrame again."
+            ) from error
+        if not get_condition(error).startswith("FAILED_READ_FILE"):
+            raise
+        match = re.search(r"\[FAILED_READ_FILE\S*\] ([^\n]{1,300})", str(error))
+        cause = match[1] if match else "A file could not be read."
+        raise InvalidRequest(
+            f"{cause} An input file is corrupt or not in the expected format. Nothing was written."
+        ) from error
+
+
+@contextlib.contextmanager
+def translate_errors(table: object) -> Iterator[None]:
+    """Translate recognized Spark and Delta exceptions into lakelog errors. Others propagate unchanged."""
+    try:
+        yield
+    except LakelogError:
+        raise
+    except Exception as error:
+        lakelog_error = translate_error(error, table)
+        if lakelog_error is None:
+            raise
+        raise lakelog_error from error

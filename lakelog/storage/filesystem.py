@@ -1,0 +1,182 @@
+"""List, read and delete files and directories outside Delta transactions."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shutil
+import uuid
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
+
+from lakelog.errors import InvalidRequest
+from lakelog.model.names import quote_identifier, quote_literal, to_local_path
+from lakelog.storage.errors import get_condition
+from lakelog.storage.location import qualify_location, resolve_local_path
+from lakelog.storage.session import get_conf
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+# What a table directory contains before its first commit or after an interrupted deletion.
+LEFTOVER_ENTRY = re.compile(r"_delta_log|(partition|bucket)=-?\d+")
+
+
+def open_filesystem(location: str) -> tuple[Any, str]:
+    """Resolve a path or URI to a pyarrow file system and path, using credentials from the environment."""
+    from pyarrow import fs
+
+    try:
+        path = to_local_path(location)
+        if path is not None:
+            return fs.LocalFileSystem(), path
+        return fs.FileSystem.from_uri(_to_uri(location))  # type: ignore[no-any-return]
+    except Exception as error:
+        raise InvalidRequest(f"{location}: pyarrow cannot open this file system: {error}") from error
+
+
+def _to_uri(location: str) -> str:
+    """Convert an unescaped Hadoop location to a URI, keeping pyarrow options such as ``?region=…``."""
+    base, separator, options = location.partition("?")
+    if separator and not re.match(r"[a-z_]+=", options):
+        base, options = location, ""
+    store, path = re.match(r"([^:/]+:(?://[^/]*)?)(.*)", base, re.DOTALL).groups()  # type: ignore[union-attr]
+    return re.sub(r"^s3[an]://", "s3://", store) + quote(path) + (f"?{options}" if options else "")
+
+
+def is_file(location: str) -> bool:
+    """Return whether a location, taken literally, is a file. Return False if that cannot be determined."""
+    from pyarrow import fs
+
+    try:
+        system, path = open_filesystem(location)
+        return bool(system.get_file_info(path).type == fs.FileType.File)
+    except (InvalidRequest, OSError):
+        return False
+
+
+def list_directory(spark: SparkSession, folder: str) -> list[str]:
+    """List a directory's entries, sorted. Return an empty list if the directory does not exist.
+
+    On remote storage, only entries that contain data files are listed, and one Spark job lists all files.
+    """
+    path = resolve_local_path(spark, folder)
+    if path is not None:
+        try:
+            return sorted(os.listdir(path))
+        except FileNotFoundError:
+            return []
+        except NotADirectoryError as error:
+            raise InvalidRequest(
+                f"{folder} is a file. The root of a lake must be a directory.", name="NOT_A_LAKE"
+            ) from error
+    from pyspark.sql import functions as F
+
+    uri = qualify_location(spark, folder).rstrip("/")
+    store = r"^[^:/]+:(//[^/]*)?"
+    name = F.regexp_extract("path", rf"{store}{re.escape(re.sub(store, '', uri))}/([^/]+)", 2)
+    files = spark.read.format("binaryFile").option("recursiveFileLookup", "true")
+    try:
+        return sorted(row[0] for row in files.load(uri).select(name).distinct().collect())
+    except Exception as error:
+        if get_condition(error).startswith("PATH_NOT_FOUND"):
+            return []
+        raise
+
+
+def is_leftover_directory(spark: SparkSession, folder: str) -> bool:
+    """Return whether a local directory without a table is left over from an interrupted create or delete."""
+    path = resolve_local_path(spark, folder)
+    entries = list_directory(spark, folder) if path is not None else []
+    return bool(entries) and all(LEFTOVER_ENTRY.fullmatch(name) for name in entries)
+
+
+def contains_files(spark: SparkSession, folder: str) -> bool:
+    """Return whether a directory tree contains any file. Cost: on remote storage, one Spark job to list it."""
+    path = resolve_local_path(spark, folder)
+    return bool(list_directory(spark, folder)) if path is None else any(files for _, _, files in os.walk(path))
+
+
+def has_in_memory_catalog(spark: SparkSession) -> bool:
+    """Return whether the session uses an in-memory catalog, which other processes cannot see."""
+    return get_conf(spark, "spark.sql.catalogImplementation") == "in-memory"
+
+
+def _resolve_with_pyarrow(uri: str) -> tuple[Any, str]:
+    """Resolve a directory to a pyarrow file system and path, in order to delete it.
+
+    Raises:
+        InvalidRequest: pyarrow cannot reach or find the directory.
+    """
+    from pyarrow import fs
+
+    try:
+        files, path = open_filesystem(uri)
+        if files.get_file_info(path).type == fs.FileType.Directory:
+            return files, path
+        reason = "pyarrow cannot find it"
+    except (InvalidRequest, OSError) as error:
+        reason = str(error).splitlines()[0]
+    raise InvalidRequest(
+        f"{uri} cannot be removed from here: {reason}. Remove it with your storage provider's tools, then delete the"
+        " topic again.",
+        name="NOT_REMOVABLE",
+    )
+
+
+def require_removable(spark: SparkSession, folder: str) -> None:
+    """Check that `remove` can reach a directory, without changing anything.
+
+    Raises:
+        InvalidRequest: The directory cannot be removed from this process.
+    """
+    if resolve_local_path(spark, folder) is None and not has_in_memory_catalog(spark):
+        _resolve_with_pyarrow(qualify_location(spark, folder))
+
+
+def remove(spark: SparkSession, folder: str) -> None:
+    """Delete a directory recursively, if it exists.
+
+    A remote directory is deleted by dropping a temporary schema located there, provided that the catalog is private to
+    the session. Otherwise pyarrow deletes it, using credentials from the environment.
+
+    Raises:
+        InvalidRequest: The directory cannot be removed from this process. It is unchanged.
+    """
+    path = resolve_local_path(spark, folder)
+    if path is not None:
+        with contextlib.suppress(FileNotFoundError):
+            shutil.rmtree(path) if os.path.isdir(path) and not os.path.islink(path) else os.remove(path)
+        return
+    uri = qualify_location(spark, folder)
+    if has_in_memory_catalog(spark):
+        schema = quote_identifier(f"lakelog_{uuid.uuid4().hex}")
+        spark.sql(f"CREATE SCHEMA {schema} LOCATION {quote_literal(uri)}")
+        spark.sql(f"DROP SCHEMA {schema} CASCADE")
+        return
+    files, remote_path = _resolve_with_pyarrow(uri)
+    files.delete_dir(remote_path)
+
+
+def read_text_files(folder: str, names: Sequence[str]) -> dict[str, str] | None:
+    """Read those of the named text files that exist in a directory. Return None if the directory is missing.
+
+    Raises:
+        InvalidRequest: The file system cannot be opened, or a file is not UTF-8.
+    """
+    from pyarrow import fs
+
+    system, path = open_filesystem(folder)
+    if system.get_file_info(path).type != fs.FileType.Directory:
+        return None
+    texts = {}
+    for info, name in zip(system.get_file_info([f"{path}/{name}" for name in names]), names, strict=True):
+        if info.type == fs.FileType.File:
+            with system.open_input_stream(info.path) as data:
+                try:
+                    texts[name] = bytes(data.read()).decode()
+                except UnicodeDecodeError as error:
+                    raise InvalidRequest(f"{folder}/{name} is not UTF-8 text.") from error
+    return texts

@@ -1,0 +1,184 @@
+"""DataFrame helpers: local relations, conversions for collect(), sums and local checkpoints."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import deque
+from collections.abc import Iterator, Sequence, Set
+from typing import TYPE_CHECKING, Any
+
+from lakelog.model.records import list_nested_types, parse_declared_type
+from lakelog.storage.location import is_connect_session
+
+if TYPE_CHECKING:
+    from pyspark.sql import Column, DataFrame, SparkSession, WindowSpec
+    from pyspark.sql.types import DataType
+
+# Over Spark Connect, garbage-collecting a checkpointed plan sends a blocking release request to the server. If the
+# cycle collector does that while gRPC holds its lock to start a thread, it deadlocks (seen with pyspark 4.1.3). Keeping
+# the most recent plans here means that they are freed on eviction instead, after their cycles are gone.
+_recent_plans: deque[object] = deque(maxlen=32)
+# The largest LIMIT that Spark accepts.
+MAX_LIMIT = 2**31 - 1
+
+
+def create_local_frame(spark: SparkSession, ddl: str, rows: Sequence[tuple[Any, ...]]) -> DataFrame:
+    """Build a local relation from a few rows. Unlike a list of tuples, it needs no Spark job or Python worker.
+
+    Args:
+        spark: The session.
+        ddl: ``name TYPE, …`` using INT, BIGINT, STRING, BOOLEAN and TIMESTAMP.
+        rows: The values, in column order.
+    """
+    import pyarrow
+
+    arrow_types = {
+        "INT": pyarrow.int32(),
+        "BIGINT": pyarrow.int64(),
+        "STRING": pyarrow.string(),
+        "BOOLEAN": pyarrow.bool_(),
+        "TIMESTAMP": pyarrow.timestamp("us", "UTC"),
+    }
+    columns = [column.strip().rsplit(" ", 1) for column in ddl.split(",")]
+    schema = pyarrow.schema([(name, arrow_types[type_name]) for name, type_name in columns])
+    table = pyarrow.table([[row[index] for row in rows] for index in range(len(schema))], schema=schema)
+    # Spark Connect needs an explicit schema for an empty Arrow table. Plain TIMESTAMP depends on a session setting.
+    return (
+        spark.createDataFrame(table)
+        if rows
+        else spark.createDataFrame(table, schema=ddl.replace("TIMESTAMP", "TIMESTAMP_LTZ"))
+    )
+
+
+def limit_rows(rows: DataFrame, number: int) -> DataFrame:
+    """Limit the number of rows, capping the limit at the largest that Spark accepts."""
+    return rows.limit(min(number, MAX_LIMIT))
+
+
+def build_global_window(*order: Column | str) -> WindowSpec:
+    """Build an ordered window over all rows, which runs in one task.
+
+    The constant partition key avoids Spark Connect's warning about unpartitioned windows.
+    """
+    from pyspark.sql import Window
+    from pyspark.sql import functions as F
+
+    return Window.partitionBy(F.lit(0)).orderBy(*order)
+
+
+def prepare_for_collect(rows: DataFrame) -> DataFrame:
+    """Convert columns so that they can be collected for `json_values.to_json_value`. Non-Spark rows are unchanged.
+
+    - A TIMESTAMP becomes microseconds since 1970, because conversion to local time can overflow years 1 to 9999.
+    - Over Spark Connect, which cannot return invalid UTF-8, invalid bytes become U+FFFD, much as in classic PySpark.
+    - A MAP becomes an array of entries if it contains either of these types, or if its keys contain arrays.
+    """
+    fields = rows.schema.fields
+    if not hasattr(rows, "sparkSession"):
+        return rows
+    type_names = {"timestamp", "string"} if is_connect_session(rows.sparkSession) else {"timestamp"}
+    if not any(_needs_conversion(field.dataType, type_names) for field in fields):
+        return rows
+    from pyspark.sql import functions as F
+
+    # Column names may be duplicated.
+    numbered = rows.toDF(*[f"_{position}" for position in range(len(fields))])
+    return numbered.select(
+        *[
+            _convert_column(F.col(f"_{position}"), field.dataType, type_names).alias(field.name)
+            for position, field in enumerate(fields)
+        ]
+    )
+
+
+def _needs_conversion(data_type: Any, type_names: Set[str]) -> bool:
+    nested_types: list[Any] = list_nested_types(data_type)
+    maps = [nested for nested in nested_types if nested.typeName() == "map"]
+    arrays = (nested.typeName() == "array" for map_type in maps for nested in list_nested_types(map_type.keyType))
+    return any(nested.typeName() in type_names for nested in nested_types) or any(arrays)
+
+
+def _convert_column(column: Column, data_type: Any, type_names: Set[str]) -> Column:
+    from pyspark.sql import functions as F
+
+    name = data_type.typeName()
+    # Fields with duplicate names cannot be addressed, so leave such a struct unchanged.
+    if (
+        not _needs_conversion(data_type, type_names)
+        or name == "struct"
+        and len({item.lower() for item in data_type.names}) < len(data_type.names)
+    ):
+        return column
+    if name == "timestamp":
+        return F.unix_micros(column)
+    if name == "string":
+        return F.make_valid_utf8(column)
+    if name == "array":
+        return F.transform(column, lambda item: _convert_column(item, data_type.elementType, type_names))
+    if name == "map":
+        return F.transform(
+            F.map_entries(column),
+            lambda item: F.struct(
+                _convert_column(item["key"], data_type.keyType, type_names),
+                _convert_column(item["value"], data_type.valueType, type_names),
+            ),
+        )
+    fields = [
+        _convert_column(column[field.name], field.dataType, type_names).alias(field.name) for field in data_type.fields
+    ]
+    return F.when(column.isNotNull(), F.struct(*fields))
+
+
+def sum_columns(rows: DataFrame, **columns: Column) -> dict[str, int]:
+    """Sum each column over all rows, returning 0 if there are none. Cost: one Spark job."""
+    from pyspark.sql import functions as F
+
+    totals = [F.coalesce(F.sum(column), F.lit(0)).alias(name) for name, column in columns.items()]
+    row = rows.agg(*totals).collect()[0]
+    return {name: int(row[name]) for name in columns}
+
+
+@contextlib.contextmanager
+def activate_session(spark: SparkSession) -> Iterator[None]:
+    """Temporarily make a Spark Connect session this thread's active session. Does nothing for classic sessions.
+
+    pyspark 4.1.3 binds checkpointed DataFrames to the active session, whose server may not know them, and also uses
+    that session to parse type strings.
+    """
+    session: Any = spark
+    if not is_connect_session(session):
+        yield
+        return
+    active = type(session)._active_session
+    before = getattr(active, "session", None)
+    active.session = session
+    try:
+        yield
+    finally:
+        active.session = before
+
+
+def parse_type(spark: SparkSession, text: str, *, what: str) -> DataType:
+    """Parse a type with `parse_declared_type` in this session. Runs no Spark job."""
+    with activate_session(spark):
+        return parse_declared_type(text, what=what)
+
+
+def checkpoint_lazily(frame: DataFrame) -> DataFrame:
+    """Checkpoint a DataFrame lazily to memory or local disk, so that it is evaluated only once.
+
+    This ensures that the rows counted are the rows written. The first job that reads the entire DataFrame materializes
+    it, which saves a separate job.
+    """
+    from pyspark import StorageLevel
+
+    def run_checkpoint() -> DataFrame:
+        return frame.localCheckpoint(eager=False, storageLevel=StorageLevel.MEMORY_AND_DISK)
+
+    session: Any = frame.sparkSession
+    if not is_connect_session(session):
+        return run_checkpoint()
+    with activate_session(session):
+        rows: Any = run_checkpoint()
+    _recent_plans.append(rows._plan)
+    return rows  # type: ignore[no-any-return]

@@ -1,0 +1,151 @@
+"""Table history and maintenance: time travel, RESTORE, OPTIMIZE and VACUUM."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from lakelog.model.names import TableRef
+from lakelog.storage.commits import build_tag_conf, create_commit_tag, find_version_by_tag, is_tag_set
+from lakelog.storage.statement import (
+    disable_codegen,
+    ignore_retention,
+    ignore_retention_for_analysis,
+    lock_for_commit,
+    override_conf,
+    plan_once,
+)
+from lakelog.storage.tables import build_version_query, overwrite, read, translate_errors
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, Row, SparkSession
+
+# By default Spark lists directories with thousands of tasks, which takes a minute even for a small table.
+LISTING_CONF = {"spark.sql.sources.parallelPartitionDiscovery.parallelism": "4"}
+
+
+def read_pinned(spark: SparkSession, table: TableRef, version: int | None) -> DataFrame:
+    """Read a table version regardless of its age, or the current table if ``version`` is None.
+
+    Use this for snapshot versions and for the version an operation is based on. If a table was idle for longer than its
+    retention, Delta rejects its latest version as soon as another commit follows. Serverless sessions cannot disable
+    that check, so there this behaves like `tables.read`.
+    """
+    if version is None:
+        return read(spark, table)
+    with translate_errors(table), ignore_retention_for_analysis(spark):
+        rows = spark.sql(build_version_query(table, version))
+        # Force analysis, which is lazy over Spark Connect.
+        rows.schema  # noqa: B018
+        return rows
+
+
+def read_commits(spark: SparkSession, table: TableRef) -> list[Row]:
+    """Read the full history, newest first.
+
+    Each row has ``version``, ``age`` (milliseconds), ``operation``, and the ``properties`` and ``version`` entries of
+    ``operationParameters``.
+
+    Cost: one Spark job that opens every commit file.
+    """
+    from pyspark.sql import functions as F
+
+    with translate_errors(table), disable_codegen(spark):
+        age = (F.unix_millis(F.current_timestamp()) - F.unix_millis("timestamp")).alias("age")
+        parameters = F.map_filter("operationParameters", lambda name, _: name.isin("properties", "version")).alias(
+            "operationParameters"
+        )
+        rows = spark.sql(f"DESCRIBE HISTORY {table.sql()}").select("version", age, "operation", parameters).collect()
+    return sorted(rows, key=lambda row: -int(row["version"]))
+
+
+def restore(spark: SparkSession, table: TableRef, version: int) -> int | None:
+    """RESTORE a table's rows, schema and properties, reverting everything committed since ``version``.
+
+    Delta also writes a checkpoint and deletes commits older than the restored version's ``delta.logRetentionDuration``.
+
+    Returns:
+        The new version, or None if nothing changed or the session cannot tag commits (serverless).
+
+    Raises:
+        NotFound: The version or one of its files no longer exists. The table is unchanged.
+        Conflict: Another writer committed concurrently. The table is unchanged.
+
+    Cost: compares the file lists of two versions and reads the latest commit. No data is read or written.
+    """
+    tag = create_commit_tag(None)
+    with (
+        lock_for_commit(spark, table),
+        translate_errors(table),
+        ignore_retention(spark),
+        plan_once(spark),
+        override_conf(spark, build_tag_conf(tag)),
+    ):
+        spark.sql(f"RESTORE TABLE {table.sql()} TO VERSION AS OF {int(version)}").collect()
+        return find_version_by_tag(spark, table, tag) if is_tag_set(spark, tag) else None
+
+
+def rewrite(spark: SparkSession, table: TableRef, version: int, *, partitioned_by: tuple[str, ...]) -> int:
+    """Overwrite a table with the rows and schema of an earlier version, keeping its current properties.
+
+    Raises:
+        NotFound: The version or one of its files no longer exists. The table is unchanged.
+        Conflict: Another writer committed concurrently. The table is unchanged.
+
+    Cost: reads and writes that version's rows once, in one commit.
+    """
+    with ignore_retention(spark):
+        return overwrite(read_pinned(spark, table, version), table, partitioned_by=partitioned_by)
+
+
+def list_input_files(rows: DataFrame) -> list[str]:
+    """List the URIs of a DataFrame's input files. Reads only the Delta log."""
+    return list(rows.inputFiles())
+
+
+def optimize(
+    spark: SparkSession, table: TableRef, where: str | None = None, *, user_metadata: str | None = None
+) -> tuple[int, int]:
+    """Compact small files and return the numbers of files (removed, added).
+
+    Args:
+        spark: The session.
+        table: The table.
+        where: A predicate on partition columns and literals. Defaults to all partitions.
+        user_metadata: The commit metadata.
+
+    Raises:
+        Conflict: Another writer changed the same files. The table is unchanged.
+
+    Cost: rewrites the files below Delta's target size. Does not conflict with reads or appends.
+    """
+    with (
+        lock_for_commit(spark, table),
+        translate_errors(table),
+        override_conf(spark, build_tag_conf(create_commit_tag(user_metadata))),
+    ):
+        metrics = spark.sql(f"OPTIMIZE {table.sql()}{f' WHERE {where}' if where else ''}").collect()[0]["metrics"]
+    return int(metrics["numFilesRemoved"]), int(metrics["numFilesAdded"])
+
+
+def purge(spark: SparkSession, table: TableRef) -> None:
+    """Rewrite the files that have deletion vectors, so that no live file contains a deleted row.
+
+    Raises:
+        Conflict: Another writer changed the same files. The table is unchanged.
+    """
+    with (
+        lock_for_commit(spark, table),
+        translate_errors(table),
+        override_conf(spark, build_tag_conf(create_commit_tag(None))),
+    ):
+        spark.sql(f"REORG TABLE {table.sql()} APPLY (PURGE)").collect()
+
+
+def vacuum(spark: SparkSession, table: TableRef, *, user_metadata: str | None = None) -> None:
+    """VACUUM a table, always with its own retention. Cost: lists all of the table's files."""
+    with (
+        lock_for_commit(spark, table),
+        translate_errors(table),
+        override_conf(spark, {**LISTING_CONF, **build_tag_conf(create_commit_tag(user_metadata))}),
+    ):
+        spark.sql(f"VACUUM {table.sql()}").collect()

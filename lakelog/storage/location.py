@@ -1,0 +1,80 @@
+"""Determine whether a location is on local disk. Check this before accessing table files without Spark.
+
+A path without a scheme belongs to Spark's default file system, which on a cluster is HDFS, DBFS or an object store. A
+Spark Connect server's disk usually belongs to another machine.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import uuid
+import weakref
+from typing import TYPE_CHECKING
+
+from lakelog.model.names import to_local_path
+from lakelog.storage.errors import get_condition
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+# Cached URI prefix of each session's default file system.
+_default_filesystems: weakref.WeakKeyDictionary[SparkSession, str] = weakref.WeakKeyDictionary()
+
+
+def resolve_local_path(spark: SparkSession | None, location: str) -> str | None:
+    """Return the path of a location that is known to be on a local or mounted disk, otherwise None.
+
+    Without a session, a path with no scheme is local.
+
+    Cost: one request to Spark on the first call per session. Runs no Spark job.
+    """
+    path = to_local_path(location)
+    if spark is None:
+        return path
+    if path is None or not _has_local_driver(spark):
+        return None
+    return path if path != location or _get_default_filesystem(spark).startswith("file:") else None
+
+
+def is_connect_session(spark: SparkSession) -> bool:
+    """Return whether this is a Spark Connect session, which may be remote and re-analyzes plans on every action."""
+    return type(spark).__module__.startswith("pyspark.sql.connect")
+
+
+def qualify_location(spark: SparkSession, location: str) -> str:
+    """Qualify a location with its scheme, for use by storage tools other than Spark."""
+    if to_local_path(location) != location:
+        return location
+    return f"{_get_default_filesystem(spark).rstrip('/')}{location}"
+
+
+def _has_local_driver(spark: SparkSession) -> bool:
+    """Return whether the driver runs on this machine: a classic session, or a Connect server PySpark started."""
+    if not is_connect_session(spark):
+        return True
+    host = str(getattr(getattr(spark, "client", None), "host", ""))
+    return "SPARK_LOCAL_REMOTE" in os.environ and host in ("localhost", "127.0.0.1", "::1")
+
+
+def _get_default_filesystem(spark: SparkSession) -> str:
+    """Return the default file system's prefix, such as ``file:`` or ``hdfs://host:8020``. Empty if unknown."""
+    if spark not in _default_filesystems:
+        _default_filesystems[spark] = _probe_default_filesystem(spark)
+    return _default_filesystems[spark]
+
+
+def _probe_default_filesystem(spark: SparkSession) -> str:
+    """Extract the default file system from Spark's error for a nonexistent path.
+
+    The session configuration is unreliable here, because the setting can come from files or change at run time.
+    """
+    missing_path = f"/lakelog-{uuid.uuid4().hex}"
+    try:
+        # Force analysis, which is lazy over Spark Connect.
+        spark.read.text(missing_path).schema  # noqa: B018
+    except Exception as error:
+        match = re.search(rf"([A-Za-z][A-Za-z0-9+.-]+:[^\s]*?){missing_path}", str(error))
+        if match and get_condition(error).startswith("PATH_NOT_FOUND"):
+            return re.sub(r"^file:/*$", "file:", match[1])
+    return ""

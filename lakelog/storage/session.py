@@ -1,0 +1,340 @@
+"""Get a Spark session: the one provided by the platform, or a local one with Delta.
+
+On Databricks, under spark-submit and over Spark Connect, lakelog uses the existing session. No other module creates
+one.
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import os
+import sys
+import tempfile
+import uuid
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import NotReady
+from lakelog.storage import prerequisites
+from lakelog.storage.class_archive import exclude_bundled_jars, locate_archive
+from lakelog.storage.prerequisites import (
+    SPARK_ENV_VARIABLES,
+    check_extras,
+    check_java,
+    fetch_delta_jars,
+    fetch_kafka_jars,
+    get_cache_dir,
+)
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+DELTA_CONF = {
+    "spark.sql.extensions": "io.delta.sql.DeltaSparkSessionExtension",
+    "spark.sql.catalog.spark_catalog": "org.apache.spark.sql.delta.catalog.DeltaCatalog",
+}
+# A small job spends most of its time JIT-compiling Spark's planner. These thresholds delay C2 compilation of methods,
+# but not of hot loops. Repeated merges of 10,000 records into 4 million keys took 10% to 33% less time.
+JAVA_OPTIONS = (
+    "-XX:+UseParallelGC -XX:+IgnoreUnrecognizedVMOptions"
+    " -XX:Tier4InvocationThreshold=50000 -XX:Tier4MinInvocationThreshold=6000 -XX:Tier4CompileThreshold=150000"
+)
+LAUNCHER_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto"
+# The JVM classes that build columns. PySpark looks up the class (searching all jars) and the member for every column,
+# which accounts for over a third of the Py4J calls in an append.
+CACHED_JVM_CLASSES = ("functions", "org.apache.spark.sql.functions", "PythonUtils", "PythonSQLUtils")
+LOG4J = """rootLogger.level = error
+rootLogger.appenderRef.stderr.ref = console
+appender.console.type = Console
+appender.console.name = console
+appender.console.target = SYSTEM_ERR
+appender.console.layout.type = PatternLayout
+appender.console.layout.pattern = %d{HH:mm:ss} %p %c{1}: %m%n
+"""
+LOOPBACK = {"spark.driver.host": "127.0.0.1", "spark.driver.bindAddress": "127.0.0.1"}
+# Set if the launcher has configured Spark: Databricks (including serverless) or spark-submit.
+LAUNCHER_VARIABLES = ("DATABRICKS_RUNTIME_VERSION", "PYSPARK_GATEWAY_PORT")
+# Rotate spark.log when it exceeds this many bytes.
+MAX_LOG_BYTES = 16 * 1024 * 1024
+# Prefixes of the lines in which Java reports a startup failure.
+STARTUP_ERROR_PREFIXES = ("Error", "Invalid", "Unrecognized", "Conflicting", "Exception in thread", "Could not")
+# Prefixes of the lines that Spark prints on every start.
+STARTUP_NOISE_PREFIXES = (
+    "WARNING: Using incubator",
+    "Using Spark's default",
+    "Setting default log level",
+    "To adjust logging level",
+    "NOTE: Picked up",
+)
+
+
+@contextlib.contextmanager
+def _redirect_output(log: Path) -> Iterator[None]:
+    """Redirect stdout and stderr to a file, which a JVM started in this context inherits for its lifetime.
+
+    This keeps the JVM from holding the command's output pipe open after the command exits.
+    """
+    sys.stdout.flush()
+    sys.stderr.flush()
+    saved = {}
+    for descriptor in (1, 2):
+        with contextlib.suppress(OSError):  # the stream is closed
+            saved[descriptor] = os.dup(descriptor)
+    try:
+        with log.open("ab") as target:
+            for descriptor in saved:
+                os.dup2(target.fileno(), descriptor)
+        yield
+    finally:
+        for descriptor, original in saved.items():
+            os.dup2(original, descriptor)
+            os.close(original)
+
+
+@contextlib.contextmanager
+def _use_launch_environment() -> Iterator[None]:
+    """Set up the environment for Spark's launch scripts, hiding the settings of other Spark installations."""
+    import pyspark
+
+    saved = {name: os.environ.pop(name, None) for name in (*SPARK_ENV_VARIABLES, "SPARK_LAUNCHER_OPTS")}
+    # Setting SPARK_HOME saves starting Python to find it. The short-lived launcher JVM needs no optimizing compiler.
+    os.environ |= {
+        "SPARK_HOME": str(Path(pyspark.__file__).parent),
+        "SPARK_LAUNCHER_OPTS": saved["SPARK_LAUNCHER_OPTS"] or LAUNCHER_OPTIONS,
+    }
+    try:
+        yield
+    finally:
+        for name, before in saved.items():
+            os.environ.pop(name, None)
+            if before is not None:
+                os.environ[name] = before
+
+
+def _rotate_log(folder: Path) -> Path:
+    """Return the JVM's log file, rotating it if it is too large.
+
+    Running processes keep writing to the rotated file. A failed rotation (the file has vanished, or Windows has it
+    locked) is ignored.
+    """
+    file = folder / "spark.log"
+    with contextlib.suppress(OSError):
+        if file.stat().st_size > MAX_LOG_BYTES:
+            file.replace(folder / "spark.log.1")
+    return file
+
+
+def _describe_startup_failure(error: Exception, log: Path, log_offset: int) -> str:
+    """Summarize a startup failure from the exception and the JVM's log output after byte ``log_offset``."""
+    with log.open("rb") as stream:
+        stream.seek(log_offset)
+        lines = stream.read().decode(errors="replace").splitlines()
+    messages = [line.strip() for line in lines if line.strip() and not line.startswith(STARTUP_NOISE_PREFIXES)]
+    # Other processes write to the same file.
+    messages = [line for line in messages if line.startswith(STARTUP_ERROR_PREFIXES)] or messages
+    first = (str(error).strip().splitlines() or [type(error).__name__])[0]
+    return " ".join(line if line.endswith(".") else f"{line}." for line in [first, *messages[:2]])
+
+
+def _create_warehouse_dir() -> str:
+    """Create a temporary warehouse directory, removed at exit if empty. Spark would use the working directory."""
+    folder = os.path.join(tempfile.gettempdir(), f"lakelog-warehouse-{uuid.uuid4().hex}")
+
+    def remove() -> None:
+        with contextlib.suppress(OSError):
+            os.rmdir(folder)
+
+    atexit.register(remove)
+    os.mkdir(folder, 0o700)  # create it last, so that a signal cannot leave it behind
+    return folder
+
+
+def _print_to_stderr(line: str) -> None:
+    sys.stderr.write(line + "\n")
+
+
+def get_launcher_session(environment: Mapping[str, str] = os.environ) -> SparkSession | None:
+    """Return the session provided by Databricks or spark-submit, or None if neither launched this process.
+
+    The session's configuration is left unchanged. PySpark's logging of query errors is disabled in this process.
+    """
+    if not any(environment.get(name) for name in LAUNCHER_VARIABLES):
+        return None
+    from pyspark.sql import SparkSession
+
+    prerequisites.disable_query_error_logging()
+    return SparkSession.getActiveSession() or SparkSession.builder.getOrCreate()
+
+
+def local_session(
+    app: str = "lakelog",
+    *,
+    master: str = "local[*]",
+    memory: str = "4g",
+    config: Mapping[str, str] | None = None,
+    kafka: bool = False,
+    say: Callable[[str], None] = _print_to_stderr,
+) -> SparkSession:
+    """Start a local Spark session with Delta, in UTC, or return the session that is already running.
+
+    JVM output goes to ``spark.log`` in the cache directory. At startup, a log larger than 16 MiB is renamed to
+    ``spark.log.1``. PySpark still raises query errors in this process but no longer prints them.
+
+    Args:
+        app: The application name.
+        master: The Spark master, such as ``local[2]`` for two cores or ``spark://host:7077`` for a standalone cluster.
+        memory: The driver's heap size (``spark.driver.memory``). In local mode the driver does all the work.
+        config: Additional Spark settings. They override lakelog's, except that ``spark.api.mode`` is always classic.
+        kafka: Include Spark's Kafka connector. Has no effect on a session that is already running.
+        say: Called with a one-line message when jars are downloaded, which happens only on first use.
+
+    Returns:
+        The Spark session.
+
+    Raises:
+        NotReady: Java, a required package or the jars are missing, or the JVM failed to start.
+
+    Example:
+        >>> spark = local_session(master="local[2]", memory="2g")
+        >>> lake = Lake(spark, "./lake")
+    """
+    check_extras()
+    from pyspark.sql import SparkSession
+
+    prerequisites.disable_query_error_logging()
+    running = _get_active_session()
+    if running is not None:
+        return running
+    check_java()
+    jars = [*fetch_delta_jars(say), *(fetch_kafka_jars(say) if kafka else [])]
+
+    for name in prerequisites.CONNECT_MODE_VARIABLES:
+        os.environ.pop(name, None)
+    folder = get_cache_dir()
+    log4j = folder / "log4j2.properties"
+    if not log4j.exists() or log4j.read_text() != LOG4J:
+        log4j.write_text(LOG4J)
+    cores = os.cpu_count() or 2
+    settings = {
+        **DELTA_CONF,
+        **_build_class_path_conf(
+            jars, master, config or {}, f"-Dlog4j2.configurationFile={log4j.as_uri()} {JAVA_OPTIONS}"
+        ),
+        "spark.driver.memory": memory,
+        **(LOOPBACK if _is_single_jvm(master) else {}),
+        "spark.ui.enabled": "false",
+        "spark.ui.showConsoleProgress": "false",
+        "spark.sql.session.timeZone": "UTC",
+        "spark.sql.shuffle.partitions": str(max(2, cores)),
+        "spark.sql.sources.parallelPartitionDiscovery.parallelism": str(cores),
+        "spark.sql.execution.arrow.pyspark.enabled": "true",
+        "spark.databricks.delta.snapshotPartitions": "2",
+        # One append and one merge generate more classes than Spark's default cache of 100 holds.
+        "spark.sql.codegen.cache.maxEntries": "1000",
+        "spark.sql.catalogImplementation": "in-memory",
+        # Capturing a column's call site for error messages costs more than building the column.
+        "spark.python.sql.dataFrameDebugging.enabled": "false",
+        # Also redact the credentials in Kafka source options.
+        "spark.redaction.regex": "(?i)secret|password|token|access[.]?key|credential|jaas",
+        **{name: value for name, value in (config or {}).items() if name != "spark.jars"},
+        "spark.api.mode": "classic",  # overrides the environment and installed packages
+    }
+    if settings["spark.sql.catalogImplementation"] == "in-memory":
+        settings.setdefault("spark.sql.warehouse.dir", _create_warehouse_dir())
+    if _is_single_jvm(master):
+        os.environ.setdefault("SPARK_LOCAL_IP", "127.0.0.1")
+    os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
+    log_path = _rotate_log(folder)
+    log_offset = log_path.stat().st_size if log_path.exists() else 0
+    try:
+        with _redirect_output(log_path), _use_launch_environment():
+            builder = SparkSession.builder.appName(app).master(master)
+            for name, value in settings.items():
+                builder = builder.config(name, value)
+            return _cache_jvm_lookups(builder.getOrCreate())
+    except Exception as error:
+        raise NotReady(
+            f"Spark did not start: {_describe_startup_failure(error, log_path, log_offset)} See {log_path} and `lakelog doctor`."
+        ) from error
+
+
+class _CachedJavaClass:
+    """A proxy for a Java class that caches member lookups."""
+
+    def __init__(self, java_class: Any) -> None:
+        self._java_class = java_class
+
+    def __getattr__(self, name: str) -> Any:
+        member = getattr(self._java_class, name)
+        setattr(self, name, member)
+        return member
+
+
+def _cache_jvm_lookups(spark: SparkSession) -> SparkSession:
+    """Cache Py4J lookups for the classes in `CACHED_JVM_CLASSES`, and return the session."""
+    for name in CACHED_JVM_CLASSES:
+        setattr(spark._jvm, name, _CachedJavaClass(getattr(spark._jvm, name)))
+    return spark
+
+
+def _is_single_jvm(master: str) -> bool:
+    """Return whether Spark runs in one JVM. Otherwise executors must reach the driver and fetch its jars."""
+    return master.startswith("local") and not master.startswith("local-cluster")
+
+
+def can_archive_classes(master: str, config: Mapping[str, str]) -> bool:
+    """Return whether these settings allow Delta on the JVM's own class path, which the class archive requires."""
+    class_path_settings = ("spark.jars", "spark.driver.extra", "spark.driver.userClassPath")
+    return _is_single_jvm(master) and not any(name.startswith(class_path_settings) for name in config)
+
+
+def is_running() -> bool:
+    """Return whether this process already has a session, or its launcher has configured one."""
+    return any(os.environ.get(name) for name in LAUNCHER_VARIABLES) or _get_active_session() is not None
+
+
+def _get_active_session() -> SparkSession | None:
+    """Return the active session, or None.
+
+    The JVM tracks the active session per Py4J connection. After `cancel` closes that connection, this falls back to the
+    most recently created session.
+    """
+    from pyspark.errors import PySparkRuntimeError
+    from pyspark.sql import SparkSession
+
+    try:
+        return SparkSession.active()
+    except (PySparkRuntimeError, ImportError):  # ImportError: Spark Connect's dependencies are missing
+        return None
+
+
+def _build_class_path_conf(
+    jars: Sequence[Path], master: str, config: Mapping[str, str], java_options: str
+) -> dict[str, str]:
+    """Build the class path and JVM option settings, using the class archive where possible.
+
+    Java archives only classes on its own class path. Separate executors, and user jars that Delta must see, need
+    ``spark.jars`` instead.
+    """
+    if not can_archive_classes(master, config):
+        user_jars = [config["spark.jars"]] if config.get("spark.jars") else []
+        return {"spark.jars": ",".join([*map(str, jars), *user_jars]), "spark.driver.extraJavaOptions": java_options}
+    class_path = exclude_bundled_jars(jars)
+    archive = locate_archive(class_path)
+    archive_options = archive.java_options() if archive else ""
+    if archive and not archive_options:
+        archive.schedule_recording()
+    return {
+        "spark.driver.extraClassPath": os.pathsep.join(map(str, class_path)),
+        "spark.driver.extraJavaOptions": f"{java_options} {archive_options}".strip(),
+    }
+
+
+def get_conf(spark: SparkSession, name: str) -> str | None:
+    """Return a session setting, or None if it is unset or hidden. Serverless sessions hide most settings."""
+    try:
+        return spark.conf.get(name, None)
+    except Exception:
+        return None

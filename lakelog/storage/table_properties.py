@@ -1,0 +1,165 @@
+"""Read and change Delta table properties. Reads of a local table are cached until its next commit."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, TypeVar
+
+from lakelog.errors import Conflict, Damaged, InvalidConfig, NotFound
+from lakelog.model.config import Setting
+from lakelog.model.names import TableRef, quote_literal
+from lakelog.model.text import choose_hint
+from lakelog.storage import commit_file
+from lakelog.storage.commit_file import CommitFile
+from lakelog.storage.errors import translate_errors
+from lakelog.storage.statement import lock_for_commit
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+T = TypeVar("T")
+# lakelog's own properties. A higher FORMAT means a newer lakelog. Every table of a topic carries its IDENTITY.
+PREFIX = "lakelog."
+FORMAT, IDENTITY = f"{PREFIX}format", f"{PREFIX}topic.uuid"
+TYPES, PARTITIONS = f"{PREFIX}topic.types", f"{PREFIX}topic.partitions"
+FORMAT_VERSION = 2
+# Spark shows this when a name or value matches its secret pattern, even by accident ("hourly" contains "url").
+REDACTED = "*********(redacted)"
+# Seconds to wait for a concurrent CREATE, which occupies the path a second or two before it commits.
+CREATE_TIMEOUT_SECONDS = 10.0
+# Cached properties, with the commit at which they were read.
+_cache: dict[TableRef, tuple[CommitFile, dict[str, str]]] = {}
+
+
+def read(spark: SparkSession, table: TableRef) -> dict[str, str] | None:
+    """Read a table's properties, or return None if there is no such Delta table.
+
+    Cost: no Spark job, except at most a small one if Spark redacts a value.
+    """
+    if table in _cache and commit_file.is_current(spark, table, _cache[table][0]):
+        return dict(_cache[table][1])
+    newest = commit_file.find_latest(spark, table)
+    try:
+        with translate_errors(table):
+            properties = {row[0]: row[1] for row in spark.sql(f"SHOW TBLPROPERTIES {table.sql()}").collect()}
+            if REDACTED in properties.values():
+                properties = dict(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["properties"])
+    except NotFound:
+        return None
+    # The properties are at least as recent as the commit that was looked up before them.
+    if newest is not None:
+        _cache[table] = (newest, properties)
+    return dict(properties)
+
+
+def parse_property(
+    table: object, stored: Mapping[str, str], name: str, parse: Callable[[str], T], *, optional: bool = False
+) -> T:
+    """Parse a lakelog table property. Set ``optional`` if it has a default, so the error suggests unsetting it.
+
+    Raises:
+        Damaged: The property is missing or invalid.
+    """
+    try:
+        return parse(stored[name])
+    except (AttributeError, InvalidConfig, LookupError, StopIteration, TypeError, ValueError) as error:
+        problem = f"has the invalid value {stored[name]!r}" if name in stored else "is missing"
+        remedy = (
+            f"To use the default instead, run ALTER TABLE … UNSET TBLPROPERTIES ('{name}')"
+            if optional
+            else "DESCRIBE HISTORY shows the previous value"
+        )
+        raise Damaged(
+            f"{table}: the property {name} {problem}. Restore its previous value with ALTER TABLE … SET TBLPROPERTIES"
+            f" ('{name}' = '…'). {remedy}."
+        ) from error
+
+
+def extract_settings(table: object, stored: Mapping[str, str], known: Mapping[str, Setting]) -> dict[str, str]:
+    """Extract and validate the ``known`` settings from table properties. The values remain strings.
+
+    Raises:
+        Damaged: A stored setting is invalid.
+    """
+    values = {name: stored[PREFIX + name] for name in known if PREFIX + name in stored}
+    for name in values:
+        parse_property(table, stored, PREFIX + name, known[name].parse, optional=True)
+    return values
+
+
+def require_readable(subject: str, stored: Mapping[str, str], table: object = None) -> None:
+    """Check that a table's format is not newer than this lakelog supports. ``subject`` names it in the error.
+
+    Raises:
+        InvalidConfig: The format is too new.
+        Damaged: The format is not a number.
+    """
+    stored_format = stored.get(FORMAT, "1")
+    if parse_property(table or subject, {FORMAT: stored_format}, FORMAT, int) > FORMAT_VERSION:
+        raise InvalidConfig(
+            f"{subject} was written by a newer lakelog (format {stored_format}; this version supports format"
+            f" {FORMAT_VERSION}). Upgrade lakelog."
+        )
+
+
+def require_writable(subject: str, stored: Mapping[str, str]) -> None:
+    """Check that a table's format is not older than the one this lakelog writes.
+
+    Raises:
+        InvalidConfig: The lake needs an upgrade.
+    """
+    stored_format = stored.get(FORMAT, "1")
+    if int(stored_format) < FORMAT_VERSION:
+        raise InvalidConfig(
+            f"{subject} has format {stored_format} and is read-only, because this version of lakelog writes format"
+            f" {FORMAT_VERSION}. Nothing was changed. Stop all older lakelog writers, then run"
+            f" {choose_hint('Lake.upgrade()', '`lakelog lake upgrade`')} once.",
+            name="UNSUPPORTED_VERSION",
+        )
+
+
+def poll_for_property(spark: SparkSession, table: TableRef, name: str, value: str | None = None) -> bool:
+    """Wait up to `CREATE_TIMEOUT_SECONDS` seconds for a property (with ``value``, if given). Return whether it appeared."""
+    deadline = time.monotonic() + CREATE_TIMEOUT_SECONDS
+    while True:
+        actual = (read(spark, table) or {}).get(name)
+        if actual is not None and value in (None, actual):
+            return True
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(0.1)
+
+
+def wait_for(spark: SparkSession, table: TableRef, name: str, value: str | None = None) -> None:
+    """Wait until a table that another process is creating has the given property.
+
+    Raises:
+        Conflict: The wait timed out.
+    """
+    if not poll_for_property(spark, table, name, value):
+        raise Conflict(
+            f"{table}: another process is creating this table, or was interrupted while creating it. Try again. If the"
+            " error persists and no other writer is running, the location has no lakelog table: check its contents,"
+            " delete them and try again."
+        )
+
+
+def advance_cache(table: TableRef, commit: CommitFile | None) -> None:
+    """Keep the cached properties valid after our own data commit, if no other commit came in between."""
+    if commit is not None and table in _cache and _cache[table][0].version == commit.version - 1:
+        _cache[table] = (commit, _cache[table][1])
+
+
+def change(spark: SparkSession, table: TableRef, changes: Mapping[str, str | None]) -> None:
+    """Set properties, unsetting those given as None. Makes up to two commits, which abort concurrent writes."""
+    to_set = {name: value for name, value in changes.items() if value is not None}
+    to_unset = [name for name, value in changes.items() if value is None]
+    pairs = ", ".join(f"{quote_literal(name)} = {quote_literal(value)}" for name, value in sorted(to_set.items()))
+    clauses = [f"SET TBLPROPERTIES ({pairs})"] if to_set else []
+    clauses += (
+        [f"UNSET TBLPROPERTIES IF EXISTS ({', '.join(map(quote_literal, sorted(to_unset)))})"] if to_unset else []
+    )
+    for clause in clauses:
+        with lock_for_commit(spark, table), translate_errors(table):
+            spark.sql(f"ALTER TABLE {table.sql()} {clause}")

@@ -1,0 +1,326 @@
+"""Create, read, write and merge Delta tables, translating Delta's exceptions into lakelog errors."""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import uuid
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING
+
+from lakelog.errors import Conflict, NotFound
+from lakelog.model.names import TableRef, quote_identifier, quote_literal, quote_schema
+from lakelog.storage import commit_file, errors
+from lakelog.storage.commits import (
+    build_tag_conf,
+    build_tag_predicate,
+    create_commit_tag,
+    is_tag_set,
+    read_version_if_untagged,
+)
+from lakelog.storage.commits import clear_last_version as clear_last_version
+from lakelog.storage.commits import find_version_by_tag as find_version_by_tag
+from lakelog.storage.commits import resolve_commit_version as resolve_commit_version
+from lakelog.storage.errors import SOURCE_CHANGED as SOURCE_CHANGED
+from lakelog.storage.errors import get_condition
+from lakelog.storage.errors import translate_input_errors as translate_input_errors
+from lakelog.storage.filesystem import is_leftover_directory, remove
+from lakelog.storage.statement import disable_codegen, enforce_retention, lock_for_commit, override_conf, plan_once
+
+if TYPE_CHECKING:
+    from pyspark.sql import Column, DataFrame, Row, SparkSession
+
+# The highest possible table version.
+MAX_VERSION = 2**63 - 1
+# The DataFrames cached by `read_analyzed`, each with the identity of the table it was analyzed for.
+_analyzed_frames: dict[TableRef, tuple[object, DataFrame]] = {}
+
+
+@contextlib.contextmanager
+def translate_errors(table: object) -> Iterator[None]:
+    """Translate errors like `errors.translate_errors`, and clear the cached DataFrames if a schema has changed."""
+    try:
+        with errors.translate_errors(table):
+            yield
+    except Conflict as error:
+        if error.__cause__ is not None and errors.is_schema_changed(error.__cause__):
+            _analyzed_frames.clear()
+        raise
+
+
+def create(
+    rows: DataFrame,
+    table: TableRef,
+    *,
+    partitioned_by: tuple[str, ...] = (),
+    properties: Mapping[str, str],
+    replace: bool = False,
+    user_metadata: str | None = None,
+) -> int:
+    """Create or ``replace`` a table with its rows and properties in one commit, and return the version.
+
+    Raises:
+        Conflict: Another writer created the table first.
+        NotFound: There is no table to replace.
+    """
+    from pyspark.sql import functions as F
+
+    writer = rows.writeTo(table.sql()).using("delta")
+    if partitioned_by:
+        writer = writer.partitionedBy(*[F.col(name) for name in partitioned_by])
+    for name, value in properties.items():
+        writer = writer.tableProperty(name, value)
+    spark, tag = rows.sparkSession, create_commit_tag(user_metadata)
+    with (
+        lock_for_commit(spark, table, creating=True),
+        translate_errors(table),
+        override_conf(spark, build_tag_conf(tag)),
+    ):
+        clear_last_version(spark)
+        if (
+            table.path is not None
+            and commit_file.find_latest(spark, table) is None
+            and is_leftover_directory(spark, table.path)
+        ):
+            remove(spark, table.path)
+        before = read_version_if_untagged(spark, table, tag)
+        try:
+            writer.replace() if replace else writer.create()
+        except Exception as error:
+            # Delta checks separately for an existing table and for files at the path.
+            if any(name in get_condition(error) for name in ("ALREADY_EXISTS", "NON_EMPTY_LOCATION")):
+                raise Conflict(f"{table} was created by another writer at the same time.") from error
+            raise
+        return resolve_commit_version(spark, table, tag, before)
+
+
+def overwrite(
+    rows: DataFrame, table: TableRef, *, partitioned_by: tuple[str, ...], user_metadata: str | None = None
+) -> int:
+    """Replace a table's rows, schema and partitioning in one commit, keeping its properties and ID.
+
+    ``rows`` may read the table itself. If the schema and partitioning are unchanged, this delegates to `replace`.
+    Otherwise it uses the V1 writer, because `writeTo` would drop the partitioning and REPLACE TABLE would create a
+    different table.
+
+    Returns:
+        The committed version.
+
+    Raises:
+        NotFound: The table does not exist.
+        Conflict: Another writer committed concurrently.
+    """
+    from pyspark.sql import functions as F
+
+    spark = rows.sparkSession
+    # Spark Connect re-analyzes the source here, which can fail.
+    with translate_errors(table):
+        same_schema = dict(rows.dtypes) == dict(read(spark, table).dtypes)
+    if same_schema and read_partition_columns(spark, table) == partitioned_by:
+        return replace(rows, table, F.lit(True), user_metadata=user_metadata)
+    tag = create_commit_tag(user_metadata)
+    writer = rows.write.format("delta").mode("overwrite").partitionBy(*partitioned_by)
+    writer = writer.options(overwriteSchema="true", partitionOverwriteMode="static", userMetadata=tag)
+    with lock_for_commit(spark, table), translate_errors(table):
+        clear_last_version(spark)
+        writer.saveAsTable(table.sql())
+        return resolve_commit_version(spark, table, tag)
+
+
+def append(rows: DataFrame, table: TableRef) -> int:
+    """Append rows in one unconditional commit and return the version."""
+    spark, tag = rows.sparkSession, create_commit_tag(None)
+    with lock_for_commit(spark, table), translate_errors(table):
+        clear_last_version(spark)
+        rows.writeTo(table.sql()).option("userMetadata", tag).append()
+        return resolve_commit_version(spark, table, tag)
+
+
+def replace(rows: DataFrame, table: TableRef, where: Column, *, user_metadata: str | None) -> int:
+    """Overwrite the partitions that match ``where`` in one commit and return the version.
+
+    ``rows`` may read the table itself. It is planned inside the transaction, so it sees earlier commits and conflicts
+    with later ones. Writing by name fails if the table is missing, whereas writing to a path would create it.
+
+    Raises:
+        Conflict: A concurrent commit changed those partitions.
+    """
+    spark, tag = rows.sparkSession, create_commit_tag(user_metadata)
+    with lock_for_commit(spark, table), translate_errors(table):
+        clear_last_version(spark)
+        rows.writeTo(table.sql()).option("userMetadata", tag).overwrite(where)
+        return resolve_commit_version(spark, table, tag)
+
+
+def read_size(spark: SparkSession, table: TableRef) -> int:
+    """Return the size of the table's live files in bytes. Cost: at most one small Spark job."""
+    with translate_errors(table), disable_codegen(spark):
+        return int(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["sizeInBytes"])
+
+
+def read_partition_columns(spark: SparkSession, table: TableRef) -> tuple[str, ...]:
+    """Return the table's partition columns. Cost: at most one small Spark job."""
+    with translate_errors(table), disable_codegen(spark):
+        return tuple(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["partitionColumns"])
+
+
+def read_table_id(spark: SparkSession, table: TableRef) -> str:
+    """Return Delta's table ID, which changes if the table is recreated. Cost: at most one small Spark job."""
+    with translate_errors(table), disable_codegen(spark):
+        return str(spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["id"])
+
+
+def read(spark: SparkSession, table: TableRef, at: int | datetime.datetime | None = None) -> DataFrame:
+    """Read the current table, or the table as of a version or time (see `find_version_at`)."""
+    if isinstance(at, datetime.datetime):
+        at = find_version_at(spark, table, at)
+    with translate_errors(table):
+        if at is None:
+            return spark.read.table(table.sql())
+        return enforce_retention(spark.sql(build_version_query(table, at)))
+
+
+def build_version_query(table: TableRef, version: int) -> str:
+    """Build the SELECT statement for a table version.
+
+    Raises:
+        NotFound: The version exceeds the 64-bit range.
+    """
+    if int(version) > MAX_VERSION:
+        raise errors.build_unknown_version_error(table, version)
+    return f"SELECT * FROM {table.sql()} VERSION AS OF {int(version)}"  # noqa: S608
+
+
+def read_analyzed(spark: SparkSession, table: TableRef, identity: object) -> DataFrame:
+    """Return a DataFrame that reads the current table on every action. Path tables are analyzed only once.
+
+    Reusing the analysis saves one Delta log refresh per table reference. Inside a transaction, the DataFrame reads that
+    transaction's snapshot. Any copy in Spark's cache is dropped, because it would miss commits by other processes. Do
+    not hand the result to users: its columns would be ambiguous in a self-join.
+
+    Args:
+        spark: The session.
+        table: The table.
+        identity: A cache key that changes when the table or its schema does. `translate_errors` clears entries that turn out to be
+            stale anyway.
+    """
+    cached = _analyzed_frames.get(table)
+    if cached is None or cached[0] != identity or cached[1].sparkSession is not spark:
+        cached = (identity, read(spark, table))
+        # Do not cache catalog tables, because catalogs issue short-lived credentials.
+        if table.path is not None:
+            _analyzed_frames[table] = cached
+    level = cached[1].storageLevel
+    return cached[1].unpersist() if level.useMemory or level.useDisk else cached[1]
+
+
+def find_version_at(spark: SparkSession, table: TableRef, at: datetime.datetime) -> int:
+    """Find the version that was current at a given time. A time after the last commit gives the latest version.
+
+    This reads the history because ``TIMESTAMP AS OF`` is silently off by hours when the session and JVM time zones
+    differ, even if the timestamp has an explicit offset.
+
+    Raises:
+        NotFound: The history does not go back that far.
+
+    Cost: one Spark job that opens every commit file.
+    """
+    from pyspark.sql import functions as F
+
+    ms = (at - datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)) // datetime.timedelta(milliseconds=1)
+    with translate_errors(table), disable_codegen(spark):
+        commits = spark.sql(f"DESCRIBE HISTORY {table.sql()}").select("version", F.unix_millis("timestamp").alias("ms"))
+        version, oldest_ms = commits.agg(F.max(F.when(F.col("ms") <= ms, F.col("version"))), F.min("ms")).collect()[0]
+    if version is None:
+        oldest = datetime.datetime.fromtimestamp(oldest_ms / 1000, tz=datetime.timezone.utc).isoformat()
+        raise NotFound(
+            f"{table}: there is nothing to read at {at.isoformat()}: its versions go back to {oldest}.",
+            name="SNAPSHOT_NOT_FOUND",
+        )
+    return int(version)
+
+
+def read_history(spark: SparkSession, table: TableRef, limit: int) -> list[Row]:
+    """Read the latest commits, newest first. Cost: one small Spark job, or none for one commit on local disk."""
+    if limit == 1 and (latest := commit_file.read_latest_commit(spark, table)) is not None:
+        return [latest]
+    with translate_errors(table), disable_codegen(spark):
+        return list(spark.sql(f"DESCRIBE HISTORY {table.sql()} LIMIT {int(limit)}").collect())
+
+
+def read_latest_version(spark: SparkSession, table: TableRef) -> int:
+    """Return the latest version. Cost: one small Spark job, or none on local disk."""
+    return int(read_history(spark, table, 1)[0]["version"])
+
+
+def merge(
+    source: DataFrame,
+    table: TableRef,
+    *,
+    on: str,
+    clauses: str,
+    scatter: bool = True,
+    adaptive: bool = False,
+    user_metadata: str | None = None,
+) -> int | None:
+    """MERGE a source (alias ``s``) into a table (alias ``t``).
+
+    The source must be deterministic, because Delta reads it up to three times and materialization is disabled.
+
+    Args:
+        source: The source rows, with a broadcast hint if they are few.
+        table: The target table.
+        on: The join condition, including literal partition values of ``t``.
+        clauses: The WHEN clauses.
+        scatter: Repartition by the table's partition columns before writing. Unnecessary for a single partition.
+        adaptive: Keep adaptive execution on, for a MERGE that joins a large target.
+        user_metadata: The commit metadata, set on the session while the statement runs.
+
+    Returns:
+        The committed version, or None if no row changed and nothing was committed.
+
+    Raises:
+        Conflict: A concurrent commit changed data that the MERGE read.
+    """
+    spark, tag = source.sparkSession, create_commit_tag(user_metadata)
+    settings = {
+        "spark.databricks.delta.merge.materializeSource": "none",
+        # The source has helper columns that must not be added to the target.
+        "spark.databricks.delta.schema.autoMerge.enabled": "false",
+        "spark.databricks.delta.merge.repartitionBeforeWrite.enabled": str(scatter).lower(),
+        # A full outer join cannot broadcast. Hashing a small source avoids sorting the target.
+        "spark.sql.adaptive.maxShuffledHashJoinLocalMapThreshold": "64MB",
+        **build_tag_conf(tag),
+    }
+    view = f"lakelog_{uuid.uuid4().hex}"
+    source.createOrReplaceTempView(view)
+    try:
+        with lock_for_commit(spark, table), translate_errors(table):
+            clear_last_version(spark)
+            with override_conf(spark, settings), plan_once(spark, not adaptive):
+                condition = (
+                    on
+                    if is_tag_set(spark, tag)
+                    else f"{on} AND {build_tag_predicate(f's.{quote_identifier(source.columns[0])}', tag)}"
+                )
+                metrics = spark.sql(
+                    f"MERGE INTO {table.sql()} t USING {quote_identifier(view)} s ON {condition} {clauses}"
+                ).collect()
+            if not metrics or not metrics[0][0]:
+                return None
+            return resolve_commit_version(spark, table, tag)
+    finally:
+        spark.catalog.dropTempView(view)
+
+
+def list_tables(spark: SparkSession, schema: str, prefix: str) -> list[str]:
+    """List a schema's permanent tables and views with a prefix (letters, digits and _), sorted. No Spark job."""
+    with translate_errors(schema):
+        rows = spark.sql(f"SHOW TABLES IN {quote_schema(schema)} LIKE {quote_literal(f'{prefix}*')}").collect()
+    return sorted(row["tableName"] for row in rows if not row["isTemporary"])
+
+
+def drop(spark: SparkSession, table: TableRef) -> None:
+    """Drop a catalog table and its files, if it exists."""
+    with translate_errors(table):
+        spark.sql(f"DROP TABLE IF EXISTS {table.sql()}")

@@ -1,0 +1,222 @@
+"""Schema Registry messages, written by Confluent's serializers and by Debezium with Apicurio's Avro converter.
+
+The registry is a local HTTP server. test_replication.py runs against a real one.
+"""
+
+import base64
+import gzip
+import json
+import socket
+import subprocess
+import sys
+import threading
+import uuid
+from decimal import Decimal
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient, header_schema_id_serializer
+from confluent_kafka.schema_registry.avro import AvroSerializer
+from confluent_kafka.schema_registry.json_schema import JSONSerializer
+from confluent_kafka.serialization import MessageField, SerializationContext
+
+from lakelog import Conflict, InvalidConfig
+from lakelog.ingest.formats import avro, avro_reader, wire
+from lakelog.ingest.formats.decoding import Decoding
+from lakelog.ingest.formats.schema_registry import URL, SchemaRegistry
+from lakelog.ingest.kafka import KafkaRecords
+from tests.api.kafka.capture_avro import CAPTURE
+
+USER_INFO = "schema.registry.basic.auth.user.info"
+CREDENTIALS = "shop:opensesame"
+
+
+def record(name, /, **fields):
+    return json.dumps({"type": "record", "name": name, "fields": [{"name": k, "type": v} for k, v in fields.items()]})
+
+
+class RegistryHandler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        path = self.path.partition("?")[0]
+        if self.headers["Authorization"] != "Basic " + base64.b64encode(CREDENTIALS.encode()).decode():
+            self.reply(401, {"error_code": 401, "message": "Unauthorized"})
+        elif path in self.server.responses:
+            self.reply(200, self.server.responses[path])
+        else:
+            self.reply(404, {"error_code": 40403 if path.startswith("/schemas/") else 404, "message": "Not found"})
+
+    def do_POST(self):
+        number, subject = 300 + len(self.server.responses), self.path.split("/")[2]
+        schema = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        schema |= {"id": number, "guid": str(uuid.UUID(int=number)), "subject": subject, "version": 1}
+        for path in (f"/schemas/ids/{number}", f"/schemas/guids/{schema['guid']}", f"/subjects/{subject}/versions/1"):
+            self.server.responses[path] = schema
+        self.reply(200, schema)
+
+    def reply(self, status, body):
+        self.send_response(status)
+        self.end_headers()
+        self.wfile.write(json.dumps(body).encode())
+
+    def log_message(self, *arguments):
+        pass
+
+
+@pytest.fixture
+def registry(monkeypatch):
+    monkeypatch.setenv("REGISTRY_LOGIN", CREDENTIALS)
+    with HTTPServer(("127.0.0.1", 0), RegistryHandler) as server:
+        server.responses = {}
+        server.options = {URL: f"http://127.0.0.1:{server.server_port}", USER_INFO: "env:REGISTRY_LOGIN"}
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture
+def capture():
+    return json.loads(gzip.decompress(CAPTURE.read_bytes()))
+
+
+def test_messages_are_read_with_the_schema_they_identify(spark, registry):
+    client = SchemaRegistryClient({"url": registry.options[URL], "basic.auth.user.info": CREDENTIALS})
+
+    def serialize(schema, value, serializer=AvroSerializer, **conf):
+        context = SerializationContext("orders", MessageField.VALUE, [])
+        write = serializer(schema_registry_client=client, schema_str=schema, conf=conf)
+        return write(value, context), context.headers
+
+    client.register_schema("money", Schema(record("Money", cents="long"), "AVRO"))
+    protobuf = client.register_schema("proto", Schema('syntax = "proto3"; message A {}', "PROTOBUF"))
+    referring = Schema(record("Order", total="Money"), "AVRO", [SchemaReference("Money", "money", 1)])
+    order, swapped = record("Order", a="int", b="int"), record("Order", b="int", a="int")
+    row, in_header = {"a": 0, "b": 2}, {"schema.id.serializer": header_schema_id_serializer}
+    plain, _ = serialize(order, row)
+    by_guid, guid_headers = serialize(swapped, row, **in_header)
+    valid = [
+        ((plain, None), row),
+        (serialize(swapped, row), row),
+        (serialize(order, row, **in_header), row),
+        ((by_guid, guid_headers), row),
+        ((guid_headers[0][1] + by_guid, []), row),
+        (serialize(referring, {"total": {"cents": 5}}), {"total": {"cents": 5}}),
+        (serialize('"bytes"', b"\x04ab"), {"hex": "046162"}),
+        (serialize('"string"', "é"), "é"),
+        (serialize('{"type": "object", "title": "Order"}', row, JSONSerializer), row),
+        ((None, []), None),
+    ]
+    invalid = {
+        plain + b"\0": "1 byte after the end of the Avro record",
+        plain[:-1]: "cannot be read with its Avro schema",
+        b"\0\0\0\0\x09\0": "schema 9, which is not in the Schema Registry",
+        b"\0" + protobuf.to_bytes(4, "big"): "it is PROTOBUF",
+        b"\0\0": "has no schema id",
+        b"": "has no schema id",
+    }
+    frame = spark.createDataFrame(
+        [*(message for message, _ in valid), *((data, []) for data in invalid)],
+        "value BINARY, headers ARRAY<STRUCT<key: STRING, value: BINARY>>",
+    ).coalesce(1)
+    reader = wire.build_readers({"value": "avro", **registry.options}, "decode")["value"]
+    results = [result for (result,) in frame.select(reader.to_json(frame, "value")).collect()]
+    decoded = [(text and json.loads(text), problem) for text, problem in results[: len(valid)]]
+    assert decoded == [(expected, None) for _, expected in valid]
+    for (text, problem), expected in zip(results[len(valid) :], invalid.values(), strict=True):
+        assert text is None and expected in problem
+
+
+def test_debezium_avro_converts_to_what_the_json_converter_wrote(capture):
+    def parse(text):
+        # The two connectors differ in their names and clocks. Readers need no defaults.
+        ignored = ("default", "source", "ts_ms", "ts_us", "ts_ns", "doc")
+        return json.loads(
+            text.replace("avro.public", "json.public"),
+            object_hook=lambda node: {name: node[name] for name in node if name not in ignored},
+        )
+
+    pairs = [pair for pair in zip(sum(capture["avro"], []), sum(capture["json"], []), strict=True) if any(pair)]
+    assert len(pairs) == 11
+    for data, expected in pairs:
+        schema = capture["registry"][f"/schemas/ids/{int(data[2:10], 16)}"]["schema"]
+        text, problem = avro.build_reader([schema], framed=True, connect=True).read(bytes.fromhex(data[10:]))
+        assert problem is None and parse(text) == parse(expected)
+
+
+def test_debezium_avro_is_appended(lake, spark, registry, capture):
+    registry.responses |= capture["registry"]
+    messages = [
+        (offset, *(data and bytes.fromhex(data) for data in message)) for offset, message in enumerate(capture["avro"])
+    ]
+    frame = spark.createDataFrame(messages, "offset BIGINT, key BINARY, value BINARY").coalesce(1)
+    frame = frame.selectExpr("*", "'items' AS topic", "0 AS partition", "timestamp_seconds(1) AS timestamp")
+    value = "price DECIMAL(10,2), rate DECIMAL(9,5), image BINARY, released DATE, updated TIMESTAMP_NTZ, color STRING"
+    topic = lake.create_topic("items", key="id BIGINT", value=value, config={"unknown.columns": "ignore"})
+    topic.append(
+        KafkaRecords(frame, Decoding.of({"key": "debezium", "value": "debezium", **registry.options}, "decode"))
+    )
+    topic.merge()
+    rows = topic.latest().selectExpr("id", "price", "rate", "image", "string(released)", "string(updated)", "color")
+    assert sorted(map(tuple, rows.collect())) == [
+        (1, Decimal("-26588.24"), Decimal("0.00125"), b"\0\xff", "1969-12-31", "2024-02-29 01:02:03.000004", None),
+        (3, Decimal("9.99"), None, None, None, None, "red"),
+    ]
+
+
+def test_registry_errors_name_the_fix_and_no_secret(registry, monkeypatch):
+    def fetch(**options):
+        return SchemaRegistry({**registry.options, "schema.registry.max.retries": "0", **options}, "decode").fetch(
+            ["1"]
+        )
+
+    assert fetch() == {}
+    with pytest.raises(InvalidConfig, match="did not return a schema.*base URL"):
+        fetch(**{URL: registry.options[URL] + "/wrong"})
+    with socket.socket() as closed, pytest.raises(Conflict, match="is unavailable") as error:
+        closed.bind(("127.0.0.1", 0))
+        fetch(**{URL: f"http://127.0.0.1:{closed.getsockname()[1]}"})
+    assert error.value.name == "NETWORK_EXCEPTION"
+    for login, problem in [("shop:hunter22", "denied access"), ("hunter22", "rejected its options"), ("", "not set")]:
+        monkeypatch.setenv("REGISTRY_LOGIN", login)
+        with pytest.raises(InvalidConfig, match=problem) as error:
+            fetch()
+        assert "hunter22" not in str(error.value) and error.value.__cause__ is None
+
+
+@pytest.mark.parametrize(
+    ("options", "problem"),
+    [
+        ({}, "or set schema.registry.url"),
+        ({"schema.registry.uri": "x"}, "Did you mean schema.registry.url"),
+        ({URL: "registry:8081"}, "must be an http:// or https:// URL, got 'registry:8081'"),
+        ({URL: "https://shop:hunter22@registry"}, "must not contain credentials"),
+        ({URL: "env:URL", USER_INFO: "shop:hunter22"}, "is a secret and must be a reference"),
+        ({URL: "env:URL", "schema.registry.timeout": "soon"}, "must be a non-negative integer, got 'soon'"),
+        ({USER_INFO: "env:LOGIN"}, "requires schema.registry.url"),
+    ],
+)
+def test_invalid_options(options, problem):
+    with pytest.raises(InvalidConfig, match=problem) as error:
+        wire.validate({"value": "avro", **options}, "decode")
+    assert "hunter22" not in str(error.value)
+
+
+def test_schema_files_share_named_types(spark, tmp_path):
+    (tmp_path / "money.avsc").write_text(record("Money", cents="long"))
+    (tmp_path / "order.avsc").write_text(record("Order", total="Money"))
+    with pytest.raises(InvalidConfig, match="Money.*list that file first"):
+        avro.load_readers(f"7={tmp_path}/order.avsc", "decode")
+    reader = wire.build_readers({"value": f"avro:{tmp_path}/money.avsc;7={tmp_path}/order.avsc"}, "decode")["value"]
+    frame = spark.sql("SELECT explode(array(X'00000000070a', X'00000000090a')) AS value")
+    assert [tuple(result) for (result,) in frame.select(reader.to_json(frame, "value")).collect()] == [
+        ('{"total":{"cents":5}}', None),
+        (None, "was written with schema 9, which has no schema file (configured ids: 7)"),
+    ]
+
+
+def test_executors_read_avro_without_lakelog():
+    from pyspark import cloudpickle
+
+    cloudpickle.register_pickle_by_value(avro_reader)
+    reader = cloudpickle.dumps(avro.build_reader(['"long"'], framed=False, connect=False))
+    program = "import pickle, sys; sys.modules['lakelog'] = None; print(pickle.load(sys.stdin.buffer).read(b'T'))"
+    assert subprocess.check_output([sys.executable, "-c", program], input=reader).strip() == b"('42', None)"

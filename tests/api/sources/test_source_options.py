@@ -1,0 +1,58 @@
+"""How command-line options select and override sources."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from lakelog import InvalidConfig, InvalidRequest
+from lakelog.api.sources.configured import DirectorySource, Source
+from lakelog.api.sources.kafka_source import KafkaSource
+from lakelog.cli import running
+from lakelog.job.settings import Settings
+from lakelog.job.source_options import select_sources
+from tests.conftest import CliResult
+
+KAFKA = "kafka://broker:9092/orders"
+
+
+def taken(configured: Sequence[Source], named: Sequence[str], **written: Any) -> list[Source]:
+    return select_sources(Settings(root="/lake", sources={"orders": tuple(configured)}), "orders", named, written)
+
+
+def test_options_override_configuration(
+    cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An option overrides the configuration even when it has its default value."""
+    said: list[dict[str, Any]] = []
+    monkeypatch.setattr(running, "append_from", lambda call, topic, directories, written, **more: said.append(written))
+    cli("append orders --encoding utf-8 --delimiter ,")
+    cli("append orders --delimiter \\\\t")
+    cli("append orders --null ''")
+    assert said == [{"encoding": "utf-8", "delimiter": ","}, {"delimiter": "\t"}, {"null": ""}]
+    source = DirectorySource("/in", format="csv", delimiter=";", encoding="cp1252")
+    assert taken([source], [], **said[0]) == [DirectorySource("/in", format="csv")]
+    assert taken([source], []) == [source]
+
+
+def test_file_options_require_a_file_source() -> None:
+    kafka = KafkaSource("orders", "broker:9092")
+    for written in ({"format": "csv"}, {"null": ""}, {"delimiter": ","}, {"encoding": "utf-8"}):
+        with pytest.raises(InvalidRequest, match="can only be used with files"):
+            taken([], [KAFKA], **written)
+        with pytest.raises(InvalidRequest, match="can only be used with files"):
+            taken([kafka], [], **written)
+    with pytest.raises(InvalidRequest, match="nothing to append"):
+        taken([], [], format="csv")
+    assert taken([kafka, DirectorySource("/in")], [], format="csv") == [kafka, DirectorySource("/in", format="csv")]
+
+
+def test_from_selects_all_sources_of_a_directory() -> None:
+    two = [DirectorySource("/in", pattern="*.csv"), DirectorySource("/in", name="notes", pattern="*.ndjson")]
+    assert taken([*two, DirectorySource("/other")], ["/in/"]) == two
+    assert taken(two, ["/in/below"]) == [DirectorySource("/in/below")]
+    with pytest.raises(InvalidConfig, match="Name each once"):
+        taken(two, ["/in", "/in/"])

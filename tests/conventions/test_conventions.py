@@ -1,0 +1,148 @@
+"""Source conventions that ruff and import-linter cannot check."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+ROOT = Path(__file__).parent.parent.parent
+BANNED_CALLS = {
+    "get_type_hints": "inspect.signature with eval_str (Python 3.10 adds an Optional that hides CLI options)",
+    "_jvm": "the public DataFrame and SQL API (Spark Connect has no JVM)",
+    "_jsc": "the public DataFrame and SQL API (Spark Connect has no JVM)",
+    "_jdf": "the public DataFrame and SQL API (Spark Connect has no JVM)",
+    "_jsparkSession": "the public DataFrame and SQL API (Spark Connect has no JVM)",
+    "_jconf": "spark.conf (Spark Connect has no JVM)",
+    "rdd": "the DataFrame API",
+    "sparkContext": "the session, or a setting of local_session",
+    "cache": "temporary staging on disk",
+    "persist": "temporary staging on disk",
+    "foreach": "the DataFrame API, or collect a bounded result",
+    "foreachPartition": "the DataFrame API, or collect a bounded result",
+    "accumulator": "observe, or a commit metric",
+    "newSession": "the caller's session (Spark Connect has no newSession)",
+    "setLogLevel": "log4j2.properties, as in session.py",
+    "setJobGroup": "spark.addTag, which Spark Connect supports",
+    "registerTempTable": "createOrReplaceTempView with a unique name",
+    "createGlobalTempView": "createOrReplaceTempView in the caller's session",
+    "createOrReplaceGlobalTempView": "createOrReplaceTempView in the caller's session",
+    "toPandas": "show.frame, or collect a bounded result",
+}
+# Exceptions for the modules that manage a local classic session.
+CLASSIC = {("storage.stopping", "sparkContext"), ("storage.stopping", "_jvm"), ("storage.session", "_jvm")}
+BANNED_OPTIONS = {"inferSchema": "the types the topic declares", "mergeSchema": "Topic.configure(value=…)"}
+# Exceptions for reading input files.
+ALLOWED_READ_OPTIONS = {("ingest.formats.parquet", "mergeSchema")}
+# Paths that serverless sessions do not support.
+BANNED_WORDS = {
+    "dbfs:": "a volume: /Volumes/catalog/schema/volume",
+    "/dbfs/": "a volume: /Volumes/catalog/schema/volume",
+}
+# Keyword arguments.
+BANNED_KEYWORDS = {
+    "processingTime": "trigger(availableNow=True), the only trigger on serverless compute",
+    "continuous": "trigger(availableNow=True)",
+}
+# Modules that may change session settings, because they tolerate a session that rejects the change.
+SETTERS = ("storage.statement", "storage.commits", "storage.session")
+BANNED_NAMES = ("utils", "util", "helpers", "common", "base", "core", "manager", "misc")
+# Registry hosts and machine-specific paths, split so that this file does not match them.
+BANNED_LOCATIONS = [
+    "pypi" + ".org",
+    "pythonhosted" + ".org",
+    "repo1" + ".maven",
+    "repo.maven" + ".apache",
+    "maven" + ".org",
+    "/" + "work/",
+    "/" + "root/",
+]
+
+
+def parse_modules() -> Iterator[tuple[Path, ast.Module]]:
+    for path in [*sorted((ROOT / "lakelog").glob("**/*.py")), *sorted((ROOT / "jobs").glob("*.py"))]:
+        yield path, ast.parse(path.read_text(encoding="utf-8"))
+
+
+def get_module_name(path: Path) -> str:
+    """Return a file's module name relative to the lakelog package."""
+    return (
+        ".".join(path.relative_to(ROOT / "lakelog").with_suffix("").parts)
+        if "lakelog" in path.relative_to(ROOT).parts
+        else path.stem
+    )
+
+
+def is_conf_change(node: ast.AST) -> bool:
+    """Return whether a node is ``conf.set`` or ``conf.unset``."""
+    return (
+        isinstance(node, ast.Attribute)
+        and node.attr in ("set", "unset")
+        and isinstance(node.value, ast.Attribute)
+        and node.value.attr == "conf"
+    )
+
+
+def test_no_banned_calls() -> None:
+    violations = []
+    for path, tree in parse_modules():
+        for node in ast.walk(tree):
+            location = f"{path.name}:{getattr(node, 'lineno', 0)}"
+            if (
+                isinstance(node, ast.Attribute)
+                and node.attr in BANNED_CALLS
+                and (get_module_name(path), node.attr) not in CLASSIC
+            ):
+                violations.append(f"{location} .{node.attr}: use {BANNED_CALLS[node.attr]}")
+            elif is_conf_change(node) and get_module_name(path) not in SETTERS:
+                violations.append(
+                    f"{location} conf.set: use `statement.override_conf`, which tolerates serverless restrictions"
+                )
+            elif isinstance(node, ast.keyword) and node.arg in BANNED_KEYWORDS:
+                violations.append(f"{path.name}:{node.value.lineno} {node.arg}: use {BANNED_KEYWORDS[node.arg]}")
+            elif (
+                isinstance(node, ast.Constant)
+                and isinstance(node.value, str)
+                and any(word in node.value for word in BANNED_WORDS)
+            ):
+                violations += [
+                    f"{location} {word}: use {alternative}"
+                    for word, alternative in BANNED_WORDS.items()
+                    if word in node.value
+                ]
+            elif (
+                isinstance(node, ast.Constant)
+                and node.value in BANNED_OPTIONS
+                and (get_module_name(path), node.value) not in ALLOWED_READ_OPTIONS
+            ):
+                violations.append(f"{location} {node.value}: use {BANNED_OPTIONS[str(node.value)]}")
+    assert not violations, "\n".join(violations)
+
+
+def test_no_generic_module_names() -> None:
+    for path, _ in parse_modules():
+        assert path.stem not in BANNED_NAMES, f"{path.name}: name the module after its purpose"
+
+
+def test_jobs_are_thin_and_documented() -> None:
+    schedule = (ROOT / "jobs" / "README.md").read_text(encoding="utf-8")
+    for path, tree in parse_modules():
+        if path.parent.name == "jobs":
+            functions = [node.name for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)]
+            assert functions == ["main"], f"{path.name}: logic belongs to topic.py"
+            assert f"`{path.name}`" in schedule
+
+
+def test_no_local_paths_or_registry_hosts() -> None:
+    violations = []
+    for path in sorted(ROOT.rglob("*")):
+        parts = path.relative_to(ROOT).parts
+        if (
+            path.suffix in {".py", ".md", ".toml", ".json", ".yml", ""}
+            and path.is_file()
+            and not re.match(r"\.(?!ci)|build|dist", parts[0])
+        ):
+            text = path.read_text(encoding="utf-8", errors="replace")
+            violations += [f"{'/'.join(parts)}: {word}" for word in BANNED_LOCATIONS if word in text]
+    assert not violations, "\n".join(violations)

@@ -1,0 +1,185 @@
+"""Captured scenarios through append and merge. Scenarios with the same ordering share a topic."""
+
+import json
+import re
+from collections import defaultdict
+
+import pytest
+
+from lakelog import InvalidRecords
+from lakelog.ingest.formats.decoding import Decoding
+from lakelog.ingest.kafka import KafkaRecords
+from lakelog.model.changes import POSITION_ORDERING
+from lakelog.model.records import Types, parse_declared_type
+from tests.ingest.debezium.captures import (
+    OPTIONS,
+    REMEDIES,
+    REPLICABLE,
+    SCENARIOS,
+    build_change,
+    build_records,
+    list_columns,
+    read_expected,
+)
+from tests.quality.folders import rows as row_rule
+from tests.quality.folders import write
+
+RULES = {
+    "header": POSITION_ORDERING,
+    "offset": {},
+    "timestamp": {"compaction.strategy": "timestamp"},
+    "column": {"compaction.strategy": "column", "compaction.strategy.column": "updated_at"},
+}
+# The captures are newer than the clock of the tests.
+ANY_TIME = {"message.timestamp.after.max.ms": str(2**63 - 1)}
+TRUNCATE = OPTIONS["truncate"]
+
+
+def mark_long(*values):
+    return [pytest.param(value, marks=pytest.mark.long) for value in values]
+
+
+def rename_column(name, column):
+    """Return a column's name in a shared topic, where each type needs its own."""
+    if column == "val":
+        return "val_" + re.sub(r"\W", "", list_columns(name)[-1][2])
+    return "uuid" if (name, column) == ("key_uuid", "id") else column
+
+
+def read_messages(name):
+    """Return a scenario's messages for a shared topic, with the scenario's name in each key."""
+    messages = []
+    for line in SCENARIOS[name]["lines"]:
+        message = json.loads(re.sub(r'"(val|id)"', lambda match: f'"{rename_column(name, match[1])}"', line))
+        message["key"].get("payload", message["key"])["scenario"] = name
+        messages.append(message)
+    return messages
+
+
+def assert_replicated(lake, names, config):
+    """Load scenarios into one topic, compare it with PostgreSQL, and return the warnings."""
+    columns = {f"{rename_column(name, column)} {ddl}" for name in names for column, _, ddl in list_columns(name)}
+    key = "scenario STRING, id BIGINT, region STRING, uuid STRING"
+    topic = lake.create_topic("orders", key=key, value=", ".join(sorted(columns)), config={**config, **ANY_TIME})
+    phases, warnings = (defaultdict(list), defaultdict(list)), []
+    for name in names:
+        messages, (cut,) = read_messages(name), SCENARIOS[name]["cuts"] or [0]
+        options = json.dumps(OPTIONS.get(name, {})).replace(".val", f".{rename_column(name, 'val')}")
+        if cut:
+            phases[0][options] += messages[:cut]
+        phases[1][options] += messages[cut:]
+    for batches in filter(None, phases):
+        for options, messages in batches.items():
+            warnings += topic.append(build_records(lake.spark, messages, json.loads(options))).warnings
+        topic.merge()
+    rows = topic.latest().orderBy("id", "region", "uuid").toArrow().to_pylist()
+    for name in names:
+        own = [column for column, _, _ in SCENARIOS[name]["key"] + list_columns(name)]
+        actual = [
+            {column: row[rename_column(name, column)] for column in own} for row in rows if row["scenario"] == name
+        ]
+        assert actual == read_expected(name), name
+    return " ".join(warnings)
+
+
+def create_topic(lake, rule, **arguments):
+    value = "status STRING, updated_at TIMESTAMP"
+    return lake.create_topic("orders", key="id BIGINT", value=value, config={**RULES[rule], **ANY_TIME}, **arguments)
+
+
+def read_statuses(topic):
+    topic.merge()
+    return dict(topic.latest().select("id", "status").collect())
+
+
+def test_scenarios_equal_postgresql_under_position_ordering(lake):
+    names = [name for name in REPLICABLE if name not in OPTIONS]
+    assert_replicated(lake, [*names, "redelivery_partial_by_column"], POSITION_ORDERING)
+
+
+@pytest.mark.parametrize("rule", ["column", *mark_long("timestamp", "offset", "header")])
+def test_scenarios_equal_postgresql_under_their_own_ordering(lake, rule):
+    names = [name for name in REPLICABLE if SCENARIOS[name]["config"] == RULES[rule] and name != "truncate"]
+    warnings = assert_replicated(lake, names, RULES[rule])
+    assert (REMEDIES["redelivery_partial_by_column"] in warnings) == (rule in ("column", "timestamp"))
+
+
+@pytest.mark.parametrize("rule", ["timestamp", *mark_long("header")])
+def test_tombstone_in_a_later_batch_ranks_with_its_delete(lake, rule):
+    topic = create_topic(lake, rule)
+    messages = [json.loads(line) for line in SCENARIOS["reinsert_noschema"]["lines"]]
+    topic.append(build_records(lake.spark, [*messages[:6], build_change("c", 1, 5)]))
+    # Kafka's compaction has removed the delete events of keys 1 and 2.
+    tombstones = [{**messages[6], "key": {"id": key}} for key in (1, 2)]
+    topic.append(build_records(lake.spark, [*messages[6:], *tombstones, build_change("c", 2, 9)]))
+    expected = {row["id"]: row["status"] for row in read_expected("reinsert_noschema")}
+    assert read_statuses(topic) == {**expected, 2: "live"}
+
+
+@pytest.mark.parametrize("rule", ["header", *mark_long("offset", "timestamp", "column")])
+def test_truncate_deletes_earlier_rows_in_any_arrival_order(lake, rule):
+    topic = create_topic(lake, rule, partitions=3)
+    *snapshot, truncate, insert = (json.loads(line) for line in SCENARIOS["truncate"]["lines"])
+    position = truncate["value"]["payload"]["source"]["lsn"]
+    topic.append(build_records(lake.spark, [*snapshot, insert, build_change("c", 1, position - 3)]))
+    topic.append(build_records(lake.spark, [truncate, build_change("c", 2, position - 2)], TRUNCATE))
+    late = [build_change("c", 3, position - 1), snapshot[0], build_change("c", 1, position + 1, "again")]
+    topic.append(build_records(lake.spark, late, TRUNCATE))
+    assert read_statuses(topic) == {**{row["id"]: row["status"] for row in read_expected("truncate")}, 1: "again"}
+
+
+@pytest.mark.long
+def test_truncate_of_an_empty_topic_is_remembered(lake):
+    topic = create_topic(lake, "header")
+    truncate = build_change("t", None, 50)
+    topic.append(build_records(lake.spark, [truncate], TRUNCATE))
+    late = [build_change("c", 1, 40), build_change("c", -128, 60, "new"), build_change("r", -128, 55, "redelivered")]
+    topic.append(build_records(lake.spark, late, TRUNCATE))
+    assert read_statuses(topic) == {-128: "new"}
+    topic.append(build_records(lake.spark, [truncate], TRUNCATE))
+    assert read_statuses(topic) == {-128: "new"}
+
+
+@pytest.mark.long
+def test_truncate_with_mapping_and_quarantine(lake, tmp_path):
+    suites = write(tmp_path, "orders", append=[row_rule("positive", "id > 0")])
+    config = {**POSITION_ORDERING, "quality.suites": suites, "quality.on.failure": "quarantine"}
+    topic = lake.create_topic("orders", key="id BIGINT", value="status STRING", config={**config, **ANY_TIME})
+    unavailable = build_change("u", 2, 40, "__debezium_unavailable_value")
+    messages = [build_change("r", 1, 10), build_change("t", None, 20), build_change("c", 2, 30), unavailable]
+    topic.append(
+        build_records(lake.spark, messages, TRUNCATE), select=["id", "upper(status) AS status"], where="id > 0"
+    )
+    assert read_statuses(topic) == {2: "LIVE"}
+    (raw,) = (json.loads(row["raw"]) for row in topic.quarantined().collect())
+    assert (raw["offset"], json.loads(raw["value"])) == (3, unavailable["value"])
+
+
+def test_file_errors_name_the_line_and_the_option(lake, tmp_path):
+    topic, path = create_topic(lake, "offset"), tmp_path / "values.ndjson"
+    path.write_text("\n\n".join(json.dumps(json.loads(line)["value"]) for line in SCENARIOS["truncate"]["lines"]))
+
+    def append(options):
+        decoding = Decoding.of({"value": "debezium", **options}, "decode")
+        return topic.append(KafkaRecords.from_files(lake.spark, [str(path)], decoding))
+
+    with pytest.raises(InvalidRecords, match=r"values.ndjson, line 5: .*truncate.handling.mode"):
+        append({})
+    result = append({"truncate.handling.mode": "skip"})
+    assert (result.offsets, list(result.warnings.values())) == ({0: (0, 3)}, [1])
+
+
+def test_types_are_inferred_from_all_messages(spark):
+    records = build_records(spark, [json.loads(line) for line in SCENARIOS["add_column"]["lines"]])
+    types = records.infer_types()
+    assert (types.key.simpleString(), types.value.simpleString()) == (
+        "struct<id:bigint>",
+        "struct<status:string,val:int>",
+    )
+
+
+def test_json_column_becomes_a_variant(spark):
+    records = build_records(spark, [json.loads(line) for line in SCENARIOS["type_jsonb"]["lines"]])
+    types = Types(parse_declared_type("BIGINT", what="key"), parse_declared_type("val VARIANT", what="value"))
+    rows = records.request(types).rows.selectExpr("key", "try_variant_get(value.val, '$.n', 'int')").collect()
+    assert dict(rows) == {1034: 1034, 1932: 2202, 2202: None, 4180: None}

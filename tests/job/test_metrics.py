@@ -1,0 +1,72 @@
+"""The Prometheus metrics of a run."""
+
+from __future__ import annotations
+
+import datetime
+import sys
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from lakelog import InvalidRequest
+from lakelog.job.report_files import format_metrics
+from lakelog.job.run import report_failed_start
+from lakelog.model.results import Run, Step
+
+NOON = datetime.datetime(2026, 5, 6, 12, tzinfo=datetime.timezone.utc)
+RUN = Run(
+    "r", "t", "/lake", "done", 0, NOON, NOON, 2.0, None, {}, {}, {}, [Step("merge", "done", 1.5)], {"files": 2}, {}
+)
+
+
+def left(*partitions: tuple[bool, str | None, int]) -> dict[str, Any]:
+    """Build a clean report from each partition's (selected, error, overdue_ms)."""
+    return {
+        "partitions": [{"selected": selected, "error": error, "overdue_ms": ms} for selected, error, ms in partitions]
+    }
+
+
+@pytest.mark.parametrize(
+    ("report", "overdue"),
+    [
+        (left((True, None, 9000), (False, None, 0)), "0.0"),
+        (left((True, None, 9000), (False, None, 2500)), "2.5"),
+        (left((True, "t: commit conflict", 9000), (False, None, 2500)), "9.0"),
+        (None, None),
+    ],
+)
+def test_overdue_counts_only_uncleaned_partitions(report: dict[str, Any] | None, overdue: str | None) -> None:
+    """A run that never reached the clean step has no sample."""
+    steps = [Step("merge", "done", 1.0), *([] if report is None else [Step("clean", "done", 1.0, report)])]
+    text = format_metrics(Run("r", "t", "/lake", "done", 0, NOON, NOON, 2.0, None, {}, {}, {}, steps, {}, {}))
+    found = [line for line in text.splitlines() if line.startswith("lakelog_compaction_overdue_seconds")]
+    assert found == (
+        [] if overdue is None else [f'lakelog_compaction_overdue_seconds{{root="/lake",topic="t"}} {overdue}']
+    )
+
+
+def test_metric_names_and_labels() -> None:
+    assert [line for line in format_metrics(RUN).splitlines() if not line.startswith("#")] == [
+        'lakelog_run_last_success_timestamp_seconds{root="/lake",topic="t"} 1.7780688e+09',
+        'lakelog_run_end_timestamp_seconds{root="/lake",topic="t"} 1.7780688e+09',
+        'lakelog_run_exit_code{root="/lake",topic="t"} 0.0',
+        'lakelog_run_seconds{root="/lake",step="merge",topic="t"} 1.5',
+        'lakelog_run_count{kind="files",root="/lake",topic="t"} 2.0',
+        'lakelog_run_retries{root="/lake",topic="t"} 0.0',
+    ]
+
+
+@pytest.mark.parametrize("root", ["/lake", '/a "b", {c}=\\n\n# é\\'])
+def test_failed_run_keeps_last_success(root: str) -> None:
+    previous = format_metrics(replace(RUN, root=root))
+    (success,) = [line for line in previous.splitlines() if line.startswith("lakelog_run_last_success")]
+    failed = replace(RUN, root="", outcome="failed", exit_code=2, ended_at=NOON + datetime.timedelta(days=1))
+    assert success in format_metrics(failed, f'not a sample\nlakelog_run_retries{{root="\n{previous}').splitlines()
+
+
+def test_missing_prometheus_client_only_warns(tmp_path, monkeypatch) -> None:
+    monkeypatch.setitem(sys.modules, "prometheus_client", None)
+    with pytest.warns(UserWarning, match="run.prom was not written.*Install prometheus-client"):
+        run = report_failed_start("", "t", InvalidRequest("no root"), clock=lambda: 0, metrics=tmp_path / "run.prom")
+    assert run.exit_code == 2

@@ -1,1 +1,0 @@
-"""Tests against Kafka, Schema Registry and Debezium."""

@@ -1,0 +1,117 @@
+"""The fast path for a large first merge gives the same winners and counts as the regular path."""
+
+from __future__ import annotations
+
+import random
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from lakelog.latest import fold, initial_load
+from lakelog.latest.compare import compare
+from lakelog.metadata.progress import read_progress
+from lakelog.storage import tables
+from tests.tables import read_versions
+
+if TYPE_CHECKING:
+    from lakelog import Lake
+
+RULES: dict[str, dict[str, Any]] = {
+    "offset": {},
+    "timestamp": {"compaction.strategy": "timestamp"},
+    "header": {"compaction.strategy": "header", "compaction.strategy.header": "seq"},
+    "barrier": {
+        "compaction.strategy": "column",
+        "compaction.strategy.column": "version",
+        "tombstone.unversioned": "win_by_offset",
+    },
+}
+COLUMN = RULES["barrier"]
+
+
+def generate_history(seed: int, keys: int, records: int) -> list[dict[str, Any]]:
+    """Generate two partitions with late records, ties, versioned and unversioned deletes, and invalid headers."""
+    chance = random.Random(seed)
+    found = []
+    for number in range(records):
+        version = chance.choice([None, *range(6)])
+        seq = chance.choice([version, version, {"hex": "00"}])
+        found.append(
+            {
+                "key": f"k{chance.randrange(keys)}",
+                "partition": chance.randrange(2),
+                "value": {"version": version, "payload": f"v{number}"},
+                "headers": [] if seq is None else [["seq", seq]],
+                "timestamp": 1_700_000_000_000 + chance.randrange(5),
+                "tombstone": chance.random() < 0.25,
+            }
+        )
+    return found
+
+
+@pytest.mark.parametrize(
+    "rule", [pytest.param(rule, marks=[] if rule == "barrier" else pytest.mark.long) for rule in RULES]
+)
+def test_fast_path_matches_regular_merge(lake: Lake, monkeypatch: pytest.MonkeyPatch, rule: str) -> None:
+    topic = lake.create_topic(
+        "t", key="STRING", value="version BIGINT, payload STRING", partitions=2, config=RULES[rule]
+    )
+    # Many keys with one record; then keys with many records.
+    topic.append(generate_history(1, keys=60, records=60))
+    first, middle = dict.fromkeys(range(2), 0), topic.ends()
+    topic.append(generate_history(2, keys=4, records=90))
+
+    def found(how: Any, start: dict[int, int], ends: dict[int, int]) -> tuple[Any, list[Any]]:
+        compared = how(start, ends)
+        rows = compared.changes.select(
+            "bucket", "partition", "key", "value", "version", "offset", "tombstone", "timestamp", "epoch"
+        )
+        return compared.counts, sorted(rows.collect(), key=lambda row: (row["partition"], row["key"]))
+
+    version = tables.read_history(lake.spark, topic.bronze, 1)[0]["version"]
+    for start, ends in ((first, middle), (middle, topic.ends()), (first, topic.ends())):
+        expected = found(
+            lambda low, high: compare(topic.log, fold.rank_range(topic.log, low, high, version), None), start, ends
+        )
+        assert sum(counts["records"] for counts in expected[0].values()) == sum(ends.values()) - sum(start.values())
+        for broadcast in (initial_load.BROADCAST_MAX_ROWS, 30, 0):
+            monkeypatch.setattr(initial_load, "BROADCAST_MAX_ROWS", broadcast)
+            assert (
+                found(
+                    lambda low, high: initial_load.compute_initial_changes(topic.log, low, high, version), start, ends
+                )
+                == expected
+            ), broadcast
+        monkeypatch.undo()
+
+
+@pytest.mark.parametrize("vectors", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_fast_path_is_guarded_in_first_merge_and_rebuild(
+    lake: Lake, monkeypatch: pytest.MonkeyPatch, vectors: bool
+) -> None:
+    monkeypatch.setattr(initial_load, "SINGLE_TASK_MAX_RECORDS", 10)
+    config = {**COLUMN, "silver.buckets": 3, "deletion.vectors": vectors}
+    topic = lake.create_topic("t", key="STRING", value="version BIGINT, payload STRING", partitions=3, config=config)
+    topic.append(generate_history(3, keys=20, records=50))
+    other, write, raced = lake.topic("t"), tables.replace, []
+
+    def overtaken(*given: Any, **more: Any) -> int | None:
+        if not raced:
+            raced.append(True)
+            raced.append(other.merge().records)
+        return write(*given, **more)
+
+    monkeypatch.setattr(tables, "replace", overtaken)
+    mine = topic.merge()
+    assert (raced, mine.records, mine.version) == ([True, 50], 0, None), "the other merge left nothing to do"
+    assert read_progress(topic.log).totals()["records"] == 50
+    assert topic.verify().problems == []
+
+    topic.append(generate_history(4, keys=30, records=50))
+    topic.merge()
+    before = topic.latest().orderBy("_partition", "key").collect()
+    assert topic.verify().problems == []
+    rebuilt = topic.merge(rebuild=True)
+    assert (rebuilt.records, topic.latest().orderBy("_partition", "key").collect()) == (100, before)
+    assert topic.verify().problems == []
+    assert read_versions(lake.root, "t")["silver"] == 3

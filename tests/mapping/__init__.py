@@ -1,1 +1,0 @@
-"""Mapping, schema drift and files of messages."""

@@ -1,0 +1,117 @@
+"""Interrupt operations in-process before each of their commits. `tests/races` does the same with kill -9.
+
+The steps are counted in a traced run: every commit takes its table's lock once.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from lakelog import Lake
+from lakelog.maintenance import maintain
+from lakelog.storage import statement
+from lakelog.storage.lock import table_lock
+from tests.conftest import NOON
+from tests.races.operations import OPERATIONS
+from tests.races.operations.append import gated, split
+from tests.races.operations.snapshots import named
+from tests.races.operations.state import MERGED, WAITING, create, records
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+NAMES = ("snapshot", "truncate", "keep", "maintain", "aside", "aside_without_token", "requeue")
+
+
+class SimulatedCrash(BaseException):
+    """Simulates a crash."""
+
+
+def run(lake: Lake, name: str, stop: int | None, patch: pytest.MonkeyPatch) -> int:
+    """Run an operation until step ``stop``, or to the end. Return the number of steps started."""
+    steps, inside = 0, 0
+
+    @contextlib.contextmanager
+    def stepped(*args: Any, **kwargs: Any) -> Iterator[None]:
+        nonlocal steps, inside
+        if not inside:
+            steps += 1
+            if steps == stop:
+                raise SimulatedCrash
+        inside += 1
+        try:
+            with table_lock(*args, **kwargs):
+                yield
+        finally:
+            inside -= 1
+
+    with patch.context() as patched, contextlib.suppress(SimulatedCrash):
+        patched.setattr(statement, "table_lock", stepped)
+        patched.setattr(maintain, "table_lock", stepped)
+        OPERATIONS[name].call(lake)
+    return steps
+
+
+def create_template(spark: SparkSession, folder: Path, name: str) -> Path:
+    """Create the lake that an operation starts from."""
+    made = Lake(spark, str(folder / "template"), clock=lambda: NOON)
+    if OPERATIONS[name].template == "named":
+        named(made)
+        return folder / "template"
+    if OPERATIONS[name].template in ("gated", "aside"):
+        gated(made)
+        if OPERATIONS[name].template == "aside":
+            split(made)
+        return folder / "template"
+    topic = create(made)
+    topic.append(records(MERGED))
+    topic.merge()
+    topic.append(records(WAITING))
+    return folder / "template"
+
+
+def interrupt_and_recover(
+    spark: SparkSession, folder: Path, name: str, step: int, other_first: bool, patch: pytest.MonkeyPatch
+) -> str | None:
+    """Interrupt an operation, recover with the same call or another write, and return any failure."""
+    copy = shutil.copytree(folder / "template", folder / str(step))
+    run(Lake(spark, str(copy), clock=lambda: NOON), name, step, patch)
+    operation = OPERATIONS[name]
+    try:
+        operation.afterwards(operation, Lake(spark, str(copy), clock=lambda: NOON), other_first, step != 1)
+    except Exception as error:
+        return f"{name}, step {step}, {other_first=}: {type(error).__name__}: {error}"
+    return None
+
+
+@pytest.mark.long
+def test_next_append_finishes_interrupted_restore(
+    spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The log has been truncated, but the latest table has not been restored yet."""
+    create_template(spark, tmp_path, "truncate")
+    # Steps 1 to 4: write the intent, create the quarantine, fill it, truncate bronze.
+    assert interrupt_and_recover(spark, tmp_path, "truncate", 5, True, monkeypatch) is None
+
+
+# In the long suite real processes are killed at the same steps (tests/races), in half the time.
+@pytest.mark.soak
+@pytest.mark.parametrize("name", NAMES)
+def test_recovery_at_every_step(
+    name: str, spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder = create_template(spark, tmp_path, name)
+    traced = shutil.copytree(folder, tmp_path / "traced")
+    steps = run(Lake(spark, str(traced), clock=lambda: NOON), name, None, monkeypatch)
+    least = {"snapshot": 3, "truncate": 7, "keep": 4, "maintain": 6, "aside": 4, "aside_without_token": 4, "requeue": 4}
+    assert steps >= least[name]
+    wrong = [
+        interrupt_and_recover(spark, tmp_path, name, step, step % 2 == 0, monkeypatch) for step in range(1, steps + 1)
+    ]
+    assert [one for one in wrong if one] == []

@@ -1,0 +1,130 @@
+"""Without a session, methods that need Spark raise NEEDS_SPARK before any other validation."""
+
+from __future__ import annotations
+
+import datetime
+import inspect
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pyarrow
+import pytest
+from deltalake import DeltaTable
+from pyspark.sql.types import StringType, StructType
+
+from lakelog import InvalidRequest, Lake, NotReady, Topic
+from lakelog.api.lake_table import TOPIC_PROPERTY_PREFIX
+from lakelog.api.native_topic import NativeTopic
+from lakelog.model.results import Position
+from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, PREFIX
+
+# Valid calls, and calls that have other errors too.
+NEEDS_SPARK: dict[str, list[Callable[[Any], Any]]] = {
+    "configure": [lambda lake: lake.configure({"log.roll.ms": 1}), lambda lake: lake.configure({"no.such.name": 1})],
+    "upgrade": [lambda lake: lake.upgrade()],
+    "create_topic": [
+        lambda lake: lake.create_topic("t", key="BINARY"),
+        lambda lake: lake.create_topic("new", key="order_id BIGINT", value="status STRING"),
+        lambda lake: lake.create_topic("new", like="no/such/file.csv", key_columns=["a"]),
+        lambda lake: lake.create_topic("No Name", key="NO TYPE", partitions=0, config={"no.such.name": 1}),
+    ],
+    "delete_topic": [lambda lake: lake.delete_topic("t", dry_run=True), lambda lake: lake.delete_topic("nobody")],
+    "import_topic": [
+        lambda lake: lake.import_topic("no/such/export"),
+        lambda lake: lake.import_topic("no/such/export", name="t"),
+    ],
+    "snapshot": [lambda lake: lake.snapshot("s"), lambda lake: lake.snapshot("no name!", keep="for ever")],
+    "restore": [lambda lake: lake.restore("s"), lambda lake: lake.restore("no name!", log="neither", dry_run=True)],
+    "sql": [lambda lake: lake.sql("SELECT 1"), lambda lake: lake.sql("DROP TABLE t")],
+    "spark": [lambda lake: lake.spark],
+}
+ANSWERED = {"clock", "describe", "has_session", "is_lake", "reading", "root", "snapshots", "topic", "topics"}
+
+
+def list_public_names(owner: Any) -> set[str]:
+    return {name for name in dir(owner) if not name.startswith("_")}
+
+
+@pytest.fixture
+def lake(tmp_path: Path) -> Lake:
+    """A lake with one topic, built from table properties without Spark."""
+    types = StructType().add("key", StringType()).add("value", StringType()).json()
+    of_topic = {IDENTITY: "u", f"{PREFIX}topic.types": types, f"{PREFIX}topic.partitions": "1"}
+    kept = {"_lakelog/runs": {f"{TOPIC_PROPERTY_PREFIX}t": "u"}, "t/bronze": of_topic}
+    for table, properties in kept.items():
+        schema = pyarrow.schema([("partition", pyarrow.int32())])
+        DeltaTable.create(
+            str(tmp_path / "lake" / table),
+            schema,
+            configuration={FORMAT: str(FORMAT_VERSION), **properties},
+            raise_if_key_not_exists=False,
+        )
+    return Lake(str(tmp_path / "lake"))
+
+
+def capture_error(call: Callable[[], Any]) -> NotReady:
+    with pytest.raises(NotReady) as refused:
+        call()
+    assert refused.value.name == "NEEDS_SPARK", str(refused.value)
+    assert "Use Lake(local_session(), " in str(refused.value)
+    return refused.value
+
+
+def test_every_lake_method_is_covered() -> None:
+    assert list_public_names(Lake) == {*NEEDS_SPARK, *ANSWERED}
+
+
+@pytest.mark.parametrize(
+    ("verb", "number"), [(verb, number) for verb, calls in NEEDS_SPARK.items() for number in range(len(calls))]
+)
+def test_lake_methods_raise_needs_spark_first(lake: Lake, tmp_path: Path, verb: str, number: int) -> None:
+    """This holds for existing and missing lakes, and nothing is created."""
+    for one in (lake, Lake(str(tmp_path / "none"))):
+        said = str(capture_error(lambda one=one: NEEDS_SPARK[verb][number](one)))
+        assert said.startswith("This operation" if verb == "spark" else f"lake.{verb}"), said
+    assert not (tmp_path / "none").exists()
+
+
+def test_topic_methods_work_or_raise_needs_spark(lake: Lake) -> None:
+    topic = lake.topic("t")
+    assert isinstance(topic, NativeTopic)
+    verbs = list_public_names(Topic) | {"spark"}
+    for verb in sorted(verbs - list_public_names(topic)):
+        assert str(capture_error(lambda verb=verb: getattr(topic, verb))).startswith(f"topic.{verb} needs Spark"), verb
+    for verb in sorted(name for name in verbs & list_public_names(NativeTopic) if callable(getattr(Topic, name))):
+        mine, other = (inspect.signature(getattr(one, verb)).parameters for one in (NativeTopic, Topic))
+        assert list(mine) == list(other), f"{verb}: the signatures must match, including arguments that need Spark"
+    with pytest.raises(AttributeError, match="'Topic' object has no attribute 'no_such_verb'"):
+        topic.no_such_verb  # type: ignore[attr-defined]  # noqa: B018
+
+
+def test_read_since_position_needs_spark(lake: Lake) -> None:
+    topic = lake.topic("t")
+    for more in (
+        {"since": Position({0: 0}, 0, "u")},
+        {"since": Position({0: 0}, 0, "u"), "max_records": 1},
+        {"max_records": 1},
+    ):
+        assert str(capture_error(lambda more=more: topic.read(**more))).startswith(
+            "topic.read from a position (since=) needs Spark"
+        )
+
+
+def test_out_of_range_date_error_matches_spark(lake: Lake) -> None:
+    for reading in (lake.topic("t").reading, lake.reading):
+        with pytest.raises(InvalidRequest, match="outside the years 1 to 9999"), reading():
+            datetime.date(10_000, 1, 1)
+
+
+@pytest.mark.parametrize(
+    "open_topic", [lambda lake: lake.topic("t"), lambda lake: Topic(None, lake.root, "t", lake.clock, dict)]
+)
+def test_assigned_clock_reaches_operations(lake, monkeypatch, open_topic):
+    monkeypatch.setattr("lakelog.api.topic.read_status", lambda log, known, now: (now, None))
+    monkeypatch.setattr("lakelog.api.native_topic.read_status", lambda log, now: (now, None))
+    lake.clock = lambda: 1
+    topic, other = open_topic(lake), open_topic(lake)
+    assert topic == other
+    topic.clock = lambda: 2
+    assert (topic.status(), other.status()) == (2, 1)

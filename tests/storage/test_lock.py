@@ -1,0 +1,142 @@
+"""Table locks admit one writer at a time across threads and processes, and survive crashes."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+from lakelog.errors import Conflict, InvalidRequest
+from lakelog.model.names import TableRef
+from lakelog.storage import lock
+from lakelog.storage.lock import get_lock_path, table_lock
+from lakelog.storage.statement import lock_for_commit
+from tests.tables import read_versions
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+    from lakelog import Lake
+
+ROOT = Path(__file__).parent.parent.parent
+HOLDER = (
+    "import sys; from lakelog.storage.lock import _TableLock; _TableLock(sys.argv[1]).acquire(); print('held',"
+    " flush=True); sys.stdin.read()"
+)
+
+
+def start_lock_holder(file: str) -> subprocess.Popen[str]:
+    """Start another process that holds a lock."""
+    process = subprocess.Popen(
+        [sys.executable, "-c", HOLDER, file],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        env={**os.environ, "PYTHONPATH": str(ROOT)},
+    )
+    assert process.stdout is not None
+    assert process.stdout.readline() == "held\n"
+    return process
+
+
+def test_lock_is_exclusive_and_released_on_exit(spark: SparkSession, tmp_path: Path) -> None:
+    table = TableRef.of(str(tmp_path), "t", "bronze")
+    file = get_lock_path(spark, table)
+    assert file == str(tmp_path / "_lakelog" / "locks" / "t.bronze")
+    order: list[str] = []
+
+    def other() -> None:
+        with lock_for_commit(spark, table):
+            order.append("the other thread")
+
+    with table_lock(spark, table), table_lock(spark, table), lock_for_commit(spark, table):
+        thread = threading.Thread(target=other)
+        thread.start()
+        time.sleep(0.2)
+        order.append("this thread")
+    thread.join(10)
+    assert order == ["this thread", "the other thread"]
+
+    process = start_lock_holder(file)
+    threading.Timer(0.5, process.kill).start()
+    began = time.monotonic()
+    with table_lock(spark, table):
+        assert 0.2 < time.monotonic() - began < 30
+    process.wait(10)
+    assert os.path.exists(file)
+
+
+def test_timeout_error_names_the_lock(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    topic = lake.create_topic("t", key="STRING", value="STRING")
+    topic.append([{"key": "a", "value": "1"}])
+    before = read_versions(lake.root, "t")
+    file = get_lock_path(lake.spark, topic.bronze)
+    process = start_lock_holder(str(file))
+    monkeypatch.setattr(lock, "LOCK_TIMEOUT_SECONDS", 0.3)
+    try:
+        with pytest.raises(Conflict, match=f"has held {file} for"):
+            topic.append([{"key": "b", "value": "2"}])
+        with pytest.raises(Conflict, match=f"has held {file} for"):
+            topic.configure({"segment.bytes": 1000})
+        with pytest.raises(Conflict, match=f"has held {file} for"):
+            lake.delete_topic("t")
+        assert read_versions(lake.root, "t")["bronze"] == before["bronze"]
+        # Readers do not wait, and other tables have their own locks.
+        assert topic.read().count() == 1
+    finally:
+        process.kill()
+        process.wait(10)
+    lake.create_topic("t2")
+    assert lake.delete_topic("t").dry_run is False
+
+
+def test_deleted_lock_file_is_recreated(spark: SparkSession, tmp_path: Path) -> None:
+    table = TableRef.of(str(tmp_path), "t", "bronze")
+    file = Path(str(get_lock_path(spark, table)))
+    process = start_lock_holder(str(file))
+    taken: list[bool] = []
+
+    def wait() -> None:
+        with table_lock(spark, table):
+            taken.append(os.path.samestat(os.stat(file), os.fstat(lock._locks[str(file)].descriptor or 0)))
+
+    thread = threading.Thread(target=wait)
+    thread.start()
+    time.sleep(0.1)
+    file.unlink()
+    thread.join(30)
+    assert taken == [True]
+    process.kill()
+    process.wait(10)
+
+
+def test_unwritable_lock_directory_fails_only_writers(lake: Lake) -> None:
+    topic = lake.create_topic("t", key="STRING", value="STRING")
+    topic.append([{"key": "a", "value": "1"}])
+    locks = Path(lake.root, "_lakelog", "locks")
+    for file in locks.iterdir():
+        file.unlink()
+    locks.rmdir()
+    locks.write_text("in the way")
+    before = read_versions(lake.root, "t")
+    with pytest.raises(InvalidRequest, match=r"locks/t.bronze cannot be locked: .*Nothing was written"):
+        topic.append([{"key": "b", "value": "2"}])
+    assert read_versions(lake.root, "t") == before
+    assert type(lake)(lake.spark, lake.root).sql("SELECT key FROM t_log").collect()[0].key == "a"
+    assert (topic.status().records, topic.verify().ok) == (1, True)
+
+
+def test_locks_outlive_topics_but_do_not_recreate_a_lake(lake: Lake) -> None:
+    topic = lake.create_topic("t", key="STRING", value="STRING")
+    lake.delete_topic("t")
+    assert Path(str(get_lock_path(lake.spark, topic.bronze))).exists()
+    assert not Path(lake.root, "t").exists()
+    gone = TableRef.of(lake.root + "-gone", "t", "bronze")
+    with table_lock(lake.spark, gone):
+        assert not Path(lake.root + "-gone").exists()

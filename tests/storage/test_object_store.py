@@ -1,0 +1,73 @@
+"""Which LogStores support concurrent writers on S3, and how Spark settings map to delta-rs."""
+
+from __future__ import annotations
+
+import warnings
+from typing import TYPE_CHECKING
+
+import pytest
+
+from lakelog.model.names import TableRef
+from lakelog.storage import object_store
+from lakelog.storage.object_store import build_storage_options, describe_concurrency_risk, warn_if_single_writer
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+STORE = "spark.delta.logStore.s3a.impl"
+
+
+@pytest.mark.parametrize(
+    ("store", "says"),
+    [
+        ("", "Delta's default LogStore does not support concurrent writers"),
+        ("io.delta.storage.S3SingleDriverLogStore", "S3SingleDriverLogStore does not support concurrent writers"),
+        ("io.delta.storage.GCSLogStore", "GCSLogStore does not support concurrent writers"),
+        ("io.delta.storage.S3DynamoDBLogStore", ""),
+        ("com.example.ConditionalLogStore", ""),
+    ],
+)
+def test_log_store_support_for_concurrent_writers(store: str, says: str) -> None:
+    why = describe_concurrency_risk("s3a://bucket/lake", {STORE: store}.get, {})
+
+    assert says in why and bool(says) == bool(why)
+    assert describe_concurrency_risk("s3://bucket/lake", {}.get, {"DATABRICKS_RUNTIME_VERSION": "17.3"}) == ""
+    assert (
+        describe_concurrency_risk("abfss://lake@account/x", {}.get, {})
+        == describe_concurrency_risk("/data/lake", {}.get, {})
+        == describe_concurrency_risk("main.x", {}.get, {})
+        == ""
+    )
+
+
+def test_unsafe_s3_bucket_warns_once(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(object_store, "_warned", set())
+    told = []
+    for bucket in ("one", "one", "two"):
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            for table in ("bronze", "silver"):
+                warn_if_single_writer(spark, TableRef.of(f"s3a://{bucket}/lake", "orders", table))
+        told += [str(one.message).partition(" with")[0] for one in caught]
+    assert told == ["s3a://one: s3a://", "s3a://two: s3a://"]
+
+
+def test_hadoop_settings_map_to_delta_rs_options() -> None:
+    hadoop = {
+        "endpoint": "127.0.0.1:9000",
+        "connection.ssl.enabled": "false",
+        "access.key": "a",
+        "secret.key": "b",
+        "path.style.access": "true",
+    }
+
+    assert build_storage_options({f"spark.hadoop.fs.s3a.{name}": value for name, value in hadoop.items()}) == {
+        "aws_endpoint": "http://127.0.0.1:9000",
+        "aws_allow_http": "true",
+        "aws_access_key_id": "a",
+        "aws_secret_access_key": "b",
+    }
+    assert build_storage_options({"spark.hadoop.fs.s3a.endpoint": "s3.example.com"}) == {
+        "aws_endpoint": "https://s3.example.com"
+    }
+    assert build_storage_options({"spark.sql.shuffle.partitions": "2"}) == {}

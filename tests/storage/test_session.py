@@ -1,0 +1,50 @@
+"""The local session's JVM lookup cache and log rotation."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from lakelog.storage import session
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+
+@pytest.mark.classic("a Spark Connect client has no JVM")
+def test_jvm_lookups_are_cached(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
+    from py4j.clientserver import JavaClient
+    from py4j.protocol import CALL_COMMAND_NAME, REFLECTION_COMMAND_NAME
+    from pyspark.sql import functions as F
+
+    send, sent = JavaClient.send_command, []
+
+    def noted(self: Any, command: str, *more: Any, **named: Any) -> Any:
+        sent.append(command)
+        return send(self, command, *more, **named)
+
+    def column() -> None:
+        F.when(F.col("a").isNull(), F.coalesce(F.lit(1), "b")).otherwise(F.transform("c", lambda one: one + 1))
+
+    column()
+    monkeypatch.setattr(JavaClient, "send_command", noted)
+    column()
+    assert [command for command in sent if command.startswith(REFLECTION_COMMAND_NAME)] == []
+    assert sum(command.startswith(CALL_COMMAND_NAME) for command in sent) >= 8
+
+
+def test_jvm_log_is_rotated(tmp_path: Path) -> None:
+    file, old = tmp_path / "spark.log", tmp_path / "spark.log.1"
+    assert session._rotate_log(tmp_path) == file
+    assert not file.exists() and not old.exists()
+    file.write_text("kept")
+    assert session._rotate_log(tmp_path).read_text() == "kept"
+    with file.open("r+b") as large:
+        large.truncate(session.MAX_LOG_BYTES + 1)
+    old.write_text("older")
+    with file.open("ab") as another:
+        assert session._rotate_log(tmp_path) == file and not file.exists()
+        another.write(b"of a process that began before")
+    assert old.stat().st_size == session.MAX_LOG_BYTES + 1 + len("of a process that began before")
