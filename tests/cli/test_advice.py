@@ -66,7 +66,7 @@ def test_cli_errors_have_no_python_syntax() -> None:
 
 
 def test_python_errors_have_no_cli_options() -> None:
-    shells = ("cli.", "job.", "terminal.", "page.", "delta.prerequisites")
+    shells = ("cli.", "job.", "storage.prerequisites")
     wrong = []
     for path, tree in parse_modules():
         if get_module_name(path).startswith(shells):

@@ -15,7 +15,7 @@ ROOT = Path(__file__).parent.parent.parent
 FOLDERS = sorted(
     folder.name
     for folder in (ROOT / "tests").iterdir()
-    if list(folder.glob("test_*.py")) and folder.name not in ("house", "cluster")
+    if list(folder.glob("test_*.py")) and folder.name not in ("conventions", "cluster")
 )
 
 
