@@ -123,7 +123,7 @@ class Tmux:
 
 @pytest.fixture
 def prices(lake: Lake) -> Lake:
-    """The topic of the README, where it shows the shell."""
+    """The topic used by the shell example in docs/guides/querying.md."""
     config = {"compaction.strategy": "header", "compaction.strategy.header": "seq"}
     topic = lake.create_topic("prices", key="STRING", value="INT", config=config)
     file = find_block("docs/guides/querying.md", "file: prices.ndjson")
