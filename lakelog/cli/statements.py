@@ -20,7 +20,8 @@ COMMENT = r"--[^\n]*|/\*.*?\*/"
 # String literals, quoted identifiers and comments, by dialect. A semicolon inside them does not end a statement.
 QUOTED_OR_COMMENT = {
     "duckdb": re.compile(
-        rf"(?<!\w)[eE]'(?:[^'\\]|\\.|'')*'|'(?:[^']|'')*'|\"(?:[^\"]|\"\")*\"|`[^`]*`|(?<!\w)\$(?P<tag>[A-Za-z_]*)\$.*?\$(?P=tag)\$|{COMMENT}",
+        rf"(?<!\w)[eE]'(?:[^'\\]|\\.|'')*'|'(?:[^']|'')*'|\"(?:[^\"]|\"\")*\"|`[^`]*`"
+        rf"|(?<!\w)\$(?P<tag>[A-Za-z_]*)\$.*?\$(?P=tag)\$|{COMMENT}",
         re.DOTALL,
     ),
     "spark": re.compile(

@@ -77,7 +77,8 @@ def require_each_file_once(groups: list[Row], positions: Mapping[Group, tuple[in
         # A gap in the row numbers means that another file's rows are in between.
         if row["src"] is not None and row["greatest"] - min_order > last - first:
             raise InvalidRequest(
-                f"{format_file_path(row['src'])}: the file is named more than once. Name each file once. Nothing was written."
+                f"{format_file_path(row['src'])}: the file is named more than once. Name each file once."
+                " Nothing was written."
             )
 
 

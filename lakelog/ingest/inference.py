@@ -282,7 +282,8 @@ def _infer_ndjson_schema(spark: SparkSession, paths: Sequence[str]) -> StructTyp
     schema = cast(StructType, cast(StructType, StructType.fromDDL(f"x {seen}"))["x"].dataType)
     if "key" not in schema.names:
         raise InvalidRequest(
-            f"{strip_file_scheme(paths[0])}: an NDJSON record needs a field named key. {NESTING_HINT} Fields: {', '.join(schema.names)}."
+            f"{strip_file_scheme(paths[0])}: an NDJSON record needs a field named key."
+            f" {NESTING_HINT} Fields: {', '.join(schema.names)}."
         )
     schema = StructType([field for field in schema.fields if field.name in ("key", "value")])
     schema = _order_fields(schema, [json.loads(row["text"]) for row in lines.limit(100).collect()])

@@ -74,7 +74,7 @@ def list_problems(
     numbered: bool = False,
     offsets: bool = False,
 ) -> list[dict[str, Any]]:
-    """List the first invalid records with their locations and reasons. See `build_invalid_records_error` for the arguments."""
+    """List the first invalid records with locations and reasons. Arguments are as in `build_invalid_records_error`."""
     rows = problems.orderBy(*ORDER).limit(listed).select(*ORDER, "line", "problem").collect()
     lines = _read_line_numbers(problems.sparkSession, text_files) if text_files else {}
     first_of_file: dict[str, int] = {}

@@ -126,8 +126,8 @@ def acquire(
         if _try_insert(lake, lease):
             return lease
     raise Conflict(
-        f"{topic}: could not acquire the run lease after {MAX_ATTEMPTS} commit conflicts on {get_lease_table(lake.root)}."
-        " No step was run. Retry later."
+        f"{topic}: could not acquire the run lease after {MAX_ATTEMPTS} commit conflicts on"
+        f" {get_lease_table(lake.root)}. No step was run. Retry later."
     )
 
 

@@ -79,7 +79,8 @@ class Settings:
         """Return the lake root. Raises `InvalidRequest` if it is not set."""
         if not self.root:
             raise InvalidRequest(
-                f'No lake root is set. Pass --root PATH, set LAKELOG_ROOT, or add root = "./lake" to a {CONFIG_FILE} in this'
+                f"No lake root is set. Pass --root PATH, set LAKELOG_ROOT,"
+                f' or add root = "./lake" to a {CONFIG_FILE} in this'
                 " directory or above."
             )
         return self.root

@@ -58,7 +58,8 @@ def compare(log: TopicLog, folded: RankedRange, at: int | None) -> ChangeSet:
         at: The version of the latest table, or None if it is empty or being rebuilt.
 
     Raises:
-        Damaged: The latest table has duplicates of a merged key. Not detected for ranges above `MAX_LISTED_OFFSETS` records.
+        Damaged: The latest table has duplicates of a merged key. Not detected for ranges above `MAX_LISTED_OFFSETS`
+            records.
 
     Cost: one narrow scan of the affected buckets with a broadcast join, and one small aggregation. Late-after-delete
     records add one small Spark job.

@@ -60,7 +60,10 @@ def build_key_digest_sql(uuid: str, key_type: DataType, key: str = "key") -> str
     treats them as the same key.
     """
     options = ", ".join(quote_literal(text) for pair in HASH_JSON_OPTIONS.items() for text in pair)
-    return f"sha2(concat({quote_literal(f'{uuid} ')}, to_json(struct({_normalize_zero_sql(key, key_type)} AS key), map({options}))), 256)"
+    return (
+        f"sha2(concat({quote_literal(f'{uuid} ')},"
+        f" to_json(struct({_normalize_zero_sql(key, key_type)} AS key), map({options}))), 256)"
+    )
 
 
 def _normalize_zero_sql(column: str, data_type: DataType) -> str:
@@ -115,7 +118,8 @@ def exclude_erased(rows: DataFrame, uuid: str, erasures: Sequence[Erasure]) -> D
         return rows
     cutoffs = F.broadcast(_build_cutoffs(rows.sparkSession, erasures))
     is_erased = F.expr(
-        f"e_digest = {build_key_digest_sql(uuid, rows.schema['key'].dataType)} AND {_build_before_cutoff_sql('partition', 'epoch', 'offset')}"
+        f"e_digest = {build_key_digest_sql(uuid, rows.schema['key'].dataType)} AND"
+        f" {_build_before_cutoff_sql('partition', 'epoch', 'offset')}"
     )
     return rows.join(cutoffs, is_erased, "left_anti")
 

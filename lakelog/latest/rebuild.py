@@ -70,7 +70,8 @@ def rebuild(
         log: The topic's log.
         starts: The log start offset of each partition.
         positions: The log end of each partition.
-        known: The result of `read_rebuild_baseline`. Read it before the log end, so that any later merge or restore is detected.
+        known: The result of `read_rebuild_baseline`. Read it before the log end, so that any later merge or restore is
+            detected.
         bronze_version: The version of the log table at that end.
         now: The current time in milliseconds.
         remember: For a cleaned log, the offset in each partition below which tombstones may have been removed. If the

@@ -251,7 +251,10 @@ def read_expiring_tombstones(log: TopicLog, below: Mapping[int, int], at: int | 
 
 
 def read_cleaned_deletes(log: TopicLog, below: Mapping[int, int]) -> DataFrame:
-    """Read the deletes that a rebuild may not find in the log (`read_remembered_versions` and `read_expiring_tombstones`), without payloads."""
+    """Read the deletes that a rebuild may not find in the log, without payloads.
+
+    These are the rows of `read_remembered_versions` and `read_expiring_tombstones`.
+    """
     from pyspark.sql import functions as F
 
     tombstones = read_expiring_tombstones(log, below)

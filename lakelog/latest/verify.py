@@ -272,8 +272,8 @@ def _check_snapshot_coverage(
     if not incomplete or positions.find_covering_snapshots(states, end.ends(), snapshots):
         return []
     return [
-        f"{incomplete[0].missing_description}, and {_describe_missing_snapshot(lost)} covers the missing records, so the latest table"
-        " cannot be verified. If you trust it, take a snapshot so that later merges can be verified"
+        f"{incomplete[0].missing_description}, and {_describe_missing_snapshot(lost)} covers the missing records,"
+        " so the latest table cannot be verified. If you trust it, take a snapshot so that later merges can be verified"
     ]
 
 
@@ -288,6 +288,6 @@ def _explain_unverified(end: LogEnd, lost: Sequence[SnapshotPosition]) -> str | 
     if not incomplete:
         return None
     return (
-        f"{incomplete[0].missing_description}, and there is {_describe_missing_snapshot(lost)} after which the log is complete, so the latest"
-        " table was not recomputed. Take a snapshot so that later merges can be verified"
+        f"{incomplete[0].missing_description}, and there is {_describe_missing_snapshot(lost)} after which the log is"
+        " complete, so the latest table was not recomputed. Take a snapshot so that later merges can be verified"
     )

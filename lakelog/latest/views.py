@@ -101,7 +101,8 @@ def build_create_statements(topic: str, schema: str, silver: TableRef, bronze: T
 def find_referenced_views(topic: str, query: str, also: Set[str] = frozenset()) -> list[str]:
     """List the topic's views whose names appear as words in a query.
 
-    ``also`` adds views whose names the query computes with ``IDENTIFIER`` or ``query_table`` (see `retry_with_computed_views`).
+    ``also`` adds views whose names the query computes with ``IDENTIFIER`` or ``query_table`` (see
+    `retry_with_computed_views`).
     """
     return [view for view in list_view_names(topic) if view in also or re.search(rf"(?i)(?<!\w){view}(?!\w)", query)]
 

@@ -306,8 +306,8 @@ def append_under_lock(
 ) -> tuple[int, dict[int, OffsetAssignment], LogEnd | None]:
     """Append under the table lock.
 
-    If the append raises `Refused` and its token is already committed, raise `TokenAlreadyCommitted` with the original result
-    instead. That check costs one small Spark query.
+    If the append raises `Refused` and its token is already committed, raise `TokenAlreadyCommitted` with the original
+    result instead. That check costs one small Spark query.
     """
     try:
         with _lock_log(log, captured) as current:

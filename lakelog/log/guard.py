@@ -68,7 +68,8 @@ def build_state_guard(rows: str, log: TopicLog, tails: Mapping[int, Tail]) -> st
     Appends in flight conflict with the change.
     """
     return (
-        f"(SELECT if({_build_topic_missing_sql(log)}, CAST(raise_error('{LOG_GONE}') AS BOOLEAN), {build_states_match_sql(tails)})"  # noqa: S608
+        f"(SELECT if({_build_topic_missing_sql(log)}, CAST(raise_error('{LOG_GONE}') AS BOOLEAN),"  # noqa: S608
+        f" {build_states_match_sql(tails)})"
         f" FROM {rows} WHERE partition IN ({', '.join(map(str, tails))}) AND segment = {STATE_SEGMENT})"
     )
 
@@ -76,7 +77,8 @@ def build_state_guard(rows: str, log: TopicLog, tails: Mapping[int, Tail]) -> st
 def build_state_assertion(rows: str, tails: Mapping[int, Tail]) -> str:
     """Build a state guard that is true or raises `STATE_MOVED`, for statements that only delete rows."""
     return (
-        f"(SELECT if(coalesce({build_states_match_sql(tails)}, false), true, CAST(raise_error('{STATE_MOVED}') AS BOOLEAN))"  # noqa: S608
+        f"(SELECT if(coalesce({build_states_match_sql(tails)}, false), true,"  # noqa: S608
+        f" CAST(raise_error('{STATE_MOVED}') AS BOOLEAN))"
         f" FROM {rows} WHERE partition IN ({', '.join(map(str, tails))}) AND segment = {STATE_SEGMENT})"
     )
 
@@ -122,8 +124,8 @@ def insert(
 ) -> int | None:
     """Append rows in one transaction if the log still ends at ``tails``.
 
-    An exception does not prove that the commit failed, because its acknowledgement may have been lost. Use `find_committed_version` to
-    find out.
+    An exception does not prove that the commit failed, because its acknowledgement may have been lost. Use
+    `find_committed_version` to find out.
 
     Args:
         log: The topic's log.
@@ -239,9 +241,9 @@ def find_committed_version(
     except Exception as lookup_error:
         raise Damaged(
             f"{log.table}: the append failed ({summarize_error(error)}), and so did the check for its commit"
-            f" ({summarize_error(lookup_error)}). The batch may have been written. Once the log is readable, an append with"
-            " a token or expected offsets is safe to retry. Otherwise, first check the log table for rows with batch"
-            f" = '{batch_id}'.",
+            f" ({summarize_error(lookup_error)}). The batch may have been written. Once the log is readable,"
+            " an append with a token or expected offsets is safe to retry. Otherwise,"
+            f" first check the log table for rows with batch = '{batch_id}'.",
             name=OUTCOME_UNKNOWN,
             batch=batch_id,
         ) from error

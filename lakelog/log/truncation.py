@@ -165,7 +165,8 @@ def drop_segments(log: TopicLog, end: LogEnd, segments: Sequence[tuple[int, int]
         )
         row.createOrReplaceTempView(f"{view}_row")
         empty = log.spark.sql(
-            f"SELECT * FROM {quote_identifier(f'{view}_row')} WHERE NOT {build_state_assertion(quote_identifier(view), known)}"  # noqa: S608
+            f"SELECT * FROM {quote_identifier(f'{view}_row')}"  # noqa: S608
+            f" WHERE NOT {build_state_assertion(quote_identifier(view), known)}"
         )
         tables.replace(empty, log.table, build_segment_filter(by_partition), user_metadata=user_metadata)
     except Exception as error:

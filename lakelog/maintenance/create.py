@@ -73,7 +73,8 @@ def complete(log: TopicLog, *, now: int) -> None:
     """Create the latest table and, in a catalog, the views. Idempotent.
 
     A latest table left by an interrupted deletion is replaced. One that a competing import overwrote is recovered
-    (`recover_latest_table`). A missing one is created only if the log never had records, since data could be lost silently.
+    (`recover_latest_table`). A missing one is created only if the log never had records, since data could be lost
+    silently.
 
     Raises:
         Damaged: the latest table is missing, and the log has had records or was imported.

@@ -368,7 +368,7 @@ def _erase_from_other_tables(log: TopicLog, target: KeyDigests, intent: Intent) 
 
 
 def redact_reports(log: TopicLog, target: KeyDigests) -> None:
-    """Redact verdicts and run reports for a key that has already been erased from the tables. See `redaction.redact`."""
+    """Redact verdicts and run reports for a key already erased from the tables. See `redaction.redact`."""
     redaction.redact(log, target.quoted)
 
 

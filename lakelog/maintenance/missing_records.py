@@ -171,8 +171,9 @@ class MissingRecords:
         )
         if claimed:
             messages.append(
-                f"records written under {_format_names(claimed)} are missing, but repeating those appends would be skipped"
-                " as a duplicate. Append the missing records under a new token"
+                f"records written under {_format_names(claimed)} are missing,"
+                " but repeating those appends would be skipped as a duplicate."
+                " Append the missing records under a new token"
             )
         return messages
 
@@ -184,4 +185,7 @@ def _extends_past_end(state: PartitionState, end: int, snapshot: positions.Snaps
 
 
 def _format_names(names: Sequence[str]) -> str:
-    return f"{', '.join(names[:MAX_LISTED_TOKENS])}{f' and {len(names) - MAX_LISTED_TOKENS} more' if len(names) > MAX_LISTED_TOKENS else ''}"
+    return (
+        f"{', '.join(names[:MAX_LISTED_TOKENS])}"
+        f"{f' and {len(names) - MAX_LISTED_TOKENS} more' if len(names) > MAX_LISTED_TOKENS else ''}"
+    )

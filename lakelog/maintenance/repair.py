@@ -222,8 +222,8 @@ def finish(log: TopicLog, intent: Intent, *, now: int) -> int | None:
             state.complete_intent(log, intent, now=now)
             return version
     raise Conflict(
-        f"{log.name}: could not rebuild the latest table after {MAX_ATTEMPTS} conflicts with merges. Try again; the next"
-        " write will resume the repair."
+        f"{log.name}: could not rebuild the latest table after {MAX_ATTEMPTS} conflicts with merges."
+        " Try again; the next write will resume the repair."
     )
 
 

@@ -30,8 +30,8 @@ def choose_snapshot(
 ) -> RestoreTarget | None:
     """Choose the snapshot to replay from, or return None if there is no candidate.
 
-    A candidate is readable, matches the log (`_matches_log`) and is followed by a complete log. Pick the oldest one that
-    covers all ``missing`` offset ranges, or else the newest, which covers the most.
+    A candidate is readable, matches the log (`_matches_log`) and is followed by a complete log. Pick the oldest one
+    that covers all ``missing`` offset ranges, or else the newest, which covers the most.
 
     Cost: three or four small Spark jobs per snapshot checked.
     """
@@ -64,9 +64,10 @@ def require_rebuildable(log: TopicLog, end: LogEnd, base: RestoreTarget | None) 
     for index, tail in sorted(end.tails.items()):
         if base is None and tail.state.needs_snapshot:
             raise LogIncomplete(
-                f"{log.name}: cannot rebuild the latest table: {tail.state.missing_description}, and there is no usable snapshot to"
-                " start from. Nothing was changed. Restore the topic to a snapshot or an earlier version, truncating"
-                " the log. If none is readable, import an export of the topic under another name.",
+                f"{log.name}: cannot rebuild the latest table: {tail.state.missing_description},"
+                " and there is no usable snapshot to start from. Nothing was changed."
+                " Restore the topic to a snapshot or an earlier version, truncating the log. If none is readable,"
+                " import an export of the topic under another name.",
                 expected=tail.state.origin,
                 actual=tail.state.complete_from,
                 partition=index,

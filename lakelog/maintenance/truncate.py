@@ -99,8 +99,8 @@ def require_covered(log: TopicLog, end: LogEnd, dependents: LogDependents) -> No
         and not positions.find_covering_snapshots(states, end.ends(), dependents.snapshots)
     ):
         raise Damaged(
-            f"{log.name}: {incomplete.missing_description}, and no snapshot holds them. Nothing was deleted. Check the latest"
-            f" table with {verify_hint(log.name)}, then take a snapshot.",
+            f"{log.name}: {incomplete.missing_description}, and no snapshot holds them. Nothing was deleted."
+            f" Check the latest table with {verify_hint(log.name)}, then take a snapshot.",
             expected=incomplete.origin,
             actual=incomplete.complete_from,
         )

@@ -111,7 +111,8 @@ SETTINGS: Mapping[str, Setting] = {
             "compaction.header.encoding",
             "int64",
             _build_choice_parser("int64", "varlong", "text"),
-            "how the version header is encoded: int64 (8 bytes, big-endian, signed), varlong (zig-zag) or text (decimal)",
+            "how the version header is encoded: int64 (8 bytes, big-endian, signed),"
+            " varlong (zig-zag) or text (decimal)",
         ),
         Setting(
             "compaction.header.invalid",

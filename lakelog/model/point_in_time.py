@@ -69,7 +69,8 @@ def parse_version_or_time(at: At, *, now: int | None = None) -> int | datetime.d
     # `at != at` detects pandas' NaT.
     if at != at or not (is_version or isinstance(at, (datetime.datetime, type(None)))):
         raise InvalidRequest(
-            f"{option}{at!r} is not a version (a non-negative integer), a timestamp such as {EXAMPLE_TIMESTAMP}, or a snapshot name."
+            f"{option}{at!r} is not a version (a non-negative integer), a timestamp such as {EXAMPLE_TIMESTAMP},"
+            " or a snapshot name."
         )
     if isinstance(at, datetime.datetime) and at.tzinfo is None:
         at = at.replace(tzinfo=datetime.timezone.utc)

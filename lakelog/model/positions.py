@@ -153,8 +153,8 @@ def would_miss_records(state: PartitionState, offset: int, *, versioned: bool) -
 def check_position(state: PartitionState, log_end: int, offset: int, epoch: int, *, versioned: bool) -> PositionCheck:
     """Validate a consumer's position. ``versioned`` is whether the topic's ordering rule compares versions.
 
-    Unlike Kafka (see `check_fetch_position`), lakelog keeps the epochs below the log start offset. A consumer at the log start can
-    therefore continue if its epoch is on the log's history, whatever the epoch of the oldest snapshot.
+    Unlike Kafka (see `check_fetch_position`), lakelog keeps the epochs below the log start offset. A consumer at the
+    log start can therefore continue if its epoch is on the log's history, whatever the epoch of the oldest snapshot.
 
     A SNAPSHOT result does not include the snapshot. The caller looks it up if needed.
     """
@@ -178,9 +178,9 @@ def check_fetch_position(
 ) -> PositionCheck:
     """Validate a replica's fetch position exactly as KIP-630 specifies.
 
-    The very start of an untruncated log is VALID under every ordering rule (compare `would_miss_records`). The replica needs
-    the latest snapshot if it is below the log start, if its epoch precedes the oldest snapshot's, or if it is at the
-    log start with a different epoch than that snapshot.
+    The very start of an untruncated log is VALID under every ordering rule (compare `would_miss_records`). The replica
+    needs the latest snapshot if it is below the log start, if its epoch precedes the oldest snapshot's, or if it is at
+    the log start with a different epoch than that snapshot.
 
     Args:
         state: The partition's state.

@@ -207,7 +207,10 @@ def format_ddl(data_type: DataType) -> str:
     from pyspark.sql.types import ArrayType, MapType, StructType, TimestampType
 
     if isinstance(data_type, StructType):
-        return f"struct<{', '.join(f'{quote_identifier(field.name)}: {format_ddl(field.dataType)}' for field in data_type.fields)}>"
+        fields = ", ".join(
+            f"{quote_identifier(field.name)}: {format_ddl(field.dataType)}" for field in data_type.fields
+        )
+        return f"struct<{fields}>"
     if isinstance(data_type, ArrayType):
         return f"array<{format_ddl(data_type.elementType)}>"
     if isinstance(data_type, MapType):

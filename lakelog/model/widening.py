@@ -145,7 +145,10 @@ def build_widening_sql(column: str, source: DataType, target: DataType) -> str:
     if isinstance(source, ArrayType) and isinstance(target, ArrayType):
         return f"transform({column}, item -> {build_widening_sql('item', source.elementType, target.elementType)})"
     if isinstance(source, MapType) and isinstance(target, MapType):
-        return f"transform_values({column}, (name, item) -> {build_widening_sql('item', source.valueType, target.valueType)})"
+        return (
+            f"transform_values({column},"
+            f" (name, item) -> {build_widening_sql('item', source.valueType, target.valueType)})"
+        )
     if not (isinstance(source, StructType) and isinstance(target, StructType)):
         return f"CAST({column} AS {format_ddl(target)})"
     fields = [

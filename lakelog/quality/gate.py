@@ -186,9 +186,9 @@ class AppendGate:
         Raises:
             GateFailed: See `validate`.
 
-        Cost: `validate`. With failing records, also `quarantine.add_rejected`, a lookup of earlier attempts and, without
-        a token, `screening.compute_digest`. With a token the lookup always runs (one small Spark job), and one MERGE removes
-        previously quarantined records that now pass.
+        Cost: `validate`. With failing records, also `quarantine.add_rejected`, a lookup of earlier attempts and,
+        without a token, `screening.compute_digest`. With a token the lookup always runs (one small Spark job), and one
+        MERGE removes previously quarantined records that now pass.
         """
         self.validate(batch)
         screened = batch.screening

@@ -238,7 +238,7 @@ def find_attempts(log: TopicLog, *, token: str | None, digest: str | None, since
 
 
 def read_rows(log: TopicLog, *, closed: bool = False, at: int | None = None) -> DataFrame:
-    """Return the open records, with the `METADATA_COLUMNS` and `BOOKKEEPING_COLUMNS` columns and the topic's current types. Lazy.
+    """Return the open records lazily, with `METADATA_COLUMNS`, `BOOKKEEPING_COLUMNS` and the topic's current types.
 
     Args:
         log: The topic.

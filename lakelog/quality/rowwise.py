@@ -1,8 +1,8 @@
 """Translate Great Expectations' row-level expectations to SQL, so that they can quarantine individual records.
 
 The semantics match Great Expectations: NULL passes unless the expectation tests for NULL, a pair that cannot be
-compared passes, and ``mostly`` is a fraction of the applicable rows (see `build_applicability`). This module does not import
-Great Expectations. The tests compare each condition with its results.
+compared passes, and ``mostly`` is a fraction of the applicable rows (see `build_applicability`). This module does not
+import Great Expectations. The tests compare each condition with its results.
 """
 
 from __future__ import annotations

@@ -171,8 +171,8 @@ def require_replayable(log: TopicLog, target: RestoreTarget, end: LogEnd) -> Non
             )
         if tail.state.records_from > stop:
             raise LogIncomplete(
-                f"{log.name}: {tail.state.missing_description}, so the log cannot be replayed from offset {stop}. Nothing was"
-                f" changed. Restore with {option}, or choose a later snapshot.",
+                f"{log.name}: {tail.state.missing_description}, so the log cannot be replayed from offset {stop}."
+                f" Nothing was changed. Restore with {option}, or choose a later snapshot.",
                 expected=stop,
                 actual=tail.state.records_from,
                 partition=index,

@@ -48,7 +48,7 @@ def read_changes(spark: SparkSession, table: TableRef, version: int) -> Changes 
 
 @contextlib.contextmanager
 def translate_missing_files(table: TableRef) -> Iterator[None]:
-    """Translate errors as `tables.translate_errors` does, but report a missing file as `NotFound`: VACUUM is not damage."""
+    """Apply `tables.translate_errors`, but report a missing file as `NotFound`: VACUUM is not damage."""
     with tables.translate_errors(table):
         try:
             yield

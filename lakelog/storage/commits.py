@@ -43,10 +43,13 @@ def is_tag_set(spark: SparkSession, tag: str) -> bool:
 def build_tag_predicate(column: str, tag: str) -> str:
     """Build an always-true predicate that embeds the tag, for sessions that cannot set user metadata.
 
-    Delta stores MERGE and DELETE predicates in the commit, where `get_commit_tag` finds the tag. The predicate references a
-    column so that Spark does not optimize it away.
+    Delta stores MERGE and DELETE predicates in the commit, where `get_commit_tag` finds the tag. The predicate
+    references a column so that Spark does not optimize it away.
     """
-    return f"(CAST({column} AS STRING) IS NULL OR CAST({column} AS STRING) <> '{PREDICATE_TAG_PREFIX}{tag.encode().hex()}')"
+    return (
+        f"(CAST({column} AS STRING) IS NULL"
+        f" OR CAST({column} AS STRING) <> '{PREDICATE_TAG_PREFIX}{tag.encode().hex()}')"
+    )
 
 
 def get_commit_tag(commit: Row) -> str | None:
@@ -82,8 +85,8 @@ def resolve_commit_version(spark: SparkSession, table: TableRef, tag: str, befor
     """Return the version of the commit just made with ``tag`` as its user metadata.
 
     The session's last commit version is only a hint, because the caller may have written another table since. If the
-    commit could not be tagged, pass ``before`` from `read_version_if_untagged`. The result is then the first untagged CREATE or
-    REPLACE after it, which is ours because a competing one would have made ours fail.
+    commit could not be tagged, pass ``before`` from `read_version_if_untagged`. The result is then the first untagged
+    CREATE or REPLACE after it, which is ours because a competing one would have made ours fail.
 
     Cost: one small Spark job, or none if the table is on local disk.
     """

@@ -148,8 +148,8 @@ class _TableLock:
 
     def _build_timeout_error(self) -> Conflict:
         return Conflict(
-            f"Another writer has held {self.file} for {LOCK_TIMEOUT_SECONDS:.0f} seconds. Nothing was written. Try again when it"
-            " has finished; run `fuser` on that file to identify the process.",
+            f"Another writer has held {self.file} for {LOCK_TIMEOUT_SECONDS:.0f} seconds. Nothing was written."
+            " Try again when it has finished; run `fuser` on that file to identify the process.",
             name=TABLE_LOCKED,
         )
 

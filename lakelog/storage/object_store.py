@@ -26,7 +26,8 @@ if TYPE_CHECKING:
 S3_SCHEMES = ("s3", "s3a", "s3n")
 # Delta's LogStores that rely on check-then-write or rename, neither of which is atomic on S3.
 UNSAFE_LOG_STORES = re.compile(
-    r"(io\.delta\.storage|org\.apache\.spark\.sql\.delta\.storage)\.(S3SingleDriver|GCS|HDFS|Azure|Local|Cloud)LogStore$"
+    r"(io\.delta\.storage|org\.apache\.spark\.sql\.delta\.storage)"
+    r"\.(S3SingleDriver|GCS|HDFS|Azure|Local|Cloud)LogStore$"
 )
 REMEDY = (
     "Let only one process write at a time, or configure a multi-writer LogStore such as Delta's DynamoDB LogStore (a"

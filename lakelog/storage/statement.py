@@ -66,7 +66,7 @@ def lock_for_commit(spark: SparkSession, table: TableRef, *, creating: bool = Fa
 
 @contextlib.contextmanager
 def use_writer_conf(spark: SparkSession) -> Iterator[None]:
-    """Apply `WRITER_CONF` and unset `IDEMPOTENT_WRITE_SETTINGS`. Every Parquet write by lakelog runs inside this context."""
+    """Apply `WRITER_CONF` and unset `IDEMPOTENT_WRITE_SETTINGS`. All of lakelog's Parquet writes use this context."""
     with _write_lock:
         unset = {name: None for name in IDEMPOTENT_WRITE_SETTINGS if get_conf(spark, name) is not None}
         with override_conf(spark, {**WRITER_CONF, **unset}):

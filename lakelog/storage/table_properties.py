@@ -120,7 +120,7 @@ def require_writable(subject: str, stored: Mapping[str, str]) -> None:
 
 
 def poll_for_property(spark: SparkSession, table: TableRef, name: str, value: str | None = None) -> bool:
-    """Wait up to `CREATE_TIMEOUT_SECONDS` seconds for a property (with ``value``, if given). Return whether it appeared."""
+    """Wait up to `CREATE_TIMEOUT_SECONDS` for a property (with ``value``, if given). Return whether it appeared."""
     deadline = time.monotonic() + CREATE_TIMEOUT_SECONDS
     while True:
         actual = (read(spark, table) or {}).get(name)

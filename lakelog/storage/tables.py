@@ -201,8 +201,8 @@ def read_analyzed(spark: SparkSession, table: TableRef, identity: object) -> Dat
     Args:
         spark: The session.
         table: The table.
-        identity: A cache key that changes when the table or its schema does. `translate_errors` clears entries that turn out to be
-            stale anyway.
+        identity: A cache key that changes when the table or its schema does. `translate_errors` clears entries that
+            turn out to be stale anyway.
     """
     cached = _analyzed_frames.get(table)
     if cached is None or cached[0] != identity or cached[1].sparkSession is not spark:

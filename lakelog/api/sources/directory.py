@@ -108,7 +108,8 @@ def append_new_files(
         tell: Called with (files done, total files) after each append.
 
     Raises:
-        LakelogError: As `find_new_files` and `Topic.append`. Earlier files stay in the log; ``details["taken"]`` lists them.
+        LakelogError: As `find_new_files` and `Topic.append`. Earlier files stay in the log; ``details["taken"]`` lists
+            them.
     """
     done: list[TakenBatch] = []
     listing = find_new_files(topic, source)

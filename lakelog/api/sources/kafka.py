@@ -167,11 +167,11 @@ def ingest(topic: Topic, source: KafkaSource, *, tell: Callable[[int, int], None
 
     Raises:
         Refused: Kafka deleted unread messages (SOURCE_TRUNCATED), or the topic was recreated (SOURCE_REPLACED).
-        LakelogError: See `find_position` and `Topic.append`. Earlier appends stay in the log and are listed under ``taken`` in
-            the error's details.
+        LakelogError: See `find_position` and `Topic.append`. Earlier appends stay in the log and are listed under
+            ``taken`` in the error's details.
 
-    Cost: `find_position`, plus one append per ``max_offsets``, staged in memory or on local disk. Detecting a recreated topic
-    takes one small Spark job per call and one per append.
+    Cost: `find_position`, plus one append per ``max_offsets``, staged in memory or on local disk. Detecting a recreated
+    topic takes one small Spark job per call and one per append.
     """
     done: list[TakenBatch] = []
     conflicts = 0

@@ -135,8 +135,8 @@ def ingest(topic: Topic, source: TableSource, *, tell: Callable[[int, int], None
             (SOURCE_EXPIRED).
         LakelogError: See `find_position` and `Topic.append`. Versions before the failing one stay in the log.
 
-    Cost: `find_position`, plus one append per version. An append in the source costs two file listings; for other versions see
-    `build_records`.
+    Cost: `find_position`, plus one append per version. An append in the source costs two file listings; for other
+    versions see `build_records`.
     """
     done: list[TakenBatch] = []
     position = find_position(topic, source)

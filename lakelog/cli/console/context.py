@@ -183,8 +183,8 @@ def register_command(
 ) -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Register the decorated function as a command of ``app``.
 
-    The function takes a `CommandContext`, followed by the command's own parameters. The common options are added for it.
-    If the command has its own ``--config NAME=VALUE``, then ``--config FILE`` must precede the command name.
+    The function takes a `CommandContext`, followed by the command's own parameters. The common options are added for
+    it. If the command has its own ``--config NAME=VALUE``, then ``--config FILE`` must precede the command name.
 
     ``example`` appears in the help. A test runs it against the topic ``orders`` and the file ``orders.ndjson``.
     """

@@ -141,7 +141,8 @@ def print_restored(result: Restored, *, line: Callable[[str], None] = print_line
         )
     if result.replay:
         line(
-            f"  the next merge replays {format_count(result.replay_records, 'record')}{format_offset_ranges(result.replay)}"
+            f"  the next merge replays"
+            f" {format_count(result.replay_records, 'record')}{format_offset_ranges(result.replay)}"
         )
     if result.readers:
         line(f"  consumer groups that have read past the restore point: {', '.join(result.readers)}")

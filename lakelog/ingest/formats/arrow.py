@@ -215,7 +215,7 @@ def _to_sql_type(data_type: Any) -> str:
 
 
 def cast_batch(batch: pyarrow.RecordBatch, schema: pyarrow.Schema) -> pyarrow.RecordBatch:
-    """Cast a batch to a schema from `convert_schema`. Lossy casts are reported in `PROBLEM`; missing columns are NULL."""
+    """Cast a batch to a schema from `convert_schema`. Report lossy casts in `PROBLEM`; missing columns are NULL."""
     import pyarrow
     from pyarrow import compute
 

@@ -1,7 +1,8 @@
 """The ``decode`` setting, and the decoding of raw, JSON and Avro messages in Spark expressions.
 
 JSON is as strict as NDJSON: nothing is rounded, truncated or guessed. A message that cannot be decoded is an invalid
-record, which fails the batch or is quarantined. Debezium values are decoded by `lakelog.ingest.formats.debezium.decoder`.
+record, which fails the batch or is quarantined. Debezium values are decoded by
+`lakelog.ingest.formats.debezium.decoder`.
 """
 
 from __future__ import annotations

@@ -145,7 +145,7 @@ def _skip_unreadable(decisions: Mapping[int, Decision], errors: Mapping[int, Lak
 def _find_versions_to_keep(
     log: TopicLog, end: LogEnd, dirty: Mapping[int, int], rows: DataFrame
 ) -> Mapping[int, Sequence[int]] | None:
-    """Call `version_retention.find_versions_to_keep`. If the log is unreadable, return None so that all versions are kept."""
+    """Call `version_retention.find_versions_to_keep`. If the log is unreadable, return None to keep all versions."""
     try:
         return version_retention.find_versions_to_keep(log, end, dirty, rows)
     except LakelogError:
