@@ -71,7 +71,8 @@ class RecordDecoder:
             record = CHANGE, None, None, None, None, str(error).encode(errors="backslashreplace").decode(), None
         self._last_delete = record if record[0] == DELETE else None
         if self._warnings:
-            record = (*record[:6], "\n".join(dict.fromkeys(self._warnings)))
+            event, typed_key, row, ms, position, _, _ = record
+            record = event, typed_key, row, ms, position, None, "\n".join(dict.fromkeys(self._warnings))
             self._warnings.clear()
         return record
 
