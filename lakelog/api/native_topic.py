@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Any, cast
 from lakelog.api.context import ContextAttribute, TopicContext
 from lakelog.api.inspection import describe_topic, list_snapshot_positions, list_snapshots
 from lakelog.errors import build_needs_spark_error
-from lakelog.latest import native_scan, views
-from lakelog.log import native_scan as log
+from lakelog.latest import native_scan as latest_scan
+from lakelog.latest import views
+from lakelog.log import native_scan as log_scan
 from lakelog.log import validate_position
 from lakelog.metadata.progress import read_progress, require_within_log
 from lakelog.metadata.status import read_lag, read_status
@@ -85,7 +86,7 @@ class NativeTopic:
     @property
     def columns(self) -> list[str]:
         """The column names of `latest`, as of the last refresh."""
-        return [name for name, _, _ in list_flat_columns(self.key, self.value)] + list(native_scan.METADATA_COLUMNS)  # type: ignore[arg-type]
+        return [name for name, _, _ in list_flat_columns(self.key, self.value)] + list(latest_scan.METADATA_COLUMNS)  # type: ignore[arg-type]
 
     def describe(self) -> TopicDescription:
         """Return the topic's schema, tables and settings. See `Topic.describe`."""
@@ -106,12 +107,12 @@ class NativeTopic:
     def latest(self, at: At = None) -> Rows:
         """Return the latest row of each live key. See `Topic.latest`."""
         self.refresh()
-        return native_scan.read_flat_rows(self._open_latest(at), self.key, self.value, deleted=False)
+        return latest_scan.read_flat_rows(self._open_latest(at), self.key, self.value, deleted=False)
 
     def deleted(self, at: At = None) -> Rows:
         """Return the tombstones in the latest table. See `Topic.deleted`."""
         self.refresh()
-        return native_scan.read_flat_rows(self._open_latest(at), self.key, self.value, deleted=True)
+        return latest_scan.read_flat_rows(self._open_latest(at), self.key, self.value, deleted=True)
 
     def reading(self, *points: At) -> AbstractContextManager[None]:
         """Translate errors from converting rows to Python. `Rows` translates file errors itself."""
@@ -154,13 +155,15 @@ class NativeTopic:
         self.refresh()
         bronze = Table(self.bronze)
         if partition is not None:
-            log.require_partition(bronze, partition, self.partitions)
+            log_scan.require_partition(bronze, partition, self.partitions)
         if offset is not None:
             end = read_log_end(self._context.log, bronze=bronze)
             validate_position.require_within(
                 self._context.log, end, partition, offset, lambda: list_snapshot_positions(self._context)
             )
-        rows = log.read_records(bronze, self.value, partition=partition, offset=offset).orderBy(*log.POSITION_COLUMNS)
+        rows = log_scan.read_records(bronze, self.value, partition=partition, offset=offset).orderBy(
+            *log_scan.POSITION_COLUMNS
+        )
         return rows if limit is None else rows.limit(limit)
 
     def read_views(self, names: Sequence[str], at: At = None) -> dict[str, Rows]:
@@ -176,9 +179,11 @@ class NativeTopic:
         if at is not None or live_view in names or deleted_view in names:
             silver = self._open_latest(at)
             for view, deleted in ((live_view, False), (deleted_view, True)):
-                rows_by_view[view] = native_scan.read_flat_rows(silver, self.key, self.value, deleted=deleted)
+                rows_by_view[view] = latest_scan.read_flat_rows(silver, self.key, self.value, deleted=deleted)
         if log_view in names:
-            rows_by_view[log_view] = log.read_records(Table(self.bronze), self.value).orderBy(*log.POSITION_COLUMNS)
+            rows_by_view[log_view] = log_scan.read_records(Table(self.bronze), self.value).orderBy(
+                *log_scan.POSITION_COLUMNS
+            )
         return {name: rows_by_view[name] for name in names}
 
     def snapshots(self) -> list[Snapshot]:
@@ -203,7 +208,7 @@ class NativeTopic:
 
     def require_whole(self) -> None:
         """Raise `Damaged` if either table is inconsistent or has lost a data file. Checks each local file's size."""
-        silver = native_scan.open_latest_table(self.silver)
+        silver = latest_scan.open_latest_table(self.silver)
         merged = read_progress(self._context.log, silver=silver)
         bronze = Table(self.bronze)
         for table in (bronze, silver):
@@ -231,7 +236,7 @@ class NativeTopic:
             )
         point = parse_version_or_time(at)
         if point is None:
-            table = native_scan.open_latest_table(self.silver)
+            table = latest_scan.open_latest_table(self.silver)
             read_progress(self._context.log, silver=table)
             return table
         return time_travel.open_table_at(self.silver, point, now=self.clock())

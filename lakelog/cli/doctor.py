@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lakelog.cli.console import output
-from lakelog.cli.console import root as place
+from lakelog.cli.console import root as lake_root
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, NotFound, NotReady
 from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.job.settings import Settings
@@ -194,15 +194,15 @@ def check_lake(settings: Settings) -> Iterator[Check]:
         warning, _, fix = describe_concurrency_risk(root, settings.spark.get).partition(". ")
         store = f"{get_scheme(root)}:// with {get_log_store(root, settings.spark.get)}"
         yield Check("two writers", "warn", warning, fix) if warning else Check("two writers", "ok", store)
-    error = place.find_root_error(settings)
+    error = lake_root.find_root_error(settings)
     if error is not None:
         yield _to_failed_check("root", error)
         return
-    folder = place.get_local_directory(settings)
+    folder = lake_root.get_local_directory(settings)
     if folder is None:
         yield Check("root", "ok", f"{root} (not opened; check it with `lakelog topic list`)")
         return
-    if place.is_lake(folder):
+    if lake_root.is_lake(folder):
         yield Check("root", "ok", f"{root} is a lake")
         yield from check_topics(settings)
     elif not folder.exists():
@@ -210,16 +210,16 @@ def check_lake(settings: Settings) -> Iterator[Check]:
     elif not any(folder.iterdir()):
         yield Check("root", "ok", f"{root} is empty; `lakelog topic create` makes it a lake")
     else:
-        yield _to_failed_check("root", NotFound(f"{root} {place.explain_not_a_lake(folder)}"))
-    reason = place.explain_not_writable(folder)
+        yield _to_failed_check("root", NotFound(f"{root} {lake_root.explain_not_a_lake(folder)}"))
+    reason = lake_root.explain_not_writable(folder)
     if reason:
-        yield Check("writable", "fail", reason.removesuffix(f". {place.NOT_WRITABLE}"), place.NOT_WRITABLE)
+        yield Check("writable", "fail", reason.removesuffix(f". {lake_root.NOT_WRITABLE}"), lake_root.NOT_WRITABLE)
     yield check_disk(folder)
 
 
 def check_topics(settings: Settings) -> Iterator[Check]:
     """Check that each topic's tables open and have all their files. Skipped if they cannot be read without Spark."""
-    if place.explain_spark_required(settings):
+    if lake_root.explain_spark_required(settings):
         return
     try:
         opened = settings.open_native()

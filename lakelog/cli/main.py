@@ -81,10 +81,10 @@ def doctor(
     ] = False,
 ) -> None:
     """Check the installation and the lake, and suggest fixes."""
-    from lakelog.cli import doctor as checks
+    from lakelog.cli import doctor as doctor_module
 
-    results = checks.run_checks(call.settings, spark=spark)
-    checks.print_checks(results, as_json=call.json)
+    results = doctor_module.run_checks(call.settings, spark=spark)
+    doctor_module.print_checks(results, as_json=call.json)
     if any(check.state == "fail" for check in results):
         raise typer.Exit(2)
 
@@ -101,12 +101,12 @@ def shell(
 
     Spark starts at most once per session. If stdin is not a terminal, it is run as a script.
     """
-    from lakelog.cli import shell as shells
+    from lakelog.cli import shell as shell_module
     from lakelog.cli.console import root as lake_root
     from lakelog.cli.console.input import open_stdin
 
-    if engine not in (None, *shells.ENGINES):
-        raise InvalidRequest(f"--engine {engine}: must be one of {', '.join(shells.ENGINES)}.")
+    if engine not in (None, *shell_module.ENGINES):
+        raise InvalidRequest(f"--engine {engine}: must be one of {', '.join(shell_module.ENGINES)}.")
     settings = call.settings()
     native = not lake_root.explain_spark_required(settings)
     options = ["--root", settings.lake_root(), *(["--config", call.config] if call.config else [])]
@@ -114,10 +114,10 @@ def shell(
     commands = {
         name: [*getattr(command, "commands", ())] for name, command in typer.main.get_group(app).commands.items()
     }
-    session = shells.Shell(
+    session = shell_module.Shell(
         main, options, commands, settings.open_native if native else None, engine or ("duckdb" if native else "spark")
     )
-    code = shells.run_interactive(session) if shells.is_terminal() else session.run_script(open_stdin())
+    code = shell_module.run_interactive(session) if shell_module.is_terminal() else session.run_script(open_stdin())
     if code:
         raise typer.Exit(code)
 
@@ -130,9 +130,9 @@ def demo(
     ] = None,
 ) -> None:
     """Run a guided tour on real data."""
-    from lakelog.cli import demo as tour
+    from lakelog.cli import demo as demo_module
 
-    tour.run(main, folder=into)
+    demo_module.run(main, folder=into)
 
 
 # ---- entry point ----

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from lakelog.cli.console import output, reports
-from lakelog.cli.console import status as standing
 from lakelog.cli.console.context import CommandContext, Engine, TopicArgument, register_command
 from lakelog.cli.console.failure import convert_failure
+from lakelog.cli.console.status import TopicFailure, print_status, read_each_topic
 from lakelog.errors import LakelogError
 from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.job.source_options import parse_message_options, select_sources
@@ -63,7 +63,7 @@ def append_from(
     mapping: RowMapping | None = None,
 ) -> None:
     """Append new data from a topic's sources."""
-    from lakelog.api.sources.append import append_from as taken_from
+    from lakelog.api.sources.append import append_from as append_from_sources
     from lakelog.cli.console.progress import show_progress
 
     sources = select_sources(
@@ -73,7 +73,7 @@ def append_from(
     with show_progress(
         f"{topic}: appending from {format_count(len(sources), 'source')}", lake.spark, of="files"
     ) as tell:
-        done = taken_from(lake.topic(topic), sources, tell=tell)
+        done = append_from_sources(lake.topic(topic), sources, tell=tell)
     if call.json:
         return output.print_json({"topic": topic, "sources": [one.to_dict() for one in done]})
     for one in done:
@@ -230,7 +230,7 @@ def status(
         report_files.require_writable("--html", html)
         charts.require_matplotlib()
     lake = call.open_for_reading(topic or (), engine)
-    statuses = standing.read_each_topic(lake, topic or (), lambda item: item.status(), engine)
+    statuses = read_each_topic(lake, topic or (), lambda item: item.status(), engine)
     if html is not None:
         _write_page(lake, statuses, html)
     if call.json:
@@ -244,8 +244,8 @@ def status(
     elif html is not None:
         output.print_line(f"{html}: {format_count(len(statuses), 'topic')} of {lake.root}")
     else:
-        standing.print_status(statuses)
-    errors = [item.error for item in statuses if isinstance(item, standing.TopicFailure)]
+        print_status(statuses)
+    errors = [item.error for item in statuses if isinstance(item, TopicFailure)]
     if errors:
         raise typer.Exit(errors[0].exit_code)
 

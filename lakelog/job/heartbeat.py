@@ -17,7 +17,7 @@ from lakelog.api.lake import Lake
 from lakelog.job.lease import HUNG_AFTER_MS, ROW_TYPE, Lease, get_lease_table
 from lakelog.job.runs import to_arrow
 from lakelog.model.names import to_local_path
-from lakelog.storage.deltars import table as native
+from lakelog.storage.deltars import table as native_table
 from lakelog.storage.deltars.stores import explain_unwritable
 from lakelog.storage.location import resolve_local_path
 from lakelog.storage.lock import table_lock
@@ -62,7 +62,7 @@ def _renew_until_stopped(lake: Lake, lease: Lease, lease_ms: int, ended: threadi
             renewed = replace(lease, until=now + lease_ms)
             with table_lock(None, get_lease_table(lake.root)):
                 if not ended.is_set():
-                    native.append(get_lease_table(lake.root), to_arrow(renewed.row()))
+                    native_table.append(get_lease_table(lake.root), to_arrow(renewed.row()))
             lease = renewed
         except BaseException as error:
             # Leases are advisory, so retry at the next heartbeat. A delta-rs panic is not an Exception.
@@ -72,7 +72,7 @@ def _renew_until_stopped(lake: Lake, lease: Lease, lease_ms: int, ended: threadi
 def _read_latest_number(root: str, topic: str) -> int:
     """Return the topic's highest lease number, or 0 if it has none."""
     quoted = topic.replace("'", "''")
-    rows = native.Table(get_lease_table(root)).query_rows(
+    rows = native_table.Table(get_lease_table(root)).query_rows(
         f"SELECT report FROM t WHERE verb = '{ROW_TYPE}' AND topic = '{quoted}'"  # noqa: S608
     )
     return max((int(json.loads(row["report"])["number"]) for row in rows), default=0)

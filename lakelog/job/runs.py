@@ -17,7 +17,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.results import Run
 from lakelog.model.retry import retry_on_conflict
 from lakelog.storage import frames, tables
-from lakelog.storage.deltars import table as native
+from lakelog.storage.deltars import table as native_table
 from lakelog.storage.deltars.stores import explain_unwritable
 from lakelog.storage.lock import table_lock
 
@@ -65,11 +65,11 @@ def _append_with_spark(spark: SparkSession, table: TableRef, run: Run) -> None:
 def _append_with_delta_rs(table: TableRef, run: Run) -> None:
     """Append the row with delta-rs, unless Spark wrote it before it stopped."""
     with table_lock(None, table):
-        existing = native.Table(table).query_rows(
+        existing = native_table.Table(table).query_rows(
             f"SELECT count(*) AS n FROM t WHERE verb = '{ROW_TYPE}' AND run_id = '{run.run}'"  # noqa: S608
         )
         if not existing[0]["n"]:
-            native.append(table, to_arrow(_build_row(run)))
+            native_table.append(table, to_arrow(_build_row(run)))
 
 
 def _call_with_timeout(write: Callable[[], None]) -> None:

@@ -61,6 +61,9 @@ class Result:
         return json.dumps(self.to_dict(), default=str)
 
 
+# ---- appends and merges ----
+
+
 @dataclass(frozen=True)
 class Appended(Result):
     """The result of an append.
@@ -159,6 +162,9 @@ class Merged(Result):
     run: str | None = None
     snapshot_error: dict[str, Any] | None = None
     late_after_delete_examples: list[dict[str, Any]] = field(default_factory=list)
+
+
+# ---- snapshots ----
 
 
 @dataclass(frozen=True)
@@ -269,6 +275,9 @@ class Maintained(Result):
     vacuumed: list[str]
 
 
+# ---- topic administration ----
+
+
 @dataclass(frozen=True)
 class TopicDescription(Result):
     """A topic's identity, types and effective configuration, each setting with its origin (topic, lake or default)."""
@@ -360,6 +369,9 @@ class Upgraded(Result):
     done: list[str]
 
 
+# ---- status ----
+
+
 @dataclass(frozen=True)
 class PartitionStatus(Result):
     """A partition's log start and end, its first unmerged offset, and the base and size of its active segment."""
@@ -434,6 +446,9 @@ class TopicStatus(Result):
     last_verdict: dict[str, Any] | None = None
     good_version: int | None = None
     cleaning: CleaningStatus | None = None
+
+
+# ---- consumers ----
 
 
 @dataclass(frozen=True)
@@ -537,6 +552,9 @@ class Lag(Result):
     cleaning: CleaningStatus | None = None
 
 
+# ---- truncation, export and import ----
+
+
 @dataclass(frozen=True)
 class Truncated(Result):
     """The result of truncating the log to a snapshot, or with ``dry_run`` its plan.
@@ -603,6 +621,9 @@ class Imported(TopicDescription):
         )
 
 
+# ---- data quality ----
+
+# Outcomes of a rule or a verdict.
 PASSED, FAILED, BROKEN, ACCEPTED, QUARANTINED = "passed", "failed", "broken", "accepted", "quarantined"
 
 
@@ -723,6 +744,9 @@ class Initialized(Result):
     rules: int
     profile: dict[str, Any] = field(default_factory=dict)
     left_out: list[str] = field(default_factory=list)
+
+
+# ---- cleaning and erasure ----
 
 
 @dataclass(frozen=True)
@@ -1026,8 +1050,10 @@ class Erased(Result):
         return {**super().to_dict(), "complete": self.complete}
 
 
-# Outcomes of a step or a run.
-DONE, NOTHING, SKIPPED, FAILED, INTERRUPTED = "done", "nothing", "skipped", "failed", "interrupted"
+# ---- sources and scheduled runs ----
+
+# Outcomes of a step or a run, in addition to `FAILED`.
+DONE, NOTHING, SKIPPED, INTERRUPTED = "done", "nothing", "skipped", "interrupted"
 
 
 @dataclass(frozen=True)

@@ -12,7 +12,7 @@ from lakelog.model.results import Verdict
 from lakelog.model.row_rules import RowRule
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import conditions, engine, suite_loader
-from lakelog.quality import findings as judgement
+from lakelog.quality.findings import build_broken_finding, build_metric_finding, decide_outcome
 from lakelog.quality.suites import METRIC
 from lakelog.storage import tables
 
@@ -45,13 +45,9 @@ def audit(log: TopicLog, *, now: int) -> Verdict:
             "tombstones": row_counts.get(True, 0),
         }
     by_rule = {
-        check.name: judgement.build_broken_finding(check, errors[check.name])
-        for check in suite.checks
-        if check.name in errors
+        check.name: build_broken_finding(check, errors[check.name]) for check in suite.checks if check.name in errors
     }
-    by_rule |= {
-        check.name: judgement.build_metric_finding(check, metrics) for check in suite.checks if check.type == METRIC
-    }
+    by_rule |= {check.name: build_metric_finding(check, metrics) for check in suite.checks if check.type == METRIC}
     remaining = [check for check in gx_checks if check.name not in by_rule]
     with tables.translate_errors(log.silver):
         results = engine.run(remaining, flat, parameters={**metrics, "now": as_datetime(now)})
@@ -61,7 +57,7 @@ def audit(log: TopicLog, *, now: int) -> Verdict:
         uuid.uuid4().hex,
         log.name,
         "table",
-        judgement.decide_outcome(findings),
+        decide_outcome(findings),
         findings,
         suite.digest,
         as_datetime(now),

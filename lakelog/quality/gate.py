@@ -32,7 +32,14 @@ from lakelog.model.results import BROKEN, FAILED, QUARANTINED, Appended, Finding
 from lakelog.model.row_rules import RowRule, RowRules
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import conditions, engine, quarantine
-from lakelog.quality import findings as judgement
+from lakelog.quality.findings import (
+    BROKEN_RULE_ADVICE,
+    build_broken_finding,
+    build_gate_error,
+    build_metric_finding,
+    build_row_finding,
+    decide_outcome,
+)
 from lakelog.quality.suites import METRIC, Suite
 
 NOT_WRITTEN = "nothing of the batch was written"
@@ -138,9 +145,7 @@ class AppendGate:
     def _record_broken(self, errors: dict[str, str]) -> LakelogError:
         """Record a verdict for rules that could not be evaluated, and return the error to raise."""
         findings = [
-            judgement.build_broken_finding(check, errors[check.name])
-            for check in self.suite.checks
-            if check.name in errors
+            build_broken_finding(check, errors[check.name]) for check in self.suite.checks if check.name in errors
         ]
         return self._record_failure(self._build_verdict(findings, None))
 
@@ -260,7 +265,7 @@ class AppendGate:
         """Build the findings for row rules, malformed records and metrics."""
         checked = screened.records - screened.invalid
         findings = [
-            judgement.build_row_finding(
+            build_row_finding(
                 check,
                 checked=checked - screened.broken.get(check.skipped_counter, 0),
                 failing=screened.broken.get(check.name, 0),
@@ -285,7 +290,7 @@ class AppendGate:
                 )
             )
         return findings + [
-            judgement.build_metric_finding(check, self._compute_metrics(screened, splits=splits))
+            build_metric_finding(check, self._compute_metrics(screened, splits=splits))
             for check in self.suite.checks
             if check.type == METRIC
         ]
@@ -303,7 +308,7 @@ class AppendGate:
 
     def _build_verdict(self, findings: list[Finding], screened: Screening | None, *, splits: bool = False) -> Verdict:
         quarantined = screened.aside if screened is not None and splits else 0
-        outcome = judgement.decide_outcome(findings, quarantined=quarantined)
+        outcome = decide_outcome(findings, quarantined=quarantined)
         records = None if screened is None else screened.records
         return Verdict(
             uuid.uuid4().hex,
@@ -326,7 +331,7 @@ class AppendGate:
         example = ""
         if problems:
             example = f" First: {format_location(problems[0])}: {problems[0]['reason']}."
-        return judgement.build_gate_error(
+        return build_gate_error(
             verdict,
             what=NOT_WRITTEN,
             remedy=example.strip() + (" " if example else "") + self._choose_advice(verdict),
@@ -338,7 +343,7 @@ class AppendGate:
     def _choose_advice(self, verdict: Verdict) -> str:
         """Choose the advice for a rejected batch."""
         if verdict.of(BROKEN):
-            return judgement.BROKEN_RULE_ADVICE.format("append")
+            return BROKEN_RULE_ADVICE.format("append")
         if self.requeue:
             return REQUEUE_ADVICE
         failed_rules = {finding.rule for finding in verdict.of(FAILED)}

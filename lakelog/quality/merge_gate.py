@@ -26,7 +26,14 @@ from lakelog.model.row_rules import RowRules, evaluate_rules, parse_violation_co
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import conditions, engine
-from lakelog.quality import findings as judgement
+from lakelog.quality.findings import (
+    BROKEN_RULE_ADVICE,
+    build_broken_finding,
+    build_gate_error,
+    build_metric_finding,
+    build_row_finding,
+    decide_outcome,
+)
 from lakelog.quality.suites import METRIC, Suite
 from lakelog.storage import tables
 
@@ -107,13 +114,11 @@ class MergeGate:
             self.suite.set_checks, rows
         )
         findings = [
-            judgement.build_broken_finding(check, errors[check.name])
-            for check in self.suite.checks
-            if check.name in errors
+            build_broken_finding(check, errors[check.name]) for check in self.suite.checks if check.name in errors
         ]
         if not findings:
             findings = self._evaluate(rules, winners)
-        outcome = judgement.decide_outcome(findings)
+        outcome = decide_outcome(findings)
         if outcome == FAILED and self.acceptance is not None and self.acceptance.covers(findings, self.suite):
             outcome = ACCEPTED
         accepted = self.acceptance if outcome == ACCEPTED else None
@@ -138,7 +143,7 @@ class MergeGate:
         )
         if not self.verdict.ok:
             verdicts.record(self.log, self.verdict, now=self.now)
-            remedy = judgement.BROKEN_RULE_ADVICE.format("merge")
+            remedy = BROKEN_RULE_ADVICE.format("merge")
             if outcome == FAILED:
                 accept = choose_hint(
                     f"merge(accept='{self.verdict.run}', reason=…)",
@@ -150,7 +155,7 @@ class MergeGate:
                         f"Accepting run {self.acceptance.verdict.run} does not cover this failure:"
                         f" other rules fail, or the suite was edited. {remedy}"
                     )
-            raise judgement.build_gate_error(
+            raise build_gate_error(
                 self.verdict,
                 what="the latest table was not changed",
                 remedy=remedy,
@@ -181,15 +186,13 @@ class MergeGate:
             )
             errors = errors or {rule.name: conditions.summarize_spark_error(error) for rule in rules.rules}
             return [
-                judgement.build_broken_finding(check, errors[check.name])
-                for check in self.suite.checks
-                if check.name in errors
+                build_broken_finding(check, errors[check.name]) for check in self.suite.checks if check.name in errors
             ]
         violations, row_count = parse_violation_counts(rules, counts), counts["winners"]
         metrics = self._compute_metrics(winners, counts)
         findings = []
         for index, check in enumerate(self.suite.row_checks):
-            finding = judgement.build_row_finding(
+            finding = build_row_finding(
                 check,
                 checked=row_count - violations.get(check.skipped_counter, 0),
                 failing=violations[check.name],
@@ -201,7 +204,7 @@ class MergeGate:
             findings.append(finding)
         for check in self.suite.checks:
             if check.type == METRIC:
-                finding = judgement.build_metric_finding(check, metrics)
+                finding = build_metric_finding(check, metrics)
                 counts_deletes = any(word in str(check.kwargs["figure"]) for word in ("delete", "drop", "live_after"))
                 findings.append(
                     replace(finding, keys=_sample_keys(self._select_deleted(winners)))

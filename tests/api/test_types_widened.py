@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, cast
 import pytest
 from pyspark.sql.types import LongType, StructType
 
-from lakelog.cli.console import status as standing
+from lakelog.cli.console.status import print_status
 from lakelog.errors import InvalidConfig, LogIncomplete
 from lakelog.latest import evolution
 from lakelog.log.state import change_state
@@ -103,7 +103,7 @@ def test_next_write_completes_interrupted_type_change(
             topic.configure(value="v BIGINT, note STRING")
         status = topic.status()
         assert status.intent == "configure"
-        standing.print_status([status])
+        print_status([status])
         assert f"t{number}: the configure operation is unfinished" in capsys.readouterr().err
         assert read_live(lake.topic(topic.name)) == {"a": 1}, "the topic stays readable"
         topic.append([make_order("a", 2**40, note="x")])

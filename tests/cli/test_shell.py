@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog import Lake
-from lakelog.cli import shell as shells
+from lakelog.cli import shell as shell_module
 from lakelog.cli.main import main
 from lakelog.cli.shell import Shell
 from lakelog.cli.statements import split_first_statement, split_statements
@@ -165,17 +165,17 @@ def test_interactive_input_and_paste(
     from prompt_toolkit.input import create_pipe_input
     from prompt_toolkit.output import DummyOutput
 
-    monkeypatch.setattr(shells, "get_history_file", lambda: tmp_path / "history")
+    monkeypatch.setattr(shell_module, "get_history_file", lambda: tmp_path / "history")
     calls = Calls()
     with create_pipe_input() as typed, toolkit.application.create_app_session(input=typed, output=DummyOutput()):
         typed.send_text("people\nstatus\n-- only a comment\n-- how many\nSELECT 1,\npeople\n;\nexit\n")
-        assert shells.run_interactive(Shell(calls, [], VERBS)) == 0
+        assert shell_module.run_interactive(Shell(calls, [], VERBS)) == 0
     assert calls == [["status"], ["sql", "--engine", "duckdb", "--", "SELECT 1,\npeople"]]
     assert capsys.readouterr().err.count("is not a command or") == 1
     calls.clear()
     with create_pipe_input() as typed, toolkit.application.create_app_session(input=typed, output=DummyOutput()):
         typed.send_text("\x1b[200~status\nlatest people\nSELECT 1;\nSELECT 2; SELECT\x1b[201~\r3;\rexit\r")
-        assert shells.run_interactive(Shell(calls, [], VERBS)) == 0
+        assert shell_module.run_interactive(Shell(calls, [], VERBS)) == 0
     queries = [["sql", "--engine", "duckdb", "--", query] for query in ("SELECT 1", "SELECT 2", "SELECT\n3")]
     assert calls == [["status"], ["latest", "people"], *queries], "pasted text is one multi-line input"
 

@@ -24,7 +24,7 @@ from lakelog.job.parameters import COMMANDS, parse
 from lakelog.job.settings import Settings
 from lakelog.model.hints import rebuild_hint
 from lakelog.model.results import Cleaned, Finding, PartitionCleaning, Verdict
-from lakelog.quality import findings as judgement
+from lakelog.quality.findings import decide_outcome
 from lakelog.storage import session
 
 ROOT = Path(__file__).parent.parent.parent
@@ -56,7 +56,7 @@ def verdict(*outcomes: tuple[str, str]) -> Verdict:
         for index, (severity, outcome) in enumerate(outcomes)
     ]
     noon = datetime.datetime(2026, 5, 6, 12, tzinfo=datetime.timezone.utc)
-    return Verdict("f" * 32, "orders", "table", judgement.decide_outcome(findings), findings, "d" * 64, noon, 7)
+    return Verdict("f" * 32, "orders", "table", decide_outcome(findings), findings, "d" * 64, noon, 7)
 
 
 class Topic:

@@ -17,7 +17,7 @@ from lakelog.job.holder import LeaseHolder
 from lakelog.job.lease import Lease
 from lakelog.job.run import run
 from lakelog.job.runs import to_arrow
-from lakelog.storage.deltars import table as native
+from lakelog.storage.deltars import table as native_table
 from tests.job import runs
 
 NOW = 1_800_000_000_000
@@ -51,7 +51,7 @@ def keep(root: Path, mine: Lease, *, rate: int = 1, seconds: float = 5.0, leases
 def test_lease_is_renewed_until_step_ends(tmp_path: Path) -> None:
     root = runs.make(tmp_path / "lake")
     mine = Lease("orders", 3, "r", LeaseHolder.here(), NOW, NOW + 200)
-    native.append(lease.get_lease_table(str(root)), to_arrow(mine.row()))
+    native_table.append(lease.get_lease_table(str(root)), to_arrow(mine.row()))
     found = keep(root, mine, seconds=30, leases=4)
     assert [number for number, _ in found] == [3] * len(found) and len(found) >= 4
     assert len({until for _, until in found}) == len(found)
@@ -63,7 +63,7 @@ def test_no_renewal_after_takeover_or_hang(tmp_path: Path) -> None:
     root = runs.make(tmp_path / "lake")
     mine = Lease("orders", 3, "r", LeaseHolder.here(), NOW, NOW + 200)
     for number, topic in ((3, "orders"), (4, "orders"), (9, "other")):
-        native.append(
+        native_table.append(
             lease.get_lease_table(str(root)),
             to_arrow(Lease(topic, number, "x", LeaseHolder.here(), NOW, NOW + 200).row()),
         )

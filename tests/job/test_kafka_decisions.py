@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from lakelog import ExpectedOffsetMismatch, InvalidConfig, InvalidRequest, NotFound, NotReady, Refused
-from lakelog.api.sources import kafka as of_kafka
+from lakelog.api.sources import kafka as kafka_ingest
 from lakelog.api.sources import offsets, secrets
 from lakelog.api.sources.configured import parse_sources, resolve_sources
 from lakelog.api.sources.kafka_source import KafkaSource, parse_uri
@@ -187,13 +187,13 @@ def test_first_offsets_are_fetched_only_on_first_run(
     monkeypatch.setattr(
         kafka, "fetch_first_offsets", lambda spark, connection, partitions, until: dict.fromkeys(partitions, 40)
     )
-    monkeypatch.setattr(of_kafka, "read_log_end", lambda log: SimpleNamespace(epoch=0))
+    monkeypatch.setattr(kafka_ingest, "read_log_end", lambda log: SimpleNamespace(epoch=0))
     monkeypatch.setattr(ledger, "read_entries", lambda log, source: entries)
     said: list[dict[int, int]] = []
     monkeypatch.setattr(
-        of_kafka, "_record_start_offsets", lambda topic, source, firsts, epoch: said.append(firsts) or True
+        kafka_ingest, "_record_start_offsets", lambda topic, source, firsts, epoch: said.append(firsts) or True
     )
-    position = of_kafka.find_position(SimpleNamespace(name="orders", spark=None, log=None), SOURCE)  # type: ignore[arg-type]
+    position = kafka_ingest.find_position(SimpleNamespace(name="orders", spark=None, log=None), SOURCE)  # type: ignore[arg-type]
     assert (position.at, position.known) == (starts, {int(index): offset for index, offset in taken.items()} or starts)
     assert said == ([] if taken else [starts]), "start offsets are recorded before reading"
     # Offsets below starting_offsets are not read.

@@ -314,11 +314,11 @@ def test_signal_after_last_step_is_ignored(lake: Lake, monkeypatch: pytest.Monke
     import os
     import signal
 
-    from lakelog.job import run as running
+    from lakelog.job import run as run_module
     from lakelog.job.interrupt import Signals
 
     lake.create_topic("orders", key="STRING", value="STRING")
-    signals, place, found = Signals(), running.read_topic_state, []
+    signals, place, found = Signals(), run_module.read_topic_state, []
 
     def terminated(*given: Any) -> dict[str, Any]:
         if found:
@@ -326,7 +326,7 @@ def test_signal_after_last_step_is_ignored(lake: Lake, monkeypatch: pytest.Monke
         found.append(True)
         return place(*given)
 
-    monkeypatch.setattr(running, "read_topic_state", terminated)
+    monkeypatch.setattr(run_module, "read_topic_state", terminated)
     made: list[Run] = []
     with signals.handle_signals():
         made.append(run(lake, "orders", signals=signals, report=tmp_path / "r.json"))

@@ -231,12 +231,12 @@ def test_cli_accepts_the_csv_options(house: Lake, text: Topic, cli: Callable[...
 def test_executors_do_not_need_lakelog_installed(tmp_path: Path) -> None:
     from pyspark import cloudpickle
 
-    from lakelog.ingest.formats import csv as module
+    from lakelog.ingest.formats import csv as csv_format
     from lakelog.ingest.formats import files
 
-    for one in (module, files):
+    for one in (csv_format, files):
         cloudpickle.register_pickle_by_value(one)
-    (tmp_path / "f").write_bytes(cloudpickle.dumps((module.read_batches, files.open_stream)))
+    (tmp_path / "f").write_bytes(cloudpickle.dumps((csv_format.read_batches, files.open_stream)))
     _write_file(tmp_path / "a.csv", 'k,v\n"a",""\nb,\n')
     program = (
         "import sys, types, pickle; sys.modules['lakelog'] = None\n"

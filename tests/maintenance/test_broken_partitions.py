@@ -9,7 +9,7 @@ import pytest
 
 from lakelog import Lake
 from lakelog.errors import Conflict
-from lakelog.maintenance.cleaner import rewrite as dropping
+from lakelog.maintenance.cleaner import rewrite as cleaner_rewrite
 from tests.conftest import Clock
 from tests.maintenance.test_cleaning import AT_ONCE, DAY
 from tests.storage.deltars.damages import list_data_files
@@ -28,7 +28,7 @@ def test_failed_partition_is_excluded_from_counts(lake: Lake, clock: Clock, monk
     clock.now += DAY
     planned = topic.plan_cleaning()
     assert (planned.records, planned.expired) == (4, 2), "the earlier e and the tombstone, per partition"
-    rewrite, asked = dropping.rewrite, []
+    rewrite, asked = cleaner_rewrite.rewrite, []
 
     def stopped(log: Any, rows: Any, end: Any, run: Any, *args: Any, **kwargs: Any) -> int:
         asked.append(sorted({index for index, _ in run}))
@@ -36,7 +36,7 @@ def test_failed_partition_is_excluded_from_counts(lake: Lake, clock: Clock, monk
             raise Conflict("Commit conflict.")
         return rewrite(log, rows, end, run, *args, **kwargs)
 
-    monkeypatch.setattr(dropping, "rewrite", stopped)
+    monkeypatch.setattr(cleaner_rewrite, "rewrite", stopped)
     done = topic.clean()
     assert asked == [[0, 1], [0], [1]], "together first, then separately"
     failed = done.partitions[1]

@@ -10,7 +10,7 @@ import pytest
 from lakelog import Lake, Topic
 from lakelog.errors import Conflict
 from lakelog.maintenance.cleaner import clean, version_retention
-from lakelog.maintenance.cleaner import rewrite as dropping
+from lakelog.maintenance.cleaner import rewrite as cleaner_rewrite
 from lakelog.model.results import CleaningStatus
 from lakelog.storage import tables
 from tests.conftest import Clock
@@ -45,7 +45,7 @@ def test_clean_resumes_after_failed_commit(
     fill_segments(topic, "a", "a", "b", "b", "c", "b", "a")
     clock.tick(8000)
     monkeypatch.setattr(clean, "MAX_COMMIT_BYTES", 50)
-    rewrite, runs = dropping.rewrite, []
+    rewrite, runs = cleaner_rewrite.rewrite, []
 
     def counted(log: Any, rows: Any, end: Any, run: Any, to: Any, **kwargs: Any) -> int:
         runs.append([segment.base for _, segment in run])
@@ -53,7 +53,7 @@ def test_clean_resumes_after_failed_commit(
             raise Conflict("Commit conflict.")
         return rewrite(log, rows, end, run, to, **kwargs)
 
-    monkeypatch.setattr(dropping, "rewrite", counted)
+    monkeypatch.setattr(cleaner_rewrite, "rewrite", counted)
     planned, done = topic.plan_cleaning(), topic.clean()
     (failed,) = done.partitions
     assert (planned.records, done.records, failed.error, failed.to_dirty) == (4, 2, "Commit conflict.", 0)
@@ -79,13 +79,13 @@ def test_clean_resumes_after_failed_commit(
 def test_one_commit_rewrites_several_partitions(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """The number of commits depends on the data size, not on the number of partitions."""
     runs: list[list[tuple[int, int]]] = []
-    rewrite = dropping.rewrite
+    rewrite = cleaner_rewrite.rewrite
 
     def noted(log: Any, rows: Any, end: Any, run: Any, to: Any, **kwargs: Any) -> int:
         runs.append([(index, segment.base) for index, segment in run])
         return rewrite(log, rows, end, run, to, **kwargs)
 
-    monkeypatch.setattr(dropping, "rewrite", noted)
+    monkeypatch.setattr(cleaner_rewrite, "rewrite", noted)
     topic = lake.create_topic("t", partitions=5, config=FULL)
     fill_segments(topic, "a", "a", "b")
     before = topic.status().bronze_version
@@ -168,7 +168,7 @@ def test_cleaner_metrics_before_and_after_clean(lake: Lake, clock: Clock, monkey
         raise AssertionError("records are read")
 
     with monkeypatch.context() as patched:
-        patched.setattr(dropping, "build_segment_filter", unwanted)
+        patched.setattr(cleaner_rewrite, "build_segment_filter", unwanted)
         patched.setattr(version_retention.bronze, "read_records", unwanted)
         assert (topic.clean().records, topic.plan_cleaning().records) == (0, 0)
     assert read_versions(lake.root, "t") == tables, "a clean with nothing to do writes nothing"

@@ -16,7 +16,7 @@ from tests.maintenance.test_cleaning import read_latest
 from tests.races.operations.snapshots import at_snapshot, named
 from tests.races.operations.state import LATER, MERGED, WAITING, appended, holds, latest, wanted
 from tests.snapshots.test_interrupted import SimulatedCrash
-from tests.snapshots.test_interrupted import run as cut_off
+from tests.snapshots.test_interrupted import run as run_interrupted
 from tests.tables import read_versions
 
 DAY = 86_400_000
@@ -155,7 +155,7 @@ def test_clean_finishes_pending_restore_first(lake: Lake, clock: Clock, monkeypa
     named(lake)
     topic = lake.topic("t")
     topic.configure({"cleanup.policy": "compact,delete", "retention.ms": DAY})
-    cut_off(lake, "truncate", 3, monkeypatch)
+    run_interrupted(lake, "truncate", 3, monkeypatch)
     assert topic.status().intent is not None, "the restore is pending"
     clock.tick(3 * DAY)
     done = lake.topic("t").clean(roll_idle=True)

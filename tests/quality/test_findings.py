@@ -6,8 +6,14 @@ import datetime
 from typing import Any
 
 from lakelog.model.results import Finding, Verdict
-from lakelog.quality import findings as judgement
 from lakelog.quality import pages
+from lakelog.quality.findings import (
+    build_broken_finding,
+    build_gate_error,
+    build_metric_finding,
+    build_row_finding,
+    decide_outcome,
+)
 from lakelog.quality.suites import Check
 
 NOW = datetime.datetime(2026, 5, 6, 12, tzinfo=datetime.timezone.utc)
@@ -18,57 +24,44 @@ def make_check(name: str = "rule", severity: str = "critical", mostly: float = 1
 
 
 def make_verdict(*findings: Finding, outcome: str | None = None, door: str = "append") -> Verdict:
-    return Verdict(
-        "f" * 32, "orders", door, outcome or judgement.decide_outcome(findings), list(findings), "d" * 64, NOW, 7
-    )
+    return Verdict("f" * 32, "orders", door, outcome or decide_outcome(findings), list(findings), "d" * 64, NOW, 7)
 
 
 def test_row_rule_outcomes() -> None:
-    assert judgement.build_row_finding(make_check(), checked=10, failing=0, aside=False).outcome == "passed"
-    assert judgement.build_row_finding(make_check(), checked=0, failing=0, aside=False).outcome == "passed"
-    assert judgement.build_row_finding(make_check(), checked=10, failing=1, aside=False).outcome == "failed"
-    assert judgement.build_row_finding(make_check(), checked=10, failing=1, aside=True).outcome == "quarantined"
-    assert (
-        judgement.build_row_finding(make_check(severity="warning"), checked=10, failing=1, aside=True).outcome
-        == "failed"
-    )
-    assert judgement.build_row_finding(make_check(mostly=0.9), checked=10, failing=1, aside=True).outcome == "passed"
-    assert judgement.build_row_finding(make_check(mostly=0.9), checked=10, failing=2, aside=True).outcome == "failed"
+    assert build_row_finding(make_check(), checked=10, failing=0, aside=False).outcome == "passed"
+    assert build_row_finding(make_check(), checked=0, failing=0, aside=False).outcome == "passed"
+    assert build_row_finding(make_check(), checked=10, failing=1, aside=False).outcome == "failed"
+    assert build_row_finding(make_check(), checked=10, failing=1, aside=True).outcome == "quarantined"
+    assert build_row_finding(make_check(severity="warning"), checked=10, failing=1, aside=True).outcome == "failed"
+    assert build_row_finding(make_check(mostly=0.9), checked=10, failing=1, aside=True).outcome == "passed"
+    assert build_row_finding(make_check(mostly=0.9), checked=10, failing=2, aside=True).outcome == "failed"
 
 
 def test_metric_rule_outcomes() -> None:
     few = make_check(figure="deleted", max_value=3)
-    assert judgement.build_metric_finding(few, {"deleted": 3}).outcome == "passed"
-    failed = judgement.build_metric_finding(few, {"deleted": 4})
+    assert build_metric_finding(few, {"deleted": 3}).outcome == "passed"
+    failed = build_metric_finding(few, {"deleted": 4})
     assert (failed.outcome, failed.observed) == ("failed", "deleted is 4, it must be at most 3")
-    assert judgement.build_metric_finding(few, {}).outcome == "broken"
+    assert build_metric_finding(few, {}).outcome == "broken"
 
 
 def test_broken_rule_stops_run_but_warning_does_not() -> None:
     good, warned = (
-        judgement.build_row_finding(make_check("a"), checked=1, failing=0, aside=False),
+        build_row_finding(make_check("a"), checked=1, failing=0, aside=False),
         make_check("w", "warning"),
     )
-    assert judgement.decide_outcome([good]) == "passed"
-    assert (
-        judgement.decide_outcome([good, judgement.build_row_finding(warned, checked=1, failing=1, aside=False)])
-        == "passed"
-    )
-    assert judgement.decide_outcome([good], quarantined=1) == "quarantined"
-    assert (
-        judgement.decide_outcome([good, judgement.build_row_finding(make_check(), checked=1, failing=1, aside=False)])
-        == "failed"
-    )
-    assert judgement.decide_outcome([good, judgement.build_broken_finding(warned, "why")]) == "broken"
+    assert decide_outcome([good]) == "passed"
+    assert decide_outcome([good, build_row_finding(warned, checked=1, failing=1, aside=False)]) == "passed"
+    assert decide_outcome([good], quarantined=1) == "quarantined"
+    assert decide_outcome([good, build_row_finding(make_check(), checked=1, failing=1, aside=False)]) == "failed"
+    assert decide_outcome([good, build_broken_finding(warned, "why")]) == "broken"
 
 
 def test_gate_error_lists_rules_and_keys() -> None:
     finding = Finding(
         "few_deletes", "expect_figure_to_be_between", "critical", "failed", "few", "deleted is 4", keys=["a", "b"]
     )
-    error = judgement.build_gate_error(
-        make_verdict(finding), what="the latest table was not changed", remedy="Do this."
-    )
+    error = build_gate_error(make_verdict(finding), what="the latest table was not changed", remedy="Do this.")
     assert (error.name, error.exit_code, error.details["rules"], error.details["keys"]) == (
         "GATE_FAILED",
         3,
@@ -80,9 +73,7 @@ def test_gate_error_lists_rules_and_keys() -> None:
         == "orders: the latest table was not changed: few_deletes (deleted is 4) failed. Keys: a, b. Do this."
     )
     assert (
-        judgement.build_gate_error(
-            make_verdict(judgement.build_broken_finding(make_check(), "no column")), what="", remedy=""
-        ).name
+        build_gate_error(make_verdict(build_broken_finding(make_check(), "no column")), what="", remedy="").name
         == "GATE_BROKEN"
     )
 
@@ -93,11 +84,7 @@ def test_page_is_escaped_and_self_contained() -> None:
     )
     text = pages.render_page(
         "orders",
-        [
-            make_verdict(
-                bad, judgement.build_row_finding(make_check("fine", "warning"), checked=9, failing=0, aside=False)
-            )
-        ],
+        [make_verdict(bad, build_row_finding(make_check("fine", "warning"), checked=9, failing=0, aside=False))],
     )
     marks = [f"class='mark {word}'>{word}" for word in ("failed", "critical", "warning")]
     for told in (*marks, ">9<", ">5<", "&lt;b&gt;", "k&lt;1&gt;"):

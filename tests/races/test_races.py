@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from lakelog import Conflict, Damaged, Lake
-from lakelog.log import append as appending
+from lakelog.log import append as append_module
 from lakelog.log import guard
 from lakelog.storage import lock, statement
 from tests.races.processes import race
@@ -120,7 +120,7 @@ def test_delta_conflicts_serialize_writers_without_lock(lake: Lake, monkeypatch:
     """
     writers, appends = 3, 3
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    for module in (statement, appending):
+    for module in (statement, append_module):
         monkeypatch.setattr(module, "table_lock", lambda *_, **__: contextlib.nullcontext())
     monkeypatch.setattr(statement, "_write_lock", contextlib.nullcontext())
     start, met, conflicts = threading.Barrier(writers), threading.local(), []

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from lakelog import Lake, Refused
-from lakelog.api.sources import kafka as of_kafka
+from lakelog.api.sources import kafka as kafka_ingest
 from lakelog.api.sources.append import append_from
 from lakelog.api.sources.kafka_source import KafkaSource
 from lakelog.log import ledger
@@ -57,6 +57,8 @@ def test_concurrent_consumer_is_not_mistaken_for_recreated_topic(
         truth.update(produce(broker, name, messages("de")))
         append_from(lake.topic(name), [source])
 
-    run_before_first_call(monkeypatch, *((of_kafka, "_prepare_mirror") if mirror else (ledger, "read_entries")), other)
+    run_before_first_call(
+        monkeypatch, *((kafka_ingest, "_prepare_mirror") if mirror else (ledger, "read_entries")), other
+    )
     assert take(topic, source).batches == []
     assert len(log(topic)) == len(truth) == 5

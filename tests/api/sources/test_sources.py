@@ -18,7 +18,7 @@ from lakelog.ingest.directory import list_files
 from lakelog.model.results import Taken
 from tests.conftest import Clock
 from tests.quality.folders import rows
-from tests.quality.folders import write as suite
+from tests.quality.folders import write as write_suite
 
 DAY = 86_400_000
 
@@ -93,7 +93,7 @@ def test_each_file_is_appended_once(lake: Lake, clock: Clock, inbox: Path) -> No
 
 @pytest.mark.long
 def test_unparseable_file_fails_even_with_quarantine(lake: Lake, inbox: Path) -> None:
-    suites = suite(inbox.parent / "suites", "orders", append=[rows("any", "true")])
+    suites = write_suite(inbox.parent / "suites", "orders", append=[rows("any", "true")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     topic, source = (
         lake.create_topic("orders", key="STRING", value="STRING", config=config),

@@ -13,7 +13,7 @@ from deltalake import write_deltalake
 from lakelog import InvalidRequest
 from lakelog.api.duckdb_query import connect_duckdb, execute_query
 from lakelog.latest import native_scan
-from lakelog.log import native_scan as log
+from lakelog.log import native_scan as log_scan
 from lakelog.model.delta_types import DeltaType, build_struct
 from lakelog.model.names import TableRef
 from lakelog.storage.deltars.rows import Rows
@@ -103,7 +103,7 @@ def bronze(tmp_path_factory: pytest.TempPathFactory) -> Table:
 
 @pytest.fixture
 def records(bronze: Table) -> Rows:
-    return log.read_records(bronze, TEXT).orderBy("partition", "offset")
+    return log_scan.read_records(bronze, TEXT).orderBy("partition", "offset")
 
 
 def test_order_latest_by_any_column(live: Rows) -> None:
@@ -160,18 +160,18 @@ def test_log_is_sorted_slice_by_slice(bronze: Table, records: Rows, monkeypatch:
 
     read = Table.query_batches
     monkeypatch.setattr(Table, "query_batches", batches)
-    monkeypatch.setattr(log, "SLICE_ROWS", 2)
+    monkeypatch.setattr(log_scan, "SLICE_ROWS", 2)
     found = [(row["partition"], row["offset"]) for row in records.collect()]
     assert found == [(partition, offset) for partition in (0, 1) for offset in range(6)]
     assert len(asked_for) == 6, "one query per slice"
     asked_for.clear()
     assert [
         row["offset"]
-        for row in log.read_records(bronze, TEXT, partition=1, offset=2).orderBy("partition", "offset").collect()
+        for row in log_scan.read_records(bronze, TEXT, partition=1, offset=2).orderBy("partition", "offset").collect()
     ] == [2, 3, 4, 5]
     assert len(asked_for) == 2
     asked_for.clear()
     assert (len(records.orderBy("offset").collect()), len(asked_for)) == (12, 1), "any other order uses a single query"
-    monkeypatch.setattr(log, "SLICE_ROWS", 1_000_000)
+    monkeypatch.setattr(log_scan, "SLICE_ROWS", 1_000_000)
     asked_for.clear()
     assert (len(records.collect()), len(asked_for)) == (12, 1)
