@@ -7,23 +7,14 @@ Four cases, each reported as the median CPU time of all processes:
 - Batches of 100 records: unconditional, with an expected offset, and with a token.
 - The same on a log of 10,000 commits. No cost of lakelog's own may grow with the length of the log.
 
-Findings on two cores:
+What affects the ratios (see docs/performance.md for results):
 
-- With a new process per append, a DataFrame costs 2.1 to 2.2 times the plain append, and ``jobs/append.py`` with a
-  token 2.4 times (55 and 60 CPU-s against 26). The JVM class archive speeds up all three, which raises the ratios. With
-  ``LAKELOG_CLASS_ARCHIVE=off`` they are 1.7 and 1.9 (65 and 75 CPU-s against 39).
-- In one process, files cost 3.3 to 3.5 times and a DataFrame 3.7 to 3.9 times after 8 rounds, and 2.9 and 3.6 times
-  after 30 (the plain append then takes 1.0 CPU-s). Of the 3.0 CPU-s for files, the write tasks take 1.4, planning 0.6,
-  the batch summary 0.3, and finding the guard's files 0.3. Bronze's twelve columns take 0.9 as bare Parquet, against
-  0.55 for the input's two. Checkpointing a DataFrame adds 0.8, whichever columns it has.
-- An expected offset has no measurable cost. A token costs 1.16 to 1.27 times.
-- A log of 10,000 commits costs 1.3 times (1.45 with a token). lakelog reads no more (tests/log/test_long_log.py), but
-  Delta lists all of ``_delta_log`` on a local disk once per append (twice with a token), rebuilds the table state after
-  each commit, and checkpoints it every ten. Object stores list only from the requested version. Without reusing the
-  guard's analyzed plan and the table lookup, the ratio is 1.6.
-- These do not help: a staleness limit (Delta still lists in the background), other ways to build or cache the table
-  state, and code generation for these statements (1.74 to 1.81 CPU-s against 1.62 on the long log). Delta's
-  ``txnAppId`` cannot replace the guard, because it can name only one partition of a request.
+- The JVM class archive speeds up every new process, which raises the ratios. ``LAKELOG_CLASS_ARCHIVE=off`` disables it.
+- lakelog writes twelve columns for the input's two, summarizes the batch, evaluates the guard, and may checkpoint a
+  DataFrame. Delta's ``txnAppId`` cannot replace the guard, because it can name only one partition of a request.
+- lakelog reads no more on a long log (tests/log/test_long_log.py), but Delta lists all of ``_delta_log`` on a local
+  disk, rebuilds the table state after each commit, and checkpoints it every ten. Object stores list only from the
+  requested version.
 """
 
 from __future__ import annotations

@@ -3,15 +3,13 @@
 Each round starts three processes: a plain write, lakelog's append and merge, and a plain write with Zstandard. Each
 loads twice. The first load includes JIT compilation, as a scheduled job does. All resulting tables must be equal.
 
-Findings:
+What affects the ratios (see docs/performance.md for results):
 
-- A DataFrame that only selects from files is read twice, because ``localCheckpoint`` costs 4 to 6 CPU-s.
-- Zstandard level 1 needs less CPU than Snappy (6.3 against 7.3 CPU-s) and half the bytes. Level 3 needs 9.8.
-- A first merge counts key hashes (6 CPU-s), then reads the log again and writes it (11). A window over complete rows
-  followed by a MERGE into the empty table needs 54.
-- Bronze's twelve columns and silver's thirteen cost 3 to 4 CPU-s more as Parquet than the input's four.
-- These do not help: caching the aggregation (3.5 CPU-s more if keys repeat), shuffling by hash first (1 less if keys
-  are unique, more otherwise), and aggregating keys instead of hashes (equal for short keys).
+- A DataFrame that only selects from files is read twice, which is cheaper than ``localCheckpoint``.
+- Zstandard level 1 needs less CPU and space than Snappy.
+- A first merge counts key hashes, then reads the log again and writes it. This avoids a window over complete rows and a
+  MERGE into the empty table.
+- Bronze has twelve columns and silver thirteen, while the input has four.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 They should add at most 40% CPU, both when all records pass and when 1% are quarantined. One rule is a regular
 expression over 96 characters, which costs the JVM a second per million records, so the others are also measured alone.
 
-Findings:
+What affects the cost:
 
 - Under ``quality.on.failure=refuse``, only the write evaluates the rules. With quarantine, the batch summary does too,
   because files are read twice and the write must match what was checked.

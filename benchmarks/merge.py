@@ -10,12 +10,11 @@ What matters at 4 million keys and 10,000 changes, most important first:
   table, unless a bitmap of the replaced offsets in ON filters it. An ``IN`` list loses that gain in planning.
 - Without deletion vectors, overwriting a bucket whose files mostly change avoids a full outer join and saves a quarter.
 - ``maxConcurrentOutputFileWriters`` avoids sorting every row by a constant before the write.
-- Each small Spark job costs 0.3 to 2 CPU-s. Guarding within the statement, reading progress from the newest commit and
-  sending small DataFrames through Arrow all avoid some.
-- Tasks take 7 of the 20 CPU-s of the seventh merge in a process. Most of the rest is planning and JIT compilation.
-  Higher thresholds for the C2 compiler save a tenth to a third from the second merge on.
-- A codegen cache above Spark's 100 classes helps every variant: naive 43 to 40 CPU-s, tuned 30 to 21, lakelog 41 to 30,
-  and 26 to 16 with deletion vectors. Changing numbers are passed as data, and small statements skip code generation.
+- Every Spark job has a fixed cost. Guarding within the statement, reading progress from the newest commit and sending
+  small DataFrames through Arrow all avoid jobs.
+- Planning and JIT compilation cost more than the tasks. Higher thresholds for the C2 compiler reduce that cost.
+- A codegen cache above Spark's 100 classes helps every variant. Changing numbers are passed as data, and small
+  statements skip code generation.
 - The two-pass hash pays off only above 100,000 records. Below that, one sorted task is cheaper.
 """
 
@@ -92,7 +91,7 @@ def require_equal_tables(finals: dict[str, Path]) -> int:
 
 
 def main(keys: int, sizes: list[int], per_size: int, contenders: list[str]) -> None:
-    """Run and print."""
+    """Run the benchmark and print the results."""
     root = Path(tempfile.mkdtemp(prefix="lakelog-bench-"))
     try:
         batches = make_data(root / "data", keys, sizes, per_size)

@@ -69,7 +69,7 @@ def simulate_serverless(spark: SparkSession) -> Iterator[SparkSession]:
             patch.setattr(frame, name, _make_unsupported(name))
         for name in ("cacheTable", "uncacheTable", "clearCache"):
             patch.setattr(catalog, name, _make_unsupported(name))
-        # Classic PySpark needs sparkContext and _jvm, so test_house.py checks their use statically instead.
+        # Classic PySpark needs sparkContext and _jvm, so test_conventions.py checks their use statically instead.
         patch.setattr(type(spark), "newSession", _make_unsupported("newSession"), raising=False)
         patch.setattr(frame, "rdd", property(_make_unsupported("rdd")), raising=False)
         stream = type(spark.readStream.format("rate").load().writeStream)

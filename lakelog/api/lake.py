@@ -327,7 +327,7 @@ class Lake:
     def snapshots(self) -> list[Snapshot]:
         """List the snapshots of all topics, sorted by topic, epoch and end offsets.
 
-        Cost: one small Spark job, or none without a session.
+        Cost: one metadata query.
         """
         return lake_snapshots.list_lake_snapshots(self._context)
 

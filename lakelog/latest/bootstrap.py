@@ -62,7 +62,7 @@ def bootstrap(
         OffsetOutOfRange: the log no longer contains all changes after the snapshot.
         Damaged: silver contains records that the log does not.
 
-    Cost: at most one small Spark job. The DataFrames are lazy.
+    Cost: at most one metadata query. The DataFrames are lazy.
     """
     if end.intent is not None and end.intent.operation not in (CONFIGURE, TRUNCATE):
         raise Conflict(

@@ -39,7 +39,10 @@ class UnreadableControlRows:
 
 
 def read_rebuild_baseline(log: TopicLog) -> list[dict[str, Any]] | UnreadableControlRows | None:
-    """Read the raw control rows that guard a rebuild, or None if the table is missing. Cost: two small jobs."""
+    """Read the raw control rows that guard a rebuild, or None if the table is missing.
+
+    Cost: a version lookup and one metadata query.
+    """
     try:
         version = tables.read_latest_version(log.spark, log.silver)
         try:

@@ -57,7 +57,7 @@ class TopicView:
             NotFound: Silver is missing.
             Damaged: The log has no state, or silver has no merge progress.
 
-        Cost: A few metadata reads, `scan_log_end`, and two small Spark jobs (three if the lake has erasures).
+        Cost: A few version lookups, `scan_log_end`, and one metadata query (two if the lake has erasures).
         """
         for _ in range(MAX_READ_ATTEMPTS):
             version = tables.read_latest_version(log.spark, log.silver)

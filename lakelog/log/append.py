@@ -277,7 +277,7 @@ def _commit_batch(
 def fence_batch(log: TopicLog, batch: str, *, now: int) -> bool:
     """Prevent an interrupted or slow append from committing a batch that has quarantined records.
 
-    Costs a read of the log end, one small commit and one small Spark query.
+    Costs a read of the log end, one small commit and one metadata query.
 
     Returns:
         False if the batch is already committed.
@@ -307,7 +307,7 @@ def append_under_lock(
     """Append under the table lock.
 
     If the append raises `Refused` and its token is already committed, raise `TokenAlreadyCommitted` with the original
-    result instead. That check costs one small Spark query.
+    result instead. That check costs one metadata query.
     """
     try:
         with _lock_log(log, captured) as current:

@@ -328,7 +328,7 @@ def find_batches_ending_at(log: TopicLog, offsets: Mapping[int, int], at: int) -
 
     Partitions where no batch ends at that offset are omitted.
 
-    Cost: one small Spark job, with data skipping.
+    Cost: one metadata query, with data skipping.
     """
     rows = open_log(log, at).select(
         "SELECT `partition`, `offset`, batch FROM t WHERE segment >= 0 AND control IS NOT NULL"

@@ -224,7 +224,7 @@ class TokenWithMarker(Token):
         return [row for token in (self.token, self.mark) for row in token.rows(batch, epoch, offsets, records, ends)]
 
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
-        """Return the token's original result, or else the marker's. Cost: one or two small Spark queries."""
+        """Return the token's original result, or else the marker's. Cost: one or two metadata queries."""
         result = self.token.remembered(log, now)
         return self.mark.remembered(log, now) if result is None else result
 

@@ -7,7 +7,7 @@ erasure. The remaining steps are idempotent:
 2. Copy the named snapshots that contain the key to separate tables without it.
 3. Fence silver, so that no merge that saw the key can commit, and delete the key from it.
 4. Record in the log state that records will be missing, and delete them.
-5. Delete the key from the quarantine, redact verdicts and run reports (`quotes`), and close the intent.
+5. Delete the key from the quarantine, redact verdicts and run reports (`redaction`), and close the intent.
 
 Old data files remain until their retention ends; see `lakelog.maintenance.cleaner.receipt`.
 """

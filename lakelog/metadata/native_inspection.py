@@ -1,4 +1,4 @@
-"""Check the log's integrity without Spark. Counterpart of `log.inspection`."""
+"""Check the log's integrity without Spark. Counterpart of `metadata.inspection`."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def find_problems(table: Table, partitions: int) -> list[str]:
 
 
 def _summarize_partitions(batches: BatchStats, states: Mapping[Any, tuple[Any, ...]]) -> Iterator[dict[str, Any]]:
-    """Yield each partition's metrics in the format that `log.inspection` uses."""
+    """Yield each partition's metrics in the format that `metadata.inspection` uses."""
     for partition in sorted({*batches, *states}, key=lambda partition: -1 if partition is None else partition):
         state = None
         if partition in states:

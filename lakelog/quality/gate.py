@@ -275,7 +275,7 @@ class AppendGate:
         ]
         if screened.invalid:
             description = "every record is readable, has a key and matches the topic's schema"
-            # This text is stored, and erasure recognizes it by its wording (see `operations.quotes`).
+            # This text is stored, and erasure recognizes it by its wording (see `maintenance.redaction`).
             observed = f"{screened.invalid} of {screened.records} are invalid"
             findings.append(
                 Finding(

@@ -57,7 +57,7 @@ def resolve_target(log: TopicLog, to: Point) -> RestoreTarget:
         Refused: it was built with a different ordering rule (RULE_CHANGED).
         Damaged: it belongs to another topic.
 
-    Cost: two small Spark jobs over silver's control rows.
+    Cost: `time_travel.resolve`, and a metadata query over silver's control rows.
     """
     place = time_travel.resolve(log, to)
     if place.version is None:

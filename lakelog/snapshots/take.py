@@ -308,6 +308,6 @@ def find_newest(entries: Sequence[SnapshotEntry], end: LogEnd) -> SnapshotEntry 
 
 
 def read_progress_at(log: TopicLog, version: int) -> Progress:
-    """Read the merge progress at a silver version, in two small Spark jobs."""
+    """Read the merge progress at a silver version, with a metadata query."""
     with tables.translate_errors(log.silver):
         return read_stored_progress(log.spark, log.silver, version)

@@ -53,7 +53,7 @@ def resolve(log: TopicLog, point: Point) -> StateLocation:
         NotFound: there is no such snapshot, or silver's history does not go back that far (SNAPSHOT_NOT_FOUND).
         InvalidRequest: the text is not a version, time, name or id.
 
-    Cost: one small Spark job for a name or a time; none for a version.
+    Cost: one metadata query for a name, one Spark job for a time, and nothing for a version.
     """
     if isinstance(point, Snapshot):
         point = point.name or point.id

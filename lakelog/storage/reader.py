@@ -4,6 +4,8 @@ A Spark job takes far longer to plan and schedule than a few rows take to read, 
 Spark is running. Spark reads tables in a catalog or an object store, tables behind a remote Spark Connect server, and
 anything that delta-rs fails on. ``LAKELOG_METADATA_READER=spark`` turns delta-rs off wherever there is a session.
 
+In the cost notes of other modules, a "metadata query" is one read through this interface.
+
 Reads here only inform a decision. The guard inside each commit checks the decision again in the same transaction.
 """
 

@@ -48,7 +48,7 @@ class Listing:
 def find_new_files(topic: Topic, source: DirectorySource) -> Listing:
     """Find the files that have not been appended yet.
 
-    Costs a directory listing and one small Spark query. Appended files whose size or mtime changed are read again.
+    Costs a directory listing and one metadata query. Appended files whose size or mtime changed are read again.
 
     Raises:
         NotFound: The directory does not exist.

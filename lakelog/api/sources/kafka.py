@@ -74,8 +74,8 @@ def find_position(topic: Topic, source: KafkaSource) -> Position:
             (LOG_MIRRORED).
         Conflict: The broker is unreachable (NETWORK_EXCEPTION).
 
-    Cost: One empty streaming query for the end offsets, and one small query for the ledger or the log's end. The first
-    call also reads one message per partition and commits the start offsets.
+    Cost: One empty streaming query for the end offsets, and one metadata query for the ledger or the log's end. The
+    first call also reads one message per partition and commits the start offsets.
     """
     where = f"sources of {topic.name}: {source}"
     resolved = secrets.resolve_options(source.options, where)

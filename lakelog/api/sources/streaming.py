@@ -95,7 +95,7 @@ def require_not_rewound(topic: Topic, query: str, number: int) -> None:
     Raises:
         Refused: STREAM_REWOUND.
 
-    Cost: One small Spark query, or three if a restore removed batches.
+    Cost: One metadata query. If a restore removed batches, a second one and at most one small Spark job.
     """
     withdrawn_entries = withdrawn.read_withdrawn_entries(topic.log, query)
     missing = (

@@ -71,7 +71,7 @@ def plan(
         max_bytes: the limit on dirty bytes; see `apply_byte_limit`.
         now: the time in milliseconds.
 
-    Cost: two small Spark jobs over control rows, one over silver's flags, and a scan of the candidate segments. If a
+    Cost: two metadata queries, one small Spark job over silver's flags, and a scan of the candidate segments. If a
     file is unreadable, the reads are repeated for each partition.
     """
     layout, errors = segments.read_available(log, end)

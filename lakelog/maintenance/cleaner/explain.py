@@ -78,7 +78,7 @@ def explain(
         key: the key to explain.
         now: the time in milliseconds.
 
-    Cost: one scan each of the log (keys are not indexed) and silver, and two small Spark jobs over control rows.
+    Cost: one scan each of the log (keys are not indexed) and silver, and two metadata queries.
     """
     logs = segments.read(configured, end).logs
     decisions = {index: decide(partition_log, configured.config, now=now) for index, partition_log in logs.items()}

@@ -33,7 +33,7 @@ def export(
 ) -> Exported:
     """Export a topic to a directory that is new, empty, or left by an interrupted export.
 
-    The export is registered (`exports`) before any file is written, so that an erasure can find it.
+    The export is registered (`export_registry`) before any file is written, so that an erasure can find it.
 
     Args:
         log: the topic's log.
