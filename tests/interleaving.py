@@ -9,11 +9,11 @@ import pytest
 
 def run_before_first_call(patch: pytest.MonkeyPatch, owner: Any, name: str, other: Any) -> None:
     """Patch ``owner.name`` to run ``other``, a competing writer, before its first call."""
-    function, done = getattr(owner, name), []
+    function, fired = getattr(owner, name), []
 
     def wrapper(*args: Any, **kwargs: Any) -> Any:
-        if not done:
-            done.append(name)  # Set first, because the other writer may call the same function.
+        if not fired:
+            fired.append(name)  # Set first, because the other writer may call the same function.
             other()
         return function(*args, **kwargs)
 

@@ -25,7 +25,7 @@ from lakelog.model.ordering import OrderingRule
 from lakelog.model.point_in_time import At, is_snapshot_reference, parse_version_or_time
 from lakelog.model.records import list_flat_columns
 from lakelog.model.results import Lag, Position, Snapshot, TopicDescription, TopicStatus
-from lakelog.snapshots import native_scan as snapshots
+from lakelog.snapshots import native_scan as snapshot_scan
 from lakelog.snapshots.time_travel import Point, find_snapshot
 from lakelog.storage.deltars import time_travel
 from lakelog.storage.deltars.rows import Rows
@@ -231,7 +231,7 @@ class NativeTopic:
         if isinstance(at, Snapshot):
             at = at.name or at.id
         if is_snapshot_reference(at):
-            return snapshots.open_snapshot(
+            return snapshot_scan.open_snapshot(
                 self.name, self.root, self.silver, find_snapshot(self._context.log, str(at), any_point=True)
             )
         point = parse_version_or_time(at)

@@ -11,8 +11,8 @@ from tests.tables import read_versions
 DAY = 86_400_000
 
 
-def make_records(*keys: str, **more: object) -> list[dict[str, object]]:
-    return [{"key": key, "value": "1", **more} for key in keys]
+def make_records(*keys: str, **kwargs: object) -> list[dict[str, object]]:
+    return [{"key": key, "value": "1", **kwargs} for key in keys]
 
 
 @pytest.mark.long

@@ -224,9 +224,9 @@ def test_concurrent_creates_yield_one_topic(lake: Lake) -> None:
             return False
 
     with ThreadPoolExecutor(3) as pool:
-        made = list(pool.map(create, ("STRING", "BIGINT", "BINARY")))
+        outcomes = list(pool.map(create, ("STRING", "BIGINT", "BINARY")))
     topic = lake.topic("t")
-    assert sum(made) == 1
-    assert topic.types.key.simpleString() == ("string", "bigint", "binary")[made.index(True)]
-    topic.append([{"key": 1 if made[1] else "1", "value": "v"}])
+    assert sum(outcomes) == 1
+    assert topic.types.key.simpleString() == ("string", "bigint", "binary")[outcomes.index(True)]
+    topic.append([{"key": 1 if outcomes[1] else "1", "value": "v"}])
     assert topic.merge().inserted == 1

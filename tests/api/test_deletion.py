@@ -70,11 +70,11 @@ def test_running_writers_do_not_recreate_deleted_topic(lake: Lake, monkeypatch: 
         topic.append([{"key": "b", "value": "1"}])
         original, seen = getattr(module, name), []
 
-        def first(*given: Any, original: Any = original, seen: list[int] = seen, **more: Any) -> Any:
+        def first(*args: Any, original: Any = original, seen: list[int] = seen, **kwargs: Any) -> Any:
             if not seen:
                 seen.append(1)
                 lake.delete_topic("t")
-            return original(*given, **more)
+            return original(*args, **kwargs)
 
         with monkeypatch.context() as patch, pytest.raises((TopicNotFound, Conflict)):
             patch.setattr(module, name, first)
@@ -103,18 +103,18 @@ def test_slow_deletion_spares_recreated_topic(lake: Lake, monkeypatch: pytest.Mo
         original, seen = getattr(delete, step), []
 
         def later(
-            *given: Any, name: str = name, step: str = step, original: Any = original, seen: list[int] = seen
+            *args: Any, name: str = name, step: str = step, original: Any = original, seen: list[int] = seen
         ) -> Any:
-            first, done = not seen, None
+            first, deletion = not seen, None
             seen.append(1)
             if step == "remove":
-                done = original(*given)
+                deletion = original(*args)
             if first:
                 lake.delete_topic(name)
-                made = lake.create_topic(name, key="STRING", value="STRING")
-                made.append([{"key": "new", "value": "1"}])
-                made.merge()
-            return done if step == "remove" else original(*given)
+                recreated = lake.create_topic(name, key="STRING", value="STRING")
+                recreated.append([{"key": "new", "value": "1"}])
+                recreated.merge()
+            return deletion if step == "remove" else original(*args)
 
         with monkeypatch.context() as patch:
             patch.setattr(delete, step, later)

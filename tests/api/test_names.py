@@ -50,8 +50,8 @@ def test_fields_may_share_internal_column_names(lake: Lake, tmp_path: Path) -> N
     topic.append(str(tmp_path / "in.csv"))
     topic.append(str(tmp_path / "in"), format="parquet")
     assert topic.merge().inserted == 3
-    found = topic.latest().orderBy("url").select("url", *FIELDS).collect()
-    assert [row.asDict() for row in found] == rows
+    actual = topic.latest().orderBy("url").select("url", *FIELDS).collect()
+    assert [row.asDict() for row in actual] == rows
 
 
 def test_redacted_properties_are_read_unchanged(lake: Lake) -> None:
@@ -118,18 +118,18 @@ def test_field_names_may_contain_type_names(lake: Lake) -> None:
 
 def test_foreign_tables_are_never_replaced(schema: str, lake: Lake) -> None:
     spark: SparkSession = lake.spark
-    mine = Lake(spark, schema, clock=lake.clock)
-    mine.create_topic("fine")
+    own_lake = Lake(spark, schema, clock=lake.clock)
+    own_lake.create_topic("fine")
     spark.sql(f"CREATE TABLE {schema}.a_silver USING delta AS SELECT 1 AS x")
     spark.sql(f"CREATE TABLE {schema}.b USING delta AS SELECT 2 AS x")
     spark.sql(f"CREATE VIEW {schema}.c_deleted AS SELECT 3 AS x")
     for topic, table in (("a", "a_silver"), ("b", "b"), ("c", "c_deleted")):
         with pytest.raises(InvalidRequest, match=f"{table}.* does not belong to lakelog"):
-            mine.create_topic(topic)
+            own_lake.create_topic(topic)
     with pytest.raises(Invalid, match=r"a_silver does not belong to lakelog"):
-        mine.delete_topic("a")
+        own_lake.delete_topic("a")
     assert [spark.table(f"{schema}.{name}").collect()[0][0] for name in ("a_silver", "b", "c_deleted")] == [1, 2, 3]
-    assert mine.topics() == ["fine"]
+    assert own_lake.topics() == ["fine"]
 
 
 @pytest.mark.long
@@ -156,7 +156,7 @@ def test_catalog_falls_back_to_spark_silently(
     )
     for verb in verbs:
         answers = [cli(f"{verb}{engine}") for engine in ("", " --engine spark")]
-        assert [(one.code, one.err) for one in answers] == [(0, "")] * 2, verb
+        assert [(answer.code, answer.err) for answer in answers] == [(0, "")] * 2, verb
         assert answers[0].out == answers[1].out != "", verb
         refused = cli(f"{verb} --engine native")
         assert (refused.code, refused.out) == (2, "")
@@ -179,8 +179,8 @@ def test_catalog_views_follow_added_field(schema: str, lake: Lake) -> None:
     topic.configure(value="b STRING, a INT")
     topic.append([{"key": "l", "value": {"a": 2, "b": "x"}}])
     assert topic.merge().inserted == 1
-    found = lake.spark.sql(f"SELECT key, a, b FROM {schema}.t ORDER BY key").collect()
-    assert [tuple(row) for row in found] == [("k", 1, None), ("l", 2, "x")]
+    rows = lake.spark.sql(f"SELECT key, a, b FROM {schema}.t ORDER BY key").collect()
+    assert [tuple(row) for row in rows] == [("k", 1, None), ("l", 2, "x")]
 
 
 def test_session_settings_do_not_affect_results(lake: Lake) -> None:

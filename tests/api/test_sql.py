@@ -64,7 +64,7 @@ def test_session_leaves_no_files_behind(tmp_path: Path) -> None:
     environment = {name: value for name, value in os.environ.items() if not name.startswith("SPARK_")}
     environment |= {"PYTHONPATH": str(repository), "TMPDIR": str(tmp_path)}
     (tmp_path / "here").mkdir()
-    done = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-c", lines],
         cwd=tmp_path / "here",
         env=environment,
@@ -72,6 +72,6 @@ def test_session_leaves_no_files_behind(tmp_path: Path) -> None:
         text=True,
         check=False,
     )
-    assert done.returncode == 0, done.stderr
+    assert process.returncode == 0, process.stderr
     assert list((tmp_path / "here").iterdir()) == []
     assert list(tmp_path.glob("lakelog-warehouse-*")) == []

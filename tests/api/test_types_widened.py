@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 BY_V = {"compaction.strategy": "column", "compaction.strategy.column": "v"}
 
 
-def make_order(key: str, v: Any, **more: Any) -> dict[str, Any]:
-    return {"key": key, "value": {"v": v, **more}}
+def make_order(key: str, v: Any, **kwargs: Any) -> dict[str, Any]:
+    return {"key": key, "value": {"v": v, **kwargs}}
 
 
 def read_live(topic: Topic, column: str = "v") -> dict[str, Any]:
@@ -68,7 +68,7 @@ def test_open_topic_sees_added_columns(lake: Lake) -> None:
         lambda one: one.to_arrow().column_names,
     ]
     shown = ["key", "v", "more", "_partition", "_offset", "_timestamp", "_version"]
-    assert [columns(one) for one, columns in zip(opened, verbs, strict=False)] == [shown] * 4
+    assert [columns(handle) for handle, columns in zip(opened, verbs, strict=False)] == [shown] * 4
     assert [field.name for field in cast(StructType, opened[4].rows().schema["value"].dataType)] == ["v", "more"]
     opened[5].register()
     try:
@@ -151,8 +151,8 @@ def test_add_nested_fields_with_quoted_names(lake: Lake) -> None:
     )
     assert topic.merge().inserted == 1
     assert topic.status().intent is None
-    found = {row["key"]: (row["a-b"], row["more"]) for row in topic.latest().collect()}
-    assert found == {"a": (None, None), "b": ((1, [(7,)]), (8, {"m": (9,)}))}
+    actual = {row["key"]: (row["a-b"], row["more"]) for row in topic.latest().collect()}
+    assert actual == {"a": (None, None), "b": ((1, [(7,)]), (8, {"m": (9,)}))}
 
 
 def test_rule_change_requires_complete_log(lake: Lake) -> None:
@@ -177,7 +177,7 @@ def test_log_with_nonzero_origin(lake: Lake, monkeypatch: pytest.MonkeyPatch) ->
 
     write = create.bronze.create
     with monkeypatch.context() as patch:
-        patch.setattr(create.bronze, "create", lambda *given, **more: write(*given, **more, origins={0: 100, 1: 7}))
+        patch.setattr(create.bronze, "create", lambda *args, **kwargs: write(*args, **kwargs, origins={0: 100, 1: 7}))
         topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
     assert (topic.ends(), topic.status().partitions[0].log_start_offset) == ({0: 100, 1: 7}, 100)
     assert topic.append([{"key": "a", "value": "1", "partition": 0}], expected_offset={0: 100, 1: 7}).offsets == {

@@ -26,9 +26,9 @@ CTRL_C, CTRL_D, UP = "\x03", "\x04", "\x1b[A"
 def own_cache(folder: Path) -> Path:
     """Create a cache directory that shares this machine's jars but has its own shell history."""
     folder.mkdir()
-    for one in get_cache_dir().iterdir():
-        if one.name != "shell_history":
-            (folder / one.name).symlink_to(one)
+    for entry in get_cache_dir().iterdir():
+        if entry.name != "shell_history":
+            (folder / entry.name).symlink_to(entry)
     return folder
 
 

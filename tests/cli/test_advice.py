@@ -96,8 +96,8 @@ def follow(cli: Cli, call: str) -> None:
     advised = re.findall(r"`lakelog ([^`]+)`", refused.err)
     assert advised, refused
     for command in advised:
-        done = cli(command + NAMED.get(command.split()[-1], ""))
-        assert done.code == 0, (command, done)
+        result = cli(command + NAMED.get(command.split()[-1], ""))
+        assert result.code == 0, (command, result)
     after = cli(call)
     assert after.code == 0, after
 

@@ -33,7 +33,10 @@ class Case:
 
 def bad(name: str, code: int, *calls: str | tuple[str, str]) -> list[Case]:
     """Build cases that expect the same error. Each is a command line, optionally paired with a message fragment."""
-    return [Case(one, name, code) if isinstance(one, str) else Case(one[0], name, code, one[1]) for one in calls]
+    return [
+        Case(command, name, code) if isinstance(command, str) else Case(command[0], name, code, command[1])
+        for command in calls
+    ]
 
 
 IN = "--root ./lake"
@@ -116,36 +119,43 @@ OF_A_TOPIC = [
 # ---- detected without Spark ----
 
 ROOTS: list[Case] = [
-    *[case for one in OPENING for case in bad("NOT_A_LAKE", 5, (f"{one} --root ./nowhere", "is not a lake"))],
-    *[case for one in [*OPENING, CREATING] for case in bad("NOT_A_LAKE", 2, (f"{one} --root ./afile", "is a file"))],
+    *[case for command in OPENING for case in bad("NOT_A_LAKE", 5, (f"{command} --root ./nowhere", "is not a lake"))],
     *[
         case
-        for one in [*OPENING, CREATING]
-        for case in bad("NOT_READY", 2, (f"{one} --root s3a://bucket/lake", "hadoop-aws"))
+        for command in [*OPENING, CREATING]
+        for case in bad("NOT_A_LAKE", 2, (f"{command} --root ./afile", "is a file"))
     ],
     *[
         case
-        for one in [*OPENING, CREATING]
-        for case in bad("INVALID_CONFIG", 2, (f"{one} --root default", "./default"))
+        for command in [*OPENING, CREATING]
+        for case in bad("NOT_READY", 2, (f"{command} --root s3a://bucket/lake", "hadoop-aws"))
     ],
     *[
         case
-        for one in ["status", CREATING]
+        for command in [*OPENING, CREATING]
+        for case in bad("INVALID_CONFIG", 2, (f"{command} --root default", "./default"))
+    ],
+    *[
+        case
+        for command in ["status", CREATING]
         for case in bad(
-            "INVALID_REQUEST", 2, (f"{one} --root 'a lake'", "is not a valid root"), (one, "No lake root is set")
+            "INVALID_REQUEST",
+            2,
+            (f"{command} --root 'a lake'", "is not a valid root"),
+            (command, "No lake root is set"),
         )
     ],
 ]
 TOPICS = [
     *[
         case
-        for one in OF_A_TOPIC
-        for case in bad("UNKNOWN_TOPIC", 5, (f"{one.format('order')} {IN}", "Did you mean orders?"))
+        for command in OF_A_TOPIC
+        for case in bad("UNKNOWN_TOPIC", 5, (f"{command.format('order')} {IN}", "Did you mean orders?"))
     ],
     *[
         case
-        for one in OF_A_TOPIC[5:10]
-        for case in bad("UNKNOWN_TOPIC", 5, (f"{one.format('_lakelog')} {IN}", "Topics: "))
+        for command in OF_A_TOPIC[5:10]
+        for case in bad("UNKNOWN_TOPIC", 5, (f"{command.format('_lakelog')} {IN}", "Topics: "))
     ],
     *bad(
         "INVALID_TOPIC",
@@ -157,7 +167,7 @@ FLAGS = [
     *bad(
         "INVALID_REQUEST",
         2,
-        *[(f"{one} --nope {IN}", "No such option") for one in [*OPENING, CREATING, "doctor", "demo"]],
+        *[(f"{command} --nope {IN}", "No such option") for command in [*OPENING, CREATING, "doctor", "demo"]],
     ),
     *bad(
         "INVALID_REQUEST",
@@ -607,23 +617,23 @@ def test_problems_file_lists_every_bad_record(place: Path, cli: Cli, monkeypatch
     monkeypatch.chdir(place)
     write_lines(place / "worse.ndjson", *['{"key": "b", "value": "2"}', "{}"] * 30)
     answer = cli(f"append orders worse.ndjson --problems all.txt --json {IN}")
-    told, listed = json.loads(answer.out), (place / "all.txt").read_text().splitlines()
+    report, listed = json.loads(answer.out), (place / "all.txt").read_text().splitlines()
 
-    assert (answer.code, told["count"], len(told["problems"]), len(told["records"])) == (2, 30, 20, 20)
+    assert (answer.code, report["count"], len(report["problems"]), len(report["records"])) == (2, 30, 20, 20)
     assert len(listed) == 30
     assert listed[29] == f"{place}/worse.ndjson, line 60: has no key"
     assert "Traceback" not in answer.err
     assert cli(f"append orders - --problems all.txt {IN}", "{}\n").code == 2
     assert (place / "all.txt").read_text() == "standard input, line 1: has no key\n"
-    told = json.loads(cli(f"append orders - --json {IN}", "{}\n").out)
-    assert (told["problems"][0]["file"], told["problems"][0]["line"]) == ("standard input", 1)
+    report = json.loads(cli(f"append orders - --json {IN}", "{}\n").out)
+    assert (report["problems"][0]["file"], report["problems"][0]["line"]) == ("standard input", 1)
 
     # A hint in a record's problem uses the CLI spelling in the message, the JSON and the problems file.
     (place / "latin.csv").write_bytes("key,value\na,1\nb,é\n".encode("cp1252"))
     hinted = cli(f"append orders latin.csv --problems all.txt --json {IN}")
     reason = "is not utf-8 text: specify the encoding, for example --encoding cp1252"
-    told = json.loads(hinted.out)
-    assert (told["problems"][0]["reason"], reason in told["message"]) == (reason, True)
+    report = json.loads(hinted.out)
+    assert (report["problems"][0]["reason"], reason in report["message"]) == (reason, True)
     assert (place / "all.txt").read_text() == f"{place}/latin.csv, line 3: {reason}\n"
     shutil.rmtree(place / "tmp", ignore_errors=True)
     (place / "latin.csv").unlink()

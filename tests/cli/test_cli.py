@@ -125,8 +125,8 @@ def test_settings_precedence(tmp_path: Path) -> None:
         encoding="utf-8",
     )
 
-    found = load(folder=deep, environment={})
-    assert found == Settings(
+    settings = load(folder=deep, environment={})
+    assert settings == Settings(
         f"{tmp_path}/lake", memory="2g", spark={"spark.x": "3", "spark.y": "true"}, file=tmp_path / "lakelog.toml"
     )
     assert load(folder=deep, environment={"LAKELOG_ROOT": "../other"}).root == f"{tmp_path}/a/other"
@@ -184,9 +184,9 @@ def test_job_without_root(tmp_path: Path) -> None:
 
 
 def test_topic_lifecycle(here: Path, cli: Cli) -> None:
-    made = cli("topic create orders --key STRING --value STRING --config compaction.strategy=header --json")
-    assert (made.code, made.err) == (0, "")
-    assert json.loads(made.out)["warnings"].keys() == {"compaction.strategy.header"}
+    result = cli("topic create orders --key STRING --value STRING --config compaction.strategy=header --json")
+    assert (result.code, result.err) == (0, "")
+    assert json.loads(result.out)["warnings"].keys() == {"compaction.strategy.header"}
     assert cli("topic create orders").code == 2
     assert "Did you mean segment.ms?" in cli("topic create other --config segment.mz=1").err
     assert "Warning: " in cli("topic create odd --config compaction.strategy=header").err
@@ -194,7 +194,7 @@ def test_topic_lifecycle(here: Path, cli: Cli) -> None:
 
     assert re.search(r"^log.roll.ms +5000 +lake ", cli("lake configure --config log.roll.ms=5000").out, re.MULTILINE)
     changed = json.loads(cli("topic configure orders --config compaction.strategy=timestamp --json").out)
-    origins = {one["name"]: (one["value"], one["origin"]) for one in changed["config"]}
+    origins = {setting["name"]: (setting["value"], setting["origin"]) for setting in changed["config"]}
     assert origins["compaction.strategy"] == ("timestamp", "topic")
     assert origins["segment.ms"] == (5000, "lake")
     assert origins["silver.buckets"] == (1, "default")

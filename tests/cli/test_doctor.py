@@ -74,11 +74,11 @@ def test_missing_package_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> Non
         return "3.9.9" if name == "pyspark" else there(name)
 
     monkeypatch.setattr(metadata, "version", version)
-    found = {check.name: check for check in doctor.check_packages()}
+    checks = {check.name: check for check in doctor.check_packages()}
 
-    assert found["delta-spark"].state == "fail"
-    assert found["delta-spark"].todo == "Run `pip install '.[local]'` in a lakelog checkout."
-    assert found["pyspark"].state == "warn"
+    assert checks["delta-spark"].state == "fail"
+    assert checks["delta-spark"].todo == "Run `pip install '.[local]'` in a lakelog checkout."
+    assert checks["pyspark"].state == "warn"
     assert doctor.check_jars().state == "fail"
 
 
@@ -136,10 +136,10 @@ def test_invalid_settings_are_reported(
     monkeypatch.chdir(tmp_path)
 
     answer = cli("doctor --json")
-    found = json.loads(answer.out)
+    report = json.loads(answer.out)
 
-    assert (answer.code, found["ok"]) == (2, False)
-    assert "Did you mean root?" in found["checks"][-1]["found"]
+    assert (answer.code, report["ok"]) == (2, False)
+    assert "Did you mean root?" in report["checks"][-1]["found"]
 
 
 @pytest.mark.parametrize(

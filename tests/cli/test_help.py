@@ -41,7 +41,11 @@ def commands(cli: Cli) -> list[str]:
         group: re.findall(r"^  ([\w-]+)  ", cli(f"{group} --help").out.partition("Commands:")[2], re.MULTILINE)
         for group in GROUPS
     }
-    return [one for name in names for one in ([f"{name} {sub}" for sub in inside[name]] if name in inside else [name])]
+    return [
+        command
+        for name in names
+        for command in ([f"{name} {sub}" for sub in inside[name]] if name in inside else [name])
+    ]
 
 
 @pytest.mark.parametrize("group", ["", *GROUPS])
@@ -75,9 +79,9 @@ def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monke
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n')
     (tmp_path / "orders.ndjson").write_text(ORDERS)
     monkeypatch.chdir(tmp_path)
-    found = commands(cli)
-    assert set(FIRST + LAST) < set(found)
-    for command in [*FIRST, *[one for one in found if one not in FIRST + LAST], *LAST]:
+    command_names = commands(cli)
+    assert set(FIRST + LAST) < set(command_names)
+    for command in [*FIRST, *[command for command in command_names if command not in FIRST + LAST], *LAST]:
         examples = re.findall(r"^  +lakelog (.+)$", cli(f"{command} --help").out.partition("Example:")[2], re.MULTILINE)
         assert examples, command
         for example in examples:

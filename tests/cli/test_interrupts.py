@@ -23,10 +23,10 @@ COUNT = 150_000
 def start(folder: Path, *arguments: str, stdin: str = "") -> subprocess.Popen[str]:
     """Start the CLI in its own process group, as a shell does, with its own temporary directory."""
     (folder / "tmp").mkdir(exist_ok=True)
-    with open(stdin or os.devnull) as given:
+    with open(stdin or os.devnull) as input_file:
         return subprocess.Popen(
             [sys.executable, "-m", "lakelog.cli.main", *arguments],
-            stdin=given,
+            stdin=input_file,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
@@ -52,7 +52,7 @@ def ended_by(process: subprocess.Popen[str], number: int, happened: Callable[[],
 
 def copies(folder: Path) -> list[Path]:
     """List the command's temporary directories, except that of the background class archive build."""
-    return [one for one in (folder / "tmp").glob("lakelog-*") if not one.name.startswith("lakelog-doctor-")]
+    return [path for path in (folder / "tmp").glob("lakelog-*") if not path.name.startswith("lakelog-doctor-")]
 
 
 @pytest.fixture
@@ -159,11 +159,11 @@ def test_shutdown_and_report_are_not_interrupted(monkeypatch: pytest.MonkeyPatch
     from lakelog.storage import stopping
 
     monkeypatch.setattr(interrupt, "REPEAT_SECONDS", 0.1)
-    signals, done = interrupt.Signals(), []
+    signals, events = interrupt.Signals(), []
 
     def end(spark: object, *, patience: float) -> None:
         time.sleep(0.5)
-        done.append("ended")
+        events.append("ended")
 
     monkeypatch.setattr(stopping, "stop_session", end)
     with signals.handle_signals():
@@ -174,8 +174,8 @@ def test_shutdown_and_report_are_not_interrupted(monkeypatch: pytest.MonkeyPatch
         finally:
             signals.defer()
             time.sleep(0.5)
-            done.append("told")
-    assert (done, signals.received) == (["ended", "told"], signal.SIGTERM)
+            events.append("told")
+    assert (events, signals.received) == (["ended", "told"], signal.SIGTERM)
 
 
 IN_FINALIZER = """

@@ -62,7 +62,7 @@ def test_status_lists_damaged_topic_with_others(here: Path, cli: Cli, spark: Spa
     assert answer.err.startswith("Error (DAMAGED): ") and answer.err.count("\n") == 1
     assert "`lakelog verify b --repair`" in answer.err
     entries = json.loads(cli("status --json").out)["topics"]
-    assert [(one["topic"], one.get("error"), one.get("records")) for one in entries] == [
+    assert [(entry["topic"], entry.get("error"), entry.get("records")) for entry in entries] == [
         ("a", None, 1),
         ("b", "DAMAGED", None),
         ("c", None, 1),
@@ -81,7 +81,7 @@ def test_read_includes_offsets(here: Path, cli: Cli) -> None:
     )
     assert answer.out == "orders: appended 2 records: offsets [0, 2) of partition 1\n"
     read = json.loads(cli("read orders --json").out)["records"]
-    assert [(one["partition"], one["offset"], one["epoch"], one["value"]) for one in read] == [
+    assert [(record["partition"], record["offset"], record["epoch"], record["value"]) for record in read] == [
         (1, 0, 0, "1.50"),
         (1, 1, 0, "123456789012345678.25"),
     ]
@@ -140,15 +140,15 @@ def test_operations_and_retries_are_logged(
     tries = iter([Conflict("commit conflict")])
     once = merge.plan_merge
 
-    def second(*given: object, **named: object) -> object:
+    def second(*args: object, **named: object) -> object:
         for error in tries:
             raise error
-        return once(*given, **named)  # type: ignore[arg-type]
+        return once(*args, **named)  # type: ignore[arg-type]
 
     monkeypatch.setattr(merge, "plan_merge", second)
     topic.merge()
     topic.configure({"segment.ms": 5000})
-    entries = [(one.levelname, one.getMessage()) for one in caplog.records if one.name == "lakelog"]
+    entries = [(record.levelname, record.getMessage()) for record in caplog.records if record.name == "lakelog"]
 
     assert entries[0] == ("INFO", "orders: appended 1 record at {0: (0, 1)}, version 1")
     assert entries[1] == ("WARNING", "orders: commit conflict with another merge; attempt 2 of 20")
@@ -182,8 +182,8 @@ def test_create_like_previews_types(here: Path, cli: Cli) -> None:
     assert (refused.code, refused.out) == (2, "")
     assert refused.err.startswith(shown) and "cannot ask for confirmation without a terminal" in refused.err
     assert not (here / "lake").exists()
-    made = cli(f"{create} --value 'status STRING, note STRING' --yes")
-    assert (made.code, made.err) == (0, '--key "order_id BIGINT" --value "status STRING, note STRING"\n')
+    result = cli(f"{create} --value 'status STRING, note STRING' --yes")
+    assert (result.code, result.err) == (0, '--key "order_id BIGINT" --value "status STRING, note STRING"\n')
     assert cli("append orders orders.csv --delimiter ';'").code == 0
     missing = cli("topic create t --like nothing.csv --key-columns a --yes")
     assert (missing.code, missing.out) == (5, "")
@@ -202,17 +202,17 @@ def test_csv_output_round_trips(here: Path, cli: Cli) -> None:
         {"a": "\n", "b": "\r", "n": None, "f": False, "l": None},
     ]
     (here / "t.ndjson").write_text(
-        "".join(json.dumps({"key": {"id": f"k{index}"}, "value": one}) + "\n" for index, one in enumerate(values))
+        "".join(json.dumps({"key": {"id": f"k{index}"}, "value": value}) + "\n" for index, value in enumerate(values))
     )
     assert cli("append t t.ndjson").code == cli("merge t").code == 0
     columns = "id, a, b, n, f"
-    found = cli(f"sql 'SELECT {columns} FROM t ORDER BY id' --engine duckdb --format csv").out
-    assert found == 'id,a,b,n,f\nk0,"",,1.50,true\nk1,"""",",",,\nk2,"\n","\r",,false\n'
+    output = cli(f"sql 'SELECT {columns} FROM t ORDER BY id' --engine duckdb --format csv").out
+    assert output == 'id,a,b,n,f\nk0,"",,1.50,true\nk1,"""",",",,\nk2,"\n","\r",,false\n'
     assert cli("latest t --format csv --limit 1").out.splitlines()[1].startswith('k0,"",,1.50,true,"[1, 2]",0,0,')
-    (here / "back.csv").write_bytes(found.encode())
+    (here / "back.csv").write_bytes(output.encode())
     cli("topic create again --key 'id STRING' --value 'a STRING, b STRING, n DECIMAL(5,2), f BOOLEAN'")
     assert cli("append again back.csv").code == cli("merge again").code == 0
-    assert cli(f"sql 'SELECT {columns} FROM again ORDER BY id' --engine duckdb --format csv").out == found
+    assert cli(f"sql 'SELECT {columns} FROM again ORDER BY id' --engine duckdb --format csv").out == output
     assert cli("sql 'SELECT NULL AS x' --engine duckdb --format csv").out == 'x\n""\n'
 
 
@@ -226,9 +226,9 @@ def test_csv_output_round_trips(here: Path, cli: Cli) -> None:
 )
 def test_bad_csv_header_hints(here: Path, cli: Cli, text: str, fragment: str) -> None:
     (here / "a.csv").write_text(text)
-    found = cli("topic create t --like a.csv --key-columns id --yes")
-    assert (found.code, f"Error (INVALID_REQUEST): {here}/a.csv" in found.err, fragment in found.err) == (
+    result = cli("topic create t --like a.csv --key-columns id --yes")
+    assert (result.code, f"Error (INVALID_REQUEST): {here}/a.csv" in result.err, fragment in result.err) == (
         2,
         True,
         True,
-    ), found.err
+    ), result.err

@@ -26,7 +26,7 @@ def day(number: int) -> datetime.datetime:
     return NOON + datetime.timedelta(days=number)
 
 
-def report(number: int, outcome: str = "done", **more: Any) -> dict[str, Any]:
+def report(number: int, outcome: str = "done", **kwargs: Any) -> dict[str, Any]:
     """Build a run report as it is read from the runs table."""
     clean = {
         "step": "clean",
@@ -46,7 +46,7 @@ def report(number: int, outcome: str = "done", **more: Any) -> dict[str, Any]:
         "after": {"ends": {"0": 10 * number + 10, "1": 5}, "merged": {"0": 10 * number, "1": 5}},
         "steps": [clean],
         "error": None,
-        **more,
+        **kwargs,
     }
 
 
@@ -141,7 +141,7 @@ def looked_at(text: str) -> Looked:
             if name in ("href", "xlink:href", "src"):
                 assert (value or "").startswith("#"), (tag, value)
     assert {"http-equiv": "Content-Security-Policy", "content": "default-src 'none'; style-src 'unsafe-inline'"} in [
-        one for _, one in looked.found
+        attributes for _, attributes in looked.found
     ]
     ids = [attributes["id"] for _, attributes in looked.found if "id" in attributes]
     assert len(ids) == len(set(ids))
@@ -151,8 +151,8 @@ def looked_at(text: str) -> Looked:
 def test_status_page_is_self_contained_and_escaped() -> None:
     text = page.render(shown())
     looked = looked_at(text)
-    said = " ".join(looked.words)
-    assert said.count("<script src=//evil>") > 10
+    page_text = " ".join(looked.words)
+    assert page_text.count("<script src=//evil>") > 10
     for words in (
         "overdue for 60 s",
         "2 tombstones due",
@@ -163,12 +163,12 @@ def test_status_page_is_self_contained_and_escaped() -> None:
         "DAMAGED",
         "90 s",
     ):
-        assert words in said, words
+        assert words in page_text, words
     for table in re.findall(r"<table>.*?</table>", text, re.DOTALL):
         assert {row.count("<td") + row.count("<th ") for row in table.split("<tr>")[1:]} == {table.count("<th ")}, table
     drawings = [attributes for tag, attributes in looked.found if tag == "svg"]
     assert len(drawings) == 7 and all(
-        one["role"] == "img" and (one["aria-label"] or "").startswith("orders") for one in drawings
+        drawing["role"] == "img" and (drawing["aria-label"] or "").startswith("orders") for drawing in drawings
     )
     assert page.render(shown()) == text, "the same lake gives the same page"
     assert len(text) < 250_000
@@ -176,7 +176,7 @@ def test_status_page_is_self_contained_and_escaped() -> None:
 
 def test_verdict_page_is_self_contained_and_escaped() -> None:
     """Markup in rule names, keys and reasons is escaped."""
-    found = [
+    findings = [
         Finding(HOSTILE, HOSTILE, HOSTILE, HOSTILE, HOSTILE, HOSTILE, 9, 5, [HOSTILE, "k"]),
         Finding("fine", "expect_rows_to_satisfy", "critical", "passed", "it holds", "", 9, 0),
     ]
@@ -186,7 +186,7 @@ def test_verdict_page_is_self_contained_and_escaped() -> None:
             HOSTILE,
             HOSTILE,
             HOSTILE,
-            found,
+            findings,
             HOSTILE,
             day(index),
             3,
@@ -198,13 +198,13 @@ def test_verdict_page_is_self_contained_and_escaped() -> None:
     ]
     text = pages.render_page(HOSTILE, verdicts)
     looked = looked_at(text)
-    said = " ".join(looked.words)
+    page_text = " ".join(looked.words)
     # Each run shows it 13 times: twice in its summary row, four times in its heading and seven times in its rule.
     # The title adds two.
-    assert said.count("<script src=//evil>") == 2 * 13 + 2
-    assert [value for tag, one in looked.found for name, value in one.items() if tag == "a" and name == "href"] == [
-        f"#{one.run}" for one in verdicts
-    ]
+    assert page_text.count("<script src=//evil>") == 2 * 13 + 2
+    assert [
+        value for tag, attributes in looked.found for name, value in attributes.items() if tag == "a" and name == "href"
+    ] == [f"#{verdict.run}" for verdict in verdicts]
     for table in re.findall(r"<table>.*?</table>", text, re.DOTALL):
         assert {row.count("<td") + row.count("<th>") for row in table.split("<tr>")[1:]} == {table.count("<th>")}, table
     assert "There are no verdicts yet." in looked_at(pages.render_page("orders", [])).words
@@ -246,8 +246,8 @@ def test_sizes_are_computed_backwards() -> None:
         commit(1, "MYSTERY"),
         commit(0, "CREATE TABLE"),
     ]
-    found = [(int(at.timestamp()), octets) for at, octets in growth.build_size_series(commits, 60)]
-    assert found == [(1, 0), (2, 60), (3, 70), (4, 100), (5, 100), (6, 60)]
+    points = [(int(at.timestamp()), octets) for at, octets in growth.build_size_series(commits, 60)]
+    assert points == [(1, 0), (2, 60), (3, 70), (4, 100), (5, 100), (6, 60)]
 
 
 @pytest.mark.parametrize(

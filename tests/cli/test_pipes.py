@@ -44,9 +44,9 @@ def answered(
         env={**os.environ, "PYTHONPATH": str(REPOSITORY), **environment},
     )
     os.close(theirs)
-    said = process.communicate(given)[1].decode()
+    output = process.communicate(given)[1].decode()
     out = "" if closed else os.fdopen(ours).read()
-    return process.returncode, out, said
+    return process.returncode, out, output
 
 
 @pytest.mark.parametrize("buffered", [True, False])
@@ -80,10 +80,12 @@ def test_error_with_undecodable_file_name(encoding: str, tmp_path: Path) -> None
 def test_closed_standard_streams(closed: str, command: str, tmp_path: Path) -> None:
     empty(tmp_path / "lake")
     line = f"{sys.executable} -m lakelog.cli.main --root {tmp_path}/lake {command} {closed}"
-    done = subprocess.run(
+    process = subprocess.run(
         line, shell=True, env={**os.environ, "PYTHONPATH": str(REPOSITORY)}, capture_output=True, text=True, check=False
     )
-    assert (done.returncode, "Traceback" in done.stderr) == (5 if command == "latest nope" else 0, False), done.stderr
+    assert (process.returncode, "Traceback" in process.stderr) == (5 if command == "latest nope" else 0, False), (
+        process.stderr
+    )
 
 
 @pytest.mark.skipif(not os.path.exists("/dev/full"), reason="needs the device /dev/full")
@@ -92,10 +94,10 @@ def test_full_disk_on_stdout(options: list[str], tmp_path: Path) -> None:
     empty(tmp_path / "lake")
     command = [sys.executable, "-m", "lakelog.cli.main", "--root", str(tmp_path / "lake"), *options, "lake", "describe"]
     with open("/dev/full", "w") as full:
-        done = subprocess.run(
+        process = subprocess.run(
             command, stdout=full, stderr=subprocess.PIPE, env={**os.environ, "PYTHONPATH": str(REPOSITORY)}, check=False
         )
-    assert (done.returncode, done.stderr.decode()) == (
+    assert (process.returncode, process.stderr.decode()) == (
         1,
         "Error (OUTPUT_NOT_WRITTEN): Cannot write to standard output: No space left on device. Any changes the command"
         " made remain in effect.\n",
@@ -110,14 +112,14 @@ def test_full_disk_on_stdout(options: list[str], tmp_path: Path) -> None:
 def test_full_disk_on_stderr_keeps_exit_code(command: list[str], code: int, tmp_path: Path) -> None:
     empty(tmp_path / "lake")
     with open("/dev/full", "w") as full:
-        done = subprocess.run(
+        process = subprocess.run(
             [sys.executable, "-m", "lakelog.cli.main", "--root", str(tmp_path / "lake"), *command],
             stdout=subprocess.PIPE,
             stderr=full,
             env={**os.environ, "PYTHONPATH": str(REPOSITORY)},
             check=False,
         )
-    assert done.returncode == code
+    assert process.returncode == code
 
 
 def test_non_utf8_stdin_is_rejected(tmp_path: Path) -> None:

@@ -43,15 +43,15 @@ def test_gate_failure_exits_with_3(orders: Topic, cli: Cli, tmp_path: Path) -> N
     before = read_versions(orders.log.root, "orders")
     bad = write_lines(tmp_path / "bad.ndjson", '{"key": "c", "value": 3}', '{"key": "d", "value": -4}')
     refused = cli(f"append orders {bad} --json")
-    told = json.loads(refused.out)
-    assert (refused.code, told["error"], told["rules"], told["records"], told["retry"]) == (
+    report = json.loads(refused.out)
+    assert (refused.code, report["error"], report["rules"], report["records"], report["retry"]) == (
         3,
         "GATE_FAILED",
         ["positive"],
         [1],
         False,
     )
-    assert told["run"] == orders.verdicts(door="append", limit=1)[0].run
+    assert report["run"] == orders.verdicts(door="append", limit=1)[0].run
     plain = cli(f"append orders {bad}")
     assert (plain.code, plain.out) == (3, "")
     assert plain.err.startswith(
@@ -68,22 +68,27 @@ def test_accept_rejected_merge(orders: Topic, cli: Cli) -> None:
     orders.append([{"key": key, "tombstone": True} for key in "ab"])
     before = read_versions(orders.log.root, "orders")
     refused = cli("merge orders --json")
-    told = json.loads(refused.out)
-    assert (refused.code, told["error"], told["rules"], told["keys"]) == (3, "GATE_FAILED", ["few_deletes"], ["a", "b"])
-    assert f"`lakelog merge orders --accept {told['run']} --reason …`" in told["message"]
-    for wrong in (f"--accept {told['run']}", f"--accept {told['run']} --reason ' '"):
+    report = json.loads(refused.out)
+    assert (refused.code, report["error"], report["rules"], report["keys"]) == (
+        3,
+        "GATE_FAILED",
+        ["few_deletes"],
+        ["a", "b"],
+    )
+    assert f"`lakelog merge orders --accept {report['run']} --reason …`" in report["message"]
+    for wrong in (f"--accept {report['run']}", f"--accept {report['run']} --reason ' '"):
         answer = cli(f"merge orders {wrong}")
         assert (answer.code, "requires exactly one topic and a --reason" in answer.err) == (2, True)
     unknown = cli("merge orders --accept nothing --reason x --json")
     assert (unknown.code, json.loads(unknown.out)["error"]) == (5, "RUN_NOT_FOUND")
     assert read_versions(orders.log.root, "orders") == before
-    accepted = cli(f"merge orders --accept {told['run'][:8]} --reason 'the shop closed'")
+    accepted = cli(f"merge orders --accept {report['run'][:8]} --reason 'the shop closed'")
     assert (accepted.code, accepted.out) == (
         0,
         "orders: merged 2 records into version 2: 0 inserted, 0 updated, 2 deleted\n",
     ), accepted.err
-    verdict = next(one for one in orders.verdicts(door="merge") if one.outcome == "accepted")
-    assert (verdict.accepts, verdict.reason) == (told["run"], "the shop closed")
+    verdict = next(verdict for verdict in orders.verdicts(door="merge") if verdict.outcome == "accepted")
+    assert (verdict.accepts, verdict.reason) == (report["run"], "the shop closed")
 
 
 @pytest.mark.long
@@ -94,23 +99,29 @@ def test_audit_output_page_and_status(orders: Topic, cli: Cli, tmp_path: Path) -
     orders.append([{"key": "c", "value": 30}])
     orders.merge()
     bad = cli("check orders --json")
-    told = json.loads(bad.out)
-    assert (bad.code, told["outcome"], told["version"]) == (3, "failed", 2)
-    assert [(one["rule"], one["failing"]) for one in told["findings"] if one["outcome"] == "failed"] == [("small", 1)]
+    report = json.loads(bad.out)
+    assert (bad.code, report["outcome"], report["version"]) == (3, "failed", 2)
+    assert [
+        (finding["rule"], finding["failing"]) for finding in report["findings"] if finding["outcome"] == "failed"
+    ] == [("small", 1)]
     plain = cli(f"check orders --page {page}")
     assert plain.code == 3
     first, *rules = plain.out.splitlines()
     assert first.startswith("orders: failed: 4 of 5 rules passed, audit of version 2, run ")
     assert rules == ["  failed (critical) small: small: 1 of 3 break it"]
     text = page.read_text(encoding="utf-8")
-    assert [run in text for run in (told["run"], json.loads(good.out)["run"], first.split()[-1])] == [True] * 3
+    assert [run in text for run in (report["run"], json.loads(good.out)["run"], first.split()[-1])] == [True] * 3
     nowhere = cli(f"check orders --page {tmp_path}/nowhere/v.html")
     assert (nowhere.code, "cannot be written" in nowhere.err) == (2, True)
     status = cli("status orders")
     line = "orders: last quality check: failed at stage table (version 2); the last good version is 1."
     assert (status.code, line in status.out.splitlines()) == (0, True), status.out
-    said = json.loads(cli("status orders --json").out)["topics"][0]
-    assert (said["last_verdict"]["outcome"], said["last_verdict"]["door"], said["good_version"]) == (
+    topic_status = json.loads(cli("status orders --json").out)["topics"][0]
+    assert (
+        topic_status["last_verdict"]["outcome"],
+        topic_status["last_verdict"]["door"],
+        topic_status["good_version"],
+    ) == (
         "failed",
         "table",
         1,

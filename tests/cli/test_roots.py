@@ -165,12 +165,12 @@ def read_only() -> Iterator[Path]:
         for table in ("_lakelog/runs", "orders/bronze", "orders/silver"):
             Path(folder, "lake", table, "_delta_log").mkdir(parents=True)
         Path(folder, "orders.ndjson").write_text('{"key": "a"}\n')
-        folders = [Path(folder), *[one for one in Path(folder).rglob("*") if one.is_dir()]]
-        for one in folders:
-            one.chmod(0o555)
+        folders = [Path(folder), *[path for path in Path(folder).rglob("*") if path.is_dir()]]
+        for directory in folders:
+            directory.chmod(0o555)
         yield Path(folder)
-        for one in folders:
-            one.chmod(0o755)
+        for directory in folders:
+            directory.chmod(0o755)
 
 
 @pytest.mark.parametrize(

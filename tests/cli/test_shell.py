@@ -82,14 +82,18 @@ def test_statement_completeness(text: str, whole: bool) -> None:
 def test_splitting_follows_dialect(text: str, duckdb: list[str], spark: list[str] | None) -> None:
     for engine, wanted in (("duckdb", duckdb), ("spark", spark or duckdb)):
         assert [
-            one.strip() for _, one in split_statements(text.splitlines(), VERBS, lambda engine=engine: engine)
+            statement.strip()
+            for _, statement in split_statements(text.splitlines(), VERBS, lambda engine=engine: engine)
         ] == wanted
 
 
 def test_script_line_numbers() -> None:
     script = "topic list\n\n-- a comment; with a sign\nSELECT 1,\n  ';'\n;\nstatus orders\nSELECT 2"
-    found = [(number, one.strip()) for number, one in split_statements(script.splitlines(), VERBS, lambda: "duckdb")]
-    assert found == [(1, "topic list"), (4, "SELECT 1,\n  ';'\n;"), (7, "status orders"), (8, "SELECT 2")]
+    statements = [
+        (number, statement.strip())
+        for number, statement in split_statements(script.splitlines(), VERBS, lambda: "duckdb")
+    ]
+    assert statements == [(1, "topic list"), (4, "SELECT 1,\n  ';'\n;"), (7, "status orders"), (8, "SELECT 2")]
 
 
 class Calls(list[list[str]]):
@@ -150,11 +154,11 @@ def test_shell_options_apply_to_statements(
 def test_unknown_word_is_rejected(line: str, hint: str, capsys: pytest.CaptureFixture[str]) -> None:
     calls = Calls()
     assert Shell(calls, [], VERBS).run(line) == 2
-    told = capsys.readouterr().err
-    assert told.startswith(
+    stderr = capsys.readouterr().err
+    assert stderr.startswith(
         f"Error (NOT_A_QUERY): {line.split()[0]} is not a command or the start of a query.{hint and ' ' + hint} A query"
     )
-    assert "Type help to list the commands" in told and ("Did you mean" in told) == bool(hint)
+    assert "Type help to list the commands" in stderr and ("Did you mean" in stderr) == bool(hint)
     assert calls == []
 
 
@@ -218,12 +222,14 @@ def test_shell_errors_as_json(cli: Callable[..., CliResult], tmp_path: Path) -> 
         "help nope": "INVALID_REQUEST",
     }
     for line, name in lines.items():
-        plain, told = (
+        plain, json_answer = (
             cli(f"--root {tmp_path}/lake {options} shell", stdin=f"help\n{line}\n") for options in ("", "--json")
         )
-        assert (plain.code, told.code, told.err) == (2, 2, plain.err), line
-        assert told.err.startswith(f"Error ({name}): ") and told.err.endswith(f"The script stopped at line 2: {line}\n")
-        error = json.loads(told.out.removeprefix(plain.out))
+        assert (plain.code, json_answer.code, json_answer.err) == (2, 2, plain.err), line
+        assert json_answer.err.startswith(f"Error ({name}): ") and json_answer.err.endswith(
+            f"The script stopped at line 2: {line}\n"
+        )
+        error = json.loads(json_answer.out.removeprefix(plain.out))
         assert (error["error"], f"Error ({name}): {error['message']}") == (name, plain.err.splitlines()[0]), line
     assert json.loads(cli(f"--root {tmp_path}/lake shell", stdin="lates orders --json\n").out)["error"] == "NOT_A_QUERY"
 
@@ -333,7 +339,7 @@ def test_script_output_matches_commands(cli: Callable[..., CliResult], root: str
     script = f"topic list\n{chosen}{queries[0]};\n\n{queries[1]}\n;\n{queries[2]};\nread orders --limit 1 --format json"
     for words, text in (("", script), (f" --engine {engine}", script.replace(chosen, ""))):
         answer = cli(f"--root {root} shell{words}", stdin=text)
-        assert (answer.code, answer.out, answer.err) == (0, "".join(one.out for one in single), "")
+        assert (answer.code, answer.out, answer.err) == (0, "".join(result.out for result in single), "")
     wrong = cli(["--root", root, "sql", "--engine", engine, "SELECT nope FROM orders"])
     ended = cli(f"--root {root} shell --engine {engine}", stdin="topic list\nSELECT nope FROM orders;\ntopic list\n")
     assert (ended.code, ended.out, ended.err.splitlines()[0]) == (2, "orders\npeople\n", wrong.err.strip())

@@ -44,14 +44,14 @@ def test_follow_stops_at_limit(here: Path, spark: SparkSession, cli: Cli, monkey
         answer = cli("read t --since start --follow --limit 3 --format json")
     records = [json.loads(line) for line in answer.out.splitlines()]
     assert (answer.code, waited) == (0, [POLL_SECONDS])
-    assert [(one["key"], one["value"], one.get("tombstone")) for one in records] == [
+    assert [(record["key"], record["value"], record.get("tombstone")) for record in records] == [
         ("a", 1, None),
         ("b", 2, None),
         ("c", None, True),
     ]
-    told = re.fullmatch(r"next: (\{.*\})\n", answer.err)
-    assert told is not None and json.loads(told[1])["offsets"] == {"0": 3}
-    rest = cli(["read", "t", "--since", told[1], "--format", "json"])
+    match = re.fullmatch(r"next: (\{.*\})\n", answer.err)
+    assert match is not None and json.loads(match[1])["offsets"] == {"0": 3}
+    rest = cli(["read", "t", "--since", match[1], "--format", "json"])
     assert [json.loads(line)["key"] for line in rest.out.splitlines()] == ["d"]
 
 
@@ -79,7 +79,7 @@ def test_confirmation_pins_the_snapshot(
     assert cli("truncate t --to-snapshot latest").code == 0
     assert topic.start().offsets == {0: 1}
     assert cli("snapshot delete t latest").code == 0
-    assert {one.name for one in topic.snapshots()} == {"one", "beside2"}
+    assert {snapshot.name for snapshot in topic.snapshots()} == {"one", "beside2"}
     assert cli("restore t --to latest").code == 0
     assert topic.ends() == {0: 3}
     # If another writer names an unnamed snapshot during the prompt, the named one is kept.
@@ -87,9 +87,9 @@ def test_confirmation_pins_the_snapshot(
     unnamed = topic.snapshot()
     monkeypatch.setattr(CommandContext, "confirm", lambda call, what: topic.snapshot("kept"))
     assert cli(f"snapshot delete t {unnamed.id}").code == 0
-    assert [one.name for one in topic.snapshots() if one.id == unnamed.id] == ["kept"]
+    assert [snapshot.name for snapshot in topic.snapshots() if snapshot.id == unnamed.id] == ["kept"]
     assert asked[0].startswith("Remove the records of t below the snapshot one")
-    assert [one.partition(" of t")[0] for one in asked[1:]] == ["Delete the snapshot beside1", "Restore t to 0@3"]
+    assert [prompt.partition(" of t")[0] for prompt in asked[1:]] == ["Delete the snapshot beside1", "Restore t to 0@3"]
 
 
 @pytest.mark.long
@@ -118,12 +118,12 @@ def test_snapshot_and_restore_all_topics(here: Path, spark: SparkSession, cli: C
     assert refused.err.startswith(planned) and "Pass --yes" in refused.err
     assert [read_versions(lake.root, name) for name in names] == before
 
-    done = "".join(
+    output = "".join(
         f"{name}: restored to friday (0@1), silver version 1; log truncated, epoch 1\n"
         "  moved from the log to quarantine: offsets [1, 3) of partition 0\n"
         for name in names
     )
-    assert cli("restore --all --to friday --yes") == CliResult(0, done, "")
+    assert cli("restore --all --to friday --yes") == CliResult(0, output, "")
     for name in names:
         assert [tuple(row)[:2] for row in lake.topic(name).latest().collect()] == [("a", "1")]
     before = [read_versions(lake.root, name) for name in names]

@@ -34,8 +34,8 @@ LONG = {
 
 def worked(pid: int) -> float:
     """Return the CPU seconds used by a process and its JVM."""
-    found = [psutil.Process(pid), *psutil.Process(pid).children(recursive=True)]
-    return sum(sum(one.cpu_times()[:2]) for one in found)
+    processes = [psutil.Process(pid), *psutil.Process(pid).children(recursive=True)]
+    return sum(sum(process.cpu_times()[:2]) for process in processes)
 
 
 @pytest.mark.parametrize("engine", ["duckdb", "spark"])
@@ -100,8 +100,8 @@ class Tmux:
 
     def __init__(self, socket: Path, command: list[str], variables: dict[str, str]) -> None:
         self._socket = str(socket)
-        told = [word for name, value in variables.items() for word in ("-e", f"{name}={value}")]
-        self("-f", "/dev/null", "new-session", "-d", "-s", "t", "-x", "130", "-y", "60", *told, *command)
+        assignments = [word for name, value in variables.items() for word in ("-e", f"{name}={value}")]
+        self("-f", "/dev/null", "new-session", "-d", "-s", "t", "-x", "130", "-y", "60", *assignments, *command)
 
     def __call__(self, *words: str) -> str:
         return subprocess.run(["tmux", "-S", self._socket, *words], capture_output=True, text=True, check=True).stdout
@@ -115,10 +115,10 @@ class Tmux:
     def wait_for(self, pattern: str) -> str:
         """Wait for a pattern, and return the screen without trailing blank lines."""
         until = time.monotonic() + 300
-        while not re.search(pattern, found := self("capture-pane", "-p", "-t", "t").rstrip() + "\n"):
-            assert time.monotonic() < until, f"no {pattern!r} in\n{found}"
+        while not re.search(pattern, text := self("capture-pane", "-p", "-t", "t").rstrip() + "\n"):
+            assert time.monotonic() < until, f"no {pattern!r} in\n{text}"
             time.sleep(0.2)
-        return found
+        return text
 
 
 @pytest.fixture
@@ -170,8 +170,8 @@ def test_documented_transcript_matches(prices: Lake, tmp_path: Path) -> None:
             if interrupted:
                 screen.wait_for("querying")
                 screen("send-keys", "-t", "t", "C-c")
-            found = screen.wait_for(r"(lakelog>|      ->)\n$")
-        told = found.partition("Tab completes.\n")[2].removesuffix("lakelog>\n")
-        assert matches(shown, told), told
+            screen_text = screen.wait_for(r"(lakelog>|      ->)\n$")
+        remainder = screen_text.partition("Tab completes.\n")[2].removesuffix("lakelog>\n")
+        assert matches(shown, remainder), remainder
     finally:
         screen("kill-server")

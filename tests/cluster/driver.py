@@ -40,7 +40,7 @@ def append(lake: Lake, name: str, count: int) -> None:
 
 def main() -> None:
     plan = json.loads(sys.argv[1])
-    with warnings.catch_warnings(record=True) as told:
+    with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         spark = local_session(plan["name"], master=plan["master"], memory="1g", config=plan["config"])
         lake = Lake(spark, plan["root"])
@@ -52,7 +52,7 @@ def main() -> None:
             lake.create_topic("orders", key="STRING", value="STRING")
         else:
             append(lake, plan["name"], plan["count"])
-    emit({"warnings": [str(one.message) for one in told if "concurrent writers" in str(one.message)]})
+    emit({"warnings": [str(warning.message) for warning in caught if "concurrent writers" in str(warning.message)]})
     emit({"end": plan["name"]})
 
 

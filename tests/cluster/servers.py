@@ -58,9 +58,9 @@ class Store:
 
 def find_free_port() -> int:
     """Find an unused loopback port."""
-    with socket.socket() as one:
-        one.bind(("127.0.0.1", 0))
-        return int(one.getsockname()[1])
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return int(probe.getsockname()[1])
 
 
 @contextlib.contextmanager
@@ -138,7 +138,7 @@ def _create_bucket(store: Store) -> Store:
 def fetch_s3_jars() -> list[Path]:
     """Hadoop's S3 connector and the AWS SDK, fetched once (some 640 MB, with Maven)."""
     folder = CACHE / "hadoop-aws-3.4.2"
-    wanted = [folder / "{1}-{2}.jar".format(*one.split(":")) for one in (HADOOP_AWS, AWS_BUNDLE)]
+    wanted = [folder / "{1}-{2}.jar".format(*artifact.split(":")) for artifact in (HADOOP_AWS, AWS_BUNDLE)]
     if not all(jar.exists() for jar in wanted):
         folder.mkdir(parents=True, exist_ok=True)
         plugin = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1"
@@ -182,14 +182,14 @@ def run_standalone_cluster(folder: Path, *, workers: int = 2) -> Iterator[str]:
         ]
         stack.enter_context(run_server(master, port, folder / "master.log", environment))
         for number in range(workers):
-            mine = find_free_port()
+            own_port = find_free_port()
             worker = [
                 spark_class,
                 "org.apache.spark.deploy.worker.Worker",
                 "--host",
                 "127.0.0.1",
                 "--port",
-                str(mine),
+                str(own_port),
                 "--webui-port",
                 "0",
                 "--cores",
@@ -198,5 +198,5 @@ def run_standalone_cluster(folder: Path, *, workers: int = 2) -> Iterator[str]:
                 "1g",
                 address,
             ]
-            stack.enter_context(run_server(worker, mine, folder / f"worker{number}.log", environment))
+            stack.enter_context(run_server(worker, own_port, folder / f"worker{number}.log", environment))
         yield address

@@ -49,15 +49,15 @@ def test_end_to_end_on_cluster(
     store: Store, tmp_path: Path, cli: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with run_standalone_cluster(tmp_path / "cluster") as master:
-        said = race(
+        outputs = race(
             [build_plan(store, "path", store.root, master=master, mode="path", folder=str(tmp_path))],
             module="tests.cluster.driver",
         )
         registered = (tmp_path / "cluster" / "master.log").read_text(encoding="utf-8")
 
     assert registered.count("Registering worker") == 2
-    (told,) = [line["warnings"] for line in said["path"] if "warnings" in line]
-    assert len(told) == 1 and "does not support concurrent writers" in told[0]
+    (warned,) = [line["warnings"] for line in outputs["path"] if "warnings" in line]
+    assert len(warned) == 1 and "does not support concurrent writers" in warned[0]
     # The same lake without a JVM, the store's settings from lakelog.toml.
     settings = "\n".join(f'"{name}" = "{value}"' for name, value in store.spark.items())
     (tmp_path / "lakelog.toml").write_text(
@@ -77,12 +77,14 @@ def test_concurrent_drivers_on_s3(store: Store) -> None:
     """
     root = f"s3a://{BUCKET}/two"
     race([build_plan(store, "maker", root, mode="create")], module="tests.cluster.driver")
-    said = race([build_plan(store, name, root, mode="append", count=8) for name in "ab"], module="tests.cluster.driver")
+    outputs = race(
+        [build_plan(store, name, root, mode="append", count=8) for name in "ab"], module="tests.cluster.driver"
+    )
 
-    told = [line["warnings"] for lines in said.values() for line in lines if "warnings" in line]
-    assert [len(one) for one in told] == [1, 1]
-    assert all("S3DynamoDBLogStore" in one[0] for one in told)
-    broken = [line for lines in said.values() for line in lines if "damaged" in line]
+    warning_lists = [line["warnings"] for lines in outputs.values() for line in lines if "warnings" in line]
+    assert [len(warned) for warned in warning_lists] == [1, 1]
+    assert all("S3DynamoDBLogStore" in warned[0] for warned in warning_lists)
+    broken = [line for lines in outputs.values() for line in lines if "damaged" in line]
     if broken:
         return
     use_settings(store.spark)
@@ -90,7 +92,7 @@ def test_concurrent_drivers_on_s3(store: Store) -> None:
     assert offsets == list(range(len(offsets)))
     written = {
         offset
-        for lines in said.values()
+        for lines in outputs.values()
         for line in lines
         if "append" in line
         for offset in range(*line["offsets"]["0"])

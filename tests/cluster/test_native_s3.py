@@ -128,13 +128,16 @@ def test_interrupted_run_is_recorded_on_s3_without_spark(
     upload_lake(store, tmp_path / "lake")
     Settings(root=store.root, spark=store.spark).open_lake()
 
-    made = [report_failed_start(store.root, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0) for _ in range(2)]
-    again = record(store.root, made[0], None)
+    reports = [
+        report_failed_start(store.root, "orders", Interrupted(signal.SIGTERM), clock=lambda: 0) for _ in range(2)
+    ]
+    again = record(store.root, reports[0], None)
 
-    assert [one.recorded for one in made] == [True, True] and again is True
+    assert [report.recorded for report in reports] == [True, True] and again is True
     rows = Table(get_runs_table(store.root)).query_rows("SELECT run_id, topic, error FROM t ORDER BY run_id")
     assert rows == [
-        {"run_id": one.run, "topic": "orders", "error": "INTERRUPTED"} for one in sorted(made, key=lambda one: one.run)
+        {"run_id": report.run, "topic": "orders", "error": "INTERRUPTED"}
+        for report in sorted(reports, key=lambda one: one.run)
     ]
 
     nowhere = report_failed_start(f"s3://{BUCKET}/nowhere", "orders", Interrupted(signal.SIGTERM), clock=lambda: 0)

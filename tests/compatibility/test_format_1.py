@@ -80,11 +80,11 @@ def test_interrupted_upgrade_resumes(old: Lake, monkeypatch: pytest.MonkeyPatch)
     for module, name in steps:
         write, done = getattr(module, name), []
 
-        def once(*given: Any, write: Any = write, done: list[int] = done, **more: Any) -> Any:
+        def once(*args: Any, write: Any = write, done: list[int] = done, **kwargs: Any) -> Any:
             if done:
                 raise Cut
             done.append(1)
-            return write(*given, **more)
+            return write(*args, **kwargs)
 
         with monkeypatch.context() as patch, pytest.raises(Cut):
             patch.setattr(module, name, once)

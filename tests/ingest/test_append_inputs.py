@@ -241,10 +241,10 @@ def test_large_append_with_small_driver(tmp_path: Path) -> None:
         assert totals.filter("`max(offset)` + 1 <> `count(1)`").count() == 0
         """
     )
-    done = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-c", program, str(tmp_path)], capture_output=True, text=True, timeout=1800, check=False
     )
-    assert done.returncode == 0, done.stderr[-3000:]
+    assert process.returncode == 0, process.stderr[-3000:]
 
 
 def test_repeated_file_is_appended_again_or_rejected(house: Lake, tmp_path: Path) -> None:
@@ -301,12 +301,12 @@ def test_variant_null_becomes_sql_null(house: Lake) -> None:
         strict.append(house.spark.sql("SELECT 'k' AS key, parse_json('null') AS value"))
     fields = "v VARIANT, l ARRAY<VARIANT>, m MAP<STRING, VARIANT>, s STRUCT<v: VARIANT>, i INT"
     types = Types(*(frames.parse_type(house.spark, text, what="value") for text in ("k STRING", fields)))
-    null, one = "parse_json('null')", "parse_json('[null]')"
+    null, variant = "parse_json('null')", "parse_json('[null]')"
     flat = (
-        f"{null} AS v, array({one}, {null}) AS l, map('x', {null}, 'y', {one}) AS m,"
+        f"{null} AS v, array({variant}, {null}) AS l, map('x', {null}, 'y', {variant}) AS m,"
         f" named_struct('v', {null}) AS s, 1 AS i"
     )
-    told = (
+    expressions = (
         "value.v IS NULL",
         "to_json(value.l)",
         "value.m['x'] IS NULL",
@@ -315,7 +315,7 @@ def test_variant_null_becomes_sql_null(house: Lake) -> None:
         "value.i",
     )
     of_flat_columns, of_records, of_nothing = (
-        parse_request(house.spark, house.spark.sql(f"SELECT {columns}"), None, types).rows.selectExpr(*told)
+        parse_request(house.spark, house.spark.sql(f"SELECT {columns}"), None, types).rows.selectExpr(*expressions)
         for columns in (
             f"'k' AS k, {flat}",
             f"named_struct('k', 'k') AS key, struct({flat}) AS value",

@@ -42,12 +42,12 @@ def write(folder: Path, *names: str) -> None:
 @pytest.mark.parametrize("prefix", ["", "file:", "file://"])
 def test_special_characters_in_file_names(tmp_path: Path, prefix: str) -> None:
     write(tmp_path, *ODD, *(f"be low/[2]/{name}" for name in ODD))
-    found = list_files(f"{prefix}{tmp_path}", recursive=True)
-    assert [one.name for one in found] == sorted([*ODD, *(f"be low/[2]/{name}" for name in ODD)])
-    for one in found:
-        assert fingerprint_file(one).head == one.name.encode() and is_unchanged(one)
+    listing = list_files(f"{prefix}{tmp_path}", recursive=True)
+    assert [entry.name for entry in listing] == sorted([*ODD, *(f"be low/[2]/{name}" for name in ODD)])
+    for listed_file in listing:
+        assert fingerprint_file(listed_file).head == listed_file.name.encode() and is_unchanged(listed_file)
         # Spark treats the name as a glob unless special characters are escaped.
-        assert (escape_path(one.path) == one.path) == (not set("[]{}*?\\") & set(one.path))
+        assert (escape_path(listed_file.path) == listed_file.path) == (not set("[]{}*?\\") & set(listed_file.path))
     assert escape_path(f"{tmp_path}/*.csv") == f"{tmp_path}/*.csv"
 
 
@@ -61,13 +61,13 @@ def test_directory_symlinks_are_not_followed(tmp_path: Path, caplog: pytest.LogC
     (inbox / "gone.ndjson").symlink_to(other / "nothing")
     (inbox / "self.ndjson").symlink_to(inbox / "self.ndjson")
     os.mkfifo(inbox / "pipe.ndjson")
-    assert [one.name for one in list_files(str(inbox), recursive=True)] == [
+    assert [entry.name for entry in list_files(str(inbox), recursive=True)] == [
         "a.ndjson",
         "below/b.ndjson",
         "linked.ndjson",
     ]
     assert "links to folders are not followed: elsewhere" in caplog.text and "followed: loop" in caplog.text
-    assert [one.name for one in list_files(str(inbox), recursive=False)] == ["a.ndjson", "linked.ndjson"]
+    assert [entry.name for entry in list_files(str(inbox), recursive=False)] == ["a.ndjson", "linked.ndjson"]
     (tmp_path / "link").symlink_to(inbox)
     assert len(list_files(str(tmp_path / "link"), recursive=True)) == 3
 
@@ -106,11 +106,17 @@ def drop_privileges() -> Iterator[None]:
 
 
 def test_permission_errors_name_the_path(monkeypatch: pytest.MonkeyPatch) -> None:
-    with tempfile.TemporaryDirectory() as made:
-        write(Path(made), "in/a.ndjson", "in/closed/b.ndjson", "in/names/c.ndjson", os.fsdecode(b"in/\xe4bc/d.ndjson"))
+    with tempfile.TemporaryDirectory() as directory:
+        write(
+            Path(directory),
+            "in/a.ndjson",
+            "in/closed/b.ndjson",
+            "in/names/c.ndjson",
+            os.fsdecode(b"in/\xe4bc/d.ndjson"),
+        )
         # Use relative paths, because the parent directories may be inaccessible to the other user.
-        monkeypatch.chdir(made)
-        Path(made).chmod(0o755)
+        monkeypatch.chdir(directory)
+        Path(directory).chmod(0o755)
         for folder, mode, place in (
             ("closed", 0, "in/closed"),
             ("names", 0o444, "in/names/c.ndjson"),
@@ -143,7 +149,7 @@ def test_empty_prefix_is_empty_directory(
     write(tmp_path, "bucket/other/a")
     store = fs.SubTreeFileSystem(str(tmp_path), fs.LocalFileSystem())
     monkeypatch.setattr(directory, "open_filesystem", lambda location: (store, location.partition("://")[2]))
-    assert [one.name for one in list_files(f"{scheme}://bucket/other", recursive=True)] == ["a"]
+    assert [entry.name for entry in list_files(f"{scheme}://bucket/other", recursive=True)] == ["a"]
     if is_flat:
         assert (
             list_files(f"{scheme}://bucket/in", recursive=True)
@@ -178,13 +184,13 @@ def test_glob_expands_to_matching_files(tmp_path: Path, monkeypatch: pytest.Monk
             for name in ("b.ndjson", "a.ndjson", "_c.ndjson", ".d.ndjson", "[e].ndjson", "_f=1.ndjson", "g._COPYING_")
         ),
     )
-    found = ["in/[e].ndjson", "in/_f=1.ndjson", "in/a.ndjson", "in/b.ndjson"]
+    expected_names = ["in/[e].ndjson", "in/_f=1.ndjson", "in/a.ndjson", "in/b.ndjson"]
     require_files(["in/*.ndjson"], None)
-    assert expand_glob("in/*.ndjson") == found
-    assert expand_glob(f"file://{tmp_path}/in/*.ndjson") == [f"file://{tmp_path}/{name}" for name in found]
+    assert expand_glob("in/*.ndjson") == expected_names
+    assert expand_glob(f"file://{tmp_path}/in/*.ndjson") == [f"file://{tmp_path}/{name}" for name in expected_names]
     with resolve_files(["in/*.ndjson"], None) as paths:
-        assert paths == [str(tmp_path / name) for name in found]
-        assert identify_files(paths) == identify_files(found)
+        assert paths == [str(tmp_path / name) for name in expected_names]
+        assert identify_files(paths) == identify_files(expected_names)
     # A literal file name wins. Hadoop-only patterns and remote patterns are left to Spark.
     for path in (
         "in/[e].ndjson",

@@ -30,46 +30,48 @@ def write_records(path: Path, *keys: str) -> str:
 def test_identity_ignores_argument_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Shell glob order depends on the locale, but files are always read in path order."""
     upper, lower = write_records(tmp_path / "B.ndjson", "b"), write_records(tmp_path / "a.ndjson", "a")
-    found = identify_files([upper, lower])
-    assert (found, found.text, found.earlier) == (
+    identities = identify_files([upper, lower])
+    assert (identities, identities.text, identities.earlier) == (
         identify_files([lower, upper]),
         identify_files([lower, upper]).text,
         None,
     )
-    assert found.text.startswith("B.ndjson:2:")
+    assert identities.text.startswith("B.ndjson:2:")
     # Older versions computed an order-dependent identity.
-    assert identify_files([lower, upper]).earlier not in (None, found.text)
+    assert identify_files([lower, upper]).earlier not in (None, identities.text)
     monkeypatch.chdir(tmp_path)
-    assert identify_files(["a.ndjson", "B.ndjson"]) == identify_files(["./B.ndjson", f"{tmp_path}/a.ndjson"]) == found
+    assert (
+        identify_files(["a.ndjson", "B.ndjson"]) == identify_files(["./B.ndjson", f"{tmp_path}/a.ndjson"]) == identities
+    )
     assert (
         identify_files([f"{tmp_path}/"]).text.split(":")[2]
         == identify_files([str(tmp_path)]).text.split(":")[2]
-        == found.text.split(":")[2]
+        == identities.text.split(":")[2]
     )
     assert identify_files([upper, upper]) != identify_files([upper])
     os.rename(upper, tmp_path / "c.ndjson")
-    assert identify_files([str(tmp_path / "c.ndjson"), lower]) != found
+    assert identify_files([str(tmp_path / "c.ndjson"), lower]) != identities
 
 
 def test_changed_files_are_rejected(tmp_path: Path) -> None:
     folder = tmp_path / "in"
     folder.mkdir()
     first, inside = write_records(tmp_path / "a.ndjson", "a"), write_records(folder / "b.ndjson", "b")
-    found = identify_files([first, str(folder)])
-    found.require_unchanged()
-    with open(inside, "a") as more:
-        more.write("\n")
+    identities = identify_files([first, str(folder)])
+    identities.require_unchanged()
+    with open(inside, "a") as file:
+        file.write("\n")
     with pytest.raises(Refused, match=r"in/b\.ndjson changed while it was being read") as refused:
-        found.require_unchanged()
+        identities.require_unchanged()
     assert (refused.value.name, refused.value.details["file"]) == ("SOURCE_CHANGED", inside)
-    found = identify_files([first, str(folder)])
+    identities = identify_files([first, str(folder)])
     write_records(folder / "c.ndjson", "c")
     with pytest.raises(Refused, match=r"c\.ndjson"):
-        found.require_unchanged()
-    found = identify_files([first, str(folder)])
+        identities.require_unchanged()
+    identities = identify_files([first, str(folder)])
     os.remove(first)
     with pytest.raises(Refused):
-        found.require_unchanged()
+        identities.require_unchanged()
 
 
 def test_hidden_files_may_change(tmp_path: Path) -> None:
@@ -78,16 +80,16 @@ def test_hidden_files_may_change(tmp_path: Path) -> None:
     for name in ("_tmp", "_day=1"):
         (folder / name).mkdir(parents=True)
     inside, part = write_records(folder / "a.ndjson", "a"), write_records(folder / ".b.ndjson.part", "b")
-    found, without = identify_files([str(folder)]), identify_files([inside])
-    assert found.text.split(":")[2] != without.text.split(":")[2]
+    identities, without = identify_files([str(folder)]), identify_files([inside])
+    assert identities.text.split(":")[2] != without.text.split(":")[2]
     write_records(folder / ".b.ndjson.part", "b", "c")
     write_records(folder / "_tmp" / "c.ndjson", "c")
-    found.require_unchanged()
+    identities.require_unchanged()
     os.remove(part)
-    found.require_unchanged()
+    identities.require_unchanged()
     write_records(folder / "_day=1" / "d.ndjson", "d")
     with pytest.raises(Refused, match=r"_day=1/d\.ndjson"):
-        found.require_unchanged()
+        identities.require_unchanged()
 
 
 @pytest.mark.long
@@ -97,9 +99,9 @@ def test_growing_file_is_appended_once(lake: Lake, tmp_path: Path, monkeypatch: 
     before = read_versions(lake.root, "t")
 
     def growing(paths: Sequence[str]) -> InputIdentity:
-        found = identify_files(paths)
+        identities = identify_files(paths)
         write_records(Path(path), "a", "b")
-        return found
+        return identities
 
     def job(*files: str) -> str:
         return _COMMANDS["append"](JobContext(parse(["append", "--topic", "t", *files]), lake)).report

@@ -95,10 +95,10 @@ def test_ndjson_keeps_field_order_and_detects_timestamps(lake: Lake, tmp_path: P
     ]
     file = tmp_path / "orders.ndjson"
     file.write_text("".join(json.dumps(line) + "\n" for line in lines))
-    found = types_like(lake.spark, str(file))
-    assert found["key"] == "STRUCT<id: BIGINT, area: STRING>"
-    assert found["value"].startswith("STRUCT<z: TIMESTAMP, a: DECIMAL(")
-    assert found["value"].endswith("deep: STRUCT<on: DATE, raw: BINARY>, list: ARRAY<BIGINT>>")
+    inferred = types_like(lake.spark, str(file))
+    assert inferred["key"] == "STRUCT<id: BIGINT, area: STRING>"
+    assert inferred["value"].startswith("STRUCT<z: TIMESTAMP, a: DECIMAL(")
+    assert inferred["value"].endswith("deep: STRUCT<on: DATE, raw: BINARY>, list: ARRAY<BIGINT>>")
     topic = lake.create_topic("orders", like=str(file))
     topic.append(str(file))
     topic.merge()

@@ -57,8 +57,8 @@ def test_keys_of_every_type_match(lake: Lake, new_york: None) -> None:
         kind = parse_declared_type(text, what="key")
         key = keys.parse_key(lake.spark, value, kind)
         rows = lake.spark.sql(f"SELECT CAST({sql} AS {format_ddl(kind)}) AS key")
-        found = rows.select(key.test(), F.expr(erased.build_key_digest_sql(log.uuid, kind))).collect()
-        assert [tuple(row) for row in found] == [(True, erase.KeyDigests.from_key(log, key).digest)], text
+        actual = rows.select(key.test(), F.expr(erased.build_key_digest_sql(log.uuid, kind))).collect()
+        assert [tuple(row) for row in actual] == [(True, erase.KeyDigests.from_key(log, key).digest)], text
 
 
 def test_erase_reports_nested_timestamp_key_in_statistics(lake: Lake, new_york: None) -> None:
@@ -74,9 +74,11 @@ def test_erase_reports_nested_timestamp_key_in_statistics(lake: Lake, new_york: 
     other = {**key, "inner": {"at": "2026-05-06T10:00:00.000001Z", "by": "x"}}
     topic.append([{"key": key, "value": 1}, {"key": {**key, "day": "2026-01-01"}, "value": 2}])
     topic.merge()
-    assert [one.value for one in topic.explain(key).partitions[0].records] == [1]
-    assert [one for part in topic.explain(other).partitions for one in part.records] == []
-    done = topic.erase(key)
-    assert (done.removed["log"], done.removed["silver"]) == (1, 1)
-    assert [one for one in done.held if one.where.startswith("commit files of")] != [], [one.where for one in done.held]
+    assert [record.value for record in topic.explain(key).partitions[0].records] == [1]
+    assert [record for part in topic.explain(other).partitions for record in part.records] == []
+    erased = topic.erase(key)
+    assert (erased.removed["log"], erased.removed["silver"]) == (1, 1)
+    assert [holder for holder in erased.held if holder.where.startswith("commit files of")] != [], [
+        holder.where for holder in erased.held
+    ]
     assert [row["value"] for row in topic.latest().collect()] == [2]

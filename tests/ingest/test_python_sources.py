@@ -69,21 +69,26 @@ def test_single_record_and_iterables(text: Topic, monkeypatch: pytest.MonkeyPatc
 def test_python_value_types(house: Lake, clock: Any) -> None:
     topic = house.create_topic("values", key="id STRING", value=FIELDS)
     zone = datetime.timezone(datetime.timedelta(hours=2))
-    one = uuid.UUID(int=7)
+    identifier = uuid.UUID(int=7)
     value = {
         "b": b"\x00\xff",
         "d": Decimal("12.50"),
         "t": WHEN.replace(tzinfo=zone),
         "n": WHEN,
         "day": WHEN.date(),
-        "u": one,
+        "u": identifier,
         "f": float("nan"),
         "i": numpy.int64(5),
         "xs": [numpy.float64("inf"), 1, Decimal("0.5")],
     }
     topic.append(
         [
-            {"key": {"id": one}, "value": value, "timestamp": WHEN.replace(tzinfo=UTC), "headers": [("h", b"\x00")]},
+            {
+                "key": {"id": identifier},
+                "value": value,
+                "timestamp": WHEN.replace(tzinfo=UTC),
+                "headers": [("h", b"\x00")],
+            },
             {
                 "key": {"id": "naive"},
                 "value": {"t": WHEN, "b": bytearray(b"x"), "xs": (1.5,)},
@@ -106,7 +111,17 @@ def test_python_value_types(house: Lake, clock: Any) -> None:
         str(first["f"]),
         first["i"],
         first["xs"],
-    ) == (str(one), b"\x00\xff", Decimal("12.50"), WHEN, WHEN.date(), str(one), "nan", 5, [float("inf"), 1.0, 0.5])
+    ) == (
+        str(identifier),
+        b"\x00\xff",
+        Decimal("12.50"),
+        WHEN,
+        WHEN.date(),
+        str(identifier),
+        "nan",
+        5,
+        [float("inf"), 1.0, 0.5],
+    )
     micros = (WHEN - datetime.datetime(1970, 1, 1)) // datetime.timedelta(microseconds=1)
     assert (first["us"], second["us"], first["ms"], second["ms"]) == (
         micros - 7200_000_000,
@@ -227,13 +242,13 @@ def test_export_to_arrow_pandas_and_polars(house: Lake) -> None:
     )
     numbers.append(large)
     numbers.merge()
-    found = numbers.to_pandas().sort_values("id")
-    assert (found["n"].tolist(), found["b"].tolist()) == ([2**53 + 1, pandas.NA], [True, pandas.NA]), (
+    frame = numbers.to_pandas().sort_values("id")
+    assert (frame["n"].tolist(), frame["b"].tolist()) == ([2**53 + 1, pandas.NA], [True, pandas.NA]), (
         "no integer is rounded"
     )
-    numbers.append(found[["id", "n", "b"]])
+    numbers.append(frame[["id", "n", "b"]])
     with pytest.raises(InvalidRequest, match="leave out _offset, _version"):
-        numbers.append(found)
+        numbers.append(frame)
     with pytest.raises(InvalidRequest, match=r"n is double, the topic has bigint.*astype\('Int64'\)"):
         numbers.append(pandas.DataFrame({"id": [1, 2], "n": [1, None]}))
     topic.append(polars.DataFrame({"id": [2], "s": ["x"]}))

@@ -145,7 +145,7 @@ def test_lossy_or_ambiguous_values_are_rejected(lake: Lake, tmp_path: Path) -> N
     before = read_versions(lake.root, "texts")
     with pytest.raises(InvalidRecords) as refused:
         topic.append([{"key": {"k": "k"}, "value": {name: value}} for name, value in WRONG])
-    assert [one["record"] for one in refused.value.details["problems"]] == list(range(len(WRONG)))
+    assert [problem["record"] for problem in refused.value.details["problems"]] == list(range(len(WRONG)))
     table = tmp_path / "texts.csv"
 
     def write(cells: list[tuple[str, Any]]) -> str:
@@ -157,12 +157,12 @@ def test_lossy_or_ambiguous_values_are_rejected(lake: Lake, tmp_path: Path) -> N
 
     with pytest.raises(InvalidRecords) as refused:
         topic.append(write(WRONG))
-    assert [one["line"] for one in refused.value.details["problems"]] == list(range(2, len(WRONG) + 2))
+    assert [problem["line"] for problem in refused.value.details["problems"]] == list(range(2, len(WRONG) + 2))
     assert read_versions(lake.root, "texts") == before
     assert topic.append([{"key": {"k": "k"}, "value": {name: value}} for name, value in RIGHT]).records == len(RIGHT)
     topic.append(write(RIGHT))
     stored = [row["value"].asDict() for row in topic.read().collect()]
-    assert [one for one, (name, _) in zip(stored, RIGHT + RIGHT, strict=True) if one[name] is None] == []
+    assert [row for row, (name, _) in zip(stored, RIGHT + RIGHT, strict=True) if row[name] is None] == []
     assert str(stored[: len(RIGHT)]) == str(stored[len(RIGHT) :]), "NDJSON and CSV agree"
 
 
@@ -264,8 +264,8 @@ def test_kafka_messages_are_decoded_in_utc(lake: Lake, tmp_path: Path) -> None:
             F.timestamp_millis(F.lit(1)).alias("timestamp"),
         )
         topic.append(KafkaRecords(message, Decoding.of({"key": "json", "value": form}, "decode")))
-        found = topic.read().select(F.unix_micros("key.k").alias("k"), F.unix_micros("value.t").alias("v")).collect()
-        assert [(row["k"], row["v"]) for row in found] == [(MIDNIGHT, MIDNIGHT)], name
+        rows = topic.read().select(F.unix_micros("key.k").alias("k"), F.unix_micros("value.t").alias("v")).collect()
+        assert [(row["k"], row["v"]) for row in rows] == [(MIDNIGHT, MIDNIGHT)], name
 
 
 def test_invalid_utf8_is_rejected_at_any_depth(lake: Lake) -> None:
@@ -285,7 +285,7 @@ def test_invalid_utf8_is_rejected_at_any_depth(lake: Lake) -> None:
     names = ["k", "s", "l", "m", "m", "r", "_headers"]
     with pytest.raises(InvalidRecords) as refused:
         lake.topic("t").append(lake.spark.sql(" UNION ALL ".join(rows)))
-    assert [one["reason"] for one in refused.value.problems] == [f"{name} is not UTF-8 text" for name in names]
+    assert [problem["reason"] for problem in refused.value.problems] == [f"{name} is not UTF-8 text" for name in names]
     assert (lake.topic("t").ends(), lake.topic("t").status().bronze_version) == ({0: 0}, 0), "nothing was written"
     empty = "SELECT 'x' AS k, NULL AS s, NULL AS l, NULL AS m, NULL AS r, NULL AS _headers"
     assert lake.topic("t").append(lake.spark.sql(f"{rows[7]} UNION ALL {empty}")).records == 2

@@ -37,8 +37,12 @@ def documents(path: Path) -> list[Any]:
 
 def pin(name: str, extra: str) -> str:
     """Return the minimum version of a requirement of an extra."""
-    (found,) = [one for one in PROJECT["project"]["optional-dependencies"][extra] if re.match(rf"{name}\b", one)]
-    version = re.search(r">=([\d.]+)", found)
+    (requirement,) = [
+        candidate
+        for candidate in PROJECT["project"]["optional-dependencies"][extra]
+        if re.match(rf"{name}\b", candidate)
+    ]
+    version = re.search(r">=([\d.]+)", requirement)
     assert version
     return version[1]
 
@@ -49,26 +53,26 @@ def calls(command: str) -> Iterator[list[str]]:
     for index, word in enumerate(words):
         if " " in word and "jobs/" in word:
             yield from calls(word)
-        elif found := re.fullmatch(r"(?:.*/|\$)?(?:jobs|JOBS)/(\w+)\.py", word):
+        elif match := re.fullmatch(r"(?:.*/|\$)?(?:jobs|JOBS)/(\w+)\.py", word):
             rest = words[index + 1 :]
-            stop = next((at for at, one in enumerate(rest) if re.match(r">|\d>|\||;|&", one)), len(rest))
-            yield [found[1], *rest[:stop]]
+            stop = next((at for at, argument in enumerate(rest) if re.match(r">|\d>|\||;|&", argument)), len(rest))
+            yield [match[1], *rest[:stop]]
 
 
 def parsed(command: str) -> list[Any]:
     """Parse a command's job calls with the real parser, and check that no placeholder is left."""
-    found = [parse(call) for call in calls(command)]
-    assert found, f"no job is called: {command}"
-    for one in found:
+    parsed_calls = [parse(call) for call in calls(command)]
+    assert parsed_calls, f"no job is called: {command}"
+    for parsed_call in parsed_calls:
         texts = [
             text
-            for value in vars(one).values()
+            for value in vars(parsed_call).values()
             for text in (value if isinstance(value, list) else [value])
             if isinstance(text, str)
         ]
         assert not [text for text in texts if re.search(r"[{}%]|\$\(", text)], f"{texts} of {command}"
-        assert "orders" in one.topic
-    return found
+        assert "orders" in parsed_call.topic
+    return parsed_calls
 
 
 def takes_all(call: Any) -> bool:

@@ -34,7 +34,7 @@ def test_invalid_source_settings(text: str, problem: str, tmp_path: Path) -> Non
 def test_source_paths_with_symlinked_config(tmp_path: Path) -> None:
     link = tmp_path / "project" / "lakelog.toml"
     link.parent.mkdir()
-    found = []
+    loaded = []
     for release in ("1", "2"):
         (tmp_path / release).mkdir()
         (tmp_path / release / "lakelog.toml").write_text('root = "./lake"\n[topics.orders]\nsources = ["./in"]\n')
@@ -43,8 +43,8 @@ def test_source_paths_with_symlinked_config(tmp_path: Path) -> None:
         # A symlinked directory is resolved, as it is in the working directory's path.
         (tmp_path / f"link{release}").symlink_to(link.parent)
         for config in (link, tmp_path / f"link{release}" / "lakelog.toml"):
-            found.append(load(config=str(config), environment={}).sources["orders"][0].identity)
-    assert found == [f"directory {tmp_path}/project/in"] * 4
+            loaded.append(load(config=str(config), environment={}).sources["orders"][0].identity)
+    assert loaded == [f"directory {tmp_path}/project/in"] * 4
 
 
 def test_append_from_directory(
@@ -66,8 +66,8 @@ def test_append_from_directory(
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n[topics.orders]\nsources = ["./in"]\n')
     assert cli("append orders").out == f"orders: nothing new in {tmp_path}/in (1 file already appended)\n"
     write(tmp_path / "in", "b.ndjson", "b1")
-    said = json.loads(cli("append orders --from ./in/ --json").out)
-    assert [one["batches"][0]["names"] for one in said["sources"]] == [["b.ndjson"]]
+    report = json.loads(cli("append orders --from ./in/ --json").out)
+    assert [source["batches"][0]["names"] for source in report["sources"]] == [["b.ndjson"]]
     (tmp_path / "lakelog.toml").write_text(
         'root = "./lake"\n[[topics.orders.sources]]\ndirectory = "in"\nname = "shop"\n'
     )

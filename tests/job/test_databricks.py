@@ -20,7 +20,7 @@ def filled(node: Any, variables: dict[str, Any]) -> Any:
         return {name: filled(value, variables) for name, value in node.items()}
     if isinstance(node, list):
         return [filled(value, variables) for value in node]
-    return re.sub(r"\$\{var\.(\w+)\}", lambda found: str(variables[found[1]]), node) if isinstance(node, str) else node
+    return re.sub(r"\$\{var\.(\w+)\}", lambda match: str(variables[match[1]]), node) if isinstance(node, str) else node
 
 
 def referred(text: str, given: dict[str, str]) -> str:
@@ -35,9 +35,9 @@ def bundle(target: str) -> dict[str, dict[str, Any]]:
     main = documents(JOBS / "databricks.yml")[0]
     files = [file for pattern in main["include"] for file in sorted(JOBS.glob(pattern))]
     parts = [documents(file)[0] for file in files]
-    variables = {name: one["default"] for name, one in main["variables"].items()} | main["targets"][target].get(
-        "variables", {}
-    )
+    variables = {name: variable["default"] for name, variable in main["variables"].items()} | main["targets"][
+        target
+    ].get("variables", {})
     jobs: dict[str, dict[str, Any]] = {}
     for part in parts:
         for name, job in part.get("resources", {}).get("jobs", {}).items():
@@ -58,21 +58,21 @@ def test_bundle_parameters_parse(target: str) -> None:
     jobs = bundle(target)
     assert set(jobs) == RECIPES
     for name, job in jobs.items():
-        given = {one["name"]: one["default"] for one in job["parameters"]} | (
+        values = {parameter["name"]: parameter["default"] for parameter in job["parameters"]} | (
             {"to": "friday"} if name == "restore" else {}
         )
-        check_root(given["root"])
+        check_root(values["root"])
         for task in job["tasks"]:
             if "condition_task" in task:
                 assert (
                     task["condition_task"]["left"] == "{{job.parameters.confirm}}"
-                    and given["confirm"] != task["condition_task"]["right"]
+                    and values["confirm"] != task["condition_task"]["right"]
                 )
                 continue
             wheel = task["python_wheel_task"]
             assert wheel["package_name"] == PROJECT["project"]["name"]
             assert PROJECT["project"]["scripts"][wheel["entry_point"]] == "lakelog.job.entry:main"
-            texts = [referred(text, given) for text in wheel["parameters"]]
+            texts = [referred(text, values) for text in wheel["parameters"]]
             assert not any("{{" in text or "${" in text for text in texts)
             call = parse(texts)
             assert call.verb == name and takes_all(call)
@@ -113,7 +113,7 @@ def test_bundle_compute_and_libraries(target: str) -> None:
                 (cluster,) = job["job_clusters"]
                 assert task["job_cluster_key"] == cluster["job_cluster_key"] and "environment_key" not in task
                 assert cluster["new_cluster"]["spark_version"].endswith("-scala2.13")
-                assert task["libraries"] == [{"whl": wheel}, *({"pypi": {"package": one}} for one in quality)]
+                assert task["libraries"] == [{"whl": wheel}, *({"pypi": {"package": package}} for package in quality)]
             else:
                 (environment,) = job["environments"]
                 assert task["environment_key"] == environment["environment_key"] and "job_cluster_key" not in task
@@ -129,4 +129,4 @@ def test_bundle_deploys_only_the_wheel() -> None:
         assert main["targets"][target]["mode"] == "production"
         assert "${bundle.target}" in main["targets"][target]["workspace"]["root_path"]
     assert (main["sync"], main["artifacts"]["lakelog"]["path"]) == ({"paths": [".."], "exclude": ["../**"]}, "..")
-    assert all("description" in one and "default" in one for one in main["variables"].values())
+    assert all("description" in variable and "default" in variable for variable in main["variables"].values())

@@ -68,8 +68,8 @@ class Topic:
         self.verdict, self.stopped = verdict(), cleaned().failure
 
     def __getattr__(self, verb: str) -> Any:
-        def answer(*given: Any, **options: Any) -> Any:
-            self.called[verb] = (given, options)
+        def answer(*args: Any, **options: Any) -> Any:
+            self.called[verb] = (args, options)
             if self.error:
                 raise self.error
             return (
@@ -84,10 +84,10 @@ class Topic:
 @pytest.fixture
 def topic(monkeypatch: pytest.MonkeyPatch) -> Iterator[Topic]:
     """The fake topic that every opened lake returns."""
-    one = Topic()
-    monkeypatch.setattr(Settings, "open_lake", lambda self: SimpleNamespace(topic=lambda name: one))
+    stub = Topic()
+    monkeypatch.setattr(Settings, "open_lake", lambda self: SimpleNamespace(topic=lambda name: stub))
     hook = sys.excepthook
-    yield one
+    yield stub
     assert sys.excepthook is hook
 
 
@@ -273,20 +273,20 @@ print("STILL HERE")
 def test_launcher_session_is_reused(monkeypatch: pytest.MonkeyPatch) -> None:
     import pyspark.sql
 
-    made: list[str] = []
+    events: list[str] = []
 
     class Builder:
         """A builder that supports only getOrCreate, so that any attempt to configure it fails."""
 
         def getOrCreate(self) -> str:
-            made.append("taken")
+            events.append("taken")
             return "the session"
 
     monkeypatch.setattr(pyspark.sql, "SparkSession", SimpleNamespace(getActiveSession=lambda: None, builder=Builder()))
     for variable in session.LAUNCHER_VARIABLES:
         assert session.get_launcher_session({variable: "1"}) == "the session"
     assert session.get_launcher_session({}) is None
-    assert made == ["taken", "taken"]
+    assert events == ["taken", "taken"]
 
     monkeypatch.setenv("DATABRICKS_RUNTIME_VERSION", "client.5.0")
     monkeypatch.setattr("lakelog.job.settings.local_session", lambda **_: pytest.fail("a session was built"))

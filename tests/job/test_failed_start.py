@@ -37,18 +37,28 @@ def rows(root: Path) -> list[dict[str, Any]]:
 def test_unknown_topic(root: Path, cli: Callable[..., CliResult], tmp_path: Path) -> None:
     report, figures = tmp_path / "run.json", tmp_path / "run.prom"
     answer = cli(f"--root {root} run nothing --json --report {report} --metrics-file {figures}")
-    said = json.loads(answer.out)
-    assert (answer.code, said["outcome"], said["exit_code"], said["recorded"]) == (5, "failed", 5, True)
-    assert (said["error"]["error"], said["steps"], said["root"], said["topic"]) == (
+    printed_report = json.loads(answer.out)
+    assert (answer.code, printed_report["outcome"], printed_report["exit_code"], printed_report["recorded"]) == (
+        5,
+        "failed",
+        5,
+        True,
+    )
+    assert (
+        printed_report["error"]["error"],
+        printed_report["steps"],
+        printed_report["root"],
+        printed_report["topic"],
+    ) == (
         "UNKNOWN_TOPIC",
         [],
         str(root),
         "nothing",
     )
-    assert json.loads(report.read_text()) == said
+    assert json.loads(report.read_text()) == printed_report
     assert f'lakelog_run_exit_code{{root="{root}",topic="nothing"}} 5.0\n' in figures.read_text()
     assert [(row["run_id"], row["verb"], row["topic"], row["error"]) for row in rows(root)] == [
-        (said["run"], "run", "nothing", "UNKNOWN_TOPIC")
+        (printed_report["run"], "run", "nothing", "UNKNOWN_TOPIC")
     ]
     assert answer.err.startswith("Error (UNKNOWN_TOPIC): There is no topic nothing")
 
@@ -75,10 +85,10 @@ def test_invalid_configuration(
     monkeypatch.chdir(tmp_path)
     (tmp_path / "lakelog.toml").write_text(toml)
     answer = cli(f"run orders --json {more}" + ("" if "--report" in more else " --report run.json"))
-    said = json.loads(answer.out)
-    assert (answer.code, said["exit_code"], said["error"]["error"]) == (2, 2, name)
+    printed_report = json.loads(answer.out)
+    assert (answer.code, printed_report["exit_code"], printed_report["error"]["error"]) == (2, 2, name)
     if "--report" not in more:
-        assert json.loads((tmp_path / "run.json").read_text()) == said
+        assert json.loads((tmp_path / "run.json").read_text()) == printed_report
     # The run is recorded if the root is known.
     assert len(rows(root)) == (name == "INVALID_REQUEST" and toml != "")
 
@@ -86,7 +96,7 @@ def test_invalid_configuration(
 def test_unwritable_report(root: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     figures, toml = tmp_path / "run.prom", tmp_path / "lakelog.toml"
     toml.write_text('root = "./lake"')
-    given = [
+    arguments = [
         "--config",
         str(toml),
         "--topic",
@@ -96,10 +106,10 @@ def test_unwritable_report(root: Path, tmp_path: Path, capsys: pytest.CaptureFix
         "--metrics-file",
         str(figures),
     ]
-    assert run.main(given) == 2
-    said = json.loads(capsys.readouterr().out)
-    assert (said["outcome"], said["error"]["error"], said["recorded"]) == ("failed", "INVALID_REQUEST", True)
-    assert said["error"]["message"].startswith("--report /nowhere/at/all.json cannot be written.")
+    assert run.main(arguments) == 2
+    report = json.loads(capsys.readouterr().out)
+    assert (report["outcome"], report["error"]["error"], report["recorded"]) == ("failed", "INVALID_REQUEST", True)
+    assert report["error"]["message"].startswith("--report /nowhere/at/all.json cannot be written.")
     assert (
         f'lakelog_run_exit_code{{root="{root}",topic="orders"}} 2.0\n' in figures.read_text() and len(rows(root)) == 1
     )
@@ -110,10 +120,10 @@ def test_root_label_is_normalized(root: Path, tmp_path: Path) -> None:
     figures = tmp_path / "run.prom"
     success = f'lakelog_run_last_success_timestamp_seconds{{root="file:{root}",topic="orders"}} 5.0\n'
     figures.write_text(success)
-    made = report_failed_start(
+    report = report_failed_start(
         f"file:{root}/", "orders", Interrupted(signal.SIGTERM), clock=lambda: 9000, metrics=figures
     )
-    assert (made.root, made.recorded) == (f"file:{root}", True)
+    assert (report.root, report.recorded) == (f"file:{root}", True)
     assert success in figures.read_text()
 
 
@@ -134,12 +144,12 @@ def test_delta_rs_panic_is_reported(root: Path, monkeypatch: pytest.MonkeyPatch)
     class Panic(BaseException):
         pass
 
-    def panics(*given: object) -> None:
+    def panics(*args: object) -> None:
         raise Panic("index out of bounds")
 
     monkeypatch.setattr("lakelog.storage.deltars.table.append", panics)
-    told = report_failed_start(str(root), "orders", Interrupted(signal.SIGTERM), clock=lambda: 0).recorded
-    assert told == "NotReady: Panic: index out of bounds" and rows(root) == []
+    recorded = report_failed_start(str(root), "orders", Interrupted(signal.SIGTERM), clock=lambda: 0).recorded
+    assert recorded == "NotReady: Panic: index out of bounds" and rows(root) == []
 
 
 @pytest.mark.parametrize("more", ["", "--root ./lake", "environment"])
@@ -162,10 +172,10 @@ def test_invalid_configuration_keeps_metrics(
     options = f"{more} --metrics-file {figures}".split()
     code = run.main(["--topic", "orders", *options]) if job else cli(["run", "orders", *options]).code
     assert code == 2
-    told = [line for line in figures.read_text().splitlines(keepends=True) if not line.startswith("#")]
-    assert told[0] == success.replace(" 1790000000", " 1.79e+09")
-    assert f"lakelog_run_exit_code{labels} 2.0\n" in told
-    assert all(labels[:-1] in line for line in told)
+    samples = [line for line in figures.read_text().splitlines(keepends=True) if not line.startswith("#")]
+    assert samples[0] == success.replace(" 1790000000", " 1.79e+09")
+    assert f"lakelog_run_exit_code{labels} 2.0\n" in samples
+    assert all(labels[:-1] in line for line in samples)
 
 
 def test_job_without_lake_reports(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -176,9 +186,9 @@ def test_job_without_lake_reports(tmp_path: Path, capsys: pytest.CaptureFixture[
         )
         == 2
     )
-    said = json.loads(capsys.readouterr().out)
-    assert (said["outcome"], said["error"]["error"]) == ("failed", "INVALID_CONFIG")
-    assert json.loads((tmp_path / "run.json").read_text()) == said
+    report = json.loads(capsys.readouterr().out)
+    assert (report["outcome"], report["error"]["error"]) == ("failed", "INVALID_CONFIG")
+    assert json.loads((tmp_path / "run.json").read_text()) == report
 
 
 def test_exited_holder_is_detected() -> None:
@@ -241,14 +251,19 @@ def test_terminated_while_spark_starts(root: Path, tmp_path: Path, entry: str, t
     for table in ("bronze", "silver"):
         (root / "orders" / table / "_delta_log").mkdir(parents=True)
     report = tmp_path / "run.json"
-    more = ["--json"] if entry == COMMAND else []
-    process = start(SLOW, entry, *topic, "--root", str(root), "--report", str(report), *more)
+    flags = ["--json"] if entry == COMMAND else []
+    process = start(SLOW, entry, *topic, "--root", str(root), "--report", str(report), *flags)
     assert process.stderr is not None
     while (line := process.stderr.readline()) != "starting\n":
         assert line, "it ended before"
     process.terminate()
     code, out, err = ended(process)
-    said = json.loads(out)
-    assert (code, said["outcome"], said["exit_code"], said["recorded"]) == (143, "interrupted", 143, True), err
-    assert json.loads(report.read_text()) == said
-    assert [(row["run_id"], row["error"]) for row in rows(root)] == [(said["run"], "INTERRUPTED")]
+    printed_report = json.loads(out)
+    assert (code, printed_report["outcome"], printed_report["exit_code"], printed_report["recorded"]) == (
+        143,
+        "interrupted",
+        143,
+        True,
+    ), err
+    assert json.loads(report.read_text()) == printed_report
+    assert [(row["run_id"], row["error"]) for row in rows(root)] == [(printed_report["run"], "INTERRUPTED")]

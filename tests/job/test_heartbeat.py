@@ -35,13 +35,15 @@ class Clock:
 
 def rows(root: Path) -> list[tuple[int, int]]:
     """Return the sorted (number, expiry) of each lease row."""
-    found = DeltaTable(root / "_lakelog" / "runs").to_pyarrow_table().to_pylist()
-    return sorted((json.loads(row["report"])["number"], int(row["ended_at"].timestamp() * 1000)) for row in found)
+    lease_rows = DeltaTable(root / "_lakelog" / "runs").to_pyarrow_table().to_pylist()
+    return sorted((json.loads(row["report"])["number"], int(row["ended_at"].timestamp() * 1000)) for row in lease_rows)
 
 
-def keep(root: Path, mine: Lease, *, rate: int = 1, seconds: float = 5.0, leases: int = 99) -> list[tuple[int, int]]:
+def keep(
+    root: Path, own_lease: Lease, *, rate: int = 1, seconds: float = 5.0, leases: int = 99
+) -> list[tuple[int, int]]:
     """Run the heartbeat for ``seconds`` or until there are ``leases`` rows, and return the rows."""
-    with heartbeat.keep_alive(SimpleNamespace(root=str(root), clock=Clock(rate), spark=None), mine, lease_ms=200):  # type: ignore[arg-type]
+    with heartbeat.keep_alive(SimpleNamespace(root=str(root), clock=Clock(rate), spark=None), own_lease, lease_ms=200):  # type: ignore[arg-type]
         until = time.monotonic() + seconds
         while len(rows(root)) < leases and time.monotonic() < until:
             time.sleep(0.02)
@@ -50,24 +52,24 @@ def keep(root: Path, mine: Lease, *, rate: int = 1, seconds: float = 5.0, leases
 
 def test_lease_is_renewed_until_step_ends(tmp_path: Path) -> None:
     root = runs.make(tmp_path / "lake")
-    mine = Lease("orders", 3, "r", LeaseHolder.here(), NOW, NOW + 200)
-    native_table.append(lease.get_lease_table(str(root)), to_arrow(mine.row()))
-    found = keep(root, mine, seconds=30, leases=4)
-    assert [number for number, _ in found] == [3] * len(found) and len(found) >= 4
-    assert len({until for _, until in found}) == len(found)
+    own_lease = Lease("orders", 3, "r", LeaseHolder.here(), NOW, NOW + 200)
+    native_table.append(lease.get_lease_table(str(root)), to_arrow(own_lease.row()))
+    lease_rows = keep(root, own_lease, seconds=30, leases=4)
+    assert [number for number, _ in lease_rows] == [3] * len(lease_rows) and len(lease_rows) >= 4
+    assert len({until for _, until in lease_rows}) == len(lease_rows)
     time.sleep(0.5)
-    assert rows(root) == found, "the step has ended"
+    assert rows(root) == lease_rows, "the step has ended"
 
 
 def test_no_renewal_after_takeover_or_hang(tmp_path: Path) -> None:
     root = runs.make(tmp_path / "lake")
-    mine = Lease("orders", 3, "r", LeaseHolder.here(), NOW, NOW + 200)
+    own_lease = Lease("orders", 3, "r", LeaseHolder.here(), NOW, NOW + 200)
     for number, topic in ((3, "orders"), (4, "orders"), (9, "other")):
         native_table.append(
             lease.get_lease_table(str(root)),
             to_arrow(Lease(topic, number, "x", LeaseHolder.here(), NOW, NOW + 200).row()),
         )
-    assert len(keep(root, mine, seconds=0.5)) == 3
+    assert len(keep(root, own_lease, seconds=0.5)) == 3
     assert (
         len(
             keep(
@@ -107,12 +109,12 @@ def test_step_without_progress_keeps_lease(lake: Lake, monkeypatch: pytest.Monke
     def merge(work: Any, tell: Any) -> steps.StepResult:
         until = time.monotonic() + 30
         while len(set(seen)) < 3 and time.monotonic() < until:
-            found = lease.read_latest(lake.spark, lease.get_lease_table(lake.root), "orders")
-            assert found is not None and found.number == 1
-            seen.append(found.until)
+            latest_lease = lease.read_latest(lake.spark, lease.get_lease_table(lake.root), "orders")
+            assert latest_lease is not None and latest_lease.number == 1
+            seen.append(latest_lease.until)
         return steps.merge(work, tell)
 
     monkeypatch.setitem(steps.STEPS, "merge", merge)
-    made = run(lake, "orders", lease_ms=2_000)
-    assert (made.exit_code, made.lease) == (0, 1), made.error
+    report = run(lake, "orders", lease_ms=2_000)
+    assert (report.exit_code, report.lease) == (0, 1), report.error
     assert len(set(seen)) >= 3 and seen == sorted(seen)

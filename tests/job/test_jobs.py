@@ -28,8 +28,8 @@ def test_jobs_use_configured_sources(
     assert json.loads(capsys.readouterr().out)["sources"][0]["files"] == 1
     write(tmp_path / "in", "b.ndjson", "b1", "b2")
     assert run.main(both) == 0
-    said = json.loads(capsys.readouterr().out)
-    assert (said["counts"]["appended"], said["counts"]["merged"], said["recorded"]) == (2, 3, True)
+    report = json.loads(capsys.readouterr().out)
+    assert (report["counts"]["appended"], report["counts"]["merged"], report["recorded"]) == (2, 3, True)
     write(tmp_path / "in", "a.ndjson", "other")
     assert run.main(both) == 4
     assert json.loads(capsys.readouterr().out)["error"]["error"] == "SOURCE_FILE_CHANGED"
@@ -40,7 +40,7 @@ def test_jobs_use_configured_sources(
     write(tmp_path / "in", "a.ndjson", "a1")
 
     # An unexpected error prints its traceback in addition to the report.
-    def broken(*given: object) -> None:
+    def broken(*args: object) -> None:
         raise ZeroDivisionError("of ours")
 
     monkeypatch.setitem(steps.STEPS, "merge", broken)

@@ -32,10 +32,10 @@ BROKER = {"kafka": "orders", "bootstrap_servers": "broker:9092"}
 SOURCE = KafkaSource("orders", "broker:9092")
 
 
-def of(**said: Any) -> KafkaSource:
-    found = parse_sources([{**BROKER, **said}], where="sources", folder="/etc/lakelog")[0]
-    assert isinstance(found, KafkaSource)
-    return found
+def of(**kwargs: Any) -> KafkaSource:
+    source = parse_sources([{**BROKER, **kwargs}], where="sources", folder="/etc/lakelog")[0]
+    assert isinstance(source, KafkaSource)
+    return source
 
 
 def test_settings() -> None:
@@ -102,14 +102,16 @@ def test_secrets_are_resolved_and_redacted(tmp_path: Path) -> None:
         "kafka.ssl.key.password": "env:KEY",
         "kafka.client.id": "lakelog",
     }
-    found = secrets.resolve_options(options, "sources", {"KEY": "opensesame"})
-    assert found.options["kafka.ssl.key.password"] == "opensesame" and found.options["kafka.client.id"] == "lakelog"
-    connection = Connection("broker:9092", "orders", found.options, found.secrets)
+    resolved = secrets.resolve_options(options, "sources", {"KEY": "opensesame"})
+    assert (
+        resolved.options["kafka.ssl.key.password"] == "opensesame" and resolved.options["kafka.client.id"] == "lakelog"
+    )
+    connection = Connection("broker:9092", "orders", resolved.options, resolved.secrets)
     assert connection.settings()[kafka.ISOLATION] == "read_committed"
-    told = [repr(found), repr(connection), str(connection)]
+    texts = [repr(resolved), repr(connection), str(connection)]
     error = kafka.translate_message("KafkaException: bad password s3cr't or opensesame, user shop", connection)
     assert isinstance(error, InvalidConfig) and not any(
-        "s3cr't" in one or "opensesame" in one for one in [*told, str(error)]
+        "s3cr't" in text or "opensesame" in text for text in [*texts, str(error)]
     )
     with pytest.raises(InvalidConfig, match="KEY, which is not set"):
         secrets.resolve_options(options, "sources", {})
@@ -153,11 +155,11 @@ def test_java_errors_are_translated(text: str, kind: type[Exception]) -> None:
 def test_steps_reach_the_end_and_stop() -> None:
     source = dataclasses.replace(SOURCE, max_offsets=10)
     at, ends = {0: 3, 1: 0, 2: 7}, {0: 12, 1: 4, 2: 7}
-    found = []
+    spans = []
     while (step := offsets.plan_next_step(source, at, ends)) is not None:
-        found.append(step.spans)
+        spans.append(step.spans)
         at = dict(step.ends)
-    assert (found, at) == ([{0: (3, 8), 1: (0, 4)}, {0: (8, 12)}], ends)
+    assert (spans, at) == ([{0: (3, 8), 1: (0, 4)}, {0: (8, 12)}], ends)
     # Offsets below starting_offsets are covered but not read.
     accepted = dataclasses.replace(SOURCE, starting_offsets={0: 9})
     step = offsets.plan_next_step(accepted, {0: 3, 1: 4}, {0: 12, 1: 4})
@@ -183,19 +185,21 @@ def test_first_offsets_are_fetched_only_on_first_run(
     monkeypatch: pytest.MonkeyPatch, taken: dict[str, int], starts: dict[int, int]
 ) -> None:
     entries = {"start": LedgerEntry("start", 0, "", more={"to": taken, "from": taken})} if taken else {}
-    monkeypatch.setattr(kafka, "fetch_end_offsets", lambda *given: {0: 100, 1: 100})
+    monkeypatch.setattr(kafka, "fetch_end_offsets", lambda *args: {0: 100, 1: 100})
     monkeypatch.setattr(
         kafka, "fetch_first_offsets", lambda spark, connection, partitions, until: dict.fromkeys(partitions, 40)
     )
     monkeypatch.setattr(kafka_ingest, "read_log_end", lambda log: SimpleNamespace(epoch=0))
     monkeypatch.setattr(ledger, "read_entries", lambda log, source: entries)
-    said: list[dict[int, int]] = []
+    recorded_starts: list[dict[int, int]] = []
     monkeypatch.setattr(
-        kafka_ingest, "_record_start_offsets", lambda topic, source, firsts, epoch: said.append(firsts) or True
+        kafka_ingest,
+        "_record_start_offsets",
+        lambda topic, source, firsts, epoch: recorded_starts.append(firsts) or True,
     )
     position = kafka_ingest.find_position(SimpleNamespace(name="orders", spark=None, log=None), SOURCE)  # type: ignore[arg-type]
     assert (position.at, position.known) == (starts, {int(index): offset for index, offset in taken.items()} or starts)
-    assert said == ([] if taken else [starts]), "start offsets are recorded before reading"
+    assert recorded_starts == ([] if taken else [starts]), "start offsets are recorded before reading"
     # Offsets below starting_offsets are not read.
     step = offsets.plan_next_step(dataclasses.replace(SOURCE, starting_offsets={1: 60}), position.at, position.ends)
     assert step is not None and step.read[1] == (60, 100)
@@ -210,7 +214,7 @@ def test_ledger_entry_is_named_after_previous_position() -> None:
     begun = offsets.build_ledger_entry({}, offsets.build_start_step({0: 3, 1: 0}))
     assert (begun.name, begun.more) == ("start", {"from": {"0": 3, "1": 0}, "to": {"0": 3, "1": 0}})
     assert other.more == {"from": {"1": 0}, "to": {"0": 12, "1": 4}}, "only a partition's first step records its start"
-    entries = {one.name: one for one in (first, other, LedgerEntry("x", 0, "", more={"to": {"0": 20}}))}
+    entries = {entry.name: entry for entry in (first, other, LedgerEntry("x", 0, "", more={"to": {"0": 20}}))}
     assert (offsets.find_consumed_offsets(entries), offsets.find_consumed_offsets({})) == ({0: 20, 1: 4}, {})
 
 

@@ -40,8 +40,8 @@ def test_overdue_counts_only_uncleaned_partitions(report: dict[str, Any] | None,
     """A run that never reached the clean step has no sample."""
     steps = [Step("merge", "done", 1.0), *([] if report is None else [Step("clean", "done", 1.0, report)])]
     text = format_metrics(Run("r", "t", "/lake", "done", 0, NOON, NOON, 2.0, None, {}, {}, {}, steps, {}, {}))
-    found = [line for line in text.splitlines() if line.startswith("lakelog_compaction_overdue_seconds")]
-    assert found == (
+    samples = [line for line in text.splitlines() if line.startswith("lakelog_compaction_overdue_seconds")]
+    assert samples == (
         [] if overdue is None else [f'lakelog_compaction_overdue_seconds{{root="/lake",topic="t"}} {overdue}']
     )
 

@@ -53,9 +53,12 @@ def test_nightly_runs_and_status_page(lake: Lake, clock: Clock, cli: Callable[..
         by_spark = read_overview(lake, {"orders": topic.status()})
     assert by_rust == by_spark
     shown = by_rust.topics[0]
-    assert [one["outcome"] for one in shown.runs] == ["failed", "done", "done", "done"] and shown.unread == []
-    assert {one.name: one.kept for one in shown.snapshots} == {shown.snapshots[0].name: False, "friday": True}
-    assert [(one.group, one.behind, one.holds) for one in shown.readers] == [("billing", 27, True)]
+    assert [run_row["outcome"] for run_row in shown.runs] == ["failed", "done", "done", "done"] and shown.unread == []
+    assert {snapshot.name: snapshot.kept for snapshot in shown.snapshots} == {
+        shown.snapshots[0].name: False,
+        "friday": True,
+    }
+    assert [(reader.group, reader.behind, reader.holds) for reader in shown.readers] == [("billing", 27, True)]
     for table, points in shown.growth.items():
         assert len(points) > 3 and points[-1][1] == (
             SparkReader(lake.spark, topic.bronze if table == "bronze" else topic.silver).size()
@@ -66,8 +69,8 @@ def test_nightly_runs_and_status_page(lake: Lake, clock: Clock, cli: Callable[..
     assert (answer.code, answer.out, answer.err) == (0, f"{page}: 1 topic of {lake.root}\n", "")
     text = page.read_text()
     assert text.count("<svg") == 7 and "&lt;b&gt;before&lt;/b&gt;" in text and "NOT_FOUND" in text
-    said = json.loads(cli(f"--root {lake.root} status orders --json --html {page}").out)
-    assert (said["html"], said["topics"][0]["topic"]) == (str(page), "orders")
+    report = json.loads(cli(f"--root {lake.root} status orders --json --html {page}").out)
+    assert (report["html"], report["topics"][0]["topic"]) == (str(page), "orders")
     assert cli(f"--root {lake.root} status --html {tmp_path}/nowhere/s.html").code == 2
 
 
@@ -116,25 +119,27 @@ def test_thirty_timer_cycles(lake: Lake, cli: Callable[..., CliResult], tmp_path
                 "--metrics-file",
                 str(tmp_path / "orders.prom"),
             ]
-            done = subprocess.run(command, env=build_environment(), capture_output=True, text=True, check=False)
-            assert done.returncode == 0, done.stderr
-            assert len(done.stdout.splitlines()) == 1 and json.loads(done.stdout) == json.loads(report.read_text())
-            reports.append(json.loads(done.stdout))
+            process = subprocess.run(command, env=build_environment(), capture_output=True, text=True, check=False)
+            assert process.returncode == 0, process.stderr
+            assert len(process.stdout.splitlines()) == 1 and json.loads(process.stdout) == json.loads(
+                report.read_text()
+            )
+            reports.append(json.loads(process.stdout))
             time.sleep(max(0.0, EVERY - (time.monotonic() - begun)))
     finally:
         over.set()
         delivering.join()
     taken = [
         name
-        for one in reports
-        for source in one["steps"][0]["report"]["sources"]
+        for report in reports
+        for source in report["steps"][0]["report"]["sources"]
         for batch in source["batches"]
         for name in batch["names"]
     ]
     assert taken == sorted(written), "each file once, in the order of names"
-    assert sum(one["counts"].get("appended", 0) for one in reports) == sum(written.values())
-    assert [one["lease"] for one in reports] == list(range(1, CYCLES + 2))
-    assert [row["run_id"] for row in rows(lake)] == [one["run"] for one in reports]
+    assert sum(report["counts"].get("appended", 0) for report in reports) == sum(written.values())
+    assert [report["lease"] for report in reports] == list(range(1, CYCLES + 2))
+    assert [row["run_id"] for row in rows(lake)] == [report["run"] for report in reports]
     assert topic.status().unmerged_records == 0 and topic.verify().problems == []
     assert len(set(keys(topic))) == topic.latest().count()
     page = tmp_path / "status.html"

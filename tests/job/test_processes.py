@@ -91,11 +91,11 @@ def test_killed_between_commit_and_report(lake: Lake, place: dict[str, Any]) -> 
     assert (code, out) == (-signal.SIGKILL, ""), err
     assert topic.ends() == {0: 2}
 
-    made = run(lake, "orders", [DirectorySource(str(place["in"]))])
-    assert made.exit_code == 0
-    assert [made.steps[0].report["sources"][0][name] for name in ("files", "known")] == [0, 1]
+    rerun = run(lake, "orders", [DirectorySource(str(place["in"]))])
+    assert rerun.exit_code == 0
+    assert [rerun.steps[0].report["sources"][0][name] for name in ("files", "known")] == [0, 1]
     assert keys(topic) == ["a1", "a2"]
-    assert [row["run_id"] for row in rows(lake)] == [made.run]
+    assert [row["run_id"] for row in rows(lake)] == [rerun.run]
 
 
 def test_terminated_during_step(lake: Lake, place: dict[str, Any]) -> None:
@@ -114,19 +114,22 @@ def test_terminated_during_step(lake: Lake, place: dict[str, Any]) -> None:
     code, out, err = ended(start(TERMINATED, JOB, *arguments))
 
     assert code == 143, (out, err)
-    said = json.loads(out)
-    assert (said["outcome"], said["exit_code"], said["error"]["error"], said["recorded"]) == (
+    report = json.loads(out)
+    assert (report["outcome"], report["exit_code"], report["error"]["error"], report["recorded"]) == (
         "interrupted",
         143,
         "INTERRUPTED",
         True,
     )
-    assert [(one["step"], one["outcome"]) for one in said["steps"]] == [("append", "done"), ("merge", "interrupted")]
-    assert json.loads(place["report"].read_text()) == said
+    assert [(step["step"], step["outcome"]) for step in report["steps"]] == [
+        ("append", "done"),
+        ("merge", "interrupted"),
+    ]
+    assert json.loads(place["report"].read_text()) == report
     assert 'topic="orders"} 143.0\n' in place["prom"].read_text()
-    assert [(row["run_id"], row["error"]) for row in rows(lake)] == [(said["run"], "INTERRUPTED")]
-    made = run(lake, "orders", [DirectorySource(str(place["in"]))])
-    assert (made.exit_code, made.after["merged"], made.recorded) == (0, {"0": 1000}, True)
+    assert [(row["run_id"], row["error"]) for row in rows(lake)] == [(report["run"], "INTERRUPTED")]
+    rerun = run(lake, "orders", [DirectorySource(str(place["in"]))])
+    assert (rerun.exit_code, rerun.after["merged"], rerun.recorded) == (0, {"0": 1000}, True)
     assert topic.verify().problems == []
     assert len(rows(lake)) == 2
 
@@ -150,13 +153,13 @@ def test_concurrent_runs(lake: Lake, place: dict[str, Any], monkeypatch: pytest.
         later = Lake(lake.spark, lake.root, clock=lambda: now.clock() + LEASE_MS + HUNG_AFTER_MS + 60_000)
         other.stdin.write("go\n")
         other.stdin.flush()
-        mine = run(later, "orders", [DirectorySource(str(place["in"]))])
+        report = run(later, "orders", [DirectorySource(str(place["in"]))])
     finally:
         code, out, err = ended(other)
     theirs = json.loads(out)
-    assert (mine.exit_code, code, mine.lease, theirs["lease"]) == (0, 0, 2, 1), err
+    assert (report.exit_code, code, report.lease, theirs["lease"]) == (0, 0, 2, 1), err
     assert sorted(keys(topic)) == names
-    assert mine.counts.get("files", 0) + theirs["counts"].get("files", 0) == len(names)
+    assert report.counts.get("files", 0) + theirs["counts"].get("files", 0) == len(names)
     assert run(later, "orders").after["merged"] == {"0": len(names)}
     assert topic.verify().problems == []
     assert len(rows(lake)) == 4

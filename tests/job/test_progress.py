@@ -65,10 +65,10 @@ def test_bar_on_terminal() -> None:
 
 
 def test_no_bar_without_terminal() -> None:
-    found = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-c", APPENDING], cwd=REPOSITORY, capture_output=True, text=True, check=True
     )
-    assert (found.stdout, found.stderr) == ("orders: append: done\n", "")
+    assert (process.stdout, process.stderr) == ("orders: append: done\n", "")
 
 
 @pytest.mark.long
@@ -129,5 +129,5 @@ for step in ("append", "merge"):
     )
     os.close(theirs)
     os.close(ours)
-    _, said = process.communicate("closed\n")
-    assert (process.returncode, said.splitlines()) == (0, ["after append", "after merge"])
+    _, stderr = process.communicate("closed\n")
+    assert (process.returncode, stderr.splitlines()) == (0, ["after append", "after merge"])

@@ -58,7 +58,7 @@ print(json.dumps({"errors": found.import_errors, "dags": sorted(found.dag_ids)})
 """
 
 
-def told(name: str, packages: tuple[str, ...], code: str, given: Any, **more: str) -> Any:
+def told(name: str, packages: tuple[str, ...], code: str, given: Any, **kwargs: str) -> Any:
     """Run Python code in an environment with the given packages, passing JSON in and out."""
     folder = CACHE / f"tools-{name}"
     python = folder / "bin" / "python"
@@ -66,7 +66,7 @@ def told(name: str, packages: tuple[str, ...], code: str, given: Any, **more: st
         subprocess.run([sys.executable, "-m", "venv", "--clear", str(folder)], check=True)
         subprocess.run([str(python), "-m", "pip", "install", "-q", *packages], check=True, timeout=1100)
         (folder / "made").touch()
-    environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | more
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | kwargs
     answer = subprocess.run(
         [str(python), "-c", code], input=json.dumps(given), capture_output=True, text=True, env=environment, check=False
     )
@@ -77,20 +77,25 @@ def told(name: str, packages: tuple[str, ...], code: str, given: Any, **more: st
 @pytest.mark.long
 def test_kubernetes_recipes_validate() -> None:
     """Custom resources (Spark operator, Prometheus) are left out, because the validator has no schemas for them."""
-    found = [one for file in ("cronjobs.yaml", "restore.yaml") for one in documents(JOBS / "kubernetes" / file) if one]
-    given = {f"{one['kind']} {index}": one for index, one in enumerate(found)}
-    assert {one["kind"] for one in found} == {"ConfigMap", "PersistentVolumeClaim", "CronJob", "Job"}
-    wrong = copy.deepcopy(next(one for one in found if one["kind"] == "CronJob"))
+    manifests = [
+        manifest
+        for file in ("cronjobs.yaml", "restore.yaml")
+        for manifest in documents(JOBS / "kubernetes" / file)
+        if manifest
+    ]
+    by_name = {f"{manifest['kind']} {index}": manifest for index, manifest in enumerate(manifests)}
+    assert {manifest["kind"] for manifest in manifests} == {"ConfigMap", "PersistentVolumeClaim", "CronJob", "Job"}
+    wrong = copy.deepcopy(next(manifest for manifest in manifests if manifest["kind"] == "CronJob"))
     wrong["spec"]["concurencyPolicy"] = wrong["spec"].pop("concurrencyPolicy")
-    assert list(told("kubernetes", KUBERNETES, VALIDATE, {**given, "wrong": wrong})) == ["wrong"]
+    assert list(told("kubernetes", KUBERNETES, VALIDATE, {**by_name, "wrong": wrong})) == ["wrong"]
 
 
 @pytest.mark.long
 def test_databricks_bundle_validates() -> None:
-    given = {f"{target} {name}": job for target in TARGETS for name, job in bundle(target).items()}
-    assert len(given) >= 3 * 7
-    wrong = {**next(iter(given.values())), "max_concurent_runs": 1}
-    assert list(told("databricks", DATABRICKS, JOB, {**given, "wrong": wrong})) == ["wrong"]
+    by_name = {f"{target} {name}": job for target in TARGETS for name, job in bundle(target).items()}
+    assert len(by_name) >= 3 * 7
+    wrong = {**next(iter(by_name.values())), "max_concurent_runs": 1}
+    assert list(told("databricks", DATABRICKS, JOB, {**by_name, "wrong": wrong})) == ["wrong"]
 
 
 @pytest.mark.soak
@@ -98,7 +103,7 @@ def test_airflow_imports_the_dags(tmp_path: Path) -> None:
     home = {"AIRFLOW_HOME": str(tmp_path / "home"), "AIRFLOW__CORE__LOAD_EXAMPLES": "False"}
     answer = told("airflow", AIRFLOW, DAGS, str(JOBS / "airflow"), **home)
     assert answer["errors"] == {}
-    assert len(answer["dags"]) >= 4 and all(one.startswith("lakelog_orders_") for one in answer["dags"])
+    assert len(answer["dags"]) >= 4 and all(dag.startswith("lakelog_orders_") for dag in answer["dags"])
     (tmp_path / "dags").mkdir()
     (tmp_path / "dags" / "wrong.py").write_text("from airflow.sdk import DAG\nimport nothing_of_this_name\n")
     assert len(told("airflow", AIRFLOW, DAGS, str(tmp_path / "dags"), **home)["errors"]) == 1

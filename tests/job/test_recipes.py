@@ -45,7 +45,7 @@ def test_crontab() -> None:
         subprocess.run(["sh", "-n", "-c", command], check=True)
         calls = parsed(command)
         assert all(map(takes_all, calls))
-        verbs += [one.verb for one in calls]
+        verbs += [call.verb for call in calls]
     assert sorted(verbs) == sorted(SCHEDULED)
     layout = read_page("docs/guides/scheduling.md")
     assert all(f"`{settings[name]}`" in layout for name in ("JOBS", "LOGS", "LAKELOG_CONFIG"))
@@ -57,12 +57,12 @@ UNITS = sorted((JOBS / "systemd").glob("*"))
 
 
 def unit(path: Path) -> dict[str, list[str]]:
-    found: dict[str, list[str]] = {}
+    directives: dict[str, list[str]] = {}
     for line in path.read_text(encoding="utf-8").splitlines():
         if "=" in line and not line.startswith("#"):
             name, _, value = line.partition("=")
-            found.setdefault(name, []).append(value)
-    return found
+            directives.setdefault(name, []).append(value)
+    return directives
 
 
 def test_systemd_services_and_timers() -> None:
@@ -70,22 +70,24 @@ def test_systemd_services_and_timers() -> None:
     timers = {path.stem: unit(path) for path in UNITS if path.suffix == ".timer"}
     assert set(timers) == {name.removesuffix(".service") for name in services if "@" not in name}
     verbs = set()
-    for name, one in services.items():
-        assert one["Type"] == ["oneshot"] and one["TimeoutStartSec"], "a oneshot service has no limit of its own"
+    for name, service in services.items():
+        assert service["Type"] == ["oneshot"] and service["TimeoutStartSec"], (
+            "a oneshot service has no limit of its own"
+        )
         if name == "lakelog-alert@.service":
-            assert ALERT in one["ExecStart"][0]
+            assert ALERT in service["ExecStart"][0]
             continue
-        assert one["OnFailure"] == ["lakelog-alert@%n.service"] and "WantedBy" not in one
-        for command in one["ExecStart"]:
-            found = parsed(command.replace("$$", "$").replace("%%", "%").replace("%i", "before-migration"))
-            assert all(map(takes_all, found))
-            verbs |= {call.verb for call in found}
+        assert service["OnFailure"] == ["lakelog-alert@%n.service"] and "WantedBy" not in service
+        for command in service["ExecStart"]:
+            invocations = parsed(command.replace("$$", "$").replace("%%", "%").replace("%i", "before-migration"))
+            assert all(map(takes_all, invocations))
+            verbs |= {call.verb for call in invocations}
     assert verbs == RECIPES
-    for one in timers.values():
+    for service in timers.values():
         assert (
-            one["OnCalendar"][0].endswith(" UTC")
-            and one["Persistent"] == ["true"]
-            and one["WantedBy"] == ["timers.target"]
+            service["OnCalendar"][0].endswith(" UTC")
+            and service["Persistent"] == ["true"]
+            and service["WantedBy"] == ["timers.target"]
         )
 
 
@@ -95,13 +97,15 @@ def test_systemd_verifies_units(tmp_path: Path) -> None:
         text = path.read_text(encoding="utf-8").replace("/opt/lakelog/venv/bin/python", sys.executable)
         (tmp_path / path.name).write_text(text, encoding="utf-8")
     names = [path.name.replace("@.", "@friday.") for path in UNITS]
-    found = subprocess.run(
+    process = subprocess.run(
         ["systemd-analyze", "verify", "--man=no", *names], cwd=tmp_path, capture_output=True, text=True, check=False
     )
-    if re.search(r"Failed to (initialize|create) manager|Read-only file system|Operation not permitted", found.stderr):
-        pytest.skip(f"systemd-analyze does not work here: {found.stderr.strip()}")
-    told = [line for line in found.stderr.splitlines() if "lakelog" in line]
-    assert (found.returncode, told) == (0, []), found.stderr
+    if re.search(
+        r"Failed to (initialize|create) manager|Read-only file system|Operation not permitted", process.stderr
+    ):
+        pytest.skip(f"systemd-analyze does not work here: {process.stderr.strip()}")
+    lines = [line for line in process.stderr.splitlines() if "lakelog" in line]
+    assert (process.returncode, lines) == (0, []), process.stderr
     for path in UNITS:
         for when in unit(path).get("OnCalendar", []):
             subprocess.run(["systemd-analyze", "calendar", when], capture_output=True, check=True)
@@ -112,23 +116,23 @@ def test_systemd_verifies_units(tmp_path: Path) -> None:
 
 def operators(tree: ast.Module, name: str) -> list[dict[str, ast.expr]]:
     """Return the keyword arguments of each call to ``name``."""
-    found = [
+    nodes = [
         node
         for node in ast.walk(tree)
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == name
     ]
-    return [{str(one.arg): one.value for one in node.keywords} for node in found]
+    return [{str(keyword.arg): keyword.value for keyword in node.keywords} for node in nodes]
 
 
 def common(tree: ast.Module) -> dict[str, ast.expr]:
     """Return the default arguments of the tasks."""
-    (found,) = [
+    (assignment,) = [
         node for node in tree.body if isinstance(node, ast.AnnAssign) and getattr(node.target, "id", "") == "COMMON"
     ]
-    assert isinstance(found.value, ast.Dict)
+    assert isinstance(assignment.value, ast.Dict)
     return {
         str(ast.literal_eval(key)): value
-        for key, value in zip(found.value.keys, found.value.values, strict=True)
+        for key, value in zip(assignment.value.keys, assignment.value.values, strict=True)
         if key
     }
 
@@ -144,22 +148,24 @@ def test_airflow_dags(file: str) -> None:
     defaults = common(tree)
     assert ALERT in ast.unparse(defaults["on_failure_callback"])
     assert ast.literal_eval(defaults["retries"]) == 2 and "execution_timeout" in defaults
-    for one in operators(tree, "DAG"):
-        assert (ast.literal_eval(one["max_active_runs"]), ast.literal_eval(one["catchup"])) == (1, False)
-        schedule = ast.literal_eval(one["schedule"])
-        assert (schedule is None) == ("params" in one), "a restore has parameters, and no schedule"
+    for operator in operators(tree, "DAG"):
+        assert (ast.literal_eval(operator["max_active_runs"]), ast.literal_eval(operator["catchup"])) == (1, False)
+        schedule = ast.literal_eval(operator["schedule"])
+        assert (schedule is None) == ("params" in operator), "a restore has parameters, and no schedule"
         assert schedule is None or CRON.fullmatch(schedule)
     if file == "lakelog_bash.py":
-        commands = [templated(ast.literal_eval(one["bash_command"])) for one in operators(tree, "BashOperator")]
+        commands = [
+            templated(ast.literal_eval(operator["bash_command"])) for operator in operators(tree, "BashOperator")
+        ]
         calls = [call for command in commands for call in parsed(command)]
         assert {call.verb for call in calls} == RECIPES and all(map(takes_all, calls))
         # User input is passed as a quoted environment variable, never spliced into the command.
         assert not any("params" in command for command in commands)
         assert ['"$TO"' in command for command in commands if "restore" in command] == [True, True]
         return
-    for one in operators(tree, "SparkSubmitOperator"):
-        verb = Path(ast.literal_eval(one["application"])).stem
-        call = parse([verb, *map(templated, ast.literal_eval(one["application_args"]))])
+    for operator in operators(tree, "SparkSubmitOperator"):
+        verb = Path(ast.literal_eval(operator["application"])).stem
+        call = parse([verb, *map(templated, ast.literal_eval(operator["application_args"]))])
         assert call.verb == verb and takes_all(call)
     assert Path(ast.literal_eval(defaults["py_files"])).suffix == ".zip", "executors take no wheel"
     assert Path(ast.literal_eval(defaults["properties_file"])).name == "spark-defaults.conf"
@@ -182,41 +188,43 @@ def check_job(spec: dict[str, Any]) -> list[Any]:
     assert rule["onExitCodes"]["containerName"] == container["name"]
     assert pod["restartPolicy"] == "Never", "a podFailurePolicy needs it"
     assert 0 < spec["activeDeadlineSeconds"] <= 14_400
-    mounted = {one["name"] for one in container["volumeMounts"]}
-    assert mounted == {one["name"] for one in pod["volumes"]}
+    mounted = {mount["name"] for mount in container["volumeMounts"]}
+    assert mounted == {volume["name"] for volume in pod["volumes"]}
     return parsed(shell(container))
 
 
 def test_kubernetes_cronjobs(tmp_path: Path) -> None:
-    found = documents(JOBS / "kubernetes" / "cronjobs.yaml")
+    manifests = documents(JOBS / "kubernetes" / "cronjobs.yaml")
     verbs = []
-    for one in found:
-        if one["kind"] == "CronJob":
-            spec = one["spec"]
+    for manifest in manifests:
+        if manifest["kind"] == "CronJob":
+            spec = manifest["spec"]
             assert (spec["concurrencyPolicy"], spec["timeZone"]) == ("Forbid", "Etc/UTC")
             assert CRON.fullmatch(spec["schedule"]) and spec["startingDeadlineSeconds"] >= 10
             assert spec["jobTemplate"]["spec"]["ttlSecondsAfterFinished"] == 86_400, (
                 "a failure alert clears when the Job is deleted"
             )
             (call,) = check_job(spec["jobTemplate"]["spec"])
-            assert one["metadata"]["name"] == f"lakelog-{call.verb}-orders" and takes_all(call)
+            assert manifest["metadata"]["name"] == f"lakelog-{call.verb}-orders" and takes_all(call)
             verbs.append(call.verb)
     assert sorted(verbs) == sorted(SCHEDULED)
-    (config,) = [one for one in found if one["kind"] == "ConfigMap"]
+    (config,) = [manifest for manifest in manifests if manifest["kind"] == "ConfigMap"]
     (tmp_path / "lakelog.toml").write_text(config["data"]["lakelog.toml"], encoding="utf-8")
     assert load(folder=tmp_path, environment={}).root == "/data/lake"
 
 
 def test_restore_job_is_manual_dry_run() -> None:
-    (one,) = documents(JOBS / "kubernetes" / "restore.yaml")
-    assert one["kind"] == "Job" and "generateName" in one["metadata"] and one["spec"]["backoffLimit"] == 0
-    (call,) = check_job(one["spec"])
+    (manifest,) = documents(JOBS / "kubernetes" / "restore.yaml")
+    assert (
+        manifest["kind"] == "Job" and "generateName" in manifest["metadata"] and manifest["spec"]["backoffLimit"] == 0
+    )
+    (call,) = check_job(manifest["spec"])
     assert (call.verb, call.dry_run) == ("restore", True)
 
 
 def test_alerts_match_existing_jobs() -> None:
-    (one,) = documents(JOBS / "kubernetes" / "alerts.yaml")
-    rules = [rule for group in one["spec"]["groups"] for rule in group["rules"]]
+    (manifest,) = documents(JOBS / "kubernetes" / "alerts.yaml")
+    rules = [rule for group in manifest["spec"]["groups"] for rule in group["rules"]]
     names = [f"lakelog-{verb}-orders" for verb in SCHEDULED]
     for rule in rules:
         if not rule["alert"].startswith("SparkApplication"):
@@ -250,8 +258,8 @@ def test_spark_defaults() -> None:
 
 
 def test_spark_applications() -> None:
-    for one in documents(JOBS / "kubernetes" / "scheduledsparkapplication.yaml"):
-        spec, template = one["spec"], one["spec"]["template"]
+    for manifest in documents(JOBS / "kubernetes" / "scheduledsparkapplication.yaml"):
+        spec, template = manifest["spec"], manifest["spec"]["template"]
         assert spec["concurrencyPolicy"] == "Forbid" and CRON.fullmatch(spec["schedule"])
         assert template["restartPolicy"]["type"] == "OnFailure" and template["restartPolicy"]["onFailureRetries"] == 2
         assert template["sparkConf"] == {
@@ -259,7 +267,7 @@ def test_spark_applications() -> None:
         }
         assert template["sparkVersion"] == pin("pyspark", "local")
         (call,) = parsed(shlex.join([template["mainApplicationFile"], *template["arguments"]]))
-        assert one["metadata"]["name"] == f"lakelog-{call.verb}-orders"
+        assert manifest["metadata"]["name"] == f"lakelog-{call.verb}-orders"
 
 
 def test_image_versions() -> None:
@@ -287,4 +295,4 @@ def test_guides_cover_every_recipe(tmp_path: Path) -> None:
     for example in re.findall(r"```toml\n(.*?)```", text, re.DOTALL):
         (tmp_path / "lakelog.toml").write_text(example, encoding="utf-8")
         settings.append(load(folder=tmp_path, environment={}))
-    assert [one.root for one in settings] == [str(tmp_path / "lake"), "/data/lake", "s3a://bucket/lake"]
+    assert [loaded.root for loaded in settings] == [str(tmp_path / "lake"), "/data/lake", "s3a://bucket/lake"]

@@ -45,8 +45,8 @@ def rows(lake: Lake) -> list[dict[str, Any]]:
     ]
 
 
-def outcomes(made: Run) -> dict[str, str]:
-    return {one.step: one.outcome for one in made.steps}
+def outcomes(report: Run) -> dict[str, str]:
+    return {step.step: step.outcome for step in report.steps}
 
 
 @pytest.mark.long
@@ -131,13 +131,17 @@ def test_runs_over_several_nights(lake: Lake, clock: Clock, tmp_path: Path) -> N
     missing = run(lake, "nothing")
     assert (missing.exit_code, missing.steps, missing.recorded) == (5, [], True)
 
-    found = rows(lake)
-    assert [row["error"] for row in found[:4]] == [None, None, None, "GATE_FAILED"]
-    assert sorted(str(row["error"]) for row in found[4:]) == ["INVALID_RECORD", "SOURCE_FILE_CHANGED", "UNKNOWN_TOPIC"]
-    assert {row["verb"] for row in found} == {"run"}
-    said = json.loads(found[3]["report"])
-    assert (said["run"], said["exit_code"]) == (found[3]["run_id"], 3)
-    assert {**said, "recorded": True} == refused.to_dict()
+    run_rows = rows(lake)
+    assert [row["error"] for row in run_rows[:4]] == [None, None, None, "GATE_FAILED"]
+    assert sorted(str(row["error"]) for row in run_rows[4:]) == [
+        "INVALID_RECORD",
+        "SOURCE_FILE_CHANGED",
+        "UNKNOWN_TOPIC",
+    ]
+    assert {row["verb"] for row in run_rows} == {"run"}
+    report = json.loads(run_rows[3]["report"])
+    assert (report["run"], report["exit_code"]) == (run_rows[3]["run_id"], 3)
+    assert {**report, "recorded": True} == refused.to_dict()
 
 
 @pytest.mark.parametrize(
@@ -149,33 +153,40 @@ def test_audit_error_names_blocking_rules(
     """Rules that could not be evaluated take precedence, even warnings, because they must be fixed first."""
     from lakelog.job import steps
 
-    found = [
+    failures = [
         Finding("positive", "expect_rows_to_satisfy", "critical", "failed", "", "1 of 2 break it"),
         Finding("usual", "expect_rows_to_satisfy", "warning", broken, "", "no such column"),
         Finding("small", "expect_rows_to_satisfy", "warning", "failed", "", "2 of 2 break it"),
     ]
-    said = Verdict(
-        "f" * 32, "orders", "table", findings.decide_outcome(found), found, "d" * 64, datetime.datetime(2026, 5, 6), 7
+    verdict = Verdict(
+        "f" * 32,
+        "orders",
+        "table",
+        findings.decide_outcome(failures),
+        failures,
+        "d" * 64,
+        datetime.datetime(2026, 5, 6),
+        7,
     )
     monkeypatch.setattr(steps.suite_loader, "load_gate_suite", lambda log, door: door)
-    topic: Any = SimpleNamespace(name="orders", log=None, check=lambda: said)
-    made = steps.check(steps.RunContext(topic, []), lambda done, of: None)
-    assert made.error is not None
-    assert (made.outcome, made.error.name, made.error.exit_code) == ("failed", name, 3)
-    assert (made.error.details["rules"], made.error.details["run"]) == (rules, said.run)
-    assert (made.report, rules[0] in str(made.error)) == (said.to_dict(), True)
+    topic: Any = SimpleNamespace(name="orders", log=None, check=lambda: verdict)
+    checked = steps.check(steps.RunContext(topic, []), lambda done, of: None)
+    assert checked.error is not None
+    assert (checked.outcome, checked.error.name, checked.error.exit_code) == ("failed", name, 3)
+    assert (checked.error.details["rules"], checked.error.details["run"]) == (rules, verdict.run)
+    assert (checked.report, rules[0] in str(checked.error)) == (verdict.to_dict(), True)
 
 
 def test_recording_failure_keeps_outcome(lake: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     lake.create_topic("orders", key="STRING", value="STRING")
 
-    def broken(*given: object) -> None:
+    def broken(*args: object) -> None:
         raise OSError("disk full")
 
     monkeypatch.setattr(runs, "_append_with_spark", broken)
     monkeypatch.setattr(report_files, "write", broken)
-    made = run(lake, "orders", report=tmp_path / "r.json")
-    assert (made.outcome, made.exit_code, made.recorded) == ("done", 0, "OSError: disk full")
+    report = run(lake, "orders", report=tmp_path / "r.json")
+    assert (report.outcome, report.exit_code, report.recorded) == ("done", 0, "OSError: disk full")
     assert rows(lake) == []
     with pytest.raises(InvalidRequest, match="The metrics file .* cannot be written"):
         run(lake, "orders", metrics=tmp_path / "nowhere" / "m.prom")
@@ -187,7 +198,7 @@ def test_unexpected_error_and_retries_are_reported(lake: Lake, monkeypatch: pyte
     topic = lake.create_topic("orders", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "x"}])
 
-    def merge(*given: object) -> None:
+    def merge(*args: object) -> None:
         import logging
 
         list(attempts("orders", 2))
@@ -195,14 +206,14 @@ def test_unexpected_error_and_retries_are_reported(lake: Lake, monkeypatch: pyte
         raise ZeroDivisionError("of ours")
 
     monkeypatch.setitem(steps.STEPS, "merge", merge)
-    made = run(lake, "orders")
-    assert (made.outcome, made.exit_code, made.error["error"]) == ("failed", 1, "UNEXPECTED")  # type: ignore[index]
-    assert outcomes(made) == {"append": "skipped", "merge": "failed"}
-    assert made.retries == [{"step": "merge", "reason": "orders: commit conflict; attempt 2 of 2"}]
+    report = run(lake, "orders")
+    assert (report.outcome, report.exit_code, report.error["error"]) == ("failed", 1, "UNEXPECTED")  # type: ignore[index]
+    assert outcomes(report) == {"append": "skipped", "merge": "failed"}
+    assert report.retries == [{"step": "merge", "reason": "orders: commit conflict; attempt 2 of 2"}]
     assert rows(lake)[0]["error"] == "UNEXPECTED"
 
 
-def conflict(*given: object) -> int:
+def conflict(*args: object) -> int:
     raise Conflict("a default of the lake was changed")
 
 
@@ -227,9 +238,9 @@ def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyP
     assert (first.exit_code, first.lease) == (0, 1)
     for refused in within:
         assert (refused.exit_code, refused.steps, refused.lease, refused.recorded) == (75, [], None, True)
-        said = refused.error or {}
-        assert (said["error"], said["lease"], said["run"], said["retry"]) == ("RUN_IN_PROGRESS", 1, first.run, True)
-        assert (said["since"], said["until"]) == ("2023-11-14T22:13:20+00:00", "2023-11-14T22:43:20+00:00")
+        error = refused.error or {}
+        assert (error["error"], error["lease"], error["run"], error["retry"]) == ("RUN_IN_PROGRESS", 1, first.run, True)
+        assert (error["since"], error["until"]) == ("2023-11-14T22:13:20+00:00", "2023-11-14T22:43:20+00:00")
     assert "with wait_ms=600_000." in within[0].error["message"] and "wait_ms" not in within[1].error["message"]
     # The lease was renewed after twenty minutes.
     table = lease.get_lease_table(lake.root)
@@ -255,19 +266,19 @@ def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyP
     assert run(lake, "orders").lease == lost.number + 1 == 6
 
     # If a renewal hits a conflict, the run continues and retries later.
-    mine = lease.acquire(lake, "other", "long")
+    own_lease = lease.acquire(lake, "other", "long")
     clock.tick(lease.LEASE_MS // 2)
     monkeypatch.setattr(tables, "append", conflict)
-    assert lease.renew_if_due(lake, mine) == mine
+    assert lease.renew_if_due(lake, own_lease) == own_lease
     monkeypatch.undo()
-    assert lease.renew_if_due(lake, mine).until == clock.now + lease.LEASE_MS
+    assert lease.renew_if_due(lake, own_lease).until == clock.now + lease.LEASE_MS
 
     # A run stops when another has taken over its expired lease.
-    mine = lease.acquire(lake, "orders", "slow")
+    own_lease = lease.acquire(lake, "orders", "slow")
     clock.tick(lease.LEASE_MS + 1)
     assert run(lake, "orders").lease == 8
     with pytest.raises(Conflict) as taken_over:
-        lease.renew_if_due(lake, mine)
+        lease.renew_if_due(lake, own_lease)
     assert (taken_over.value.name, taken_over.value.details["lease"]) == ("LEASE_LOST", 8)
 
 
@@ -283,26 +294,30 @@ def test_snapshot_and_clean_failures(lake: Lake, clock: Clock, monkeypatch: pyte
     topic.append([{"key": "a", "value": "1"}, {"key": "a", "value": "2"}])
     clock.tick(2 * DAY)
 
-    def taken(*given: object) -> bool:
+    def taken(*args: object) -> bool:
         raise Conflict("the registry is busy")
 
     monkeypatch.setattr(snapshot_registry, "add", taken)
-    made = run(lake, "orders")
+    report = run(lake, "orders")
     monkeypatch.undo()
-    assert (made.exit_code, made.error["error"]) == (75, "CONFLICT")  # type: ignore[index]
-    assert outcomes(made) == {"append": "skipped", "merge": "done", "snapshot": "failed"}
-    assert made.step("snapshot").why == "the registry is busy" and topic.status().unmerged_records == 0  # type: ignore[union-attr]
+    assert (report.exit_code, report.error["error"]) == (75, "CONFLICT")  # type: ignore[index]
+    assert outcomes(report) == {"append": "skipped", "merge": "done", "snapshot": "failed"}
+    assert report.step("snapshot").why == "the registry is busy" and topic.status().unmerged_records == 0  # type: ignore[union-attr]
 
-    def broken(*given: object, **more: object) -> None:
+    def broken(*args: object, **kwargs: object) -> None:
         raise Damaged("a file is missing")
 
     monkeypatch.setattr(rewrite, "rewrite", broken)
-    made = run(lake, "orders")
-    assert (made.exit_code, made.error["error"], outcomes(made)["clean"]) == (70, "DAMAGED", "failed")  # type: ignore[index]
+    report = run(lake, "orders")
+    assert (report.exit_code, report.error["error"], outcomes(report)["clean"]) == (70, "DAMAGED", "failed")  # type: ignore[index]
     # Nothing was left to merge, and the snapshot that was due is taken, once.
-    assert (outcomes(made)["merge"], outcomes(made)["snapshot"], made.counts["snapshots"]) == ("nothing", "done", 1)
-    assert [(one.ends, one.automatic) for one in topic.snapshots()] == [({0: 2}, True)]
-    assert "partition 0: a file is missing" in made.error["message"]  # type: ignore[index]
+    assert (outcomes(report)["merge"], outcomes(report)["snapshot"], report.counts["snapshots"]) == (
+        "nothing",
+        "done",
+        1,
+    )
+    assert [(snapshot.ends, snapshot.automatic) for snapshot in topic.snapshots()] == [({0: 2}, True)]
+    assert "partition 0: a file is missing" in report.error["message"]  # type: ignore[index]
     # A snapshot that was not due at merge time does not become due later.
     clock.tick(DAY // 2)
     topic.append([{"key": "b", "value": "1"}])
@@ -318,18 +333,23 @@ def test_signal_after_last_step_is_ignored(lake: Lake, monkeypatch: pytest.Monke
     from lakelog.job.interrupt import Signals
 
     lake.create_topic("orders", key="STRING", value="STRING")
-    signals, place, found = Signals(), run_module.read_topic_state, []
+    signals, place, calls = Signals(), run_module.read_topic_state, []
 
-    def terminated(*given: Any) -> dict[str, Any]:
-        if found:
+    def terminated(*args: Any) -> dict[str, Any]:
+        if calls:
             os.kill(os.getpid(), signal.SIGTERM)
-        found.append(True)
-        return place(*given)
+        calls.append(True)
+        return place(*args)
 
     monkeypatch.setattr(run_module, "read_topic_state", terminated)
-    made: list[Run] = []
+    reports: list[Run] = []
     with signals.handle_signals():
-        made.append(run(lake, "orders", signals=signals, report=tmp_path / "r.json"))
-    assert (made[0].outcome, made[0].exit_code, made[0].recorded, signals.late) == ("done", 0, True, signal.SIGTERM)
-    assert json.loads((tmp_path / "r.json").read_text()) == made[0].to_dict()
+        reports.append(run(lake, "orders", signals=signals, report=tmp_path / "r.json"))
+    assert (reports[0].outcome, reports[0].exit_code, reports[0].recorded, signals.late) == (
+        "done",
+        0,
+        True,
+        signal.SIGTERM,
+    )
+    assert json.loads((tmp_path / "r.json").read_text()) == reports[0].to_dict()
     assert len(rows(lake)) == 1

@@ -112,22 +112,24 @@ def test_run_fails_when_sources_disappear(
     # The section name is misspelled.
     toml.write_text('root = "./lake"\n[topics.oders]\nsources = ["./in"]\n')
     answer = cli("run orders --json --quiet")
-    said = json.loads(answer.out)
-    assert (answer.code, said["error"]["error"], [one["outcome"] for one in said["steps"]]) == (
+    report = json.loads(answer.out)
+    assert (answer.code, report["error"]["error"], [step["outcome"] for step in report["steps"]]) == (
         2,
         "INVALID_CONFIG",
         ["failed"],
     )
     for part in (f"directory {tmp_path}/in", f"{toml} has no [topics.orders]", "Did you mean oders?", "sources = []"):
-        assert part in said["error"]["message"], part
+        assert part in report["error"]["message"], part
     assert f"Warning: {toml}: there is no topic oders in {lake.root}. Did you mean orders?" in answer.err
 
     # There is no file.
     toml.unlink()
     assert run.main(["--topic", "orders", "--root", lake.root]) == 2
     captured = capsys.readouterr()
-    said = json.loads(captured.out)
-    assert f"No lakelog.toml was found in {elsewhere} or above" in said["error"]["message"] and said["config"] is None
+    report = json.loads(captured.out)
+    assert (
+        f"No lakelog.toml was found in {elsewhere} or above" in report["error"]["message"] and report["config"] is None
+    )
 
     # The topic explicitly has no sources.
     toml.write_text('root = "./lake"\n[topics.orders]\nsources = []\n')

@@ -28,11 +28,11 @@ def inject_competing_write(monkeypatch: pytest.MonkeyPatch, module: Any, name: s
     """Run a competing action just before the first call of a function, and capture its result."""
     original, seen = getattr(module, name), []
 
-    def first(*given: Any, **more: Any) -> Any:
+    def first(*args: Any, **kwargs: Any) -> Any:
         if not seen:
             seen.append(None)
             seen[0] = act()
-        return original(*given, **more)
+        return original(*args, **kwargs)
 
     monkeypatch.setattr(module, name, first)
     return seen
@@ -55,14 +55,14 @@ def test_merges_of_different_partitions_both_finish(lake: Lake, monkeypatch: pyt
     first, go_on, answers = threading.Event(), threading.Event(), {}
     write = getattr(upsert.tables, way)
 
-    def paused(*given: Any, **more: Any) -> Any:
+    def paused(*args: Any, **kwargs: Any) -> Any:
         if threading.current_thread() is merging:
             first.set()
             assert go_on.wait(300)
         elif not go_on.is_set():
             go_on.set()
             merging.join(300)
-        return write(*given, **more)
+        return write(*args, **kwargs)
 
     merging = threading.Thread(target=lambda: answers.update(other=other.merge()))
     monkeypatch.setattr(upsert.tables, way, paused)
@@ -74,9 +74,9 @@ def test_merges_of_different_partitions_both_finish(lake: Lake, monkeypatch: pyt
 
     inject_competing_write(monkeypatch, guard, "insert", append_and_begin_to_merge)
     topic.append([make_record("a", 0, "w")])
-    mine = topic.merge(max_records=1)
+    merged = topic.merge(max_records=1)
     assert answers["other"].to_offsets == {0: 1, 1: 2}, "the other merge advanced only partition 1"
-    assert mine.to_offsets == {0: 2, 1: 2}
+    assert merged.to_offsets == {0: 2, 1: 2}
     assert read_progress(topic.log).marks == read_stored_progress(lake.spark, topic.silver).marks, (
         "the metadata matches the rows"
     )
@@ -161,7 +161,7 @@ def test_rebuild_does_not_undo_concurrent_changes(lake: Lake, monkeypatch: pytes
             topic.merge(rebuild=True)
     assert (seen[0].removed["silver"], read_live(topic)) == (1, {"b": "v", "c": "v"})
     with monkeypatch.context() as patch:
-        patch.setattr(repair, "_check_silver", lambda *given: (["something"], False))
+        patch.setattr(repair, "_check_silver", lambda *args: (["something"], False))
         inject_competing_write(patch, rebuild, "prepare_rebuild", lambda: other.erase("b"))
         topic.repair()
     assert (read_live(topic), topic.verify().problems) == ({"c": "v"}, [])

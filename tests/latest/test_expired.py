@@ -65,8 +65,8 @@ def test_key_rewritten_after_its_delete_expired_verifies(lake: Lake) -> None:
     append_with_timestamps(topic, k=(5, "5"))
     topic.merge()
     assert read_live(topic) == {"b": "1", "k": "5"}
-    found = topic.verify()
-    assert (found.problems, "snapshot s" in str(found.base)) == ([], True)
+    verified = topic.verify()
+    assert (verified.problems, "snapshot s" in str(verified.base)) == ([], True)
     assert topic.repair().problems == []
     # Real damage is still detected.
     lake.spark.sql(f"UPDATE {topic.silver.sql()} SET value = '6' WHERE key = 'k'")
@@ -84,7 +84,7 @@ def test_delete_removed_only_from_the_log_still_applies(lake: Lake, monkeypatch:
     append_with_timestamps(topic, k=(15, "late"))
     topic.merge()
 
-    def cut_off(*given: Any) -> int | None:
+    def cut_off(*args: Any) -> int | None:
         raise OSError("interrupted")
 
     with monkeypatch.context() as patch:

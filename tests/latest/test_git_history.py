@@ -63,11 +63,11 @@ def _append(topic: Topic, folder: Path, by_partition: dict[int, list[dict[str, A
 
 def _read_trees(topic: Topic, at: int | None = None) -> dict[int, dict[str, str]]:
     """Read the live rows as a file-to-blob mapping per partition."""
-    found: dict[int, dict[str, str]] = {}
+    actual: dict[int, dict[str, str]] = {}
     for row in topic.latest(at).select("_partition", "key", "blob").collect():
-        assert row["key"] not in found.setdefault(row["_partition"], {}), "one live row per file"
-        found[row["_partition"]][row["key"]] = row["blob"]
-    return found
+        assert row["key"] not in actual.setdefault(row["_partition"], {}), "one live row per file"
+        actual[row["_partition"]][row["key"]] = row["blob"]
+    return actual
 
 
 def _merge_twice(lake: Lake, topic: Topic) -> int:
@@ -111,11 +111,11 @@ def test_time_travel_matches_git_trees(repository: str, lake: Lake, tmp_path: Pa
     history = _load_history(repository)
     points = history.points
     topic = lake.create_topic("files", **TYPES)
-    seen, done = [], 0
+    seen, appended_count = [], 0
     for count, _ in points:
-        _append(topic, tmp_path, {0: history.records[done:count]})
+        _append(topic, tmp_path, {0: history.records[appended_count:count]})
         seen.append(_merge_twice(lake, topic))
-        done = count
+        appended_count = count
     for version, (_, tree) in zip(seen, points, strict=True):
         assert _read_trees(topic, version)[0] == tree
 

@@ -32,11 +32,11 @@ COLUMN = RULES["barrier"]
 def generate_history(seed: int, keys: int, records: int) -> list[dict[str, Any]]:
     """Generate two partitions with late records, ties, versioned and unversioned deletes, and invalid headers."""
     chance = random.Random(seed)
-    found = []
+    results = []
     for number in range(records):
         version = chance.choice([None, *range(6)])
         seq = chance.choice([version, version, {"hex": "00"}])
-        found.append(
+        results.append(
             {
                 "key": f"k{chance.randrange(keys)}",
                 "partition": chance.randrange(2),
@@ -46,7 +46,7 @@ def generate_history(seed: int, keys: int, records: int) -> list[dict[str, Any]]
                 "tombstone": chance.random() < 0.25,
             }
         )
-    return found
+    return results
 
 
 @pytest.mark.parametrize(
@@ -95,15 +95,15 @@ def test_fast_path_is_guarded_in_first_merge_and_rebuild(
     topic.append(generate_history(3, keys=20, records=50))
     other, write, raced = lake.topic("t"), tables.replace, []
 
-    def overtaken(*given: Any, **more: Any) -> int | None:
+    def overtaken(*args: Any, **kwargs: Any) -> int | None:
         if not raced:
             raced.append(True)
             raced.append(other.merge().records)
-        return write(*given, **more)
+        return write(*args, **kwargs)
 
     monkeypatch.setattr(tables, "replace", overtaken)
-    mine = topic.merge()
-    assert (raced, mine.records, mine.version) == ([True, 50], 0, None), "the other merge left nothing to do"
+    merged = topic.merge()
+    assert (raced, merged.records, merged.version) == ([True, 50], 0, None), "the other merge left nothing to do"
     assert read_progress(topic.log).totals()["records"] == 50
     assert topic.verify().problems == []
 

@@ -91,10 +91,10 @@ def test_rebuild_recreates_missing_control_rows(lake: Lake) -> None:
     end = read_log_end(topic.log, pin=True)
     lake.topic("orders").merge(rebuild=True)
     before = read_versions(lake.root, "orders")
-    made, _ = rebuild.rebuild(
+    rebuilt, _ = rebuild.rebuild(
         topic.log, end.starts(), get_end_positions(end), known, bronze_version=end.version, now=lake.clock()
     )
-    assert (made, read_versions(lake.root, "orders")) == (None, before)
+    assert (rebuilt, read_versions(lake.root, "orders")) == (None, before)
 
 
 @pytest.mark.long
@@ -122,8 +122,8 @@ def test_missing_file_is_reported_without_a_usable_snapshot(lake: Lake) -> None:
     topic.merge()
     old = set(aside.rglob("*.parquet"))
     current = {
-        Path(unquote(urlparse(one).path)).name
-        for one in topic.spark.sql(f"SELECT * FROM {topic.silver.sql()}").inputFiles()
+        Path(unquote(urlparse(path).path)).name
+        for path in topic.spark.sql(f"SELECT * FROM {topic.silver.sql()}").inputFiles()
     }
     for file in old:
         if file.name not in current and "_delta_log" not in str(file):
@@ -220,9 +220,9 @@ def test_missing_file_of_current_version_is_damage_at_any_version(lake: Lake, cl
     lost.unlink()
     asked = [["latest", "orders", "--at", str(older)], ["sql", "--at", str(older), "SELECT * FROM orders"]]
     commands = [
-        [*one, "--engine", engine]
-        for one in asked
-        for engine in ("spark", "native" if one[0] == "latest" else "duckdb")
+        [*command, "--engine", engine]
+        for command in asked
+        for engine in ("spark", "native" if command[0] == "latest" else "duckdb")
     ]
     for command in (
         *commands,
@@ -239,7 +239,7 @@ def is_shared_with_version(topic: Topic, file: Path, version: int) -> bool:
         topic.spark.sql(f"SELECT * FROM {topic.silver.sql()}{at} WHERE bucket > -1")
         for at in (f" VERSION AS OF {version}", "")
     ]
-    return all(file.name in {address.rsplit("/", 1)[-1] for address in one.inputFiles()} for one in rows)
+    return all(file.name in {address.rsplit("/", 1)[-1] for address in frame.inputFiles()} for frame in rows)
 
 
 @pytest.mark.long

@@ -29,9 +29,9 @@ def append_records(topic: Topic, **values: str | None) -> None:
 def read_live(topic: Topic, column: str = "value") -> dict[Any, Any]:
     """Return the live rows as a key-to-value mapping. Fail on duplicate keys."""
     rows = topic.latest().collect()
-    found = {row["key"]: row[column] for row in rows}
-    assert len(rows) == len(found)
-    return found
+    actual = {row["key"]: row[column] for row in rows}
+    assert len(rows) == len(actual)
+    return actual
 
 
 @pytest.mark.parametrize("vectors", [False, True])
@@ -44,9 +44,12 @@ def test_duplicate_key_is_reported_and_blocks_merges(lake: Lake, vectors: bool) 
     topic.merge()
     # Insert a copy of a's current row and of b's previous row.
     lake.spark.sql(f"INSERT INTO {silver} SELECT * FROM {silver} VERSION AS OF {old} WHERE bucket >= 0")
-    found = topic.verify()
-    assert (found.problems, found.keys) == (["2 keys duplicated in the latest table"], 2)
-    assert {one["key"]: one["difference"] for one in found.differences} == {"a": "twice", "b": "twice"}
+    verified = topic.verify()
+    assert (verified.problems, verified.keys) == (["2 keys duplicated in the latest table"], 2)
+    assert {difference["key"]: difference["difference"] for difference in verified.differences} == {
+        "a": "twice",
+        "b": "twice",
+    }
     append_records(topic, a="3", b="3")
     with pytest.raises(Damaged, match=r"has duplicate keys \(partition 0: 2 extra rows .*Run repair\(\)"):
         topic.merge()
@@ -84,12 +87,16 @@ def test_versions_and_timestamps_are_compared(lake: Lake) -> None:
     assert topic.verify().problems == []
     for key, change in (("a", "version = 1"), ("b", "timestamp = TIMESTAMP '2001-01-01 00:00:00'"), ("c", "epoch = 7")):
         lake.spark.sql(f"UPDATE {topic.silver.sql()} SET {change} WHERE key = '{key}'")
-    found = topic.verify()
-    assert found.problems == [
+    verified = topic.verify()
+    assert verified.problems == [
         "1 key whose version differs between the latest table and the log",
         "2 keys whose timestamp or epoch differs between the latest table and the log",
     ]
-    assert {one["key"]: one["difference"] for one in found.differences} == {"a": "version", "b": "time", "c": "time"}
+    assert {difference["key"]: difference["difference"] for difference in verified.differences} == {
+        "a": "version",
+        "b": "time",
+        "c": "time",
+    }
     topic.repair()
     topic.append([{"key": "a", "value": {"v": 3}}])
     assert (topic.merge().late, read_live(topic, "v")["a"], topic.verify().problems) == (1, 5, [])
@@ -116,12 +123,12 @@ def test_verify_reads_consistent_table_versions(lake: Lake, monkeypatch: pytest.
         """Run one concurrent append and merge, before or after a function."""
         original = getattr(module, name)
 
-        def called(*given: Any, **more: Any) -> Any:
+        def called(*args: Any, **kwargs: Any) -> Any:
             patch.setattr(module, name, original)
-            found = original(*given, **more) if after else None
+            result = original(*args, **kwargs) if after else None
             append_records(other, a="2", b="1")
             other.merge()
-            return found if after else original(*given, **more)
+            return result if after else original(*args, **kwargs)
 
         patch.setattr(module, name, called)
 
@@ -237,8 +244,8 @@ def test_snapshot_with_missing_files_is_not_used_as_base(lake: Lake) -> None:
     assert gone
     for address in gone:
         os.remove(Path(address.removeprefix("file:").replace("///", "/")))
-    found = topic.verify()
-    assert found.problems == [] and "new" in str(found.base)
+    verified = topic.verify()
+    assert verified.problems == [] and "new" in str(verified.base)
     assert topic.repair().done == []
 
 
@@ -261,8 +268,8 @@ def test_out_of_range_keys_are_reported_as_strings(lake: Lake) -> None:
     topic.append(lake.spark.sql(f"SELECT {far} AS key, '1' AS value UNION ALL SELECT TIMESTAMP '2020-01-01', '1'"))
     topic.merge()
     lake.spark.sql(f"DELETE FROM {topic.silver.sql()} WHERE bucket >= 0 AND key > TIMESTAMP '2021-01-01'")
-    found = topic.verify()
-    assert (found.problems, [one["key"] for one in found.differences]) == (
+    verified = topic.verify()
+    assert (verified.problems, [difference["key"] for difference in verified.differences]) == (
         ["1 key missing from the latest table"],
         ["+10000-01-02 00:00:00"],
     )
@@ -280,8 +287,8 @@ def test_erased_key_is_not_reported_missing(lake: Lake) -> None:
     topic.truncate(first.id)
     assert first.id in str(topic.verify().base)
     topic.erase("k")
-    found = topic.verify()
-    assert (found.problems, first.id in str(found.base)) == ([], True)
+    verified = topic.verify()
+    assert (verified.problems, first.id in str(verified.base)) == ([], True)
     assert (topic.repair().problems, read_live(topic)) == ([], {"a": "1", "b": "1"})
 
 
@@ -298,5 +305,5 @@ def test_tombstone_expired_since_snapshot_is_not_missing(lake: Lake, rule: str) 
     for _ in range(3):
         topic.clean(force=True)
     topic.truncate("with")
-    found = topic.verify()
-    assert (found.problems, "with" in str(found.base)) == ([], True)
+    verified = topic.verify()
+    assert (verified.problems, "with" in str(verified.base)) == ([], True)

@@ -76,14 +76,14 @@ def test_stale_merge_writes_nothing(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", partitions=2, config=COLUMN)
     topic.append([{**record, "partition": index % 2} for index, record in enumerate(make_records(("a", 1), ("b", 1)))])
     before = read_progress(topic.log)
-    done = topic.merge()
+    merged = topic.merge()
     topic.append([{**make_records(("c", 1))[0], "partition": 0}])
     end = read_log_end(topic.log)
     version = upsert.prepare_upsert(
         topic.log, before, get_end_positions(end), bronze_version=end.version, now=1
     ).commit()
     assert version is None
-    assert tables.read_history(lake.spark, topic.silver, 1)[0]["version"] == done.version
+    assert tables.read_history(lake.spark, topic.silver, 1)[0]["version"] == merged.version
     assert topic.merge().inserted == 1
     # A different rule or generation at the same offsets also stops it.
     before = read_progress(topic.log)
@@ -108,7 +108,7 @@ def test_winners_are_broadcast_only_if_small(lake: Lake, monkeypatch: pytest.Mon
     monkeypatch.setattr(fold, "BROADCAST_MAX_BYTES", 10_000)
     merge, plans = tables.merge, []
 
-    def explained(source: Any, *given: Any, **more: Any) -> int | None:
+    def explained(source: Any, *args: Any, **kwargs: Any) -> int | None:
         source.createOrReplaceTempView("source_of_merge")
         # Disable automatic broadcasts.
         with override_conf(
@@ -117,7 +117,7 @@ def test_winners_are_broadcast_only_if_small(lake: Lake, monkeypatch: pytest.Mon
         ):
             joined = f"SELECT * FROM {topic.silver.sql()} t JOIN source_of_merge s ON t.offset = s.match_offset"
             plans.append("BroadcastHashJoin" in lake.spark.sql(f"EXPLAIN {joined}").collect()[0][0])
-        return merge(source, *given, **more)
+        return merge(source, *args, **kwargs)
 
     monkeypatch.setattr(tables, "merge", explained)
     for version, size in ((2, 10), (3, 9_000), (4, 11_000), (5, 10)):
@@ -148,18 +148,18 @@ def test_merge_retries_if_overtaken_before_its_transaction(
     monkeypatch.setattr(upsert, "OVERWRITE_THRESHOLD", 0)
     other, write, raced = lake.topic("t"), getattr(tables, way), []
 
-    def overtaken(*given: Any, **more: Any) -> int | None:
+    def overtaken(*args: Any, **kwargs: Any) -> int | None:
         if not raced:
             raced.append(True)
             other.merge()
             other.append(make_records(("b", 2)))
             raced.append(other.merge().updated)
-        return write(*given, **more)
+        return write(*args, **kwargs)
 
     monkeypatch.setattr(tables, way, overtaken)
-    mine = topic.merge()
+    merged = topic.merge()
     assert raced == [True, 1]
-    assert (mine.version, mine.records) == (None, 0), "the other merge left nothing to do"
+    assert (merged.version, merged.records) == (None, 0), "the other merge left nothing to do"
     assert {row["key"]: row["version"] for row in topic.latest().collect()} == {"a": 2, "b": 2, "c": 1}
     assert topic.verify().problems == []
 
@@ -191,13 +191,13 @@ def test_bitmap_has_few_false_positives(spark: Any) -> None:
     sets = [{-1}, {0}, {63, 64, 10**12}, set(range(0, 90_000, 7)), {-1, 2**62, *range(5_000, 5_300)}]
     every = sorted({*range(-1, 100_000), *sets[2], *sets[4]})
     frame = spark.createDataFrame([(offset,) for offset in every], "o BIGINT")
-    held = frame.selectExpr(
+    matches = frame.selectExpr(
         "o", *[f"{build_bitmap_filter('o', offsets)} AS b{index}" for index, offsets in enumerate(sets)]
     ).collect()
     for index, offsets in enumerate(sets):
-        found = {row["o"] for row in held if row[f"b{index}"]}
-        assert offsets <= found
-        assert len(found - offsets) <= len(every) / 10
+        actual = {row["o"] for row in matches if row[f"b{index}"]}
+        assert offsets <= actual
+        assert len(actual - offsets) <= len(every) / 10
 
 
 def test_rounded_offset_bounds_rarely_change() -> None:

@@ -88,12 +88,12 @@ def damage(bronze: Path) -> None:
     """Damage every partition but the first in a different way. Each has batches of three, two and one records."""
     first, second, third = list_batch_ids(bronze, 0)
     # Use a record segment, not the state segment.
-    one = {"segment": 0, "epoch": 0, "tombstone": False}
+    defaults = {"segment": 0, "epoch": 0, "tombstone": False}
     delete_rows(bronze, "partition = 1 AND segment = -1")
-    append_external_row(bronze, **one, partition=2, offset=1, batch=first)
+    append_external_row(bronze, **defaults, partition=2, offset=1, batch=first)
     for offset in (6, 7):
-        append_external_row(bronze, **one, partition=3, offset=offset, batch=third)
-    append_external_row(bronze, **one, partition=4, offset=6)
+        append_external_row(bronze, **defaults, partition=3, offset=offset, batch=third)
+    append_external_row(bronze, **defaults, partition=4, offset=6)
     append_external_row(bronze, segment=0, tombstone=False, partition=4, offset=7, batch="no epoch")
     delete_rows(bronze, f"partition = 5 AND batch = '{second}' AND control IS NOT NULL")
     delete_rows(bronze, 'partition = 6 AND "offset" = 1')
@@ -110,8 +110,8 @@ def damage(bronze: Path) -> None:
     append_external_row(
         bronze, segment=-1, partition=8, offset=-3, epoch=0, tombstone=True, batch="later", control=json.dumps(control)
     )
-    append_external_row(bronze, **one, partition=9, offset=0, batch=first)
-    append_external_row(bronze, **one, offset=0, batch=first)
+    append_external_row(bronze, **defaults, partition=9, offset=0, batch=first)
+    append_external_row(bronze, **defaults, offset=0, batch=first)
 
 
 FOUND = [
@@ -143,7 +143,7 @@ def test_log_damage_is_reported(lake: Lake) -> None:
     commits = DeltaTable(str(bronze)).version() - before
     foreign, rest = verified.problems[:commits], verified.problems[commits:]
     by = r"another writer changed the log: version (\d+) at .* \((?:WRITE|DELETE) by "
-    assert [int(found[1]) for text in foreign if (found := re.match(by, text))] == list(
+    assert [int(match[1]) for text in foreign if (match := re.match(by, text))] == list(
         range(before + commits, before, -1)
     )
     assert rest == [*FOUND, f"{topic.bronze}: partition 1 has no state row. The log was modified outside lakelog."]
@@ -167,7 +167,7 @@ def test_missing_records_are_located_above_the_cleaned_offset(lake: Lake) -> Non
         "cleaned": 3,
         "deletes_from": 3,
     }
-    for index, said in ((1, state), (2, state), (4, {**state, "start": 0, "cleaned": 4})):
+    for index, control in ((1, state), (2, state), (4, {**state, "start": 0, "cleaned": 4})):
         append_external_row(
             bronze,
             segment=-1,
@@ -176,7 +176,7 @@ def test_missing_records_are_located_above_the_cleaned_offset(lake: Lake) -> Non
             epoch=0,
             tombstone=True,
             batch="later",
-            control=json.dumps(said),
+            control=json.dumps(control),
         )
     delete_rows(bronze, f"partition IN (1, 2) AND batch = '{first}'")
     assert inspection.check_log(topic.log)[1] == []
@@ -215,7 +215,10 @@ def test_latest_table_differences_are_reported_by_key(lake: Lake) -> None:
         "1 key with the wrong record in the latest table",
         "1 key whose content differs between the latest table and the log",
     ]
-    assert {one["key"]: (one["difference"], one["expected"], one["found"]) for one in verified.differences} == {
+    assert {
+        difference["key"]: (difference["difference"], difference["expected"], difference["found"])
+        for difference in verified.differences
+    } == {
         "a": ("other", 4, 0),
         "c": ("changed", 2, 2),
         "d": ("missing", 3, None),

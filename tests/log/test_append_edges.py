@@ -49,9 +49,9 @@ def test_file_replaced_after_validation_is_rejected(
     before = read_versions(lake.root, "swapped")
     write_batch = append_module.bronze.append
 
-    def swap_first(*given: Any, **more: Any) -> Any:
+    def swap_first(*args: Any, **kwargs: Any) -> Any:
         parquet.write_table(pyarrow.table({**full, **SWAPPED[what]}, schema=schema), path)
-        return write_batch(*given, **more)
+        return write_batch(*args, **kwargs)
 
     monkeypatch.setattr(append_module.bronze, "append", swap_first)
     with pytest.raises(Refused, match="source changed during the append") as caught:
@@ -68,9 +68,9 @@ def test_conditional_file_records_are_written_as_validated(
     parquet.write_table(pyarrow.table({"key": ["a", "b"], "value": ["1", "2"], "expected_offset": [0, 1]}), path)
     write_batch = append_module.bronze.append
 
-    def swap_first(*given: Any, **more: Any) -> Any:
+    def swap_first(*args: Any, **kwargs: Any) -> Any:
         parquet.write_table(pyarrow.table({"key": ["a", "b"], "value": ["1", "2"], "expected_offset": [7, 8]}), path)
-        return write_batch(*given, **more)
+        return write_batch(*args, **kwargs)
 
     monkeypatch.setattr(append_module.bronze, "append", swap_first)
     assert topic.append(str(path)).offsets == {0: (0, 2)}

@@ -27,8 +27,8 @@ from tests.conftest import Clock
 from tests.tables import read_versions
 
 
-def make_records(*keys: str, **more: object) -> list[dict[str, object]]:
-    return [{"key": key, "value": f"v{key}", **more} for key in keys]
+def make_records(*keys: str, **kwargs: object) -> list[dict[str, object]]:
+    return [{"key": key, "value": f"v{key}", **kwargs} for key in keys]
 
 
 @pytest.fixture
@@ -115,20 +115,20 @@ def test_merge_requires_the_expected_version(lake: Lake, topic: Topic) -> None:
 
 
 def test_competing_commit_log_leaders_catch_up(topic: Topic) -> None:
-    one, two = CommitLog(topic), CommitLog(topic)
+    first_writer, second_writer = CommitLog(topic), CommitLog(topic)
     with pytest.raises(InvalidRequest, match="bootstrap"):
-        one.append(make_records("a"))
-    assert one.bootstrap().count() == two.bootstrap().count() == 0
-    one.append(make_records("a", "b"))
+        first_writer.append(make_records("a"))
+    assert first_writer.bootstrap().count() == second_writer.bootstrap().count() == 0
+    first_writer.append(make_records("a", "b"))
 
     with pytest.raises(ExpectedOffsetMismatch, match=r"offsets \[0, 2\) of partition 0"):
-        two.append(make_records("c"))
-    assert [row["key"] for row in two.catch_up().collect()] == ["a", "b"]
-    two.append(make_records("c"))
+        second_writer.append(make_records("c"))
+    assert [row["key"] for row in second_writer.catch_up().collect()] == ["a", "b"]
+    second_writer.append(make_records("c"))
 
     with pytest.raises(ExpectedOffsetMismatch, match=r"offsets \[2, 3\)"):
-        one.append(make_records("d"))
-    assert [row["key"] for row in one.catch_up().collect()] == ["c"]
+        first_writer.append(make_records("d"))
+    assert [row["key"] for row in first_writer.catch_up().collect()] == ["c"]
     assert [row["key"] for row in topic.read(0).collect()] == ["a", "b", "c"]
 
 
@@ -247,11 +247,11 @@ def test_external_writer_is_reported(spark, lake: Lake, topic: Topic) -> None:
         topic.append(make_records("c"))
     with pytest.raises(Damaged):
         topic.merge()
-    found = topic.verify()
+    verified = topic.verify()
 
     assert read_versions(lake.root, "t") == before
-    assert [problem.split(":")[0] for problem in found.problems][0] == "another writer changed the log"
-    assert any("given twice" in problem for problem in found.problems)
+    assert [problem.split(":")[0] for problem in verified.problems][0] == "another writer changed the log"
+    assert any("given twice" in problem for problem in verified.problems)
 
     spark.sql(f"RESTORE TABLE delta.`{bronze}` TO VERSION AS OF 1")
     assert topic.append(make_records("c", partition=0)).offsets == {0: (1, 2)}

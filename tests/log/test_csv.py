@@ -84,8 +84,8 @@ def test_files_from_other_tools_round_trip(
     polars.DataFrame({"key": [key for key, _ in rows], "value": texts}).write_csv(folder / "e_polars.csv")
     topic = house.create_topic(f"writers{next(NUMBERS)}", key="STRING", value="STRING")
     paths = [str(path) for path in sorted(folder.iterdir())]
-    found = [(key, value) for key, value, _ in _append_files(topic, paths)]
-    assert found == [*rows, *rows, *filled, *rows, *rows]
+    actual = [(key, value) for key, value, _ in _append_files(topic, paths)]
+    assert actual == [*rows, *rows, *filled, *rows, *rows]
 
 
 def test_empty_field_is_never_an_implicit_delete(text: Topic, tmp_path: Path) -> None:
@@ -136,29 +136,33 @@ def test_malformed_csv_is_reported_by_file_and_line(what: str, text: Topic, tmp_
 
 
 def test_files_with_different_headers_are_rejected(text: Topic, tmp_path: Path) -> None:
-    one, other = (
+    first_file, other = (
         _write_file(tmp_path / "a.csv", "key,value\n" + "a,1\n" * 9),
         _write_file(tmp_path / "b.csv", "value,key\n1,a\n"),
     )
-    _assert_rejected(text, [one, other], "b.csv", "line 1", "has the columns value, key")
+    _assert_rejected(text, [first_file, other], "b.csv", "line 1", "has the columns value, key")
 
 
 def test_quarantine_keeps_bad_lines_but_rejects_unreadable_files(house: Lake, tmp_path: Path) -> None:
     suites = write(tmp_path / "suites", "sifted", append=[rows("any", "true")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     topic = house.create_topic("sifted", key="STRING", value="STRING", config=config)
-    one = _write_file(tmp_path / "a.csv", b"key,value\nk1,v1\nk2,v2,and more\nk3,caf\xe9\nk4,v4\n")
+    first_file = _write_file(tmp_path / "a.csv", b"key,value\nk1,v1\nk2,v2,and more\nk3,caf\xe9\nk4,v4\n")
     for content, *words in (
         (WRONG["text after a closing quote"][0], "line 5", "doubled"),
         (WRONG["a quote that is not closed"][0], "line 4", "not closed"),
         ("value,key\n1,a\n", "line 1", "has the columns value, key"),
     ):
         error = _assert_rejected(
-            topic, [one, _write_file(tmp_path / "b.csv", content)], "b.csv", *words, "Fix the file, or leave it out"
+            topic,
+            [first_file, _write_file(tmp_path / "b.csv", content)],
+            "b.csv",
+            *words,
+            "Fix the file, or leave it out",
         )
         assert (error.count, len(error.problems), error.name) == (1, 1, "INVALID_RECORD")
-    done = topic.append(one)
-    assert (done.records, done.quarantined) == (2, 2)
+    appended = topic.append(first_file)
+    assert (appended.records, appended.quarantined) == (2, 2)
     assert [row["key"] for row in topic.read().collect()] == ["k1", "k4"]
     aside = {row["raw"]: row["reason"] for row in topic.quarantined().collect()}
     assert set(aside) == {"k2,v2,and more", '{"hex": "' + b"k3,caf\xe9".hex() + '"}'}, aside
@@ -246,7 +250,7 @@ def test_executors_do_not_need_lakelog_installed(tmp_path: Path) -> None:
         "print([b.to_pylist() for b in batches('s', stream('file:' + sys.argv[2], None), names=['k', 'v'], of='',"
         " options=how)])"
     )
-    done = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-c", program, tmp_path / "f", tmp_path / "a.csv"], capture_output=True, text=True, check=False
     )
-    assert "'c0': 'a', 'c1': ''" in done.stdout and "'c0': 'b', 'c1': None" in done.stdout, done.stderr
+    assert "'c0': 'a', 'c1': ''" in process.stdout and "'c0': 'b', 'c1': None" in process.stdout, process.stderr

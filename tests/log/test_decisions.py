@@ -37,9 +37,9 @@ def test_only_affected_readers_and_snapshots_block() -> None:
         SnapshotPosition(0, {0: 5, 1: 3}, "new", 2),
         SnapshotPosition(0, {0: 4, 1: 2}, "gone", 0),
     ]
-    found = find_blockers(states, {0: 9, 1: 9}, starts, LogDependents([], kept, readers), versioned=False)
+    blockers = find_blockers(states, {0: 9, 1: 9}, starts, LogDependents([], kept, readers), versioned=False)
 
-    assert found == [
+    assert blockers == [
         "the group behind is at offset 4 of partition 0",
         "the group at the start is at offset 0 of partition 0",
         "the snapshot old (epoch 0, end offsets 0: 4, 1: 3) needs the log from offset 4 of partition 0",
@@ -76,8 +76,8 @@ def test_diverged_snapshot_does_not_block() -> None:
     """After a restore to offset 5, the log does not continue a snapshot that ends at 7."""
     states = {0: make_state(epochs=((0, 0), (1, 5)))}
     before, after = SnapshotPosition(0, {0: 4}, "before", 1, "0@4"), SnapshotPosition(0, {0: 7}, "after", 2, "0@7")
-    found = find_blockers(states, {0: 9}, {0: 9}, LogDependents([], [before, after], []), versioned=False)
-    assert [one.split(" (")[0] for one in found] == ["the snapshot before"]
+    blockers = find_blockers(states, {0: 9}, {0: 9}, LogDependents([], [before, after], []), versioned=False)
+    assert [blocker.split(" (")[0] for blocker in blockers] == ["the snapshot before"]
 
 
 def test_registration_expires() -> None:

@@ -129,7 +129,7 @@ def test_validation_setting_change_aborts_bulk_load(
             topic.load(path, identity="load", chunk=2)
     assert topic.ends() == {0: 0, 1: 0}
     # With a concurrent append to the other partition, the next chunk rereads the log end. Otherwise it is cached.
-    for beside, bound, done in ((True, 900, 1), (False, 901, 2)):
+    for beside, bound, written_count in ((True, 900, 1), (False, 901, 2)):
         with monkeypatch.context() as patch:
             if beside:
                 run_before_first_call(
@@ -137,7 +137,7 @@ def test_validation_setting_change_aborts_bulk_load(
                 )
             with pytest.raises(
                 Conflict,
-                match=rf"This chunk was not written\. Try again\. {done} of 4 records .* again resumes it\.$",
+                match=rf"This chunk was not written\. Try again\. {written_count} of 4 records .* again resumes it\.$",
             ):
                 topic.load(
                     path,
@@ -145,6 +145,6 @@ def test_validation_setting_change_aborts_bulk_load(
                     chunk=1,
                     tell=lambda done, _, bound=bound: changed({"max.message.bytes": bound}),  # type: ignore[misc]
                 )
-        assert topic.ends() == {0: done, 1: 1}
+        assert topic.ends() == {0: written_count, 1: 1}
     loaded = topic.load(path, identity="load", chunk=4)
     assert (loaded.found, topic.ends()) == (2, {0: 4, 1: 1})

@@ -39,7 +39,7 @@ def test_append_and_merge_read_only_the_log_tail(lake: Lake) -> None:
         topic.append([record], expected_offset={0: COMMITS})
     merged = topic.merge()
 
-    assert [one.offsets for one in (unconditional, conditional, once, again)] == [
+    assert [call.offsets for call in (unconditional, conditional, once, again)] == [
         {0: (COMMITS, COMMITS + 1)},
         {0: (COMMITS + 1, COMMITS + 2)},
         {0: (COMMITS + 2, COMMITS + 3)},

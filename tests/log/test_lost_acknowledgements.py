@@ -38,9 +38,9 @@ def lose_acknowledgement(
     def unread(*_: Any) -> Any:
         raise OURS
 
-    def answered(*given: Any, **more: Any) -> Any:
+    def answered(*args: Any, **kwargs: Any) -> Any:
         patch.setattr(owner, name, function)
-        function(*given, **more)
+        function(*args, **kwargs)
         if unreadable:
             patch.setattr(guard, "read_log_rows", unread)
         raise error
@@ -70,12 +70,12 @@ def test_unacknowledged_append_is_written_once(
     """Runs without a gate, and with a gate that checks during the write and would retry after an error."""
     plain = lake.create_topic("plain", key="STRING", value="INT")
     lose_acknowledgement(monkeypatch, error)
-    done = plain.append(make_records(a=1, b=2))
-    assert (done.offsets, done.version, done.repeated) == ({0: (0, 2)}, 1, False)
+    appended = plain.append(make_records(a=1, b=2))
+    assert (appended.offsets, appended.version, appended.repeated) == ({0: (0, 2)}, 1, False)
     topic = create_gated_topic(lake, tmp_path, "refuse")
     lose_acknowledgement(monkeypatch, error)
-    done = topic.append(make_records(a=1, b=2))
-    assert (done.offsets, done.version, done.run is not None) == ({0: (0, 2)}, 1, True)
+    appended = topic.append(make_records(a=1, b=2))
+    assert (appended.offsets, appended.version, appended.run is not None) == ({0: (0, 2)}, 1, True)
     assert (topic.ends(), topic.verify().problems) == ({0: 2}, [])
 
 
@@ -91,8 +91,8 @@ def test_unacknowledged_append_keeps_quarantined_records(
         (None, make_records(good=1, worst=-3), 1),
     ):
         lose_acknowledgement(monkeypatch, error)
-        done = topic.append(batch, token=token)
-        assert (done.quarantined, done.repeated, topic.ends()) == (1, False, {0: end})
+        appended = topic.append(batch, token=token)
+        assert (appended.quarantined, appended.repeated, topic.ends()) == (1, False, {0: end})
     again = topic.append(make_records(bad=-1), token="day")
     assert (again.quarantined, again.repeated, again.offsets) == (1, True, {})
     assert read_quarantine(topic) == ["bad", "worse", "worst"]
@@ -141,7 +141,7 @@ def test_unacknowledged_requeue_reports_what_was_written(
     topic = create_gated_topic(lake, tmp_path, "quarantine")
     topic.append(make_records(bad=-1))
     lose_acknowledgement(monkeypatch, RAW, api_quarantine, "append_prepared")
-    done = topic.requeue(fix={"value": "abs(value)"})
-    assert (done.records, done.offsets, read_quarantine(topic)) == (1, {0: (0, 1)}, [])
+    requeued = topic.requeue(fix={"value": "abs(value)"})
+    assert (requeued.records, requeued.offsets, read_quarantine(topic)) == (1, {0: (0, 1)}, [])
     assert [row["note"] for row in topic.quarantined(closed=True).collect()] == ["value = abs(value)"]
     assert (topic.requeue().records, topic.ends()) == (0, {0: 1})

@@ -169,8 +169,8 @@ def test_verify_reports_restore_of_unmerged_records(lake: Lake) -> None:
     topic.append([make_record("a")])
     topic.append([make_record("b")])
     lake.spark.sql(f"RESTORE TABLE {topic.bronze.sql()} TO VERSION AS OF 1")
-    (told,) = topic.verify().problems
-    assert "the log was restored manually: version 3" in told and "Run repair()" in told
+    (message,) = topic.verify().problems
+    assert "the log was restored manually: version 3" in message and "Run repair()" in message
 
 
 @pytest.mark.soak
@@ -190,12 +190,12 @@ def test_timestamp_restore_across_epochs_with_equal_ends_is_detected(lake: Lake)
 
 
 def test_reverted_commits_are_identified_by_version() -> None:
-    def commit(version: int, operation: str = "WRITE", **more: Any) -> dict[str, Any]:
-        note = '{"lakelog": "append"}' if more.get("ours") else None
+    def commit(version: int, operation: str = "WRITE", **kwargs: Any) -> dict[str, Any]:
+        note = '{"lakelog": "append"}' if kwargs.get("ours") else None
         return {
             "version": version,
             "operation": operation,
-            "operationParameters": {"version": more.get("to")},
+            "operationParameters": {"version": kwargs.get("to")},
             "userMetadata": note,
         }
 
@@ -213,10 +213,15 @@ def test_reverted_commits_are_identified_by_version() -> None:
 
 def test_advice_omits_appends_already_truncated() -> None:
     def commit(version: int, kind: str, *ends: int, to: int = 0) -> dict[str, Any]:
-        said = {"lakelog": kind, "batch": f"b{version}", "ends": dict(enumerate(ends))} | (
+        metadata = {"lakelog": kind, "batch": f"b{version}", "ends": dict(enumerate(ends))} | (
             {"tails": {str(to): []}} if kind == "append" else {}
         )
-        return {"version": version, "operation": "WRITE", "operationParameters": {}, "userMetadata": json.dumps(said)}
+        return {
+            "version": version,
+            "operation": "WRITE",
+            "operationParameters": {},
+            "userMetadata": json.dumps(metadata),
+        }
 
     # An append's ends for other partitions may be stale. Those of version 5 are too low.
     rows = [
@@ -226,8 +231,8 @@ def test_advice_omits_appends_already_truncated() -> None:
         commit(3, "append", 9, 2),
         commit(2, "append", 6, 2),
     ]
-    said = describe_reverted_appends([*rows, commit(1, "append", 1, 2)], 1)
-    assert [part[:9] for part in said.split("; ")] == ["version 2", "version 5", "version 6"]
+    description = describe_reverted_appends([*rows, commit(1, "append", 1, 2)], 1)
+    assert [part[:9] for part in description.split("; ")] == ["version 2", "version 5", "version 6"]
 
 
 @pytest.mark.soak
@@ -244,7 +249,7 @@ def test_repair_does_not_abandon_concurrent_operation(lake: Lake, monkeypatch: p
 
     def begin() -> None:
         with monkeypatch.context() as cut:
-            cut.setattr(restore, "finish", lambda *given, **more: None)
+            cut.setattr(restore, "finish", lambda *args, **kwargs: None)
             other.restore("s")
 
     with monkeypatch.context() as patch:
@@ -270,10 +275,10 @@ def test_restore_advice_lists_appends_it_would_revert(lake: Lake, monkeypatch: p
 
     with monkeypatch.context() as patch:
         run_before_first_call(patch, guard, "_append_and_count", foreign)
-        mine = topic.append([make_record("mine")])
-    assert mine.offsets == {0: (1, 2)}
+        appended = topic.append([make_record("mine")])
+    assert appended.offsets == {0: (1, 2)}
     named = (
-        rf"version 3 \(batch {mine.batch}: up to offset 2 of partition 0\)\. Read their records from those versions"
+        rf"version 3 \(batch {appended.batch}: up to offset 2 of partition 0\)\. Read their records from those versions"
         r" and append them again"
     )
     with pytest.raises(Damaged, match=rf"RESTORE to version 1\).* will also revert these appends: {named}"):
@@ -282,11 +287,11 @@ def test_restore_advice_lists_appends_it_would_revert(lake: Lake, monkeypatch: p
     with pytest.raises(Damaged, match=f"restored manually: version 4 .*The RESTORE reverted these appends: {named}"):
         topic.append([make_record("n")])
     repaired = topic.repair()
-    assert mine.batch in repaired.problems[0]
-    held = lake.spark.sql(
-        f"SELECT key FROM {topic.bronze.sql()} VERSION AS OF 3 WHERE batch = '{mine.batch}' AND control IS NULL"
+    assert appended.batch in repaired.problems[0]
+    stored_rows = lake.spark.sql(
+        f"SELECT key FROM {topic.bronze.sql()} VERSION AS OF 3 WHERE batch = '{appended.batch}' AND control IS NULL"
     ).collect()
-    assert [row["key"] for row in held] == ["mine"]
+    assert [row["key"] for row in stored_rows] == ["mine"]
 
 
 @pytest.mark.soak
@@ -308,11 +313,11 @@ def test_consumers_of_deleted_rows_must_rewind(lake: Lake) -> None:
     ]
     assert read_live(topic) == {"a": "v", "k": "1", "p": "w", "z": "v"}
     assert topic.validate(before).answer == "VALID", "it has read nothing that is gone"
-    found = topic.validate(reader)
-    assert (found.answer, found.position.offsets) == ("DIVERGING", {0: 2, 1: 2})
+    validated = topic.validate(reader)
+    assert (validated.answer, validated.position.offsets) == ("DIVERGING", {0: 2, 1: 2})
     with pytest.raises(FencedEpoch):
         topic.read(since=reader)
-    assert [row["key"] for row in topic.read(since=found.position).records.collect()] == ["z"]
+    assert [row["key"] for row in topic.read(since=validated.position).records.collect()] == ["z"]
     topic.append([make_record("n")])
     topic.merge()
     assert (topic.validate(topic.position()).answer, topic.verify().problems) == ("VALID", [])

@@ -50,10 +50,12 @@ def test_line_must_be_one_valid_object(lake: Lake, tmp_path: Path) -> None:
     path.write_bytes(b"\n".join([GOOD, b"", *WRONG, GOOD]))
     with pytest.raises(InvalidRecords) as caught:
         topic.append(str(path))
-    found = {problem["line"]: problem["reason"] for problem in caught.value.problems}
-    assert sorted(found) == list(range(3, 3 + len(WRONG)))
+    reasons = {problem["line"]: problem["reason"] for problem in caught.value.problems}
+    assert sorted(reasons) == list(range(3, 3 + len(WRONG)))
     assert [
-        (line, said) for line, said, says in zip(found, found.values(), WRONG.values(), strict=True) if says not in said
+        (line, reason)
+        for line, reason, says in zip(reasons, reasons.values(), WRONG.values(), strict=True)
+        if says not in reason
     ] == []
     assert read_versions(lake.root, "t") == before
     path.write_bytes(b"\n".join(RIGHT))
@@ -86,18 +88,18 @@ def test_variant_null_becomes_sql_null(lake: Lake) -> None:
     ]
     topic.merge()
     assert [row["key"] for row in topic.latest().collect()] == ["c"]
-    told = list(iter_records(topic.read().filter("offset = 4")))
-    assert [one["value"] for one in told] == [{"n": None, "d": 1.5, "s": "1"}]
-    topic.append(told)
+    records = list(iter_records(topic.read().filter("offset = 4")))
+    assert [record["value"] for record in records] == [{"n": None, "d": 1.5, "s": "1"}]
+    topic.append(records)
     assert topic.read().filter("offset >= 4").selectExpr("count(DISTINCT to_json(value)) AS n").collect()[0]["n"] == 1
     within = lake.create_topic(
         "within", key="STRING", value="v VARIANT, l ARRAY<VARIANT>, m MAP<STRING, VARIANT>, i INT"
     )
     within.append([{"key": "a", "value": {"v": None, "l": [1, None], "m": {"x": None, "y": [None]}, "i": 1}}])
-    found = within.read().selectExpr(
+    frame = within.read().selectExpr(
         "value.v IS NULL", "value.l[1] IS NULL", "value.m['x'] IS NULL", "to_json(value.m['y'])", "value.i"
     )
-    assert [tuple(row) for row in found.collect()] == [(True, True, True, "[null]", 1)]
+    assert [tuple(row) for row in frame.collect()] == [(True, True, True, "[null]", 1)]
     strict = lake.create_topic("strict", key="STRING", value="VARIANT", config={"tombstone.strict": "true"})
     with pytest.raises(InvalidRecords, match="null value without the tombstone flag"):
         strict.append([{"key": "a", "value": None}])

@@ -36,10 +36,10 @@ def count_jobs(spark: SparkSession, run: Any) -> tuple[int, Any]:
     context, group = spark.sparkContext, f"g{id(run)}"
     context.setJobGroup(group, "counted")
     try:
-        found = run()
+        result = run()
     finally:
         context.setLocalProperty("spark.jobGroup.id", None)
-    return len(context.statusTracker().getJobIdsForGroup(group)), found
+    return len(context.statusTracker().getJobIdsForGroup(group)), result
 
 
 def test_polling_unchanged_log_runs_no_spark_job(lake: Lake, spark: SparkSession) -> None:
@@ -58,8 +58,8 @@ def test_polling_unchanged_log_runs_no_spark_job(lake: Lake, spark: SparkSession
     assert (collect_records(second.records), second.next.offsets) == ([(1, 1, "c", "1")], {0: 2, 1: 2})
 
     def poll() -> Any:
-        found = topic.read(since=second.next)
-        return found.moved, found.records.collect(), found.next == second.next
+        frame = topic.read(since=second.next)
+        return frame.moved, frame.records.collect(), frame.next == second.next
 
     assert count_jobs(spark, poll) == (0, (False, [], True))
     again = lake.topic("orders")
@@ -72,11 +72,11 @@ def test_read_from_offset_is_pinned_to_log_end(lake: Lake, spark: SparkSession) 
     """The result does not depend on when it is evaluated, and a cached log end needs no Spark job."""
     topic = create_orders(lake)
     append_records(topic, (0, "a", "1"), (0, "b", "1"), (1, "c", "1"))
-    one, every = topic.read(0, 1), topic.read(offset=0)
+    single, every = topic.read(0, 1), topic.read(offset=0)
     count, again = count_jobs(spark, lambda: topic.read(0, 1))
     nothing, plain = topic.read(1, 1), topic.read(0)
     append_records(topic, (0, "d", "1"), (1, "e", "1"))
-    assert (count, collect_records(one), collect_records(again)) == (0, [(0, 1, "b", "1")], [(0, 1, "b", "1")])
+    assert (count, collect_records(single), collect_records(again)) == (0, [(0, 1, "b", "1")], [(0, 1, "b", "1")])
     assert collect_records(every) == [(0, 0, "a", "1"), (0, 1, "b", "1"), (1, 0, "c", "1")]
     assert collect_records(nothing) == [], "the read started at the log end"
     assert [row[2] for row in collect_records(topic.read(0, 1))] == ["b", "d"]
@@ -86,15 +86,15 @@ def test_read_from_offset_is_pinned_to_log_end(lake: Lake, spark: SparkSession) 
 def test_follow_yields_bounded_batches(lake: Lake) -> None:
     topic = create_orders(lake)
     append_records(topic, *[(number % 2, f"k{number}", str(number)) for number in range(7)])
-    found, sizes = [], []
+    collected, sizes = [], []
     for batch in topic.follow(max_records=3):
         rows = collect_records(batch.records)
-        found += rows
+        collected += rows
         sizes.append(len(rows))
         if len(sizes) == 2:
             append_records(topic, (1, "late", "x"))
     assert sizes == [3, 3, 2]
-    assert sorted(found) == sorted([*[(n % 2, n // 2, f"k{n}", str(n)) for n in range(7)], (1, 3, "late", "x")])
+    assert sorted(collected) == sorted([*[(n % 2, n // 2, f"k{n}", str(n)) for n in range(7)], (1, 3, "late", "x")])
     assert [batch.next.offsets for batch in topic.follow(Position({0: 3, 1: 1}, 0), max_records=2)] == [
         {0: 4, 1: 2},
         {0: 4, 1: 4},

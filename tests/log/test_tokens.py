@@ -46,10 +46,10 @@ def run_during_staging(monkeypatch: pytest.MonkeyPatch, what: Callable[[], Any])
     """Run an action once, while the next append reads its records."""
     staged = staging.stage_request
 
-    def slow(*given: Any, **more: Any) -> Any:
+    def slow(*args: Any, **kwargs: Any) -> Any:
         monkeypatch.setattr(staging, "stage_request", staged)
         what()
-        return staged(*given, **more)
+        return staged(*args, **kwargs)
 
     monkeypatch.setattr(staging, "stage_request", slow)
 

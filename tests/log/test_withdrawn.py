@@ -13,7 +13,7 @@ Rows = list[tuple[dict[str, Any], dict[str, Any]]]
 
 def make_ledger_entry(name: str, epoch: int, low: int, high: int) -> tuple[dict[str, Any], dict[str, Any]]:
     """Build a ledger entry as an append would write it."""
-    said = {
+    control = {
         "type": "source",
         "source": "in",
         "name": name,
@@ -21,22 +21,24 @@ def make_ledger_entry(name: str, epoch: int, low: int, high: int) -> tuple[dict[
         "offsets": {"0": [low, high]},
         "records": high - low,
     }
-    return {"segment": 16, "offset": ord(name), "epoch": epoch, "batch": name, "ms": 1}, said
+    return {"segment": 16, "offset": ord(name), "epoch": epoch, "batch": name, "ms": 1}, control
 
 
 def simulate_restore(rows: Rows, *, leave: int, end: int, epoch: int, number: int) -> Rows:
     """Return the log's rows after a restore."""
     gone, written = compute_ledger_changes(rows, {0: (leave, end, epoch)}, number)
-    left = [(row, said) for row, said in rows if (row["segment"], row["offset"], row["batch"]) not in gone]
-    for _, segment, offset, _, made, batch, control in written:
+    left = [(row, control) for row, control in rows if (row["segment"], row["offset"], row["batch"]) not in gone]
+    for _, segment, offset, _, row_epoch, batch, control in written:
         left.append(
-            ({"segment": segment, "offset": offset, "epoch": made, "batch": batch, "ms": 2}, json.loads(control))
+            ({"segment": segment, "offset": offset, "epoch": row_epoch, "batch": batch, "ms": 2}, json.loads(control))
         )
     return left
 
 
 def list_entries(rows: Rows) -> list[tuple[str, list[int]]]:
-    return sorted((said["name"], said["offsets"]["0"]) for row, said in rows if row["segment"] != WITHDRAWN_SEGMENT)
+    return sorted(
+        (control["name"], control["offsets"]["0"]) for row, control in rows if row["segment"] != WITHDRAWN_SEGMENT
+    )
 
 
 def test_entries_follow_their_records() -> None:
@@ -46,7 +48,7 @@ def test_entries_follow_their_records() -> None:
     assert list_entries(rows) == [("a", [0, 5])]
     rows = simulate_restore(rows, leave=5, end=10, epoch=0, number=2)
     assert list_entries(rows) == [("a", [0, 5]), ("b", [5, 10])]
-    assert [said["taken"] for row, said in rows if row["segment"] == 16 and said["name"] == "b"] == [1]
+    assert [control["taken"] for row, control in rows if row["segment"] == 16 and control["name"] == "b"] == [1]
 
     # Restore back again. This branch ingests c, and b a second time, and ends at 3@12.
     rows = simulate_restore(rows, leave=5, end=5, epoch=0, number=3)

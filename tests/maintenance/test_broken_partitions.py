@@ -37,23 +37,23 @@ def test_failed_partition_is_excluded_from_counts(lake: Lake, clock: Clock, monk
         return rewrite(log, rows, end, run, *args, **kwargs)
 
     monkeypatch.setattr(cleaner_rewrite, "rewrite", stopped)
-    done = topic.clean()
+    result = topic.clean()
     assert asked == [[0, 1], [0], [1]], "together first, then separately"
-    failed = done.partitions[1]
+    failed = result.partitions[1]
     assert (failed.error, failed.to_dirty, failed.total("dropped")) == (
         "Commit conflict.",
         failed.from_dirty,
         0,
     )
-    assert (done.records, done.expired) == (2, 1)
-    assert done.octets_before == planned.octets_before
-    assert done.octets_before - done.octets_after == (planned.octets_before - planned.octets_after) // 2
+    assert (result.records, result.expired) == (2, 1)
+    assert result.octets_before == planned.octets_before
+    assert result.octets_before - result.octets_after == (planned.octets_before - planned.octets_after) // 2
     monkeypatch.undo()
     again = topic.clean()
     assert (again.records, again.expired, again.octets_before, again.octets_after) == (
         2,
         1,
-        done.octets_after,
+        result.octets_after,
         planned.octets_after,
     )
 
@@ -78,20 +78,23 @@ def test_unreadable_partition_does_not_stop_others(lake: Lake, clock: Clock) -> 
     (closed,) = list_data_files(Path(lake.root, "t", "bronze", "partition=0", "segment=1"))
     closed.write_bytes(b"garbage")
     planned = topic.plan_cleaning(force=True)
-    done = topic.clean(force=True)
-    assert {**planned.to_dict(), "dry_run": False} == done.to_dict()
-    failed, cleaned = done.partitions
+    result = topic.clean(force=True)
+    assert {**planned.to_dict(), "dry_run": False} == result.to_dict()
+    failed, cleaned = result.partitions
     assert (failed.selected, failed.reason, failed.segments, failed.error_code) == (False, "error", [], 70)
     assert closed.name in str(failed.error)
-    assert (cleaned.error, cleaned.reason, cleaned.total("expired"), done.records, done.expired) == (
+    assert (cleaned.error, cleaned.reason, cleaned.total("expired"), result.records, result.expired) == (
         None,
         "forced",
         1,
         1,
         1,
     )
-    assert done.failure is not None and (done.failure.exit_code, "partition 0: " in str(done.failure)) == (70, True)
-    assert done.metrics["uncleanable-partitions-count"] == 1
+    assert result.failure is not None and (result.failure.exit_code, "partition 0: " in str(result.failure)) == (
+        70,
+        True,
+    )
+    assert result.metrics["uncleanable-partitions-count"] == 1
     log = topic.read().filter("partition = 1").select("offset", "key").collect()
     assert [(row["offset"], bytes(row["key"])) for row in log] == [(1, b"a"), (3, b"e")]
     assert [row["_partition"] for row in topic.deleted().collect()] == [0], (

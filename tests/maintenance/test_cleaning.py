@@ -31,7 +31,7 @@ def fold(rows: list[Any], *, versioned: bool) -> dict[bytes, tuple[int, int, boo
         key, rank = bytes(row["key"]), (row["timestamp"] if versioned else 0, row["offset"])
         if key not in best or best[key][0] < rank:
             best[key] = (rank, row["partition"], row["offset"], row["tombstone"])
-    return {key: found for key, (_, *found) in best.items()}  # type: ignore[misc]
+    return {key: winner for key, (_, *winner) in best.items()}  # type: ignore[misc]
 
 
 def read_latest(topic: Topic) -> dict[bytes, int]:
@@ -68,17 +68,17 @@ def test_clean_keeps_only_winners_and_active_segment(lake: Lake, clock: Clock, s
     ends = {part.partition: part.log_end_offset for part in topic.status().partitions}
 
     planned = topic.plan_cleaning()
-    done = topic.clean()
+    cleaned = topic.clean()
 
-    assert {**planned.to_dict(), "dry_run": False} == done.to_dict(), "the dry run matches the real run"
+    assert {**planned.to_dict(), "dry_run": False} == cleaned.to_dict(), "the dry run matches the real run"
     winners = {(partition, offset) for partition, offset, _ in before.values()}
     active = {(row["partition"], row["offset"]) for row in rows if row["offset"] >= rolled.segments[row["partition"]]}
     left = read_log(topic)
     assert {(row["partition"], row["offset"]) for row in left} == winners | active
-    assert len(left) == len(winners | active) == len(rows) - done.records < len(rows) - 60
+    assert len(left) == len(winners | active) == len(rows) - cleaned.records < len(rows) - 60
     assert fold(left, versioned=versioned) == before
     assert read_latest(topic) == select_live(before)
-    assert done.stamped == sum(tombstone for _, _, tombstone in before.values()) > 3
+    assert cleaned.stamped == sum(tombstone for _, _, tombstone in before.values()) > 3
     assert {part.partition: part.log_end_offset for part in topic.status().partitions} == ends
     assert topic.verify().problems == []
 
@@ -89,8 +89,8 @@ def test_clean_keeps_only_winners_and_active_segment(lake: Lake, clock: Clock, s
 
     clock.tick(DAY)
     expired = topic.clean()
-    assert expired.expired == done.stamped
-    assert fold(read_log(topic), versioned=versioned) == {key: one for key, one in before.items() if not one[2]}
+    assert expired.expired == cleaned.stamped
+    assert fold(read_log(topic), versioned=versioned) == {key: row for key, row in before.items() if not row[2]}
     assert read_latest(topic) == select_live(before)
     assert topic.deleted().count() == 0
     assert topic.verify().problems == []
@@ -109,8 +109,8 @@ def test_clean_keeps_only_winners_and_active_segment(lake: Lake, clock: Clock, s
         for example in merged.late_after_delete_examples
     ]
     assert sorted(named, key=lambda one: one["key"]) == reported
-    held = {part: range(*span) for part, span in late.offsets.items()}
-    assert all(example["offset"] in held[example["partition"]] for example in merged.late_after_delete_examples)
+    late_ranges = {part: range(*span) for part, span in late.offsets.items()}
+    assert all(example["offset"] in late_ranges[example["partition"]] for example in merged.late_after_delete_examples)
     assert merged.late_after_delete == (2 if versioned else 0)
     assert set(read_latest(topic)) == set(select_live(before)) | (set() if versioned else set(dead))
     assert topic.verify().problems == []
@@ -173,10 +173,10 @@ def test_roll_idle_cleans_old_active_segment(lake: Lake, clock: Clock) -> None:
 
     assert topic.clean(force=True).records == 0, "as in Kafka, only an append closes an old segment by default"
     planned = topic.plan_cleaning(roll_idle=True)
-    done = topic.clean(roll_idle=True)
+    cleaned = topic.clean(roll_idle=True)
 
-    assert {**planned.to_dict(), "dry_run": False} == done.to_dict()
-    assert done.records == 1
+    assert {**planned.to_dict(), "dry_run": False} == cleaned.to_dict()
+    assert cleaned.records == 1
     assert [row["offset"] for row in topic.read().collect()] == [1]
 
 

@@ -105,15 +105,15 @@ def test_state_change_aborts_rewrite(lake: Lake, monkeypatch: pytest.MonkeyPatch
     change = state.change_state
 
     def overtaken(log: Any, end: Any, states: Any, kind: str, **kwargs: Any) -> bool:
-        done = change(log, end, states, kind, **kwargs)
+        result = change(log, end, states, kind, **kwargs)
         if kind == "clean":
             monkeypatch.setattr(state, "change_state", change)
             restore_and_append(lake, "s", "x")
-        return done
+        return result
 
     monkeypatch.setattr(state, "change_state", overtaken)
-    done = topic.clean(force=True)
-    assert "changed the log state during the clean" in str(done.partitions[0].error)
+    cleaned = topic.clean(force=True)
+    assert "changed the log state during the clean" in str(cleaned.partitions[0].error)
     topic = lake.topic("t")
     assert read_log(topic) == [("a", 0), ("x", 1)]
     topic.merge()

@@ -73,7 +73,7 @@ def test_second_import_waits_for_first(lake: Lake, exported: Path, monkeypatch: 
     run_before_first_call(monkeypatch, load.bronze, "create", begin)
     topic = lake.import_topic(exported, name="i")
     thread.join(300)
-    assert [getattr(one, "name", "") for one in answers] == ["TOPIC_ALREADY_EXISTS"]
+    assert [getattr(answer, "name", "") for answer in answers] == ["TOPIC_ALREADY_EXISTS"]
     assert read_versions(lake.root, "i") == {"bronze": 0, "silver": 0}
     assert_usable(topic, ROWS)
 

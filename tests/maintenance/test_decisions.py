@@ -20,13 +20,13 @@ from lakelog.model.segments import Tail
 
 def make_log_end(*states: PartitionState) -> LogEnd:
     """Build a log end with every partition at offset 9."""
-    return LogEnd(1, {one.partition: replace(Tail.empty(one), end=9) for one in states}, {})
+    return LogEnd(1, {state.partition: replace(Tail.empty(state), end=9) for state in states}, {})
 
 
 def test_log_start_moves_with_truncation_intent(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    ends, done = [make_log_end(PartitionState.first(0, "b"), PartitionState.first(1, "b"))], list[Any]()
+    ends, completed = [make_log_end(PartitionState.first(0, "b"), PartitionState.first(1, "b"))], list[Any]()
 
     def change(log: Any, end: LogEnd, states: dict[int, PartitionState], kind: str, *, now: int) -> bool:
         ends.append(
@@ -36,16 +36,19 @@ def test_log_start_moves_with_truncation_intent(
 
     monkeypatch.setattr(state, "change_state", change)
     monkeypatch.setattr(state, "require_writable", lambda log, end: None)
-    monkeypatch.setattr(state, "complete_intent", lambda log, intent, now: done.append(intent.operation))
+    monkeypatch.setattr(state, "complete_intent", lambda log, intent, now: completed.append(intent.operation))
     monkeypatch.setattr(retention, "read_log_end", lambda log, pin: ends[-1])
-    monkeypatch.setattr(truncate, "remove_below", lambda log, end, identity: done.append(end.starts()) or 3)
+    monkeypatch.setattr(truncate, "remove_below", lambda log, end, identity: completed.append(end.starts()) or 3)
 
     log: Any = SimpleNamespace(name="t")
     assert retention.advance_log_start(log, ends[0], {0: 3, 1: 0}, {0: 9, 1: 9}, now=0) == 3
     moved, other = (ends[-1].tails[index].state for index in (0, 1))
     assert moved.intent is not None and moved.intent == other.intent and moved.intent.operation == TRUNCATE
-    assert [(one.start, one.cleaned, one.deletes_from) for one in (moved, other)] == [(3, 3, 3), (0, 0, 0)]
-    assert done == [{0: 3, 1: 0}, TRUNCATE], "removed, then closed"
+    assert [
+        (partition_state.start, partition_state.cleaned, partition_state.deletes_from)
+        for partition_state in (moved, other)
+    ] == [(3, 3, 3), (0, 0, 0)]
+    assert completed == [{0: 3, 1: 0}, TRUNCATE], "removed, then closed"
 
 
 @pytest.mark.parametrize(("versioned", "answer"), [(True, SNAPSHOT), (False, VALID)])

@@ -56,14 +56,14 @@ def test_erased_records_never_come_back(lake: Lake, clock: Clock, tmp_path: Path
     assert (planned.snapshots, planned.was_live, planned.erased_at) == (["before"], True, None)
     assert (topic.status().bronze_version, read_people(topic)["ann"]) == (version, "a2"), "a dry run changes nothing"
 
-    done = topic.erase("ann")
-    assert (done.removed, done.snapshots, done.complete) == (planned.removed, ["before"], False)
-    assert {holder.where.split(" of ")[0] for holder in done.held} == {"old files", "commit files"}, (
+    result = topic.erase("ann")
+    assert (result.removed, result.snapshots, result.complete) == (planned.removed, ["before"], False)
+    assert {holder.where.split(" of ")[0] for holder in result.held} == {"old files", "commit files"}, (
         "the key is the minimum of a silver file"
     )
     assert "ann" in read_commit_files(topic, "silver") and "ann" not in read_commit_files(topic, "bronze")
-    assert all(holder.files and holder.until is not None for holder in done.held)
-    assert "ann" not in str(done)
+    assert all(holder.files and holder.until is not None for holder in result.held)
+    assert "ann" not in str(result)
     assert read_people(topic) == {"bob": "b1", "eve": "e1", "kim": "k1"}
     assert read_people(topic, at="before") == {"bob": "b1", "eve": "e1"}, "the snapshot is copied without the key"
     assert topic.describe_snapshot("before").form == "table"
@@ -133,14 +133,14 @@ def test_erase_redacts_verdicts_and_run_reports(lake: Lake, clock: Clock, tmp_pa
     assert texts().count("ann@example.org") >= 3
     planned = topic.erase("ann@example.org", dry_run=True)
     assert (planned.removed["log"], planned.removed["runs"]) == (1, 1) and planned.removed["verdicts"] >= 2
-    done = topic.erase("ann@example.org")
-    assert done.removed == planned.removed
+    result = topic.erase("ann@example.org")
+    assert result.removed == planned.removed
     assert "ann@example.org" not in texts()
     assert "ann@example.org" not in "".join(
         file.read_text(encoding="utf-8")
         for file in Path(lake.root, "_lakelog", "verdicts", "_delta_log").glob("*.json")
     )
-    assert {holder.where for holder in done.held} >= {
+    assert {holder.where for holder in result.held} >= {
         "old files of the lake's verdicts",
         "old files of the lake's runs",
     }
@@ -187,10 +187,10 @@ def test_receipt_lists_unreadable_file(lake: Lake) -> None:
     assert [(holder.where.split(":")[0], holder.files) for holder in clean.held] == [
         (f"old files of {topic.silver}", 1)
     ]
-    done = topic.erase("ann")
+    result = topic.erase("ann")
     assert [
         (holder.where.split(":")[0], holder.files)
-        for holder in done.held
+        for holder in result.held
         if holder.where.startswith("old files of " + str(topic.silver))
     ] == [(f"old files of {topic.silver}", 2)]
     assert read_people(topic) == {"bob": "b1"}
@@ -200,13 +200,13 @@ def test_receipt_lists_unreadable_file(lake: Lake) -> None:
 def test_erase_distinguishes_microseconds(lake: Lake) -> None:
     topic = lake.create_topic("t", key="at TIMESTAMP, by STRING", value="n INT", config={"deletion.vectors": True})
     moment = datetime.datetime(2026, 5, 6, 10, 0, 0, 1, tzinfo=datetime.timezone.utc)
-    one, other, nobody = (
+    first_key, other, nobody = (
         {"at": at, "by": by} for at, by in ((moment, None), (moment.replace(microsecond=2), None), (moment, "x"))
     )
-    topic.append([{"key": key, "value": {"n": n}} for n, key in enumerate((one, other, nobody))])
+    topic.append([{"key": key, "value": {"n": n}} for n, key in enumerate((first_key, other, nobody))])
     version = topic.merge().version
-    done = topic.erase(one)
-    assert (done.removed["log"], done.removed["silver"]) == (1, 1)
+    result = topic.erase(first_key)
+    assert (result.removed["log"], result.removed["silver"]) == (1, 1)
     assert sorted(row["n"] for row in topic.latest().collect()) == [1, 2]
     assert topic.verify().problems == []
     assert topic.snapshot("old", at=version, keep="9 days").created
@@ -221,10 +221,10 @@ def test_erase_matches_negative_zero_and_quoted_fields(lake: Lake) -> None:
     keys = [{"order-id": "a", "größe": size} for size in (-0.0, 0.0, 1.5)]
     topic.append([{"key": key, "value": {"n": n}, "partition": 0} for n, key in enumerate(keys)])
     topic.merge()
-    done = topic.erase(keys[1])
-    assert (done.removed["log"], done.removed["silver"]) == (2, 1)
+    result = topic.erase(keys[1])
+    assert (result.removed["log"], result.removed["silver"]) == (2, 1)
     assert [row["n"] for row in topic.latest().collect()] == [2]
-    assert not done.complete and {holder.files for holder in done.held if "bronze" in holder.where} == {1}
+    assert not result.complete and {holder.files for holder in result.held if "bronze" in holder.where} == {1}
     assert erased.build_key_digest_sql("u", StringType()).startswith(
         "sha2(concat('u ', to_json(struct(key AS key), map("
     )
@@ -265,12 +265,12 @@ def test_bootstrap_requires_merge_after_erase(lake: Lake, tmp_path: Path) -> Non
 
 def find_tables_with_key(lake: Lake, key: str) -> set[str]:
     """Return the tables with a current or old Parquet file that contains the key, using only pyarrow."""
-    found = set()
+    locations = set()
     for file in Path(lake.root).rglob("*.parquet"):
         if "_delta_log" not in file.parts and "key" in pyarrow.parquet.read_schema(file).names:
             keys = pyarrow.parquet.ParquetFile(file).read(columns=["key"])["key"].to_pylist()
-            found |= {file.relative_to(lake.root).parts[1]} if key in keys else set()
-    return found
+            locations |= {file.relative_to(lake.root).parts[1]} if key in keys else set()
+    return locations
 
 
 @pytest.mark.long
@@ -281,18 +281,18 @@ def test_erasure_completes_after_file_retention(lake: Lake, clock: Clock) -> Non
     older = topic.snapshot()
     append(topic, ann="a2")
     newer = topic.snapshot()
-    done = topic.erase("bob")
+    result = topic.erase("bob")
     times = {
         days: datetime.datetime.fromtimestamp((clock.now + days * DAY) / 1000, datetime.timezone.utc)
         for days in (7, 20)
     }
-    reported = [(holder.where, holder.files, holder.until) for holder in done.held]
+    reported = [(holder.where, holder.files, holder.until) for holder in result.held]
     assert reported == [
         (f"old files of {topic.bronze}: readable by time travel", 1, times[7]),
         (f"old files of {topic.silver}: readable by time travel", 2, times[20]),
         (f"snapshot {older.id}, silver version {older.version}", None, None),
     ]
-    assert (done.complete, done.snapshots, find_tables_with_key(lake, "bob")) == (
+    assert (result.complete, result.snapshots, find_tables_with_key(lake, "bob")) == (
         False,
         [newer.id],
         {"bronze", "silver"},

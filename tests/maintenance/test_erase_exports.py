@@ -50,10 +50,12 @@ def test_erase_rewrites_exports(lake: Lake, tmp_path: Path) -> None:
     assert (planned.removed["exports"], read_export_keys(tmp_path / "latest")) == (3, {"ann", "bob", "eve", "kim"})
     assert (tmp_path / "whole" / manifest.NAME).read_text() == before, "a dry run writes nothing"
 
-    done = topic.erase("ann")
-    assert done.removed == planned.removed
-    assert [read_export_keys(tmp_path / one) for one in ("whole", "latest")] == [{"bob", "eve", "kim"}] * 2
-    assert not any("export" in holder.where for holder in done.held)
+    erased = topic.erase("ann")
+    assert erased.removed == planned.removed
+    assert [read_export_keys(tmp_path / export_name) for export_name in ("whole", "latest")] == [
+        {"bob", "eve", "kim"}
+    ] * 2
+    assert not any("export" in holder.where for holder in erased.held)
     assert topic.erase("ann").removed["exports"] == 0
 
     topic.export(tmp_path / "old", version)
@@ -107,17 +109,17 @@ def test_failed_export_rewrite_is_reported_and_retried(
     write = manifest.write
     with monkeypatch.context() as patched:
         patched.setattr(export_registry.manifest, "write", lambda *_: (_ for _ in ()).throw(OSError("interrupted")))
-        done = topic.erase("ann")
+        erased = topic.erase("ann")
     assert manifest.write is write
-    held = {
+    export_holders = {
         Path(holder.where.split(",")[0].removeprefix("the export ")).name: holder.where
-        for holder in done.held
+        for holder in erased.held
         if "the export" in holder.where
     }
     assert (
-        sorted(held) == ["broken", "cut", "half"]
-        and "incomplete: not searched" in held["half"]
-        and "interrupted" in held["cut"]
+        sorted(export_holders) == ["broken", "cut", "half"]
+        and "incomplete: not searched" in export_holders["half"]
+        and "interrupted" in export_holders["cut"]
     )
     with pytest.raises(Damaged, match="is not in the manifest"):
         lake.import_topic(tmp_path / "cut", name="copy")

@@ -36,18 +36,18 @@ def test_ranking_matches_reference_model(rule: Rule) -> None:
         model.append({0: log})
         late = 0
         for (_, key), (offset, _) in model.latest().items():
-            mine = {place: rule.version(record) for place, record in enumerate(log) if record.key == key}
-            versions = sorted({version for version in mine.values() if version is not None})
+            key_versions = {place: rule.version(record) for place, record in enumerate(log) if record.key == key}
+            versions = sorted({version for version in key_versions.values() if version is not None})
             contenders = [
                 Candidate(place, None if version is None else versions.index(version), log[place].deletes)
-                for place, version in mine.items()
+                for place, version in key_versions.items()
             ]
             rng.shuffle(contenders)
-            found = rank_records(contenders, versioned=rule.strategy != "offset", barriers=rule.barriers)
-            assert [place for place, outcome in found.items() if outcome.reason is None] == [offset]
-            assert {outcome.lost_to for outcome in found.values()} <= {None, offset}
-            late += sum(outcome.late_behind is not None for outcome in found.values())
-            reasons |= {outcome.reason for outcome in found.values()}
+            ranked = rank_records(contenders, versioned=rule.strategy != "offset", barriers=rule.barriers)
+            assert [place for place, outcome in ranked.items() if outcome.reason is None] == [offset]
+            assert {outcome.lost_to for outcome in ranked.values()} <= {None, offset}
+            late += sum(outcome.late_behind is not None for outcome in ranked.values())
+            reasons |= {outcome.reason for outcome in ranked.values()}
         counts = model.counts()
         assert late == counts["late"] + counts["ignored_deletes"]
     wanted = {"earlier-offset"} | ({"older-version"} if rule.strategy != "offset" else set())
@@ -169,9 +169,9 @@ def test_what_if_matches_actual_rebuild(lake: Lake) -> None:
     assert reported.changed > 10
     assert reported.deleted == sum(after[place][1] and not before[place][1] for place in changed) > 0
     assert reported.live_again == sum(before[place][1] and not after[place][1] for place in changed) > 0
-    for one in reported.examples:
-        place = (one["partition"], one["key"])
-        assert (one["from_offset"], one["to_offset"]) == (before[place][0], after[place][0])
+    for example in reported.examples:
+        place = (example["partition"], example["key"])
+        assert (example["from_offset"], example["to_offset"]) == (before[place][0], after[place][0])
     assert topic.what_if({"compaction.strategy": "offset"}).changed == len(changed)
     assert topic.what_if({"compaction.strategy": "timestamp"}).changed == 0
 

@@ -32,10 +32,10 @@ def test_cleaned_history_matches_git_tree(lake: Lake, clock: Clock, tmp_path: Pa
     active = edges[-2]
 
     planned = topic.clean(dry_run=True)
-    done = topic.clean()
-    assert done.partitions == planned.partitions, "the dry run matches the real run"
-    held = {row["offset"] for row in topic.read().select("offset").collect()}
-    assert held == winners | set(range(active, len(records)))
+    cleaned = topic.clean()
+    assert cleaned.partitions == planned.partitions, "the dry run matches the real run"
+    remaining = {row["offset"] for row in topic.read().select("offset").collect()}
+    assert remaining == winners | set(range(active, len(records)))
     assert _read_trees(topic)[0] == tree
     fold = {}
     for row in topic.read().select("offset", "key", "value.blob").orderBy("offset").collect():
@@ -56,7 +56,7 @@ def test_cleaned_history_matches_git_tree(lake: Lake, clock: Clock, tmp_path: Pa
     assert gone.expired == sum(offset < active for offset in deleted), "the first clean set their delete horizon"
     clock.now += 2 * DAY
     assert topic.clean(force=True).expired == sum(offset >= active for offset in deleted)
-    held = {row["offset"] for row in topic.read().select("offset").collect()}
-    assert held == (winners - deleted) | {len(records)}
+    remaining = {row["offset"] for row in topic.read().select("offset").collect()}
+    assert remaining == (winners - deleted) | {len(records)}
     assert _read_trees(topic)[0] == {**tree, "new": "b"}
     assert topic.verify().problems == []

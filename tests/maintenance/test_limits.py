@@ -54,9 +54,9 @@ def test_clean_resumes_after_failed_commit(
         return rewrite(log, rows, end, run, to, **kwargs)
 
     monkeypatch.setattr(cleaner_rewrite, "rewrite", counted)
-    planned, done = topic.plan_cleaning(), topic.clean()
-    (failed,) = done.partitions
-    assert (planned.records, done.records, failed.error, failed.to_dirty) == (4, 2, "Commit conflict.", 0)
+    planned, cleaned = topic.plan_cleaning(), topic.clean()
+    (failed,) = cleaned.partitions
+    assert (planned.records, cleaned.records, failed.error, failed.to_dirty) == (4, 2, "Commit conflict.", 0)
     assert [offset for _, offset, _ in read_log(topic)] == [2, 3, 4, 5, 6], "the first commit is kept"
     reported = [
         (segment.base, segment.superseded, segment.superseded_octets, segment.dropped_octets)
@@ -115,7 +115,7 @@ def test_bounded_cleans_match_unbounded_clean(lake: Lake) -> None:
     whole, bounded = (lake.create_topic(name, partitions=2, config=FULL) for name in ("whole", "bounded"))
     for topic in (whole, bounded):
         fill_segments(topic, "a", "b", "a", "c", "b", "a")
-    done, steps = whole.clean(), []
+    cleaned, steps = whole.clean(), []
     while not steps or any(part.selected for part in steps[-1].partitions):
         planned = bounded.plan_cleaning(max_bytes=90)
         steps.append(bounded.clean(max_bytes=90))
@@ -128,13 +128,15 @@ def test_bounded_cleans_match_unbounded_clean(lake: Lake) -> None:
         ]
         assert sum(segment.octets for segment in dirty) <= 90
     assert len(steps) == 4, "252 bytes at 90 per clean, plus a final no-op"
-    assert [step.records for step in steps if step.records] and sum(step.records for step in steps) == done.records == 6
+    assert [step.records for step in steps if step.records] and sum(
+        step.records for step in steps
+    ) == cleaned.records == 6
     assert (
         read_log(bounded)
         == read_log(whole)
         == [(index, offset, key) for index in (0, 1) for offset, key in ((3, b"c"), (4, b"b"), (5, b"a"))]
     )
-    assert steps[-1].octets_after == done.octets_after == 126
+    assert steps[-1].octets_after == cleaned.octets_after == 126
     assert bounded.verify().problems == []
 
 
@@ -160,8 +162,8 @@ def test_cleaner_metrics_before_and_after_clean(lake: Lake, clock: Clock, monkey
         "max-compaction-delay-secs": 0,
         "time-since-last-run-ms": -1,
     }
-    done = topic.clean()
-    assert (done.metrics, done.partitions[0].reason) == (figures, "dirty-ratio")
+    cleaned = topic.clean()
+    assert (cleaned.metrics, cleaned.partitions[0].reason) == (figures, "dirty-ratio")
     tables = read_versions(lake.root, "t")
 
     def unwanted(*_: Any, **__: Any) -> None:
@@ -180,10 +182,10 @@ def test_cleaner_metrics_before_and_after_clean(lake: Lake, clock: Clock, monkey
     topic.roll()
     clock.tick(5000)
     assert told() == CleaningStatus(43, round(21 / 43, 6), 4000, 1, **{**after, "cleaned_age_ms": DAY + 5000})
-    planned, done = topic.plan_cleaning(), topic.clean()
+    planned, cleaned = topic.plan_cleaning(), topic.clean()
     figures |= {"max-dirty-percent": 48, "max-compaction-delay-secs": 4, "time-since-last-run-ms": DAY + 5000}
-    assert (planned.metrics, done.metrics, done.partitions[0].reason) == (figures, figures, "max-compaction-lag")
-    assert (done.records, done.expired, read_log(topic)) == (2, 1, [(0, 3, b"a")])
+    assert (planned.metrics, cleaned.metrics, cleaned.partitions[0].reason) == (figures, figures, "max-compaction-lag")
+    assert (cleaned.records, cleaned.expired, read_log(topic)) == (2, 1, [(0, 3, b"a")])
     reasons = ("superseded_octets", "expired_octets", "unkeyed_octets", "dropped_octets")
-    assert [done.partitions[0].total(name) for name in reasons] == [21, 1, 0, 22]
+    assert [cleaned.partitions[0].total(name) for name in reasons] == [21, 1, 0, 22]
     assert told() == CleaningStatus(21, 0.0, 0, 0, cleaned_age_ms=0, bytes_before=43, bytes_after=21)

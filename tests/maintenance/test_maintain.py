@@ -50,9 +50,9 @@ def test_maintain_compacts_runs_table(lake: Lake) -> None:
     before = sorted(DeltaTable(path).to_pyarrow_table().to_pylist(), key=str)
     assert len(before) == RUNS
 
-    done = orders.maintain()
-    assert done.files["_lakelog/runs"] == (RUNS, 1)
-    assert "_lakelog/snapshots" not in done.files, "few files are left alone"
+    maintained = orders.maintain()
+    assert maintained.files["_lakelog/runs"] == (RUNS, 1)
+    assert "_lakelog/snapshots" not in maintained.files, "few files are left alone"
     assert len(DeltaTable(path).file_uris()) == 1
     assert sorted(DeltaTable(path).to_pyarrow_table().to_pylist(), key=str) == before
     assert len(list(Path(path).glob("*.parquet"))) > RUNS, "old files stay for their retention"

@@ -22,11 +22,11 @@ DAY = 86_400_000
 
 def make_log(*segments: tuple[int, int, int], checkpoint: int = 0) -> PartitionLog:
     """Build a log of closed (end, records, bytes) segments with timestamp 1, and an empty active segment."""
-    base, found = 0, []
+    base, built = 0, []
     for end, records, size in segments:
-        found.append(Segment(base, end, records, size, 1, 1))
+        built.append(Segment(base, end, records, size, 1, 1))
         base = end
-    return PartitionLog(0, 0, base, base, checkpoint, (*found, Segment(base, base, 0, 0, None, -1)))
+    return PartitionLog(0, 0, base, base, checkpoint, (*built, Segment(base, base, 0, 0, None, -1)))
 
 
 def test_zero_byte_records_are_dirty() -> None:
@@ -49,11 +49,13 @@ def test_dirty_ratio_counts_bytes() -> None:
     assert decide(make_log((2, 2, 30), (4, 2, 31), checkpoint=2), half, now=DAY).selected
 
 
-def decide_bounded(*given: PartitionLog, most: int) -> list[Decision]:
+def decide_bounded(*args: PartitionLog, most: int) -> list[Decision]:
     always = TopicConfig({"min.cleanable.dirty.ratio": "0"})
-    logs = {place: replace(one, partition=place) for place, one in enumerate(given)}
+    logs = {place: replace(partition_log, partition=place) for place, partition_log in enumerate(args)}
     return list(
-        apply_byte_limit({index: decide(one, always, now=DAY) for index, one in logs.items()}, logs, most).values()
+        apply_byte_limit(
+            {index: decide(partition_log, always, now=DAY) for index, partition_log in logs.items()}, logs, most
+        ).values()
     )
 
 
@@ -202,6 +204,6 @@ def test_selection_and_skip_reasons(
     why: tuple[str | None, ...],
 ) -> None:
     """Both lag comparisons are strict: newer than now - min lag, and older than now - max lag."""
-    found = decide(given, TopicConfig(config), now=DAY, force=force)
-    assert (found.selected, found.reason, found.first_dirty, found.to) == decided
-    assert tuple(found.get_skip_reason(segment, given.active) for segment in given.segments) == why
+    decision = decide(given, TopicConfig(config), now=DAY, force=force)
+    assert (decision.selected, decision.reason, decision.first_dirty, decision.to) == decided
+    assert tuple(decision.get_skip_reason(segment, given.active) for segment in given.segments) == why

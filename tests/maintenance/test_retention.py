@@ -35,10 +35,10 @@ def test_retention_deletes_old_segments(lake: Lake, clock: Clock) -> None:
     status = topic.status()
     assert (status.partitions[0].log_start_offset, status.cleaning.past_retention_bytes) == (0, 3)
     assert status.cleaning.to_clean == "3 bytes past retention"
-    done = topic.clean()
-    for one in (dry, done):
-        assert (one.records, one.past_retention, one.octets_before, one.octets_after) == (0, 2, 5, 2)
-        assert [(part.base, part.end, part.past_retention) for part in one.partitions[0].segments] == [
+    cleaned = topic.clean()
+    for result in (dry, cleaned):
+        assert (result.records, result.past_retention, result.octets_before, result.octets_after) == (0, 2, 5, 2)
+        assert [(part.base, part.end, part.past_retention) for part in result.partitions[0].segments] == [
             (0, 2, 2),
             (2, 3, 0),
         ]
@@ -110,14 +110,18 @@ def test_groups_and_snapshots_block_retention(lake: Lake, clock: Clock) -> None:
     snapshot = f"the snapshot kept (epoch 0, end offsets 0: {kept.ends[0]}) needs the log from offset 1 of partition 0"
 
     for blocked in ([reader, snapshot], [snapshot]):
-        planned, done = topic.clean(dry_run=True), topic.clean()
-        assert {**planned.to_dict(), "dry_run": False} == done.to_dict()
-        assert (done.blocked, done.partitions[0].blocked_by, done.past_retention) == (sorted(blocked), blocked, 0)
-        assert (done.partitions[0].to_start, topic.read().count()) == (0, 4)
+        planned, cleaned = topic.clean(dry_run=True), topic.clean()
+        assert {**planned.to_dict(), "dry_run": False} == cleaned.to_dict()
+        assert (cleaned.blocked, cleaned.partitions[0].blocked_by, cleaned.past_retention) == (
+            sorted(blocked),
+            blocked,
+            0,
+        )
+        assert (cleaned.partitions[0].to_start, topic.read().count()) == (0, 4)
         topic.forget("slow")
     topic.delete_snapshot("kept")
-    done = topic.clean()
-    assert (done.blocked, done.past_retention, done.partitions[0].to_start) == ([], 3, 3)
+    cleaned = topic.clean()
+    assert (cleaned.blocked, cleaned.past_retention, cleaned.partitions[0].to_start) == ([], 3, 3)
     assert [row["offset"] for row in topic.read().collect()] == [3]
 
     # Every kind of read names the snapshot to load, with and without Spark.
@@ -158,10 +162,12 @@ def test_clean_finishes_pending_restore_first(lake: Lake, clock: Clock, monkeypa
     run_interrupted(lake, "truncate", 3, monkeypatch)
     assert topic.status().intent is not None, "the restore is pending"
     clock.tick(3 * DAY)
-    done = lake.topic("t").clean(roll_idle=True)
+    cleaned = lake.topic("t").clean(roll_idle=True)
     topic = lake.topic("t")
     assert (topic.status().intent, topic.status().epoch, latest(topic)) == (None, 1, wanted(MERGED))
-    assert done.past_retention == sum(map(len, MERGED.values())), "the snapshot covers all records left by the restore"
+    assert cleaned.past_retention == sum(map(len, MERGED.values())), (
+        "the snapshot covers all records left by the restore"
+    )
     assert topic.start().offsets == topic.ends() == {index: len(batch) for index, batch in MERGED.items()}
     aside = {(row["partition"], row["offset"]) for row in topic.quarantined().collect()}
     assert aside == {

@@ -21,7 +21,7 @@ from tests.snapshots.test_snapshots import append_records, read_live
 
 def capture_state(topic: Topic) -> tuple[object, ...]:
     """Return everything that an import must preserve."""
-    settings = [(one["name"], one["value"]) for one in topic.describe().config]
+    settings = [(setting["name"], setting["value"]) for setting in topic.describe().config]
     start = topic.bootstrap("s").position
     tail = topics.read_log(topic.read(since=start).records)
     return (
@@ -56,10 +56,10 @@ def test_import_matches_original(spark: SparkSession, tmp_path: Path) -> None:
         other.import_topic(tmp_path / "out")
 
     imported.snapshot("s", at=0)
-    for one in (topic, imported):
-        one.append(records(LATER), epoch=0, expected_offset={0: 8, 1: 5})
-        assert one.merge(max_records=1).remaining
-        one.merge()
+    for compared_topic in (topic, imported):
+        compared_topic.append(records(LATER), epoch=0, expected_offset={0: 8, 1: 5})
+        assert compared_topic.merge(max_records=1).remaining
+        compared_topic.merge()
     assert capture_state(other.topic("t")) == capture_state(topic)
     holds(topic, MERGED, WAITING, MORE, LATER)
     model = Model(KIND.rule)
@@ -90,7 +90,7 @@ def test_import_preserves_epochs(lake: Lake, tmp_path: Path) -> None:
     states = [
         {index: tail.state for index, tail in read_log_end(handle.log).tails.items()} for handle in (topic, imported)
     ]
-    assert [{index: state.epochs for index, state in one.items()} for one in states] == [
+    assert [{index: state.epochs for index, state in by_partition.items()} for by_partition in states] == [
         {0: ((0, 0), (1, 3)), 1: ((1, 0),)}
     ] * 2
     assert [(handle.status().epoch, handle.start().offsets[0]) for handle in (topic, imported)] == [(1, 1), (1, 3)]
@@ -101,20 +101,20 @@ def test_import_preserves_epochs(lake: Lake, tmp_path: Path) -> None:
         (4, 1, "VALID", None),
         (5, 1, "VALID", None),
     ):
-        for one in (topic, imported):
-            found = one.validate(Position({0: offset, 1: 0}, epoch))
-            assert (found.answer, found.position and found.position.offsets[0]) == (answer, back), (
-                f"{one.root}: {offset} of epoch {epoch}"
+        for compared_topic in (topic, imported):
+            validated = compared_topic.validate(Position({0: offset, 1: 0}, epoch))
+            assert (validated.answer, validated.position and validated.position.offsets[0]) == (answer, back), (
+                f"{compared_topic.root}: {offset} of epoch {epoch}"
             )
-    for one in (topic, imported):
-        read = one.read(since=Position({0: 3, 1: 0}, 0))
+    for compared_topic in (topic, imported):
+        read = compared_topic.read(since=Position({0: 3, 1: 0}, 0))
         assert [(row["offset"], row["key"], row["epoch"]) for row in read.records.collect()] == [
             (3, "d", 1),
             (4, "a", 1),
         ]
         with pytest.raises(FencedEpoch):
-            one.append([{"key": "z", "value": "1"}], epoch=0)
-        one.merge()
+            compared_topic.append([{"key": "z", "value": "1"}], epoch=0)
+        compared_topic.merge()
     assert read_live(imported) == read_live(topic) == {"a": "2", "b": "1", "c": "1", "d": "1"}
     assert imported.verify().problems == []
 
@@ -185,17 +185,17 @@ def test_import_keeps_versions_of_deleted_keys(lake: Lake, clock: Clock, tmp_pat
     exported = topic.export(tmp_path / "out")
     assert exported.rows == 2
     imported = lake.import_topic(tmp_path / "out", name="u")
-    for one in (topic, imported):
-        one.append(LATE)
-        assert one.merge().late_after_delete == 1
-        assert read_live(one) == {"a": "old", "b": "1"}
+    for compared_topic in (topic, imported):
+        compared_topic.append(LATE)
+        assert compared_topic.merge().late_after_delete == 1
+        assert read_live(compared_topic) == {"a": "old", "b": "1"}
 
     silver = tmp_path / "out" / manifest.SILVER
     rows = lake.spark.read.parquet(str(silver)).filter("control IS NULL").drop("control").toPandas()
     schema = lake.spark.read.parquet(str(silver)).drop("control").schema
     lake.spark.createDataFrame(rows, schema).write.mode("overwrite").parquet(str(silver))
     metadata = json.loads((tmp_path / "out" / manifest.NAME).read_text())
-    metadata["files"] = [one.__dict__ for one in manifest.list_files(str(tmp_path / "out"))]
+    metadata["files"] = [entry.__dict__ for entry in manifest.list_files(str(tmp_path / "out"))]
     (tmp_path / "out" / manifest.NAME).write_text(json.dumps(metadata))
     assert read_live(lake.import_topic(tmp_path / "out", name="older")) == {"a": "old", "b": "1"}
 

@@ -48,8 +48,8 @@ def test_truncate_to_snapshot(lake: Lake, spark: SparkSession) -> None:
     )
     assert dry.octets > 0 and dry.segments >= 3
     assert topic.start().offsets == {0: 0, 1: 0}
-    done = topic.truncate("good")
-    assert (done.dry_run, done.records, done.to_offsets) == (False, 9, dict(good.ends))
+    truncated = topic.truncate("good")
+    assert (truncated.dry_run, truncated.records, truncated.to_offsets) == (False, 9, dict(good.ends))
 
     assert topic.start().offsets == {0: 6, 1: 3} and topic.ends() == {0: 7, 1: 4}
     assert collect_records(topic.read()) == [(0, 6, "c", "1"), (1, 3, "b", None)]
@@ -197,21 +197,21 @@ def test_uncovered_log_is_not_truncated_further(lake: Lake) -> None:
         " covers the missing records, so the latest table cannot be verified. If you trust it, take a snapshot so that"
         " later merges can be verified"
     )
-    found = topic.verify()
-    assert (found.problems, found.keys, found.unproved) == ([gone], 0, None)
+    verified = topic.verify()
+    assert (verified.problems, verified.keys, verified.unproved) == ([gone], 0, None)
 
     topic.configure({"cleanup.policy": "compact,delete"})
-    found = topic.verify()
+    verified = topic.verify()
     assert (
-        (found.problems, found.keys) == ([], 0)
-        and found.unproved is not None
-        and "starts at offset 2" in found.unproved
+        (verified.problems, verified.keys) == ([], 0)
+        and verified.unproved is not None
+        and "starts at offset 2" in verified.unproved
     )
     assert topic.truncate("low").records == 0, "there are no records below that snapshot"
     topic.configure({"cleanup.policy": None})
     topic.snapshot("healed")
-    found = topic.verify()
-    assert (found.problems, found.keys, found.unproved) == ([], 3, None) and "healed" in str(found.base)
+    verified = topic.verify()
+    assert (verified.problems, verified.keys, verified.unproved) == ([], 3, None) and "healed" in str(verified.base)
     assert topic.truncate("low").records == 0
     assert topic.truncate("healed").records == 1
     assert read_live(topic) == {(0, "low", "1"), (0, "high", "1"), (0, "c", "1")}
@@ -219,14 +219,17 @@ def test_uncovered_log_is_not_truncated_further(lake: Lake) -> None:
 
 @pytest.mark.long
 def test_groups_are_isolated_by_topic(lake: Lake) -> None:
-    one, two = create_orders(lake, 1), lake.create_topic("payments", key="STRING", value="STRING")
-    append_records(one, (0, "a", "1"))
-    one.commit("g", one.position())
-    two.commit("g", two.position())
-    two.commit("h", two.position())
+    first_topic, second_topic = create_orders(lake, 1), lake.create_topic("payments", key="STRING", value="STRING")
+    append_records(first_topic, (0, "a", "1"))
+    first_topic.commit("g", first_topic.position())
+    second_topic.commit("g", second_topic.position())
+    second_topic.commit("h", second_topic.position())
 
-    assert (one.committed("g"), two.committed("g")) == (one.position(), two.position())
-    assert [group.group for group in two.lag().groups] == ["g", "h"]
+    assert (first_topic.committed("g"), second_topic.committed("g")) == (
+        first_topic.position(),
+        second_topic.position(),
+    )
+    assert [group.group for group in second_topic.lag().groups] == ["g", "h"]
     assert Path(lake.root, "_lakelog", "positions", "_delta_log").is_dir()
     lake.delete_topic("payments")
     again = lake.create_topic("payments", key="STRING", value="STRING")
@@ -245,14 +248,14 @@ def test_verify_reports_differing_keys(lake: Lake, spark: SparkSession) -> None:
     spark.sql(f"UPDATE {silver} SET value = 'x' WHERE key = 'k7'")
     spark.sql(f"DELETE FROM {silver} WHERE key = 'k8'")
 
-    found = topic.verify()
-    assert found.problems == [
+    verified = topic.verify()
+    assert verified.problems == [
         "1 key missing from the latest table",
         "1 key whose content differs between the latest table and the log",
     ]
-    named: list[dict[str, Any]] = sorted(found.differences, key=lambda one: one["key"])
+    named: list[dict[str, Any]] = sorted(verified.differences, key=lambda one: one["key"])
     assert named == [
         {"partition": 0, "key": "k7", "difference": "changed", "expected": 7, "found": 7},
         {"partition": 0, "key": "k8", "difference": "missing", "expected": 8, "found": None},
     ]
-    assert found.to_json()
+    assert verified.to_json()

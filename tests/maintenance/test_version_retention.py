@@ -66,14 +66,14 @@ def test_version_is_kept_while_log_has_late_record(lake: Lake, clock: Clock) -> 
     assert topic.clean(force=True).expired == 2
     for _ in range(2):
         clock.tick(2 * DAY)
-        planned, done = topic.clean(dry_run=True, force=True), topic.clean(force=True)
-        assert planned.forgotten == done.forgotten
+        planned, cleaned = topic.clean(dry_run=True, force=True), topic.clean(force=True)
+        assert planned.forgotten == cleaned.forgotten
         assert topic.verify().problems == [], "the late record of ann is in the active segment"
     (explained,) = topic.explain("ann").partitions
     assert [(record.offset, record.reason) for record in explained.records if record.in_log] == [(5, "older-version")]
     topic.roll()
-    done = topic.clean(force=True)
-    assert (done.records, done.forgotten) == (1, 1)
+    cleaned = topic.clean(force=True)
+    assert (cleaned.records, cleaned.forgotten) == (1, 1)
     assert topic.repair().problems == [] and topic.verify().problems == []
     assert {row["key"] for row in topic.latest().collect()} == {"bob"}
 
@@ -86,19 +86,19 @@ def test_expired_tombstone_keeps_only_its_version(lake: Lake, clock: Clock) -> N
         "header": {"compaction.strategy.header": "seq"},
         "column": {"compaction.strategy.column": "n"},
     }
-    made = {}
-    for name, more in rules.items():
-        config = {"compaction.strategy": name, **more, "delete.retention.ms": 0, "min.cleanable.dirty.ratio": 0}
-        made[name] = lake.create_topic(name, key="STRING", value="n INT, why STRING", config=config)
+    topics_by_rule = {}
+    for name, rule_config in rules.items():
+        config = {"compaction.strategy": name, **rule_config, "delete.retention.ms": 0, "min.cleanable.dirty.ratio": 0}
+        topics_by_rule[name] = lake.create_topic(name, key="STRING", value="n INT, why STRING", config=config)
         carried = {"value": {"n": 7, "why": "left"}, "headers": [["seq", {"hex": f"{7:016x}"}], ["by", "ann"]]}
-        made[name].append([{"key": "ann", "tombstone": True, "timestamp": 7, **carried}])
-        made[name].roll()
-        made[name].clean()
-    (row,) = tables.read(lake.spark, made["column"].silver).filter("bucket >= 0").collect()
-    carries = ([one["key"] for one in row["headers"]], row["value"].asDict())
+        topics_by_rule[name].append([{"key": "ann", "tombstone": True, "timestamp": 7, **carried}])
+        topics_by_rule[name].roll()
+        topics_by_rule[name].clean()
+    (row,) = tables.read(lake.spark, topics_by_rule["column"].silver).filter("bucket >= 0").collect()
+    carries = ([header["key"] for header in row["headers"]], row["value"].asDict())
     assert carries == (["seq", "by"], {"n": 7, "why": "left"}), "the tombstone has its headers and value"
     clock.tick(1)
-    for name, topic in made.items():
+    for name, topic in topics_by_rule.items():
         assert topic.clean().expired == 1
         (row,) = tables.read(lake.spark, topic.silver).filter("bucket >= 0").collect()
         version = row["version"].timestamp() * 1000 if name == "timestamp" else row["version"]
@@ -112,26 +112,26 @@ def test_deleted_view_excludes_retained_versions(lake: Lake, clock: Clock) -> No
     """An upgrade also replaces an older catalog view that shows them."""
     schema = f"spark_catalog.{lake.root.split('/')[-2]}"
     lake.spark.sql(f"CREATE SCHEMA {schema}")
-    mine = Lake(lake.spark, schema, clock=clock)
+    own_lake = Lake(lake.spark, schema, clock=clock)
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0}
-    topic = mine.create_topic("t", key="STRING", value="INT", config=config)
+    topic = own_lake.create_topic("t", key="STRING", value="INT", config=config)
     topic.append([{"key": "ann", "tombstone": True, "timestamp": 3}, {"key": "bob", "value": 1, "timestamp": 1}])
     topic.roll()
     topic.clean(force=True)
-    assert [row["key"] for row in mine.sql("SELECT key FROM t_deleted").collect()] == ["ann"]
+    assert [row["key"] for row in own_lake.sql("SELECT key FROM t_deleted").collect()] == ["ann"]
     clock.tick(1)
     topic.clean(force=True)
     assert [topic.rows().count(), topic.deleted().count()] == [1, 0]
-    assert mine.sql("SELECT key FROM t_deleted").collect() == []
+    assert own_lake.sql("SELECT key FROM t_deleted").collect() == []
     assert lake.spark.sql(f"SELECT key FROM {schema}.t_deleted").collect() == []
 
     lake.spark.sql(
         f"CREATE OR REPLACE VIEW {schema}.t_deleted AS"
         f" SELECT key FROM {topic.silver.sql()} WHERE bucket > -1 AND tombstone"
     )
-    mine.upgrade()
+    own_lake.upgrade()
     assert lake.spark.sql(f"SELECT key FROM {schema}.t_deleted").collect() == []
-    assert mine.upgrade().done == []
+    assert own_lake.upgrade().done == []
 
 
 @pytest.mark.soak
@@ -150,7 +150,7 @@ def test_zero_retention_keeps_version_for_late_record(lake: Lake, clock: Clock) 
         assert topic.verify().problems == [] and topic.latest().count() == 0
         clock.tick(1)
     topic.roll()
-    done = topic.clean(force=True)
-    assert (done.records, done.forgotten) == (1, 1)
+    cleaned = topic.clean(force=True)
+    assert (cleaned.records, cleaned.forgotten) == (1, 1)
     topic.append([{"key": "ann", "value": 2, "timestamp": 2}])
     assert (topic.merge().late_after_delete, topic.latest().count(), topic.verify().problems) == (0, 1, [])

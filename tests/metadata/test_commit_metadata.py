@@ -22,10 +22,12 @@ from lakelog.model.segments import Tail
 
 
 def make_commit(
-    version: int, operation: str = "WRITE", kind: str | None = None, to: int | None = None, **said: Any
+    version: int, operation: str = "WRITE", kind: str | None = None, to: int | None = None, **kwargs: Any
 ) -> dict[str, Any]:
     note = (
-        None if kind is None else json.dumps({"lakelog": kind, "checked": version - 1, "ends": {"0": version}, **said})
+        None
+        if kind is None
+        else json.dumps({"lakelog": kind, "checked": version - 1, "ends": {"0": version}, **kwargs})
     )
     return {
         "version": version,
@@ -108,7 +110,9 @@ def test_timestamp_restore_is_checked_against_latest_rows(
     history = sorted([CREATED, *commits, make_commit(9, "RESTORE")], key=lambda row: -row["version"])
 
     def look() -> tuple[int, dict[str, Any]]:
-        return read_latest_metadata("bronze", lambda most: history[:most], lambda said: matches_tails(rows, said))  # type: ignore[arg-type]
+        return read_latest_metadata(
+            "bronze", lambda most: history[:most], lambda metadata: matches_tails(rows, metadata)
+        )  # type: ignore[arg-type]
 
     if sound:
         assert look()[0] == 9
@@ -207,10 +211,10 @@ def set_time(
 
 def format_jvm_time(minutes: float, *, hours: float) -> str:
     """Format a time as a JVM with the given UTC offset would."""
-    told = (NOON + datetime.timedelta(minutes=minutes)).astimezone(datetime.timezone.utc) + datetime.timedelta(
+    commit_time = (NOON + datetime.timedelta(minutes=minutes)).astimezone(datetime.timezone.utc) + datetime.timedelta(
         hours=hours
     )
-    return f"{told:%Y-%m-%d %H:%M:%S}.0"
+    return f"{commit_time:%Y-%m-%d %H:%M:%S}.0"
 
 
 @pytest.mark.parametrize("hours", [-12, -3.5, 0, 5.75, 14])
@@ -257,9 +261,9 @@ def test_timestamp_restore_reverts_only_later_commits() -> None:
             continue
         with pytest.raises(
             Damaged, match=r"another writer changed the log: version 2 .*RESTORE to version 1\)"
-        ) as found:
+        ) as caught:
             check_history(*rows)
-    assert "A later RESTORE by timestamp may not have reverted it." in str(found.value)
+    assert "A later RESTORE by timestamp may not have reverted it." in str(caught.value)
 
 
 def test_possibly_reverted_repair_resolves_nothing() -> None:

@@ -36,15 +36,21 @@ def make_state(
 
 
 def test_reader_below_missing_records_loads_snapshot() -> None:
-    log, held = (
+    log, snapshots = (
         make_state(records_from=3),
         [SnapshotPosition(0, {0: 2}), SnapshotPosition(0, {0: 3}), SnapshotPosition(0, {0: 5})],
     )
-    assert find_usable_snapshots({0: log}, {0: 7}, held) == find_covering_snapshots({0: log}, {0: 7}, held) == held[1:]
+    assert (
+        find_usable_snapshots({0: log}, {0: 7}, snapshots)
+        == find_covering_snapshots({0: log}, {0: 7}, snapshots)
+        == snapshots[1:]
+    )
     for offset in (0, 2):
         assert stands(log, 7, offset, 0) == PositionCheck(SNAPSHOT)
-        assert check_fetch_position(log, 7, offset, 0, lambda: held[1:]) == PositionCheck(SNAPSHOT, snapshot=held[2])
-    assert stands(log, 7, 3, 0) == check_fetch_position(log, 7, 3, 0, lambda: held[1:]) == PositionCheck(VALID)
+        assert check_fetch_position(log, 7, offset, 0, lambda: snapshots[1:]) == PositionCheck(
+            SNAPSHOT, snapshot=snapshots[2]
+        )
+    assert stands(log, 7, 3, 0) == check_fetch_position(log, 7, 3, 0, lambda: snapshots[1:]) == PositionCheck(VALID)
     assert (log.needs_snapshot, log.complete_from, make_state().needs_snapshot, make_state(start=3).needs_snapshot) == (
         True,
         3,
@@ -173,11 +179,11 @@ def test_batches_are_bounded_and_fair() -> None:
         starts = {index: chance.randint(0, 5) for index in range(chance.randint(1, 6))}
         ends = {index: start + chance.choice([0, 0, 1, 5, 40]) for index, start in starts.items()}
         most = chance.randint(1, 50)
-        found = plan_batch_ends(starts, ends, most)
-        taken = {index: found[index] - start for index, start in starts.items()}
+        batch_ends = plan_batch_ends(starts, ends, most)
+        taken = {index: batch_ends[index] - start for index, start in starts.items()}
         assert sum(taken.values()) == min(most, sum(ends[index] - start for index, start in starts.items()))
         assert all(0 <= size <= ends[index] - starts[index] for index, size in taken.items())
-        cut = [taken[index] for index in taken if found[index] < ends[index]]
+        cut = [taken[index] for index in taken if batch_ends[index] < ends[index]]
         assert max(taken.values()) <= (min(cut) + 1 if cut else max(taken.values())), (
             "partitions with unread records get equal shares"
         )

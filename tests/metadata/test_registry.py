@@ -15,8 +15,8 @@ HELD = [
 
 
 def test_find_by_name_or_id() -> None:
-    found = [find_entry("orders", HELD, text) for text in ("friday", "0@3", "0@5", "latest", "Earliest")]
-    assert [one.id.text for one in found] == ["0@3", "0@3", "0@5", "0@5", "0@3"]
+    entries = [find_entry("orders", HELD, text) for text in ("friday", "0@3", "0@5", "latest", "Earliest")]
+    assert [entry.id.text for entry in entries] == ["0@3", "0@3", "0@5", "0@5", "0@3"]
 
 
 def test_unknown_name_lists_alternatives() -> None:

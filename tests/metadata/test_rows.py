@@ -21,5 +21,5 @@ class FakeCondition:
 def test_any_of_builds_a_balanced_tree() -> None:
     """Spark Connect rejects expressions about 50 levels deep, and a log can have thousands of partitions."""
     for count in (1, 2, 3, 50, 5000):
-        found = any_of([FakeCondition()] * count)  # type: ignore[list-item]
-        assert (found.count, found.depth) == (count, (count - 1).bit_length())  # type: ignore[attr-defined]
+        actual = any_of([FakeCondition()] * count)  # type: ignore[list-item]
+        assert (actual.count, actual.depth) == (count, (count - 1).bit_length())  # type: ignore[attr-defined]

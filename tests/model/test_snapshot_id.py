@@ -22,7 +22,10 @@ from lakelog.model.snapshot_id import (
 
 def make_snapshots(*created: int, kept: dict[int, int] | None = None) -> list[RetainedSnapshot]:
     """Snapshots taken at these times; those in ``kept`` have names."""
-    return [RetainedSnapshot(str(one), SnapshotId(0, {0: one}), one, (kept or {}).get(one)) for one in created]
+    return [
+        RetainedSnapshot(str(created_ms), SnapshotId(0, {0: created_ms}), created_ms, (kept or {}).get(created_ms))
+        for created_ms in created
+    ]
 
 
 @pytest.mark.parametrize(
@@ -43,8 +46,10 @@ def make_snapshots(*created: int, kept: dict[int, int] | None = None) -> list[Re
     ],
 )
 def test_expired_snapshots(now: int, retention: int, count: int, kept: dict[int, int], gone: str) -> None:
-    found = find_expired(make_snapshots(10, 20, 30, 40, kept=kept), "40", now=now, retention_ms=retention, count=count)
-    assert " ".join(sorted(found)) == gone
+    expired = find_expired(
+        make_snapshots(10, 20, 30, 40, kept=kept), "40", now=now, retention_ms=retention, count=count
+    )
+    assert " ".join(sorted(expired)) == gone
 
 
 def test_retention_keeps_newest_and_stops_at_first_survivor() -> None:
@@ -60,8 +65,13 @@ def test_ids_are_ordered_epoch_first() -> None:
         SnapshotId(0, {0: 5, 1: 9}),
         SnapshotId(0, {0: 5, 1: 10}),
     ]
-    assert [one.text for one in sorted(ids, key=lambda one: one.order)] == ["0@5,9", "0@5,10", "0@7,0", "1@1,9"]
-    assert [SnapshotId.parse(one.text) for one in ids] == ids
+    assert [snapshot_id.text for snapshot_id in sorted(ids, key=lambda one: one.order)] == [
+        "0@5,9",
+        "0@5,10",
+        "0@7,0",
+        "1@1,9",
+    ]
+    assert [SnapshotId.parse(snapshot_id.text) for snapshot_id in ids] == ids
     assert [SnapshotId.parse(text) for text in ("3", "0@", "a@1", "0@1,", "2026-05-06")] == [None] * 5
 
 

@@ -111,7 +111,7 @@ def _follow(lake: Lake, logs: list[list[Record]], cut: Schedule) -> None:
         ]
         topics.assert_same(topic, model, {partition: records}, {partition: sent})
     for index, ends in enumerate(commits[1:], 1):  # every table version contains only complete appends
-        held = (
+        row_count = (
             lake.spark.read.format("delta")
             .option("versionAsOf", first + index)
             .load(table)
@@ -119,7 +119,7 @@ def _follow(lake: Lake, logs: list[list[Record]], cut: Schedule) -> None:
             .groupBy("partition")
             .count()
         )
-        assert {row["partition"]: row["count"] for row in held.collect()} == {
+        assert {row["partition"]: row["count"] for row in row_count.collect()} == {
             partition: end for partition, end in ends.items() if end
         }
     _merge_in_steps(topic, model, commits, cut)

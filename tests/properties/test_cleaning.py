@@ -71,13 +71,13 @@ class CleaningHarness:
     def clean(self) -> None:
         """Clean, and check that the dry run matches, offsets are preserved and every live winner is kept."""
         ends = self.topic.ends()
-        planned, done = self.topic.clean(dry_run=True), self.topic.clean()
-        assert {**planned.to_dict(), "dry_run": False} == done.to_dict()
+        planned, cleaned = self.topic.clean(dry_run=True), self.topic.clean()
+        assert {**planned.to_dict(), "dry_run": False} == cleaned.to_dict()
         assert self.topic.ends() == ends == {index: len(self.model.log.get(index, [])) for index in range(HISTORIES)}
-        for one in done.partitions:
-            self.cleans[one.partition] += one.total("dropped") > 0
-            if one.total("expired"):
-                self.expired.add(one.partition)
+        for cleaning in cleaned.partitions:
+            self.cleans[cleaning.partition] += cleaning.total("dropped") > 0
+            if cleaning.total("expired"):
+                self.expired.add(cleaning.partition)
         left = {(row["partition"], row["offset"]) for row in self.topic.read().select("partition", "offset").collect()}
         assert {
             (index, row[0]) for (index, _), row in topics.compute_expected(self.model).items() if not row[-1]
@@ -92,20 +92,22 @@ class CleaningHarness:
     def read_on(self) -> int:
         """Check a consumer against the model where the log is complete from its position. Count those partitions."""
         tails = read_log_end(self.topic.log).tails
-        told = {
+        partitions = {
             index
             for index, tail in tails.items()
             if not would_miss_records(tail.state, self.position[index], versioned=self.topic.log.rule.versioned)
         }
-        log = topics.read_log(self.topic.read().filter(F.col("partition").isin(sorted(told))))
-        behind = {index: [one for one in records if one[0] >= self.position[index]] for index, records in log.items()}
+        log = topics.read_log(self.topic.read().filter(F.col("partition").isin(sorted(partitions))))
+        behind = {
+            index: [record for record in records if record[0] >= self.position[index]] for index, records in log.items()
+        }
         apply(self.model, self.held, behind)
-        found, wanted = (
-            {key: row for key, row in rows.items() if key[0] in told and not row[-1]}
+        actual, wanted = (
+            {key: row for key, row in rows.items() if key[0] in partitions and not row[-1]}
             for rows in (normalize_state(self.held), topics.compute_expected(self.model))
         )
-        topics.assert_same(self.topic, self.model, found, wanted)
-        return len(told)
+        topics.assert_same(self.topic, self.model, actual, wanted)
+        return len(partitions)
 
     def end(self) -> None:
         """Check that the final log has only the winners and reproduces the table, with the right late counts."""
@@ -120,8 +122,8 @@ class CleaningHarness:
         self.clean()
         rows = self.topic.read().select("partition", "offset", "key", "tombstone").collect()
         live = {place: row[0] for place, row in topics.compute_expected(self.model).items() if not row[-1]}
-        found = {(row["partition"], bytes(row["key"])): row["offset"] for row in rows if row["key"] is not None}
-        assert len(found) == len(rows) and found == live
+        actual = {(row["partition"], bytes(row["key"])): row["offset"] for row in rows if row["key"] is not None}
+        assert len(actual) == len(rows) and actual == live
         counts = read_progress(self.topic.log, from_rows=True).controls
         self.late = {index for index, control in counts.items() if control["counts"].get("late_after_delete")}
         assert self.topic.verify().problems == []

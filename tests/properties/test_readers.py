@@ -38,7 +38,7 @@ def load_state(rows: Any, rule: Rule) -> Held:
         (row["partition"], bytes(row["key"])): row["version"]
         for row in rows.select("partition", "key", "version").collect()
     }
-    found = {}
+    state = {}
     for place, (offset, value, timestamp, headers, tombstone) in topics.collect_latest(rows).items():
         version = versions[place]
         if tombstone and value is None and not headers and version is not None:
@@ -46,8 +46,8 @@ def load_state(rows: Any, rule: Rule) -> Held:
                 headers = ((rule.header, version.to_bytes(8, "big", signed=True)),)
             elif rule.strategy == "column":
                 value = tuple(version) if len(rule.columns) > 1 else (version, None)
-        found[place] = (offset, Record(place[1], value, timestamp, headers, tombstone))
-    return found
+        state[place] = (offset, Record(place[1], value, timestamp, headers, tombstone))
+    return state
 
 
 def normalize_state(held: Held) -> dict[Any, Any]:
@@ -122,10 +122,10 @@ def _check_snapshot_and_tail(lake: Lake, kind: RuleCase, logs: list[list[Record]
         if not cut and not missed:
             begin = topic.bootstrap(name)
             assert begin.position.offsets == ends
-            held = catch_up(
+            state = catch_up(
                 topic, model, load_state(begin.rows, kind.rule), begin.position, chance.choice([None, 3, 50])
             )
-            topics.assert_same(topic, model, normalize_state(held), wanted)
+            topics.assert_same(topic, model, normalize_state(state), wanted)
         else:
             with pytest.raises(OffsetOutOfRange):
                 topic.bootstrap(name)

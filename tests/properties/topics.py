@@ -78,9 +78,9 @@ def collect_latest(frame: Any, shape: Layout = PLAIN) -> dict[tuple[int, bytes],
     from pyspark.sql import functions as F
 
     rows = frame.withColumn("ms", F.unix_millis("timestamp")).collect()
-    found = {(row["partition"], shape.plain(row["key"])): (row["offset"], *_normalize_row(row)) for row in rows}
-    assert len(found) == len(rows), "silver holds one row per partition and key"
-    return found
+    actual = {(row["partition"], shape.plain(row["key"])): (row["offset"], *_normalize_row(row)) for row in rows}
+    assert len(actual) == len(rows), "silver holds one row per partition and key"
+    return actual
 
 
 def compute_expected(model: Model, ends: dict[int, int] | None = None) -> dict[tuple[int, bytes], tuple[Any, ...]]:
@@ -92,10 +92,10 @@ def read_log(frame: Any) -> dict[int, list[tuple[Any, ...]]]:
     """List each partition's records as (offset, key, value, timestamp, headers, tombstone), in DataFrame order."""
     from pyspark.sql import functions as F
 
-    found: dict[int, list[tuple[Any, ...]]] = {}
+    by_partition: dict[int, list[tuple[Any, ...]]] = {}
     for row in frame.withColumn("ms", F.unix_millis("timestamp")).collect():
-        found.setdefault(row["partition"], []).append((row["offset"], bytes(row["key"]), *_normalize_row(row)))
-    return found
+        by_partition.setdefault(row["partition"], []).append((row["offset"], bytes(row["key"]), *_normalize_row(row)))
+    return by_partition
 
 
 def assert_same(topic: Topic, model: Model, actual: dict[Any, Any], expected: dict[Any, Any]) -> None:

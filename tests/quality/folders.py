@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Any
 
 
-def rows(name: str, expression: str, severity: str = "critical", **more: Any) -> dict[str, Any]:
+def rows(name: str, expression: str, severity: str = "critical", **kwargs: Any) -> dict[str, Any]:
     """Build a row rule."""
     return {
         "type": "expect_rows_to_satisfy",
-        "kwargs": {"name": name, "expression": expression, **more},
+        "kwargs": {"name": name, "expression": expression, **kwargs},
         "severity": severity,
         "description": name,
     }

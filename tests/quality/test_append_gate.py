@@ -27,8 +27,8 @@ RULES = [
 ]
 
 
-def make_record(key: int | None, status: str | None = "new", amount: Any = 1, **more: Any) -> dict[str, Any]:
-    return {"key": key, "value": {"status": status, "amount": amount}, **more}
+def make_record(key: int | None, status: str | None = "new", amount: Any = 1, **kwargs: Any) -> dict[str, Any]:
+    return {"key": key, "value": {"status": status, "amount": amount}, **kwargs}
 
 
 FRESH = "SELECT max(_timestamp) FROM {batch} HAVING max(_timestamp) < '2020-01-01'"
@@ -54,8 +54,8 @@ def create_topic(lake: Lake, folder: Path, *append: dict[str, Any], name: str = 
     )
 
 
-def read_quarantine(found: Topic) -> list[tuple[Any, ...]]:
-    listed = found.quarantined().collect()
+def read_quarantine(topic: Topic) -> list[tuple[Any, ...]]:
+    listed = topic.quarantined().collect()
     return sorted(
         ((row["key"], tuple(row["rules"]), row["reason"].split(":")[0], row["token"]) for row in listed), key=repr
     )
@@ -64,8 +64,8 @@ def read_quarantine(found: Topic) -> list[tuple[Any, ...]]:
 def test_failing_records_are_quarantined(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """Warnings are only counted, offsets have no gaps, and a repeated token quarantines nothing new."""
     orders = create_topic(lake, tmp_path)
-    done = orders.append(MIXED, token="day-1")
-    assert (done.offsets, done.records, done.quarantined) == ({0: (0, 2)}, 2, 5)
+    appended = orders.append(MIXED, token="day-1")
+    assert (appended.offsets, appended.records, appended.quarantined) == ({0: (0, 2)}, 2, 5)
     between = "column_values_to_be_between(amount)"
     assert read_quarantine(orders) == sorted(
         [
@@ -78,7 +78,7 @@ def test_failing_records_are_quarantined(lake: Lake, tmp_path: Path, clock: Cloc
         key=repr,
     )
     raw = [json.loads(row["raw"]) for row in orders.quarantined().filter("raw IS NOT NULL").collect()]
-    assert [one["key"] for one in raw] == [5], "only an unparseable line keeps its raw input"
+    assert [row["key"] for row in raw] == [5], "only an unparseable line keeps its raw input"
     before = read_versions(lake.root, "orders")
     again = orders.append(MIXED, token="day-1")
     assert (again.repeated, again.records, again.quarantined) == (True, 2, 5)
@@ -90,12 +90,15 @@ def test_failing_records_are_quarantined(lake: Lake, tmp_path: Path, clock: Cloc
     assert (warned.quarantined, warned.warnings, warned.offsets) == (0, {"amount_usual": 1}, {0: (2, 5)})
     newest, first = orders.verdicts(door="append")[0], orders.verdicts(door="append")[-1]
     assert (newest.run, newest.outcome, newest.version) == (warned.run, "passed", warned.version)
-    found = {one.rule: (one.outcome, one.severity, one.failing, one.checked) for one in first.findings}
+    outcomes = {
+        finding.rule: (finding.outcome, finding.severity, finding.failing, finding.checked)
+        for finding in first.findings
+    }
     assert (first.outcome, first.quarantined, first.records) == ("quarantined", 5, 7)
-    assert found["status_known"] == ("quarantined", "critical", 2, 5)
-    assert found[between] == ("quarantined", "critical", 2, 5)
-    assert found["lakelog_record"] == ("quarantined", "critical", 2, 7)
-    assert found["header_names"] == ("passed", "warning", 0, 5), "the default suite applies too"
+    assert outcomes["status_known"] == ("quarantined", "critical", 2, 5)
+    assert outcomes[between] == ("quarantined", "critical", 2, 5)
+    assert outcomes["lakelog_record"] == ("quarantined", "critical", 2, 7)
+    assert outcomes["header_names"] == ("passed", "warning", 0, 5), "the default suite applies too"
     assert orders.status().last_verdict is not None and orders.status().last_verdict["outcome"] == "passed"
 
 
@@ -108,7 +111,7 @@ def test_refuse_mode_and_expected_offsets_reject_entire_batch(lake: Lake, tmp_pa
     assert (error.value.name, error.value.exit_code) == ("GATE_FAILED", 3)
     assert error.value.details["records"] == [1, 2]
     assert "A batch with expected offsets is accepted or rejected as a whole" in str(error.value)
-    assert [one["reason"] for one in error.value.details["problems"]] == [
+    assert [problem["reason"] for problem in error.value.details["problems"]] == [
         "breaks status_known",
         "breaks column_values_to_be_between(amount)",
     ]
@@ -131,12 +134,12 @@ def test_refuse_mode_and_expected_offsets_reject_entire_batch(lake: Lake, tmp_pa
     frame.coalesce(1).selectExpr("CAST(key AS INT) AS key", "value").write.parquet(source)
     with pytest.raises(GateFailed) as error:
         orders.append(source)
-    assert [one["reason"] for one in error.value.details["problems"]] == ["breaks status_known"]
+    assert [problem["reason"] for problem in error.value.details["problems"]] == ["breaks status_known"]
     assert "set quality.on.failure=quarantine to quarantine failing records" in str(error.value)
     assert (read_versions(lake.root, "orders"), orders.quarantined().count()) == (before, 0)
-    done = orders.append(GOOD, token="day-2")
-    assert (done.offsets, done.warnings) == ({0: (3, 6)}, {"amount_usual": 1})
-    assert [one.outcome for one in orders.verdicts(door="append")].count("passed") == 2
+    appended = orders.append(GOOD, token="day-2")
+    assert (appended.offsets, appended.warnings) == ({0: (3, 6)}, {"amount_usual": 1})
+    assert [verdict.outcome for verdict in orders.verdicts(door="append")].count("passed") == 2
 
 
 def test_mostly_counts_only_applicable_rows(lake: Lake, tmp_path: Path) -> None:
@@ -202,7 +205,7 @@ def test_batch_level_rules_reject_batch(lake: Lake, tmp_path: Path, clock: Clock
         ).quarantined
         == 1
     )
-    assert {one.rule: one.outcome for one in orders.verdicts(limit=1)[0].findings}["keys_once"] == "passed"
+    assert {finding.rule: finding.outcome for finding in orders.verdicts(limit=1)[0].findings}["keys_once"] == "passed"
 
 
 def test_transient_error_is_not_a_broken_rule(
@@ -211,17 +214,17 @@ def test_transient_error_is_not_a_broken_rule(
     """For example, the source was briefly unavailable."""
     orders, stage, tries = create_topic(lake, tmp_path), staging.stage_request, []
 
-    def once(*given: Any, **more: Any) -> Any:
-        tries.append(more)
+    def once(*args: Any, **kwargs: Any) -> Any:
+        tries.append(kwargs)
         if len(tries) == 1:
             raise RuntimeError("a broker did not answer")
-        return stage(*given, **more)
+        return stage(*args, **kwargs)
 
     monkeypatch.setattr(staging, "stage_request", once)
     assert (orders.append(GOOD).records, len(tries)) == (3, 1 + 1 + 5 + 1), (
         "retried without rules, with each of the five, and with all"
     )
-    assert [one.outcome for one in orders.verdicts()] == ["passed"]
+    assert [verdict.outcome for verdict in orders.verdicts()] == ["passed"]
     tries.clear()
     assert orders.append([*GOOD, make_record(None)]).quarantined == 1, "a malformed record is still quarantined"
 
@@ -272,8 +275,8 @@ def test_broken_and_unknown_rules_stop_append(lake: Lake, tmp_path: Path, clock:
             assert (refused.value.exit_code, "Correct the suite, then append again" in str(refused.value)) == (3, True)
         else:
             assert f"{tmp_path}/suites/orders/append.json, expectation 2: " in str(refused.value)
-    found = orders.verdicts()
-    assert ({one.outcome for one in found}, len(found)) == (
+    stored_verdicts = orders.verdicts()
+    assert ({verdict.outcome for verdict in stored_verdicts}, len(stored_verdicts)) == (
         {"broken"},
         sum(name == "GATE_BROKEN" for _, name, _ in BROKEN),
     )
@@ -298,20 +301,20 @@ def test_multi_task_batch_has_contiguous_offsets(kept: bool, lake: Lake, tmp_pat
         frame.write.option("maxRecordsPerFile", 60).parquet(str(tmp_path / "in"))
         orders.append(str(tmp_path / "in"), format="parquet")
     good = [key for key in range(1, 1001) if key % 7 != 3]
-    held = [row["key"] for row in orders.read().orderBy("offset").collect()]
-    assert (sorted(held), orders.ends()) == (good, {0: len(good)})
-    found = quarantine.read_rows(orders.log).select("key", "record", "position").orderBy("record").collect()
-    assert sorted(row["key"] for row in found) == [key for key in range(1, 1001) if key % 7 == 3]
-    assert len({row["record"] for row in found}) == len(found)
-    for row in found:
+    log_keys = [row["key"] for row in orders.read().orderBy("offset").collect()]
+    assert (sorted(log_keys), orders.ends()) == (good, {0: len(good)})
+    stored_rows = quarantine.read_rows(orders.log).select("key", "record", "position").orderBy("record").collect()
+    assert sorted(row["key"] for row in stored_rows) == [key for key in range(1, 1001) if key % 7 == 3]
+    assert len({row["record"] for row in stored_rows}) == len(stored_rows)
+    for row in stored_rows:
         # Keys are sorted within a file, so the preceding log record must have the preceding key.
         assert (
             row["position"] == 0
             or not 1 < row["key"] <= 1000
-            or held[row["position"] - 1] == row["key"] - 1
+            or log_keys[row["position"] - 1] == row["key"] - 1
             or not kept
         )
-        assert row["position"] == row["record"] - sum(other["record"] < row["record"] for other in found)
+        assert row["position"] == row["record"] - sum(other["record"] < row["record"] for other in stored_rows)
     assert orders.verify().problems == []
 
 
@@ -327,8 +330,8 @@ def test_bulk_load_is_validated_like_append(lake: Lake, tmp_path: Path, clock: C
     loaded = orders.load(str(tmp_path / "good.ndjson"), identity="good", chunk=2)
     newest = orders.verdicts()[0]
     assert (loaded.chunks, loaded.warnings, loaded.run) == (2, {"amount_usual": 1}, newest.run)
-    told = orders.status().last_verdict
-    assert (newest.outcome, newest.version, told and told["run"]) == ("passed", loaded.version, newest.run)
+    verdict = orders.status().last_verdict
+    assert (newest.outcome, newest.version, verdict and verdict["run"]) == ("passed", loaded.version, newest.run)
     again = orders.load(str(tmp_path / "good.ndjson"), identity="good")
     assert (again.found, again.run, len(orders.verdicts())) == (2, None, 2)
 
@@ -343,8 +346,8 @@ def test_append_succeeds_if_verdict_cannot_be_recorded(
         raise Conflict("Nothing was written; try again.")
 
     monkeypatch.setattr(verdicts, "record", full)
-    done = orders.append(GOOD)
-    assert (done.records, done.run, done.warnings) == (3, None, {"amount_usual": 1})
+    appended = orders.append(GOOD)
+    assert (appended.records, appended.run, appended.warnings) == (3, None, {"amount_usual": 1})
     assert "the batch was written, but its verdict could not be recorded" in caplog.text
 
 

@@ -30,7 +30,7 @@ def make_records(**values: int | None) -> list[dict[str, Any]]:
 
 
 def collect_failures(verdict: Verdict) -> dict[str, str]:
-    return {one.rule: one.outcome for one in verdict.findings if one.outcome != "passed"}
+    return {finding.rule: finding.outcome for finding in verdict.findings if finding.outcome != "passed"}
 
 
 @pytest.mark.long
@@ -59,7 +59,7 @@ def test_audit_ignores_concurrent_merge(
     run_before_first_call(monkeypatch, engine, "run", merges(a=1, b=2, c=None))
     second = topic.check()
     assert (second.version, second.outcome, collect_failures(second)) == (2, "failed", wrong)
-    assert {one.rule: one.failing for one in second.findings}["positive"] == 1
+    assert {finding.rule: finding.failing for finding in second.findings}["positive"] == 1
     third = topic.check()
     assert (third.version, third.outcome) == (3, "passed")
     clock.tick(1)
@@ -81,8 +81,12 @@ def test_default_append_rules_only_warn(lake: Lake, tmp_path: Path) -> None:
         " ('c', 3, TIMESTAMP '2200-01-01 00:00:01', array()), ('d', 4, TIMESTAMP '2200-01-01',"
         " NULL) AS t (key, value, timestamp, headers)"
     )
-    done = topic.append(frame)
-    assert (done.records, done.quarantined, done.warnings) == (4, 0, {"header_names": 1, "timestamp_plausible": 2})
+    appended = topic.append(frame)
+    assert (appended.records, appended.quarantined, appended.warnings) == (
+        4,
+        0,
+        {"header_names": 1, "timestamp_plausible": 2},
+    )
     assert topic.append(make_records(e=5)).warnings == {}
 
 
@@ -112,4 +116,4 @@ def test_audit_detects_external_changes(lake: Lake, tmp_path: Path, clock: Clock
         damage(topic, statement)
         verdict = topic.check()
         assert (verdict.outcome, set(collect_failures(verdict))) == ("failed", rules), name
-        assert {key for one in verdict.of("failed") for key in one.keys} == keys, name
+        assert {key for finding in verdict.of("failed") for key in finding.keys} == keys, name

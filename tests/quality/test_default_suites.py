@@ -33,5 +33,7 @@ def test_default_rules_pass_good_rows_and_fail_bad_rows(lake: Lake) -> None:
     for rows, outcome in ((good, "passed"), (good + bad, "failed")):
         frame = conditions.flatten_rows(log, lake.spark.createDataFrame(rows, DDL), 0)
         for door in STAGES:
-            found = engine.run(parse_suite("orders", door, [read_builtin_suite(door)]).checks, frame, parameters={})
-            assert {(one.rule, one.outcome) for one in found if one.outcome != outcome} == set(), door
+            findings = engine.run(parse_suite("orders", door, [read_builtin_suite(door)]).checks, frame, parameters={})
+            assert {(finding.rule, finding.outcome) for finding in findings if finding.outcome != outcome} == set(), (
+                door
+            )

@@ -87,7 +87,7 @@ def test_page_is_escaped_and_self_contained() -> None:
         [make_verdict(bad, build_row_finding(make_check("fine", "warning"), checked=9, failing=0, aside=False))],
     )
     marks = [f"class='mark {word}'>{word}" for word in ("failed", "critical", "warning")]
-    for told in (*marks, ">9<", ">5<", "&lt;b&gt;", "k&lt;1&gt;"):
-        assert told in text
+    for fragment in (*marks, ">9<", ">5<", "&lt;b&gt;", "k&lt;1&gt;"):
+        assert fragment in text
     assert "://" not in text and "<script" not in text and "src=" not in text
     assert "There are no verdicts yet." in pages.render_page("orders", [])

@@ -70,17 +70,17 @@ def corrupt_history(records: list[Record], chance: random.Random) -> tuple[list[
     count = max(len(records) // 100, 2 * len(DAMAGES))
     chosen = chance.sample(live, count)
     deletes = chance.sample(dead, min(len(dead), count // len(DAMAGES)))
-    found, wrong = list(records), dict[int, int]()
+    corrupted, wrong = list(records), dict[int, int]()
     for number, line in enumerate(chosen):
         way = number % len(DAMAGES)
         if way == OF_TOMBSTONES:
             if not deletes:
                 continue
             line = deletes.pop()
-        found[line] = copy.deepcopy(records[line])
-        DAMAGES[way][0](found[line])
+        corrupted[line] = copy.deepcopy(records[line])
+        DAMAGES[way][0](corrupted[line])
         wrong[line] = way
-    return found, wrong
+    return corrupted, wrong
 
 
 def append_history(topic: Topic, records: list[Record], clock: Clock, folder: Path, steps: int = 3) -> list[int]:
@@ -101,12 +101,12 @@ def append_history(topic: Topic, records: list[Record], clock: Clock, folder: Pa
     ("repository", "strategy"),
     [
         *[
-            pytest.param(*one, marks=pytest.mark.long)
-            for one in (("requests", "offset"), ("requests", "timestamp"), ("kafka", "header"))
+            pytest.param(*case, marks=pytest.mark.long)
+            for case in (("requests", "offset"), ("requests", "timestamp"), ("kafka", "header"))
         ],
         *[
-            pytest.param(*one, marks=pytest.mark.soak)
-            for one in (("requests", "header"), ("kafka", "offset"), ("kafka", "timestamp"))
+            pytest.param(*case, marks=pytest.mark.soak)
+            for case in (("requests", "header"), ("kafka", "offset"), ("kafka", "timestamp"))
         ],
     ],
 )
@@ -153,9 +153,9 @@ def test_corrupted_history_is_quarantined_and_requeued(
         plain = lake.create_topic("plain", config={**config, "quality.suites": ""}, **TYPES)
         append_history(plain, true, clock, tmp_path)
         plain.merge()
-        mine, theirs = select_rows(lake, topic), select_rows(lake, plain)
-        assert (mine.count(), mine.exceptAll(theirs).count(), theirs.exceptAll(mine).count()) == (
-            len({one["key"] for one in true}),
+        gated_rows, theirs = select_rows(lake, topic), select_rows(lake, plain)
+        assert (gated_rows.count(), gated_rows.exceptAll(theirs).count(), theirs.exceptAll(gated_rows).count()) == (
+            len({record["key"] for record in true}),
             0,
             0,
         )
@@ -163,9 +163,10 @@ def test_corrupted_history_is_quarantined_and_requeued(
 
 def select_rows(lake: Lake, topic: Topic) -> DataFrame:
     """Select all live rows and tombstones, without their log positions."""
-    said = "key, commit, blob, mode, _timestamp"
+    columns = "key, commit, blob, mode, _timestamp"
     return lake.sql(
-        f"SELECT {said}, false AS deleted FROM {topic.name} UNION ALL SELECT {said}, true FROM {topic.name}_deleted"
+        f"SELECT {columns}, false AS deleted FROM {topic.name} UNION ALL SELECT {columns},"
+        f" true FROM {topic.name}_deleted"
     )
 
 

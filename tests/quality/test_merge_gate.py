@@ -83,7 +83,7 @@ def test_failed_merge_can_be_corrected_or_accepted(lake: Lake, tmp_path: Path, c
     with pytest.raises(GateFailed) as error:
         orders.merge()
     assert error.value.details["rules"] == ["mostly_amounts"]
-    verdict = next(one for one in orders.verdicts() if one.outcome == "accepted")
+    verdict = next(verdict for verdict in orders.verdicts() if verdict.outcome == "accepted")
     assert (verdict.accepts, verdict.reason, verdict.version) == (run, "the shop closed", accepted.version)
 
 
@@ -217,12 +217,12 @@ def test_merge_failures_report_rule_and_keys(lake: Lake, tmp_path: Path, clock: 
             orders.merge()
         assert mistake.value.exit_code == 2
     assert read_versions(lake.root, "orders") == before
-    assert {one.run for one in orders.verdicts(door="merge") if one.outcome == "failed"} == set(runs)
+    assert {verdict.run for verdict in orders.verdicts(door="merge") if verdict.outcome == "failed"} == set(runs)
     # As warnings, the same rules let the merge proceed.
     write(tmp_path / "suites", "orders", merge=[{**rule, "severity": "warning"} for rule, _, _ in FAILING])
     merged = orders.merge()
     assert (merged.version, merged.from_offsets, merged.to_offsets) == (before["silver"] + 1, {0: 4}, {0: 9})
-    verdict = next(one for one in orders.verdicts(door="merge") if one.run == merged.run)
+    verdict = next(verdict for verdict in orders.verdicts(door="merge") if verdict.run == merged.run)
     assert (verdict.outcome, len(verdict.of("failed"))) == ("passed", len(FAILING))
 
 
@@ -292,8 +292,8 @@ def test_acceptance_covers_only_the_rejected_records(
 
     orders.append([make_record(0), make_record(1), make_record(3)])
     monkeypatch.setattr(verdicts, "record", full)
-    done = orders.merge()
-    assert (done.records, done.run) == (6, None), "the merge succeeds even if its verdict cannot be recorded"
+    merged = orders.merge()
+    assert (merged.records, merged.run) == (6, None), "the merge succeeds even if its verdict cannot be recorded"
 
 
 def test_audit_result_appears_in_status(lake: Lake, tmp_path: Path, clock: Clock) -> None:
@@ -305,17 +305,17 @@ def test_audit_result_appears_in_status(lake: Lake, tmp_path: Path, clock: Clock
     orders.append([make_record(1), make_record(2, "shipped"), make_tombstone(3)])
     orders.merge()
     good = orders.check()
-    found = {one.rule: (one.outcome, one.failing) for one in good.findings}
+    outcomes = {finding.rule: (finding.outcome, finding.failing) for finding in good.findings}
     assert (good.outcome, good.version, good.ok) == ("passed", 1, True)
-    assert found["amount_positive"] == ("passed", 0)
-    assert found["column_values_to_be_in_set(status)"] == ("failed", 1)
-    assert (found["one_row_per_key"], good.warnings()) == (("passed", 0), {"column_values_to_be_in_set(status)": 1})
+    assert outcomes["amount_positive"] == ("passed", 0)
+    assert outcomes["column_values_to_be_in_set(status)"] == ("failed", 1)
+    assert (outcomes["one_row_per_key"], good.warnings()) == (("passed", 0), {"column_values_to_be_in_set(status)": 1})
     clock.tick(1)
     orders.append([make_record(4, amount=-5)])
     orders.merge()
     bad = orders.check(page=str(tmp_path / "page.html"))
     assert (bad.outcome, bad.version) == ("failed", 2)
-    assert {one.rule for one in bad.of("failed")} == {
+    assert {finding.rule for finding in bad.of("failed")} == {
         "amount_positive",
         "column_values_to_be_in_set(status)",
         "column_values_to_be_between(amount)",
@@ -332,7 +332,7 @@ def test_audit_result_appears_in_status(lake: Lake, tmp_path: Path, clock: Clock
     )
     clock.tick(1)
     broken = orders.check()
-    assert (broken.outcome, [one.rule for one in broken.of("broken")]) == (
+    assert (broken.outcome, [finding.rule for finding in broken.of("broken")]) == (
         "broken",
         ["no_such", "column_max_to_be_between(sku)"],
     )

@@ -48,27 +48,29 @@ def parse_default_suites(**own: list[dict[str, Any]]) -> dict[str, Suite]:
     return {door: parse_suite("orders", door, [(f"default/{door}", text)]) for door, text in texts.items()}
 
 
-def propose(columns: Columns, found: dict[str, Any], **own: list[dict[str, Any]]) -> Proposal:
-    return profile.propose_suites("orders", columns, found, parse_default_suites(**own))
+def propose(columns: Columns, stats: dict[str, Any], **own: list[dict[str, Any]]) -> Proposal:
+    return profile.propose_suites("orders", columns, stats, parse_default_suites(**own))
 
 
-def parse_proposed(made: Proposal) -> dict[str, Suite]:
+def parse_proposed(proposal: Proposal) -> dict[str, Suite]:
     """Parse each proposed suite together with the built-in one."""
     return {
-        door: parse_suite("orders", door, [read_builtin_suite(door), (door, json.dumps(made.documents[door]))])
+        door: parse_suite("orders", door, [read_builtin_suite(door), (door, json.dumps(proposal.documents[door]))])
         for door in STAGES
     }
 
 
-def list_row_rules(made: Proposal, door: str) -> list[str]:
-    listed = made.documents[door]["expectations"]
-    return [one["kwargs"]["name"] for one in listed if "expression" in one["kwargs"]]
+def list_row_rules(proposal: Proposal, door: str) -> list[str]:
+    listed = proposal.documents[door]["expectations"]
+    return [expectation["kwargs"]["name"] for expectation in listed if "expression" in expectation["kwargs"]]
 
 
 def test_proposed_rules_reflect_profile() -> None:
-    made = propose(COLUMNS, FOUND)
-    suites = parse_proposed(made)
-    assert {one.name: one.condition for one in suites["append"].row_checks if one.where.startswith("append,")} == {
+    proposal = propose(COLUMNS, FOUND)
+    suites = parse_proposed(proposal)
+    assert {
+        check.name: check.condition for check in suites["append"].row_checks if check.where.startswith("append,")
+    } == {
         "order_id_present": "`order_id` IS NOT NULL",
         "order_id_not_negative": "`order_id` IS NULL OR `order_id` >= 0",
         "status_present": "_tombstone OR `status` IS NOT NULL",
@@ -77,60 +79,62 @@ def test_proposed_rules_reflect_profile() -> None:
         "note_form": "_tombstone OR `note` IS NULL OR length(`note`) = 9",
         "sum_present": "_tombstone OR `sum` IS NOT NULL",
     }
-    assert [one.name for one in suites["merge"].checks if not one.condition] == ["few_deletes", "no_drop"]
-    assert list_row_rules(made, "table") == list_row_rules(made, "append")
-    assert made.left_out == []
+    assert [check.name for check in suites["merge"].checks if not check.condition] == ["few_deletes", "no_drop"]
+    assert list_row_rules(proposal, "table") == list_row_rules(proposal, "append")
+    assert proposal.left_out == []
 
 
 def test_empty_table_gets_no_column_rules() -> None:
-    made = propose(COLUMNS, {"rows": 0, "columns": {}})
-    assert [one["kwargs"]["name"] for one in made.documents["append"]["expectations"]] == [
+    proposal = propose(COLUMNS, {"rows": 0, "columns": {}})
+    assert [expectation["kwargs"]["name"] for expectation in proposal.documents["append"]["expectations"]] == [
         "key_present",
         "few_quarantined",
     ]
-    assert list_row_rules(made, "table") == ["key_present"]
+    assert list_row_rules(proposal, "table") == ["key_present"]
 
 
 def test_wide_table_keeps_highest_priority_rules() -> None:
     """A stage allows 60 row rules, including the two built-in ones."""
     columns: Columns = {f"f{number}": ("value", "int") for number in range(39)} | {"id": ("key", "int")}
-    found = {"rows": 9, "columns": dict.fromkeys(columns, {"nulls": 0, "least": 0.0})}
-    made = propose(columns, found)
-    for one in ("append", "table"):
-        written = list_row_rules(made, one)
-        assert (len(written), len(parse_proposed(made)[one].row_checks)) == (58, 60), one
+    stats = {"rows": 9, "columns": dict.fromkeys(columns, {"nulls": 0, "least": 0.0})}
+    proposal = propose(columns, stats)
+    for door in ("append", "table"):
+        written = list_row_rules(proposal, door)
+        assert (len(written), len(parse_proposed(proposal)[door].row_checks)) == (58, 60), door
         assert {f"{name}_present" for name in columns} <= set(written), "not-null rules come first"
         assert "id_not_negative" in written, "key columns come before value columns"
         assert written == sorted(written, key=lambda name: list(columns).index(name.split("_")[0])), (
             "in the order of the columns"
         )
-    assert set(made.left_out) == {f"{name}_{what}" for name in columns for what in ("present", "not_negative")} - set(
-        list_row_rules(made, "append")
-    )
-    assert len(made.left_out) == 80 - 58
+    assert set(proposal.left_out) == {
+        f"{name}_{what}" for name in columns for what in ("present", "not_negative")
+    } - set(list_row_rules(proposal, "append"))
+    assert len(proposal.left_out) == 80 - 58
     # Custom default suites reduce the capacity. A rule with `mostly` counts twice.
-    mine = [rows("mine", "true"), {**rows("share", "true"), "type": "expect_column_values_to_be_between"}]
-    mine[1]["kwargs"] = {"column": "f1", "min_value": 0, "mostly": 0.5}
-    assert len(list_row_rules(propose(columns, found, append=mine), "append")) == 57
+    user_rules = [rows("mine", "true"), {**rows("share", "true"), "type": "expect_column_values_to_be_between"}]
+    user_rules[1]["kwargs"] = {"column": "f1", "min_value": 0, "mostly": 0.5}
+    assert len(list_row_rules(propose(columns, stats, append=user_rules), "append")) == 57
     with pytest.raises(InvalidConfig, match="at most 60"):
-        propose(columns, found, append=[rows(f"rule_{number}", "true") for number in range(61)])
+        propose(columns, stats, append=[rows(f"rule_{number}", "true") for number in range(61)])
 
 
 def test_rule_names_avoid_default_names() -> None:
     """A column named ``position`` must not produce a second position_present."""
     columns: Columns = {"position": ("value", "int"), "rows": ("value", "int"), "id": ("key", "int")}
-    found = {"rows": 9, "columns": dict.fromkeys(columns, {"nulls": 0, "least": 0.0})}
-    made = propose(columns, found)
-    names = [one.name for one in parse_proposed(made)["table"].row_checks]
+    stats = {"rows": 9, "columns": dict.fromkeys(columns, {"nulls": 0, "least": 0.0})}
+    proposal = propose(columns, stats)
+    names = [check.name for check in parse_proposed(proposal)["table"].row_checks]
     assert set(names) >= {"position_present", "position_present_2", "position_not_negative", "rows_present"}
-    assert list_row_rules(made, "append") == list_row_rules(made, "table"), "a rule has the same name at every stage"
-    mine = [rows("id_present", "true"), rows("id_present_2", "true"), rows("few_quarantined", "true")]
-    made = propose(columns, found, append=mine)
-    taken = {"name": "d", "expectations": mine}
+    assert list_row_rules(proposal, "append") == list_row_rules(proposal, "table"), (
+        "a rule has the same name at every stage"
+    )
+    user_rules = [rows("id_present", "true"), rows("id_present_2", "true"), rows("few_quarantined", "true")]
+    proposal = propose(columns, stats, append=user_rules)
+    taken = {"name": "d", "expectations": user_rules}
     names = [
-        one.name
-        for one in parse_suite(
-            "orders", "append", [("d", json.dumps(taken)), ("o", json.dumps(made.documents["append"]))]
+        check.name
+        for check in parse_suite(
+            "orders", "append", [("d", json.dumps(taken)), ("o", json.dumps(proposal.documents["append"]))]
         ).checks
     ]
     assert names[:3] == ["id_present", "id_present_2", "few_quarantined"]
@@ -162,13 +166,13 @@ def test_generated_suites_accept_their_source_data(
     orders.append(records)
     orders.merge()
     folder = tmp_path / "suites"
-    made = orders.init_suites(str(folder))
-    assert sorted(made.files) == sorted(
+    initialized = orders.init_suites(str(folder))
+    assert sorted(initialized.files) == sorted(
         str(folder / who / f"{door}.json") for who in ("orders", "default") for door in STAGES
     )
-    assert (made.kept, made.left_out, made.profile["rows"]) == ([], [], 11)
+    assert (initialized.kept, initialized.left_out, initialized.profile["rows"]) == ([], [], 11)
     written = json.loads((folder / "orders" / "append.json").read_text(encoding="utf-8"))["expectations"]
-    assert {one["kwargs"]["name"] for one in written} == {
+    assert {expectation["kwargs"]["name"] for expectation in written} == {
         "key_present",
         "key_not_negative",
         "rows_present",
@@ -210,22 +214,24 @@ def test_generated_suites_accept_their_source_data(
     (folder / "orders" / "merge.json").unlink()
     again = orders.init_suites()
     assert again.files == [str(folder / "orders" / "merge.json")]
-    assert sorted([*again.files, *again.kept]) == sorted(made.files)
+    assert sorted([*again.files, *again.kept]) == sorted(initialized.files)
     assert (folder / "orders" / "append.json").read_text(encoding="utf-8") == "mine"
     with pytest.raises(InvalidRequest, match="s3://bucket/suites is not a local folder"):
         orders.init_suites("s3://bucket/suites")
 
     monkeypatch.setattr("lakelog.job.settings.Settings.open_lake", lambda self: lake)
-    told = cli(["--root", lake.root, "check", "--init", "orders", "--folder", f"file:{tmp_path}/other"])
-    assert (told.code, told.out.splitlines()[0]) == (0, f"orders: wrote 6 suite files to {tmp_path}/other"), told.err
+    answer = cli(["--root", lake.root, "check", "--init", "orders", "--folder", f"file:{tmp_path}/other"])
+    assert (answer.code, answer.out.splitlines()[0]) == (0, f"orders: wrote 6 suite files to {tmp_path}/other"), (
+        answer.err
+    )
     assert (tmp_path / "other" / "orders" / "table.json").is_file() and not Path("file:").exists()
     wide = lake.create_topic("wide", key="INT", value=", ".join(f"f{number} INT" for number in range(40)))
     wide.append([{"key": 1, "value": {f"f{number}": number for number in range(40)}}])
     wide.merge()
-    told = cli(["--root", lake.root, "check", "--init", "wide", "--folder", str(folder)])
+    answer = cli(["--root", lake.root, "check", "--init", "wide", "--folder", str(folder)])
     assert (
         "omitted 24 rules over the limit per stage; combine rules with AND: f16_not_negative, f17_not_negative, "
-        in told.out
+        in answer.out
     )
     wide.configure({"quality.suites": str(folder)})
     assert wide.check().ok
@@ -237,10 +243,10 @@ def test_init_suites_for_topic_named_default(lake: Lake, tmp_path: Path) -> None
     topic = lake.create_topic("default", key="INT", value="position INT")
     topic.append([{"key": 1, "value": {"position": 1}}])
     topic.merge()
-    made = topic.init_suites(str(tmp_path / "suites"))
-    assert len(made.files) == 3
+    initialized = topic.init_suites(str(tmp_path / "suites"))
+    assert len(initialized.files) == 3
     topic.configure({"quality.suites": str(tmp_path / "suites")})
-    assert {one.rule for one in topic.check().findings} >= {
+    assert {finding.rule for finding in topic.check().findings} >= {
         "one_row_per_key",
         "position_present",
         "position_present_2",

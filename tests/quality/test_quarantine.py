@@ -79,9 +79,9 @@ def test_list_filters_by_quarantine_time(
     time.tzset()
 
     def told(bounds: str) -> list[str]:
-        found = answer(f"quarantine list t --format json {bounds}")
-        assert found.code == 0, found.err
-        return [json.loads(line)["key"] for line in found.out.splitlines()]
+        result = answer(f"quarantine list t --format json {bounds}")
+        assert result.code == 0, result.err
+        return [json.loads(line)["key"] for line in result.out.splitlines()]
 
     assert told("--since 2023-11-15T22:13:20Z") == ["day-1", "day-2"]
     assert told("--since 2023-11-15T17:13:20-05:00 --until 2023-11-16T22:13:20Z") == ["day-1"]
@@ -130,8 +130,8 @@ def test_corrected_file_replaces_selected_records(
     assert (topic.ends(), topic.quarantined().count()) == ({0: 1}, 4)
     mended = file("all", make_record("a", 1, "first"), make_record("c", 3), make_record("e", 5))
     assert topic.requeue(rule="positive", corrected=mended).offsets == {0: (1, 4)}
-    done = answer(f"quarantine requeue t --corrected {file('d', make_record('d', 4))}")
-    assert (done.code, done.out) == (0, "t: requeued 1 record: offsets [4, 5) of partition 0\n"), done.err
+    result = answer(f"quarantine requeue t --corrected {file('d', make_record('d', 4))}")
+    assert (result.code, result.out) == (0, "t: requeued 1 record: offsets [4, 5) of partition 0\n"), result.err
     topic.merge()
     assert {row["key"]: (row["n"], row["text"]) for row in topic.latest().collect()} == {
         "a": (1, "first"),
@@ -151,8 +151,8 @@ def test_drop_requires_reason(lake: Lake, tmp_path: Path, answer: Callable[[str]
         for dry_run in (False, True):
             with pytest.raises(InvalidRequest, match="dropping records requires a reason, which is stored"):
                 topic.drop(reason, dry_run=dry_run)
-    told = answer("quarantine drop t --reason '' --yes")
-    assert (told.code, "requires a reason, which is stored" in told.err) == (2, True)
+    result = answer("quarantine drop t --reason '' --yes")
+    assert (result.code, "requires a reason, which is stored" in result.err) == (2, True)
     assert answer("quarantine drop t --yes").code == 2
     assert (topic.quarantined().count(), topic.quarantined(closed=True).count()) == (1, 0)
 
@@ -160,14 +160,14 @@ def test_drop_requires_reason(lake: Lake, tmp_path: Path, answer: Callable[[str]
 def test_oversized_record_is_quarantined(lake: Lake, tmp_path: Path) -> None:
     """It is stored in full, so that it can be corrected."""
     topic = create_gated_topic(lake, tmp_path, **{"max.message.bytes": 300})
-    done = topic.append(
+    appended = topic.append(
         [make_record("a", 1), make_record("b", 2, "x" * 400), make_record("c", -3, "x" * 400), make_record("d", 4)]
     )
-    assert (done.records, done.quarantined) == (2, 2)
-    found = {row["key"]: row for row in topic.quarantined().collect()}
+    assert (appended.records, appended.quarantined) == (2, 2)
+    quarantined = {row["key"]: row for row in topic.quarantined().collect()}
     assert {
         key: (row["rules"], row["reason"].split(":")[0], len(row["value"]["text"]), row["raw"])
-        for key, row in found.items()
+        for key, row in quarantined.items()
     } == {
         "b": (["MESSAGE_TOO_LARGE"], "MESSAGE_TOO_LARGE", 400, None),
         "c": (["MESSAGE_TOO_LARGE"], "MESSAGE_TOO_LARGE", 400, None),

@@ -91,8 +91,8 @@ def test_retry_does_not_quarantine_twice(
 
     interrupt_append(topic, monkeypatch, make_records(good=1, bad=-1))
     assert topic.requeue(fix={"value": "abs(value)"}).records == 1
-    done = topic.append(make_records(good=1, bad=-1))
-    assert (done.offsets, done.token, read_quarantine(topic)) == ({0: (1, 2)}, None, ["bad"])
+    appended = topic.append(make_records(good=1, bad=-1))
+    assert (appended.offsets, appended.token, read_quarantine(topic)) == ({0: (1, 2)}, None, ["bad"])
 
     interrupt_append(topic, monkeypatch, make_records(good=1, worse=-1, mended=-2), "day")
     assert topic.requeue(key="worse", fix={"value": "abs(value)"}).records == 1
@@ -122,8 +122,12 @@ def test_retry_updates_position_and_rules(
         clock.tick(1)
         write(tmp_path / "suites", "t", append=[rows(f"above_{token}", POSITIVE["kwargs"]["expression"])])
         topic.append([*make_records(k=-2), *make_records(k=3)], token=token)
-        [found] = topic.quarantined().select("record", "rules", "time").collect()
-        assert (found["record"], found["rules"], found["time"]) == (0, [f"above_{token}"], since["time"])
+        [quarantined] = topic.quarantined().select("record", "rules", "time").collect()
+        assert (quarantined["record"], quarantined["rules"], quarantined["time"]) == (
+            0,
+            [f"above_{token}"],
+            since["time"],
+        )
         with pytest.raises(Refused) as refused:
             topic.requeue(fix={"value": "abs(value)"})
         assert refused.value.name == "WOULD_OVERWRITE"
@@ -145,8 +149,8 @@ def test_passing_retry_clears_quarantine(
         elif name == "open":
             (tmp_path / "suites" / name / "append.json").unlink()
         assert read_quarantine(topic) == ["bad"]
-        done = topic.append(records, token="day", expected_offset=ends)
-        assert (done.offsets, read_quarantine(topic), topic.verify().problems) == ({0: (0, 2)}, [], []), name
+        appended = topic.append(records, token="day", expected_offset=ends)
+        assert (appended.offsets, read_quarantine(topic), topic.verify().problems) == ({0: (0, 2)}, [], []), name
         assert topic.append(records, token="day").repeated
 
 
@@ -157,10 +161,10 @@ def test_slow_append_remains_a_separate_batch(
     """An identical append adopts its quarantined records and commits first."""
     topic, other, written = create_gated_topic(lake, tmp_path), lake.topic("t"), append._commit_batch
 
-    def slow(*given: Any) -> Any:
+    def slow(*args: Any) -> Any:
         monkeypatch.setattr(append, "_commit_batch", written)
         other.append(make_records(good=1, bad=-1))
-        return written(*given)
+        return written(*args)
 
     monkeypatch.setattr(append, "_commit_batch", slow)
     topic.append(make_records(good=1, bad=-1))
@@ -223,8 +227,8 @@ def test_slow_append_survives_retry_with_other_records(
         "_commit_batch",
         lambda: interrupt_append(other, monkeypatch, make_records(good=1, mended=1, bad=-2), "day"),
     )
-    done = topic.append(make_records(good=1, mended=-1, bad=-2), token="day")
-    assert (done.quarantined, done.repeated, topic.ends(), read_quarantine(topic)) == (
+    appended = topic.append(make_records(good=1, mended=-1, bad=-2), token="day")
+    assert (appended.quarantined, appended.repeated, topic.ends(), read_quarantine(topic)) == (
         2,
         False,
         {0: 1},
@@ -236,8 +240,8 @@ def test_slow_append_survives_retry_with_other_records(
         "_commit_batch",
         lambda: other.append(make_records(fine=1, mended=1, worse=-3), token="night"),
     )
-    done = topic.append(make_records(fine=1, mended=-1, worse=-3), token="night")
-    assert (done.quarantined, done.repeated, topic.ends(), read_quarantine(topic)) == (
+    appended = topic.append(make_records(fine=1, mended=-1, worse=-3), token="night")
+    assert (appended.quarantined, appended.repeated, topic.ends(), read_quarantine(topic)) == (
         1,
         True,
         {0: 3},
@@ -245,11 +249,15 @@ def test_slow_append_survives_retry_with_other_records(
     )
     # A fully quarantined batch commits while the other attempt is reading its input.
     run_before_first_call(monkeypatch, AppendGate, "admit", lambda: other.append(make_records(worst=-4), token="dawn"))
-    done = topic.append(make_records(worst=-4), token="dawn")
-    assert (done.quarantined, done.repeated, read_quarantine(topic)) == (1, True, ["bad", "mended", "worse", "worst"])
+    appended = topic.append(make_records(worst=-4), token="dawn")
+    assert (appended.quarantined, appended.repeated, read_quarantine(topic)) == (
+        1,
+        True,
+        ["bad", "mended", "worse", "worst"],
+    )
     run_before_first_call(monkeypatch, AppendGate, "admit", lambda: other.append(make_records(last=-5), token="noon"))
-    done = topic.append(make_records(last=5), token="noon")
-    assert (done.quarantined, done.repeated, topic.ends(), read_quarantine(topic)) == (
+    appended = topic.append(make_records(last=5), token="noon")
+    assert (appended.quarantined, appended.repeated, topic.ends(), read_quarantine(topic)) == (
         1,
         True,
         {0: 3},

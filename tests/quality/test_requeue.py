@@ -59,8 +59,8 @@ def test_requeue_applies_fix_and_protects_newer_records(lake: Lake, tmp_path: Pa
     assert (error.value.name, error.value.details["keys"]) == ("WOULD_OVERWRITE", ["2"]), "key 1 has no newer record"
     assert (orders.ends(), orders.quarantined().count()) == ({0: 2}, 4)
 
-    done = orders.requeue(key=1, fix={"status": "lower(status)"})
-    assert (done.records, done.offsets) == (1, {0: (2, 3)})
+    requeued = orders.requeue(key=1, fix={"status": "lower(status)"})
+    assert (requeued.records, requeued.offsets) == (1, {0: (2, 3)})
     asked = orders.requeue(key=2, fix={"status": "lower(status)"}, overwrite=True)
     assert (asked.offsets, asked.overwritten) == ({0: (3, 4)}, ["2"])
     with pytest.raises(InvalidRequest, match="2 corrected records for 1 selected record"):
@@ -90,8 +90,8 @@ def test_interrupted_requeue_never_appends_twice(lake: Lake, tmp_path: Path) -> 
     orders.append([make_record(1, amount=-1), make_record(2, amount=-2), make_record(3)])
     log = orders.log
     assert quarantine.claim(log, quarantine.read_rows(log), "requeue-slow") == 2
-    done = orders.requeue(key=1, fix={"amount": "abs(amount)"})
-    assert (done.records, done.offsets) == (1, {0: (1, 2)})
+    requeued = orders.requeue(key=1, fix={"amount": "abs(amount)"})
+    assert (requeued.records, requeued.offsets) == (1, {0: (1, 2)})
     late = append_requeued(
         orders._context, [make_record(1, amount=1), make_record(2, amount=2)], AppendOptions(token="requeue-slow")
     )
@@ -210,7 +210,7 @@ def test_unparseable_record_must_be_fully_replaced(lake: Lake, tmp_path: Path) -
     assert topic.requeue(rule="INVALID_TIMESTAMP", fix={"_timestamp": "timestamp_millis(5)"}).records == 1
     known = {"key": "get_json_object(_raw, '$.key')", "value": "6", "_tombstone": "false"}
     assert topic.requeue(key="kiwi", fix=known).records == 1
-    for verb in (topic.requeue, lambda **more: topic.drop("known", **more)):
+    for verb in (topic.requeue, lambda **kwargs: topic.drop("known", **kwargs)):
         with pytest.raises(InvalidRequest, match="Did you mean INVALID_RECORD"):
             verb(rule="INVALID_RECRD")
     assert (
@@ -258,14 +258,14 @@ def test_fix_never_rounds_or_truncates(lake: Lake, tmp_path: Path) -> None:
                 r" without rounding or truncation",
             ):
                 topic.requeue(fix={"price": fix}, dry_run=dry_run)
-    for column, fix, told in (
+    for column, fix, message in (
         ("n", "price * 2", "n would be -2.50, which does not fit INT"),
         ("n", "1.5D", "n would be 1.5, which does not fit INT"),
         ("day", "TIMESTAMP '2026-05-06 07:00:00'", "day would be 2026-05-06 07:00:00, which does not fit DATE"),
         ("day", "'2026-05-06 07:00:00'", "day would be 2026-05-06 07:00:00, which does not fit DATE"),
         ("_partition", "0.5", "_partition would be 0.5, which does not fit INT"),
     ):
-        with pytest.raises(InvalidRequest, match=told):
+        with pytest.raises(InvalidRequest, match=message):
             topic.requeue(fix={"price": "abs(price)", column: fix})
     fix = {
         "price": "round(abs(price) * 1.5, 2)",
@@ -276,11 +276,11 @@ def test_fix_never_rounds_or_truncates(lake: Lake, tmp_path: Path) -> None:
     }
     assert topic.requeue(fix=fix).records == 2
     topic.merge()
-    found = {
+    actual = {
         row["key"]: (str(row["price"]), row["n"], str(row["day"]))
         for row in topic.latest().filter("price > 0").collect()
     }
-    assert found == {"a": ("1.88", -5, "2026-05-06"), "b": ("3.00", -8, "2026-05-06")}
+    assert actual == {"a": ("1.88", -5, "2026-05-06"), "b": ("3.00", -8, "2026-05-06")}
 
 
 def test_fix_supports_special_column_names(lake: Lake, tmp_path: Path) -> None:

@@ -21,11 +21,11 @@ AMOUNT = rows("amount", "_tombstone OR amount > 0")
 
 
 def create_gated_topic(
-    lake: Lake, folder: Path, rule: dict[str, Any] = AMOUNT, value: str = "amount INT, at INT", **more: Any
+    lake: Lake, folder: Path, rule: dict[str, Any] = AMOUNT, value: str = "amount INT, at INT", **kwargs: Any
 ) -> Topic:
     suites = write(folder / "suites", "t", append=[rule])
-    config = {"quality.suites": suites, "quality.on.failure": "quarantine", **more.pop("config", {})}
-    return lake.create_topic("t", key="STRING", value=value, config=config, **more)
+    config = {"quality.suites": suites, "quality.on.failure": "quarantine", **kwargs.pop("config", {})}
+    return lake.create_topic("t", key="STRING", value=value, config=config, **kwargs)
 
 
 def make_record(key: str, amount: int = 1, at: int | None = None) -> dict[str, Any]:
@@ -92,8 +92,8 @@ def test_versioned_rule_conflicts_when_offset_decides(lake: Lake, tmp_path: Path
         topic.requeue(key="deleted", **MENDED)
     assert topic.requeue(key="late", **MENDED).overwritten == []
     topic.merge()
-    found = {row["key"]: row["amount"] for row in topic.latest().collect()}
-    assert found == {"bare": 1, "equal": 2, "late": 1, "early": 2, "risen": 3, "wall": 4}
+    actual = {row["key"]: row["amount"] for row in topic.latest().collect()}
+    assert actual == {"bare": 1, "equal": 2, "late": 1, "early": 2, "risen": 3, "wall": 4}
 
 
 @pytest.mark.long
@@ -123,10 +123,10 @@ def test_key_erased_during_requeue_stays_erased(
     topic, other, real = create_gated_topic(lake, tmp_path), lake.topic("t"), bronze.append
     topic.append([make_record("alice", -1), make_record("bob", -1)])
 
-    def erasing(*given: Any, **more: Any) -> Any:
+    def erasing(*args: Any, **kwargs: Any) -> Any:
         monkeypatch.setattr(bronze, "append", real)
         other.erase("alice")
-        return real(*given, **more)
+        return real(*args, **kwargs)
 
     monkeypatch.setattr(bronze, "append", erasing)
     assert topic.requeue(**MENDED).records == 1

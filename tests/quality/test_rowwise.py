@@ -87,9 +87,11 @@ def test_sql_conditions_match_great_expectations(spark: SparkSession) -> None:
         *[F.count_if(~F.coalesce(F.expr(check.condition or ""), F.lit(False))) for check in checks]
     ).collect()[0]
     about = frame.agg(*[F.count_if(F.expr(check.applies or "TRUE")) for check in checks]).collect()[0]
-    told = engine.run(checks, frame, parameters={})
-    assert {one.rule: one.observed for one in told if one.outcome == "broken"} == {}
-    assert {one.rule: one.failing for one in told} == dict(zip([check.name for check in checks], counted, strict=True))
-    for check, failing, rows_about, one in zip(checks, counted, about, told, strict=True):
+    engine_findings = engine.run(checks, frame, parameters={})
+    assert {finding.rule: finding.observed for finding in engine_findings if finding.outcome == "broken"} == {}
+    assert {finding.rule: finding.failing for finding in engine_findings} == dict(
+        zip([check.name for check in checks], counted, strict=True)
+    )
+    for check, failing, rows_about, engine_finding in zip(checks, counted, about, engine_findings, strict=True):
         ours = findings.build_row_finding(check, checked=rows_about, failing=failing, aside=False)
-        assert (check.name, ours.outcome) == (one.rule, one.outcome)
+        assert (check.name, ours.outcome) == (engine_finding.rule, engine_finding.outcome)

@@ -32,13 +32,13 @@ def make_log(suites: str, name: str = "orders") -> TopicLog:
 
 def test_gates_need_a_topic_suite_but_audits_do_not(tmp_path: Path) -> None:
     assert suite_loader.load_gate_suite(make_log(""), "append") is None
-    assert [one.name for one in suite_loader.load_audit_suite(make_log("")).checks][0] == "one_row_per_key", (
+    assert [check.name for check in suite_loader.load_audit_suite(make_log("")).checks][0] == "one_row_per_key", (
         "the built-in suite"
     )
     suites = write(tmp_path, "orders", append=[rows("own", "true")])
     gate = suite_loader.load_gate_suite(make_log(suites), "append")
     assert gate is not None
-    assert [one.name for one in gate.checks] == ["header_names", "timestamp_plausible", "own"]
+    assert [check.name for check in gate.checks] == ["header_names", "timestamp_plausible", "own"]
     assert suite_loader.load_gate_suite(make_log(suites), "merge") is None
     assert len(suite_loader.load_audit_suite(make_log(suites)).checks) == len(
         json.loads(suite_loader.read_builtin_suite("table")[1])["expectations"]
@@ -47,7 +47,7 @@ def test_gates_need_a_topic_suite_but_audits_do_not(tmp_path: Path) -> None:
     for name, names in (("orders", ["common", "own"]), ("default", ["common"])):
         gate = suite_loader.load_gate_suite(make_log(suites, name), "append")
         assert gate is not None
-        assert [one.name for one in gate.checks] == names
+        assert [check.name for check in gate.checks] == names
     with pytest.raises(InvalidConfig, match="no such folder"):
         suite_loader.load_gate_suite(make_log(f"{suites}/missing"), "append")
 
@@ -109,7 +109,7 @@ def test_builtin_suites_load_from_zip(tmp_path: Path) -> None:
         "from lakelog.quality.suite_loader import shipped; from lakelog.quality.suites import DOORS;"
         " print([shipped(one)[0] for one in DOORS])"
     )
-    told = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-c", code],
         cwd=tmp_path,
         env={**os.environ, "PYTHONPATH": str(archive)},
@@ -117,4 +117,4 @@ def test_builtin_suites_load_from_zip(tmp_path: Path) -> None:
         text=True,
         check=False,
     )
-    assert told.returncode == 0 and told.stdout.count("lakelog.zip/lakelog/quality/default/") == 3, told.stderr
+    assert process.returncode == 0 and process.stdout.count("lakelog.zip/lakelog/quality/default/") == 3, process.stderr

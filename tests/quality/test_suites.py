@@ -20,9 +20,11 @@ ROOT = Path(__file__).parent.parent.parent
 GOOD = rows("key_present", "_key IS NOT NULL")
 
 
-def make_suite(*expectations: Any, door: str = "append", **more: Any) -> suites.Suite:
+def make_suite(*expectations: Any, door: str = "append", **kwargs: Any) -> suites.Suite:
     return parse_suite(
-        "orders", door, [("orders/append.json", json.dumps({"name": "s", "expectations": list(expectations), **more}))]
+        "orders",
+        door,
+        [("orders/append.json", json.dumps({"name": "s", "expectations": list(expectations), **kwargs}))],
     )
 
 
@@ -125,7 +127,7 @@ def test_invalid_expectation_is_rejected(expectation: Any, message: str) -> None
 
 
 def test_invalid_document_is_rejected() -> None:
-    one = '{"type": "expect_rows_to_satisfy", "kwargs": {"name": "a", "expression": "true"}, "description": "a"'
+    rule_json = '{"type": "expect_rows_to_satisfy", "kwargs": {"name": "a", "expression": "true"}, "description": "a"'
     bound = (
         '{"type": "expect_figure_to_be_between", "kwargs": {"name": "a", "figure": "records",'
         ' "max_value": %s}, "description": "a"}'
@@ -135,11 +137,11 @@ def test_invalid_document_is_rejected() -> None:
         ("[]", "a suite must have the form"),
         ('{"name": "s", "expectations": [], "data": 1}', "unknown field 'data'"),
         (
-            f'{{"name": "s", "expectations": [{one}}}], "expectations": []}}',
+            f'{{"name": "s", "expectations": [{rule_json}}}], "expectations": []}}',
             "duplicate key 'expectations'",
         ),
         (
-            f'{{"name": "s", "expectations": [{one}, "severity": "critical", "severity": "info"}}]}}',
+            f'{{"name": "s", "expectations": [{rule_json}, "severity": "critical", "severity": "info"}}]}}',
             "duplicate key 'severity'",
         ),
         *(
@@ -163,7 +165,7 @@ def test_invalid_document_is_rejected() -> None:
 
 
 def test_checks_are_classified() -> None:
-    found = make_suite(
+    suite = make_suite(
         GOOD,
         rows("warned", "true", "warning"),
         rows("most", "true", mostly=0.9),
@@ -171,7 +173,7 @@ def test_checks_are_classified() -> None:
         stock("expect_column_values_to_not_be_null", column="status"),
         stock("expect_table_row_count_to_be_between", min_value=1),
     )
-    assert [(one.name, one.splits, one.is_builtin) for one in found.checks] == [
+    assert [(check.name, check.splits, check.is_builtin) for check in suite.checks] == [
         ("key_present", True, True),
         ("warned", False, True),
         ("most", False, True),
@@ -179,7 +181,7 @@ def test_checks_are_classified() -> None:
         ("column_values_to_not_be_null(status)", True, True),
         ("table_row_count_to_be_between", False, False),
     ]
-    rules = found.rules(quarantine=True)
+    rules = suite.rules(quarantine=True)
     assert (len(rules.rules), rules.exclusion_mask) == (4, 0b1001)
 
 
@@ -257,8 +259,8 @@ spark.stop()
 
 @pytest.mark.long
 def test_row_rules_do_not_import_great_expectations(tmp_path: Path) -> None:
-    done = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-c", IMPORTED, str(tmp_path)], cwd=ROOT, capture_output=True, text=True, check=False
     )
-    said = [line for line in done.stdout.splitlines() if line.startswith(("ROWS", "SETS"))]
-    assert said == ["ROWS 1 []", "SETS 1 ['great_expectations']"], done.stdout + done.stderr
+    lines = [line for line in process.stdout.splitlines() if line.startswith(("ROWS", "SETS"))]
+    assert lines == ["ROWS 1 []", "SETS 1 ['great_expectations']"], process.stdout + process.stderr

@@ -58,15 +58,15 @@ def make_records(**values: int) -> list[dict[str, Any]]:
 
 def test_table_has_summary_row_and_one_row_per_rule(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     topic = create_gated_topic(lake, tmp_path, *RULES, **{"quality.on.failure": "quarantine"})
-    done = topic.append(make_records(a=1, b=-2, c=200, d=4))
+    appended = topic.append(make_records(a=1, b=-2, c=200, d=4))
     table = lake.spark.read.format("delta").load(f"{lake.root}/_lakelog/verdicts")
     assert table.columns == COLUMNS
-    found = {row["rule"]: row.asDict() for row in table.collect()}
-    assert len(found) == table.count()
+    by_rule = {row["rule"]: row.asDict() for row in table.collect()}
+    assert len(by_rule) == table.count()
     most = "column_max_to_be_between(value)"
     assert {
         rule: (row["type"], row["severity"], row["outcome"], row["observed"], row["checked"], row["failing"])
-        for rule, row in found.items()
+        for rule, row in by_rule.items()
     } == {
         None: (None, None, "quarantined", None, 4, None),
         "header_names": ("expect_rows_to_satisfy", "warning", "passed", "", 4, 0),
@@ -76,12 +76,15 @@ def test_table_has_summary_row_and_one_row_per_rule(lake: Lake, tmp_path: Path, 
         "few": ("expect_figure_to_be_between", "critical", "passed", "records is 3", None, None),
         most: ("expect_column_max_to_be_between", "warning", "passed", "200", None, None),
     }
-    for row in found.values():
-        assert (row["run"], row["uuid"], row["topic"], row["door"]) == (done.run, topic.log.uuid, "t", "append")
-        assert (row["version"], row["at"].timestamp()) == (done.version, clock.now / 1000)
-    said = json.loads(found[None]["details"])
-    assert (said["records"], said["quarantined"]) == (4, 1)
-    assert {row["description"] for rule, row in found.items() if rule in ("positive", "usual")} == {"positive", "usual"}
+    for row in by_rule.values():
+        assert (row["run"], row["uuid"], row["topic"], row["door"]) == (appended.run, topic.log.uuid, "t", "append")
+        assert (row["version"], row["at"].timestamp()) == (appended.version, clock.now / 1000)
+    details = json.loads(by_rule[None]["details"])
+    assert (details["records"], details["quarantined"]) == (4, 1)
+    assert {row["description"] for rule, row in by_rule.items() if rule in ("positive", "usual")} == {
+        "positive",
+        "usual",
+    }
 
 
 @pytest.mark.long
@@ -92,9 +95,9 @@ def test_suite_digest_depends_on_file_content(lake: Lake, tmp_path: Path, clock:
     def digest() -> str:
         clock.tick(1)
         run = topic.append(make_records(a=1)).run
-        found = topic.verdicts(limit=1)[0]
-        assert found.run == run
-        return found.suite
+        verdict = topic.verdicts(limit=1)[0]
+        assert verdict.run == run
+        return verdict.suite
 
     digests.append(digest())
     write(tmp_path / "suites", "t", append=[RULES[0]])
@@ -107,7 +110,7 @@ def test_suite_digest_depends_on_file_content(lake: Lake, tmp_path: Path, clock:
     assert digest() == digests[0]
     write(tmp_path / "moved", "default", append=[rows("common", "true")])
     digests.append(digest())
-    assert len(set(digests)) == 3 and all(len(one) == 64 for one in digests)
+    assert len(set(digests)) == 3 and all(len(digest) == 64 for digest in digests)
 
 
 @pytest.mark.long
@@ -119,11 +122,14 @@ def test_empty_batch_passes_row_rules_but_has_no_maximum(lake: Lake, tmp_path: P
     topic.append(make_records(a=1))
     before = read_versions(lake.root, "t")
     clock.tick(1)
-    done = topic.append([])
-    assert (done.records, done.offsets, done.quarantined, done.warnings) == (0, {}, 0, {})
+    appended = topic.append([])
+    assert (appended.records, appended.offsets, appended.quarantined, appended.warnings) == (0, {}, 0, {})
     verdict = topic.verdicts(limit=1)[0]
-    assert (verdict.run, verdict.outcome, verdict.records) == (done.run, "passed", 0)
-    assert {one.rule: (one.outcome, one.checked) for one in verdict.findings}["positive"] == ("passed", 0)
+    assert (verdict.run, verdict.outcome, verdict.records) == (appended.run, "passed", 0)
+    assert {finding.rule: (finding.outcome, finding.checked) for finding in verdict.findings}["positive"] == (
+        "passed",
+        0,
+    )
     write(tmp_path / "suites", "t", append=[stock("expect_column_max_to_be_between", column="value", max_value=9)])
     for batch in ([], [{"key": "a", "tombstone": True}]):
         with pytest.raises(GateFailed) as error:
@@ -142,7 +148,7 @@ def test_type_expectation_applies_to_entire_batch(lake: Lake, tmp_path: Path, cl
     )
     assert topic.append(make_records(a=1)).records == 1
     name = "column_values_to_be_of_type(value)"
-    assert {one.rule: (one.outcome, one.observed) for one in topic.verdicts()[0].findings}[name] == (
+    assert {finding.rule: (finding.outcome, finding.observed) for finding in topic.verdicts()[0].findings}[name] == (
         "passed",
         "IntegerType",
     )

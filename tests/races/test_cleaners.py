@@ -71,5 +71,5 @@ def test_cleaner_with_writers_and_merger_loses_nothing(lake: Lake) -> None:
         6 * appends: ("end", "active")
     }
     winners = {offset for offset, _ in wanted.values()}
-    assert log == {offset: one for offset, one in reported.items() if offset in winners or offset >= active}
+    assert log == {offset: record for offset, record in reported.items() if offset in winners or offset >= active}
     assert topic.verify().problems == []

@@ -61,7 +61,7 @@ def read_attempt_counts(lake: Lake, topic: Any) -> list[int]:
         for row in tables.read_history(lake.spark, topic.bronze, 1000)
         if row["userMetadata"]
     ]
-    return [found["attempts"] for found in notes if found.get("lakelog") == "append"]
+    return [metadata["attempts"] for metadata in notes if metadata.get("lakelog") == "append"]
 
 
 def test_overlapping_renames_lose_no_commit(lake: Lake, tmp_path: Path) -> None:

@@ -30,20 +30,22 @@ Lines = dict[str, list[dict[str, Any]]]
 
 def read_log(topic: Any) -> dict[int, list[tuple[int, str]]]:
     """Return each partition's (offset, key) pairs in order."""
-    found: dict[int, list[tuple[int, str]]] = {}
+    by_partition: dict[int, list[tuple[int, str]]] = {}
     for row in topic.read().select("partition", "offset", "key").collect():
-        found.setdefault(row["partition"], []).append((row["offset"], row["key"]))
-    return found
+        by_partition.setdefault(row["partition"], []).append((row["offset"], row["key"]))
+    return by_partition
 
 
 def assert_contiguous_and_unique(topic: Any, records: dict[int, int]) -> dict[int, list[str]]:
     """Assert the record counts, contiguous offsets from 0 and unique keys. Return the keys in order."""
-    found = read_log(topic)
-    assert {partition: len(rows) for partition, rows in found.items()} == records, "a record was lost or duplicated"
-    for partition, rows in found.items():
+    by_partition = read_log(topic)
+    assert {partition: len(rows) for partition, rows in by_partition.items()} == records, (
+        "a record was lost or duplicated"
+    )
+    for partition, rows in by_partition.items():
         assert [offset for offset, _ in rows] == list(range(len(rows))), partition
         assert len({key for _, key in rows}) == len(rows), partition
-    return {partition: [key for _, key in rows] for partition, rows in found.items()}
+    return {partition: [key for _, key in rows] for partition, rows in by_partition.items()}
 
 
 def assert_acknowledged(lines: Lines, keys: dict[int, list[str]]) -> int:
@@ -63,8 +65,8 @@ def count_overlaps(lines: Lines) -> int:
     """Count the overlapping pairs of attempts by different writers, including rejected ones."""
     spans = [(name, *line["span"]) for name, reported in lines.items() for line in reported if "span" in line]
     return sum(
-        one[0] != other[0] and one[1] < other[2] and other[1] < one[2]
-        for one, other in itertools.combinations(spans, 2)
+        span[0] != other[0] and span[1] < other[2] and other[1] < span[2]
+        for span, other in itertools.combinations(spans, 2)
     )
 
 
@@ -196,30 +198,30 @@ def test_unconditional_appends_all_succeed_in_order(lake: Lake, appends: int) ->
 def test_appends_succeed_during_optimize_merge_and_configure(lake: Lake) -> None:
     """OPTIMIZE repeatedly rewrites the active segment, in the writer's JVM and without lakelog's lock."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
-    done = threading.Event()
+    finished = threading.Event()
 
     def write() -> list[dict[str, Any]]:
         try:
             return append_batches(lake, "writer", 10)
         finally:
-            done.set()
+            finished.set()
 
     def optimize() -> list[dict[str, Any]]:
         session = create_session(lake.spark)
-        while not done.is_set():
+        while not finished.is_set():
             with contextlib.suppress(Exception):  # Conflicts with a configuration change.
                 session.sql(f"OPTIMIZE {topic.bronze.sql()}").collect()
         return []
 
     def merge() -> list[dict[str, Any]]:
-        mine = Lake(create_session(lake.spark), lake.root, clock=lake.clock).topic("t")
-        return [{"merged": mine.merge().records} for _ in range(6)]
+        own_topic = Lake(create_session(lake.spark), lake.root, clock=lake.clock).topic("t")
+        return [{"merged": own_topic.merge().records} for _ in range(6)]
 
     def configure() -> list[dict[str, Any]]:
-        mine = Lake(create_session(lake.spark), lake.root, clock=lake.clock).topic("t")
+        own_topic = Lake(create_session(lake.spark), lake.root, clock=lake.clock).topic("t")
         for number in range(6):
             with contextlib.suppress(Conflict):
-                mine.configure({"segment.bytes": 100_000 + number})
+                own_topic.configure({"segment.bytes": 100_000 + number})
         return []
 
     lines = run_concurrently({"writer": write, "optimizer": optimize, "merger": merge, "admin": configure})
@@ -265,14 +267,14 @@ def test_merges_progress_during_appends(lake: Lake) -> None:
     lines = race(plans)
     assert [line for reported in lines.values() for line in reported if "error" in line] == []
     merged = {name: [line["merged"] for line in lines[name] if "merged" in line] for name in merges}
-    assert {name: sum(one["records"] > 0 for one in reported) for name, reported in merged.items()} == {
+    assert {name: sum(result["records"] > 0 for result in reported) for name, reported in merged.items()} == {
         "few": 2,
         "all": 2,
     }
     ends = {index: 3 * sum("append" in line for line in lines[f"w{index}"]) for index in range(3)}
     assert min(ends.values()) >= 24
     rest = topic.merge()
-    once = sum(one["records"] for reported in merged.values() for one in reported)
+    once = sum(result["records"] for reported in merged.values() for result in reported)
     assert once + rest.records == sum(ends.values()), "each record is merged once"
     assert (rest.to_offsets, topic.merge().records) == (ends, 0)
     assert_contiguous_and_unique(topic, ends)

@@ -66,9 +66,9 @@ def merge(topic, plan: dict) -> None:
     """Merge once. With ``moving``, retry for up to two minutes until there are records to merge."""
     until = time.monotonic() + 120
     while time.monotonic() < until:
-        done = topic.merge(max_records=plan.get("max_records"))
-        if done.records or not plan.get("moving"):
-            return emit({"merged": done.to_dict()})
+        merged = topic.merge(max_records=plan.get("max_records"))
+        if merged.records or not plan.get("moving"):
+            return emit({"merged": merged.to_dict()})
         time.sleep(0.2)
 
 
@@ -78,17 +78,17 @@ def clean(topic, plan: dict) -> None:
     while time.monotonic() < until:
         try:
             topic.roll()
-            done = topic.clean(force=True)
+            cleaned = topic.clean(force=True)
         except Conflict as error:
             emit({"stopped": [error.exit_code]})
             continue
         emit(
             {
-                "cleaned": done.records,
-                "stopped": [part.error_code for part in done.partitions if part.error is not None],
+                "cleaned": cleaned.records,
+                "stopped": [part.error_code for part in cleaned.partitions if part.error is not None],
             }
         )
-        if done.records or not plan.get("moving"):
+        if cleaned.records or not plan.get("moving"):
             return
 
 

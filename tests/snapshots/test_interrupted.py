@@ -60,16 +60,16 @@ def run(lake: Lake, name: str, stop: int | None, patch: pytest.MonkeyPatch) -> i
 
 def create_template(spark: SparkSession, folder: Path, name: str) -> Path:
     """Create the lake that an operation starts from."""
-    made = Lake(spark, str(folder / "template"), clock=lambda: NOON)
+    own_lake = Lake(spark, str(folder / "template"), clock=lambda: NOON)
     if OPERATIONS[name].template == "named":
-        named(made)
+        named(own_lake)
         return folder / "template"
     if OPERATIONS[name].template in ("gated", "aside"):
-        gated(made)
+        gated(own_lake)
         if OPERATIONS[name].template == "aside":
-            split(made)
+            split(own_lake)
         return folder / "template"
-    topic = create(made)
+    topic = create(own_lake)
     topic.append(records(MERGED))
     topic.merge()
     topic.append(records(WAITING))
@@ -114,4 +114,4 @@ def test_recovery_at_every_step(
     wrong = [
         interrupt_and_recover(spark, tmp_path, name, step, step % 2 == 0, monkeypatch) for step in range(1, steps + 1)
     ]
-    assert [one for one in wrong if one] == []
+    assert [problem for problem in wrong if problem] == []

@@ -147,7 +147,7 @@ def test_erase_does_not_hide_manual_restore(
         assert read_versions(lake.root, "t") == before
     else:
         snapshots = erase._erase_from_snapshots
-        monkeypatch.setattr(erase, "_erase_from_snapshots", lambda *more: (snapshots(*more), brought_back()))
+        monkeypatch.setattr(erase, "_erase_from_snapshots", lambda *args: (snapshots(*args), brought_back()))
         orders.erase("a")
     with pytest.raises(Damaged, match="has all deletes only from offset"):
         orders.merge()

@@ -31,18 +31,18 @@ def create_with_later_snapshot(lake: Lake) -> Topic:
 def test_readers_rewind_to_gap_unless_snapshot_covers_it(lake: Lake) -> None:
     orders = create_with_later_snapshot(lake)
     behind = replace(orders.position(), offsets={0: 3, 1: 0})
-    for offset, more, keys, answer in (
+    for offset, new_keys, keys, answer in (
         (3, "e", "abcde", ("VALID", None)),
         (6, "fg", "abcdef", ("DIVERGING", {0: 6, 1: 0})),
     ):
-        for key in more:
+        for key in new_keys:
             append_records(orders, **{key: "1"})
         orders.merge()
         reader = orders.position()
         delete(orders, f"offset = {offset} AND control IS NULL")
-        assert any("snapshot later" in done for done in orders.repair().done)
-        found = orders.validate(reader)
-        assert (read_live(orders), found.answer, found.position and found.position.offsets) == (
+        assert any("snapshot later" in step for step in orders.repair().done)
+        validated = orders.validate(reader)
+        assert (read_live(orders), validated.answer, validated.position and validated.position.offsets) == (
             dict.fromkeys(keys, "1"),
             *answer,
         )
@@ -131,26 +131,30 @@ def test_restore_recovers_from_manual_delete(lake: Lake, where: str, to: int, ke
     """The log is truncated and there is no snapshot, so only a version of the latest table can be used."""
     orders = create_truncated_topic(lake)
     orders.delete_snapshot("s")
-    found = [read_latest_version(lake.spark, orders.silver)]
+    versions = [read_latest_version(lake.spark, orders.silver)]
     append_records(orders, d="1")
     append_records(orders, e="1", f="1")
     orders.merge()
-    found.append(read_latest_version(lake.spark, orders.silver))
+    versions.append(read_latest_version(lake.spark, orders.silver))
     delete(orders, where)
     with pytest.raises(
         LogIncomplete, match="Restore the topic to a snapshot or an earlier version, truncating the log"
     ):
         orders.repair()
     with pytest.raises(Damaged, match="another writer changed the log"):
-        orders.restore(found[to], log="keep")
-    done = orders.restore(found[to])
-    assert (done.epoch, read_live(orders), orders.start().offsets) == (1, dict.fromkeys(keys, "1"), {0: start, 1: 0})
+        orders.restore(versions[to], log="keep")
+    restored = orders.restore(versions[to])
+    assert (restored.epoch, read_live(orders), orders.start().offsets) == (
+        1,
+        dict.fromkeys(keys, "1"),
+        {0: start, 1: 0},
+    )
     append_records(orders, z="1")
     assert (orders.merge().inserted, orders.repair().problems) == (1, [])
     assert [text for text in orders.verify().problems if "no snapshot covers" not in text] == []
     lake.spark.sql(f"UPDATE {orders.bronze.sql()} SET value = 'x' WHERE partition = 0 AND control IS NULL").collect()
     with pytest.raises(Damaged, match="another writer changed the log"):
-        orders.restore(found[to])
+        orders.restore(versions[to])
 
 
 @pytest.mark.soak

@@ -54,10 +54,10 @@ def test_concurrent_snapshot_of_same_state_is_returned(lake: Lake, monkeypatch: 
     orders.merge()
 
     def another() -> None:
-        mine = lake.topic("t")
-        append_records(mine, a="2")
-        assert mine.snapshot("raced").id == "0@2,0"
+        own_topic = lake.topic("t")
+        append_records(own_topic, a="2")
+        assert own_topic.snapshot("raced").id == "0@2,0"
 
     run_before_first_call(monkeypatch, snapshot_registry, "read_entries", another)
-    found = orders.snapshot("raced")
-    assert (found.id, found.created) == ("0@2,0", False)
+    snapshot = orders.snapshot("raced")
+    assert (snapshot.id, snapshot.created) == ("0@2,0", False)

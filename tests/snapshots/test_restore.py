@@ -49,8 +49,8 @@ def test_restore_truncates_log_and_quarantines_records(lake: Lake) -> None:
     assert (planned.leaving, planned.later, planned.epoch, planned.anew) == ({0: (1, 2), 1: (1, 3)}, ["0@2,2"], 1, [])
     assert read_versions(lake.root, "t") == before
 
-    done = orders.restore("good")
-    assert (done.to, done.id, done.epoch, done.ends) == ("good", good.id, 1, {0: 1, 1: 1})
+    restored = orders.restore("good")
+    assert (restored.to, restored.id, restored.epoch, restored.ends) == ("good", good.id, 1, {0: 1, 1: 1})
     assert read_live(orders) == read_live(orders, "good") == {"a": "1", "b": "1"}
     assert (orders.ends(), orders.status().epoch, orders.status().unmerged_records) == ({0: 1, 1: 1}, 1, 0)
     assert read_quarantine(orders) == [
@@ -102,8 +102,8 @@ def test_bootstrap_after_restoring_back_and_forward(lake: Lake) -> None:
     orders.restore("first")
     append_records(orders, c="1")
     between = orders.position()
-    done = orders.restore("second")
-    assert (done.anew, done.epoch, read_live(orders)) == ([0], 2, {"a": "1", "b": "1"})
+    restored = orders.restore("second")
+    assert (restored.anew, restored.epoch, read_live(orders)) == ([0], 2, {"a": "1", "b": "1"})
     assert orders.validate(between).answer == "SNAPSHOT"
     append_records(orders, d="1")
     begun = orders.bootstrap()
@@ -123,9 +123,9 @@ def test_keep_rewinds_silver_and_merge_replays(lake: Lake) -> None:
     orders.merge()
     append_records(orders, c="1")
     planned = orders.restore("s", log="keep", dry_run=True)
-    done = orders.restore("s", log="keep")
-    assert (planned.replay, planned.replay_records) == (done.replay, done.replay_records) == ({0: (2, 5)}, 3)
-    assert (done.epoch, done.leaving, read_live(orders)) == (0, {}, {"a": "1", "b": "1"})
+    restored = orders.restore("s", log="keep")
+    assert (planned.replay, planned.replay_records) == (restored.replay, restored.replay_records) == ({0: (2, 5)}, 3)
+    assert (restored.epoch, restored.leaving, read_live(orders)) == (0, {}, {"a": "1", "b": "1"})
     assert (orders.status().unmerged_records, orders.status().epoch) == (3, 0)
     assert orders.merge().records == 3
     assert (read_live(orders), orders.verify().problems) == ({"b": "2", "c": "1"}, [])
@@ -211,8 +211,8 @@ def test_restore_recovers_from_manual_bronze_restore(lake: Lake) -> None:
         with pytest.raises(Damaged):
             call()
     assert orders.restore("s", dry_run=True).epoch == 1
-    done = orders.restore("s")
-    assert (done.epoch, read_live(orders), orders.ends()) == (1, {"a": "1"}, {0: 1, 1: 0})
+    restored = orders.restore("s")
+    assert (restored.epoch, read_live(orders), orders.ends()) == (1, {"a": "1"}, {0: 1, 1: 0})
     append_records(orders, b="1")
     orders.merge()
     assert (read_live(orders), orders.verify().problems) == ({"a": "1", "b": "1"}, [])
@@ -258,13 +258,13 @@ def test_lake_restore_covers_topics_with_snapshot(lake: Lake) -> None:
     lake.create_topic("v", key="STRING", value="STRING")
     append_records(orders, a="1")
     append_records(other, a="1")
-    for one in (orders, other):
-        one.snapshot("friday")
-        append_records(one, a="2")
-        one.merge()
+    for handle in (orders, other):
+        handle.snapshot("friday")
+        append_records(handle, a="2")
+        handle.merge()
     orders.restore("friday")
-    done = lake.restore("friday")
-    assert [(one.topic, one.repeated, one.epoch) for one in done] == [("t", True, 1), ("u", False, 1)]
+    restored = lake.restore("friday")
+    assert [(result.topic, result.repeated, result.epoch) for result in restored] == [("t", True, 1), ("u", False, 1)]
     assert (read_live(orders), read_live(other)) == ({"a": "1"}, {"a": "1"})
     with pytest.raises(NotFound) as missing:
         lake.restore("monday")

@@ -56,7 +56,7 @@ def copy_backdated(lake: Lake, clock: Clock, days: int, *, checkpoints: bool = F
             if path.suffix == ".json" and path.parent.name == "_delta_log":
                 text = re.sub(
                     r'"deletionTimestamp":(\d+)',
-                    lambda found: f'"deletionTimestamp":{int(found[1]) - days * DAY}',
+                    lambda match: f'"deletionTimestamp":{int(match[1]) - days * DAY}',
                     path.read_text(),
                 )
                 path.write_text(text)
@@ -94,8 +94,8 @@ def test_required_retention_is_age_plus_remaining_lifetime() -> None:
     def entry(version: int, kept_until: int | None, copy: str | None = None) -> SnapshotEntry:
         return SnapshotEntry("t", "u", "s", SnapshotId(0, {0: 1}), version, 0, "", 0, kept_until, None, copy)
 
-    def needed(*held: SnapshotEntry) -> int:
-        return compute_retention_ms({3: 30 * DAY, 4: 5 * DAY}, held, now=now)
+    def needed(*args: SnapshotEntry) -> int:
+        return compute_retention_ms({3: 30 * DAY, 4: 5 * DAY}, args, now=now)
 
     assert needed() == needed(entry(3, now + 60 * DAY, copy="snapshot_1")) == 0
     assert needed(entry(3, now + 60 * DAY - SLACK_MS)) == 90 * DAY, "includes slack, rounded up to days"
@@ -131,8 +131,8 @@ def test_snapshot_survives_manually_lowered_retention(lake: Lake, clock: Clock) 
         "regardless of Delta's retention"
     )
     before = list_data_files(orders)
-    done = orders.maintain()
-    assert (done.promoted, done.expired) == ([], [])
+    maintained = orders.maintain()
+    assert (maintained.promoted, maintained.expired) == ([], [])
     assert read_retentions(orders) == [f"interval {91 * 86_400} seconds"] * 2, "raised before anything is vacuumed"
     lake.spark.sql(f"VACUUM {orders.silver.sql()}")
     assert list_data_files(orders) >= before
@@ -165,9 +165,9 @@ def test_vacuum_removes_only_expired_snapshots(lake: Lake, clock: Clock) -> None
     assert read_live(orders, "kept") == {"a": "1"}
 
     before, newest = list_data_files(orders), read_table_version(Path(orders.silver.path or ""))
-    done = orders.maintain()
-    assert sorted(done.expired) == ["0@2,0", "brief"]
-    assert sorted(done.promoted) == ["0@4,0", "kept"], (
+    maintained = orders.maintain()
+    assert sorted(maintained.expired) == ["0@2,0", "brief"]
+    assert sorted(maintained.promoted) == ["0@4,0", "kept"], (
         "snapshots that outlive the retention are copied, and the newest never expires"
     )
     assert list_data_files(orders) == list_live_files(orders, newest), "files past the retention are vacuumed"
@@ -201,8 +201,8 @@ def test_vacuum_removes_only_expired_snapshots(lake: Lake, clock: Clock) -> None
 
     orders.delete_snapshot("kept")
     assert len(copies()) == 2
-    done = orders.maintain()
-    assert (done.expired, len(done.dropped), copies()) == (["0@4,0"], 2, []), (
+    maintained = orders.maintain()
+    assert (maintained.expired, len(maintained.dropped), copies()) == (["0@4,0"], 2, []), (
         "it is old, and the log diverged from it in the restore"
     )
 
@@ -315,8 +315,8 @@ def test_past_retention_is_derived_from_history() -> None:
         ("OPTIMIZE", {}),
     ]
     history = [
-        Row(version=version, operation=one, operationParameters=metadata)
-        for version, (one, metadata) in enumerate(reported)
+        Row(version=version, operation=operation, operationParameters=metadata)
+        for version, (operation, metadata) in enumerate(reported)
     ][::-1]
     now = json.loads(stated(7)["properties"])
     days = [silver.find_retention_at(history, version, now) // DAY for version in range(len(reported))]

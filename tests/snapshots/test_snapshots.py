@@ -98,8 +98,8 @@ def test_snapshot_lifecycle(lake: Lake, clock: Clock) -> None:
     ]
     assert read_versions(lake.root, "t") == before
     assert (orders.describe_snapshot("earliest").name, orders.describe_snapshot("latest").name) == ("first", "third")
-    found = orders.latest_snapshot()
-    assert found is not None and found.id == "0@7,0"
+    newest = orders.latest_snapshot()
+    assert newest is not None and newest.id == "0@7,0"
     assert orders.delete_snapshot("first", dry_run=True).name == "first"
     assert read_live(orders, "first") == {"a": "1", "b": "1"}
     orders.delete_snapshot("first")
@@ -188,8 +188,8 @@ def test_points_can_be_versions_or_times(lake: Lake) -> None:
         assert missing.value.name == "SNAPSHOT_NOT_FOUND"
     early = orders.snapshot("early", at=at)
     assert (early.id, early.version, early.created, read_live(orders, "early")) == ("0@1,0", first, True, {"a": "1"})
-    done = orders.restore(later)
-    assert (done.to, done.version, done.ends, done.leaving, done.later) == (
+    restored = orders.restore(later)
+    assert (restored.to, restored.version, restored.ends, restored.leaving, restored.later) == (
         "0@3,0",
         second,
         {0: 3, 1: 0},

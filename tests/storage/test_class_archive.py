@@ -19,7 +19,7 @@ from lakelog.storage.prerequisites import fetch_delta_jars, find_java, get_cache
 REPOSITORY = Path(__file__).parent.parent.parent
 
 
-def run_launcher(archive: ClassArchive, *given: str) -> subprocess.CompletedProcess[str]:
+def run_launcher(archive: ClassArchive, *args: str) -> subprocess.CompletedProcess[str]:
     """Run Spark's launcher, its smallest runnable part, with the archive's JVM options."""
     import pyspark
 
@@ -30,7 +30,7 @@ def run_launcher(archive: ClassArchive, *given: str) -> subprocess.CompletedProc
     main = [
         "-cp",
         class_path,
-        *given,
+        *args,
         "org.apache.spark.launcher.Main",
         "org.apache.spark.deploy.SparkSubmit",
         "--version",
@@ -46,9 +46,9 @@ def test_archive_is_created_and_corruption_is_harmless(tmp_path: Path) -> None:
     assert plain.returncode == 0, plain.stderr
     with archive.recording() as making:
         assert making
-        made = run_launcher(archive)
+        result = run_launcher(archive)
         assert not archive.exists
-    assert (made.returncode, archive.exists) == (0, True), made.stderr
+    assert (result.returncode, archive.exists) == (0, True), result.stderr
     assert [file.suffix for file in sorted(archive.file.parent.iterdir())] == [".jsa", ".lock"]
     # Prove that it is used: this JVM would not start without a matching archive.
     assert run_launcher(archive, "-Xshare:on").returncode == 0
@@ -75,7 +75,7 @@ def test_one_process_records_with_limited_attempts(tmp_path: Path) -> None:
 
     began = []
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(subprocess, "Popen", lambda *given, **_: began.append(given))
+        patch.setattr(subprocess, "Popen", lambda *args, **_: began.append(args))
         archive._begin()
         ClassArchive(tmp_path / "other.jsa")._begin()
     assert len(began) == 1
@@ -119,10 +119,10 @@ def test_first_start_creates_archive_and_second_uses_it(tmp_path: Path) -> None:
     environment = {**os.environ, "LAKELOG_CACHE": str(cache), "PYTHONPATH": str(REPOSITORY)}
 
     def start() -> str:
-        done = subprocess.run(
+        process = subprocess.run(
             [sys.executable, "-c", script], env=environment, capture_output=True, text=True, check=True, timeout=300
         )
-        return done.stdout.strip()
+        return process.stdout.strip()
 
     assert start() == "NONE"
     until = time.monotonic() + 600

@@ -47,19 +47,19 @@ def test_latest_commit_is_the_highest_numbered_file(spark: SparkSession, tmp_pat
     for name in ("_last_checkpoint", f"{12:020}.checkpoint.parquet", f"{11:020}.crc", f".{13:020}.json.tmp"):
         (folder / name).touch()
 
-    found = commit_file.find_latest(spark, table)
-    assert found is not None
-    assert found.version == 10
+    latest = commit_file.find_latest(spark, table)
+    assert latest is not None
+    assert latest.version == 10
     for scheme in ("file:", "file://"):
-        assert found == commit_file.get_if_latest(spark, TableRef(path=f"{scheme}{table.path}"), 10)
+        assert latest == commit_file.get_if_latest(spark, TableRef(path=f"{scheme}{table.path}"), 10)
     assert commit_file.get_if_latest(spark, table, 9) is None
-    assert commit_file.is_current(spark, table, found)
+    assert commit_file.is_current(spark, table, latest)
     os.utime(folder / f"{10:020}.json", ns=(0, 0))
     touched = commit_file.find_latest(spark, table)
-    assert touched != found
+    assert touched != latest
     assert commit_file.is_current(spark, table, touched)
     (folder / f"{11:020}.json").touch()
-    assert [commit_file.is_current(spark, table, seen) for seen in (found, touched, None)] == [False, False, False]
+    assert [commit_file.is_current(spark, table, seen) for seen in (latest, touched, None)] == [False, False, False]
     for elsewhere in (TableRef(path="s3a://bucket/t/bronze"), TableRef.of("main.sales", "t", "bronze")):
         assert commit_file.find_latest(spark, elsewhere) is None
 
@@ -86,53 +86,56 @@ def test_commit_file_matches_describe_history(lake: Lake) -> None:
     for statement in statements:
         statement()
         for table in (bronze_, silver):
-            (told,) = spark.sql(f"DESCRIBE HISTORY {table.sql()} LIMIT 1").collect()
+            (described,) = spark.sql(f"DESCRIBE HISTORY {table.sql()} LIMIT 1").collect()
             before = jobs()
-            (found,) = tables.read_history(spark, table, 1)
-            unlike = {name: (found[name], value) for name, value in told.asDict().items() if found[name] != value}
+            (commit,) = tables.read_history(spark, table, 1)
+            unlike = {
+                name: (commit[name], value) for name, value in described.asDict().items() if commit[name] != value
+            }
             assert (unlike, jobs()) == ({}, before)
-            kinds.add(found["operation"])
+            kinds.add(commit["operation"])
     assert kinds >= {"WRITE", "MERGE", "SET TBLPROPERTIES", "DELETE", "RESTORE"}
 
 
 def test_append_sees_other_writers_settings_and_records(lake: Lake) -> None:
-    mine = create_topic(lake, "t")
-    mine.append([make_record("a")])
-    assert read_log_end(mine.log, known=mine._context.cached_end) is mine._context.cached_end
-    lake.spark.sql(f"ALTER TABLE {mine.bronze.sql()} SET TBLPROPERTIES ('lakelog.max.message.bytes' = '5')")
+    own_topic = create_topic(lake, "t")
+    own_topic.append([make_record("a")])
+    assert read_log_end(own_topic.log, known=own_topic._context.cached_end) is own_topic._context.cached_end
+    lake.spark.sql(f"ALTER TABLE {own_topic.bronze.sql()} SET TBLPROPERTIES ('lakelog.max.message.bytes' = '5')")
     before = read_versions(lake.root, "t")
     with pytest.raises(InvalidRecords, match="max.message.bytes=5"):
-        mine.append([make_record("a long key")])
+        own_topic.append([make_record("a long key")])
     assert read_versions(lake.root, "t") == before
     lake.topic("t").append([make_record("b")])
-    assert mine.append([make_record("c")]).offsets == {0: (2, 3)}
+    assert own_topic.append([make_record("c")]).offsets == {0: (2, 3)}
     lake.spark.sql(
-        f"INSERT INTO {mine.bronze.sql()} SELECT * FROM {mine.bronze.sql()} WHERE offset = 0 AND control IS NULL"
+        f"INSERT INTO {own_topic.bronze.sql()} SELECT * FROM {own_topic.bronze.sql()} WHERE offset = 0 AND control IS"
+        " NULL"
     )
     with pytest.raises(Damaged, match="another writer changed the log: version 5 .*WRITE by"):
-        mine.append([make_record("d")])
+        own_topic.append([make_record("d")])
 
 
 def test_changed_lake_default_applies_immediately(lake: Lake) -> None:
-    mine = create_topic(lake, "t")
-    mine.append([make_record("a")])
+    own_topic = create_topic(lake, "t")
+    own_topic.append([make_record("a")])
     type(lake)(lake.spark, lake.root, clock=lake.clock).configure({"message.max.bytes": 5})
     with pytest.raises(InvalidRecords, match="max.message.bytes=5"):
-        mine.append([make_record("a long key")])
+        own_topic.append([make_record("a long key")])
 
 
 def test_recreated_topic_invalidates_the_cache(lake: Lake) -> None:
-    mine = create_topic(lake, "t")
-    mine.append([make_record("a")])
-    known = mine._context.cached_end
+    own_topic = create_topic(lake, "t")
+    own_topic.append([make_record("a")])
+    known = own_topic._context.cached_end
     other = type(lake)(lake.spark, lake.root, clock=lake.clock)
     other.delete_topic("t")
     create_topic(other, "t").append([make_record("x"), make_record("y")])
-    assert commit_file.find_latest(lake.spark, mine.bronze).version == known.file.version
+    assert commit_file.find_latest(lake.spark, own_topic.bronze).version == known.file.version
 
-    assert mine.merge().inserted == 2
-    assert mine.append([make_record("z")]).offsets == {0: (2, 3)}
-    assert mine.uuid == other.topic("t").uuid
+    assert own_topic.merge().inserted == 2
+    assert own_topic.append([make_record("z")]).offsets == {0: (2, 3)}
+    assert own_topic.uuid == other.topic("t").uuid
 
 
 @pytest.mark.long
@@ -190,52 +193,54 @@ def test_topic_widened_deleted_or_recreated_during_append(lake: Lake) -> None:
 
 def test_concurrent_append_to_another_partition_is_merged(lake: Lake) -> None:
     """The guard ignores other partitions, so their cached ends must not be trusted afterwards."""
-    mine, other = create_topic(lake, "t", partitions=2), lake.topic("t")
-    captured, now = read_log_end(mine.log), lake.clock()
-    batch = staging.stage_request(mine.log, parse_request(lake.spark, [make_record("a", 0)], None, mine.types), now)
+    own_topic, other = create_topic(lake, "t", partitions=2), lake.topic("t")
+    captured, now = read_log_end(own_topic.log), lake.clock()
+    batch = staging.stage_request(
+        own_topic.log, parse_request(lake.spark, [make_record("a", 0)], None, own_topic.types), now
+    )
     other.append([make_record("b", 1)])
 
     version, _, end = bronze.append(
-        mine.log, batch, batch_id="x", now=now, terms=bronze.AppendConditions(), captured=captured
+        own_topic.log, batch, batch_id="x", now=now, terms=bronze.AppendConditions(), captured=captured
     )
 
     assert (version, end) == (captured.version + 2, None)
-    mine._context.cached_end = end
-    merged = mine.merge()
+    own_topic._context.cached_end = end
+    merged = own_topic.merge()
     assert (merged.inserted, merged.remaining, merged.to_offsets) == (2, 0, {0: 1, 1: 1})
 
 
 @pytest.mark.long
 def test_only_appends_are_tracked_through_commit_metadata(lake: Lake) -> None:
-    mine, other = create_topic(lake, "t", partitions=3), lake.topic("t")
-    mine.append([make_record("a", 0)])
-    known = mine._context.cached_end
-    assert advance_log_end(mine.log, known) == known
+    own_topic, other = create_topic(lake, "t", partitions=3), lake.topic("t")
+    own_topic.append([make_record("a", 0)])
+    known = own_topic._context.cached_end
+    assert advance_log_end(own_topic.log, known) == known
     other.append([make_record("b", 1), make_record("c", 2)])
     other.configure({"segment.ms": 1})
-    assert advance_log_end(mine.log, known) is None
-    mine.append([make_record("d", 0)])
-    known = mine._context.cached_end
+    assert advance_log_end(own_topic.log, known) is None
+    own_topic.append([make_record("d", 0)])
+    known = own_topic._context.cached_end
     lake.clock.tick(10)
     other.append([make_record("e", 0)], token="e")
     other.append([make_record("f", 2)])
-    found, read = advance_log_end(mine.log, known), read_log_end(mine.log)
-    assert (found.version, found.tails, found.batch, found.file, found.ends()) == (
+    advanced, read = advance_log_end(own_topic.log, known), read_log_end(own_topic.log)
+    assert (advanced.version, advanced.tails, advanced.batch, advanced.file, advanced.ends()) == (
         read.version,
         read.tails,
         read.batch,
         read.file,
         read.ends(),
     )
-    assert found.tails[0].segment == 2
-    assert mine.append([make_record("g", 0)]).offsets == {0: (3, 4)}
-    known = mine._context.cached_end
+    assert advanced.tails[0].segment == 2
+    assert own_topic.append([make_record("g", 0)]).offsets == {0: (3, 4)}
+    known = own_topic._context.cached_end
     lake.delete_topic("t")
     again = create_topic(lake, "t", partitions=3)
     for key in "abcdefg":
         again.append([make_record(key, 0)])
-    assert advance_log_end(mine.log, known) is None
-    assert mine.append([make_record("h", 0)]).offsets == {0: (7, 8)}
+    assert advance_log_end(own_topic.log, known) is None
+    assert own_topic.append([make_record("h", 0)]).offsets == {0: (7, 8)}
 
 
 def test_guard_bypasses_the_spark_cache(lake: Lake) -> None:

@@ -35,12 +35,12 @@ def test_versions_ignore_the_callers_own_commits(lake: Lake, tmp_path: Path, mon
     """The caller writes its own table between each lakelog commit and the lookup of the session's last version."""
     topic = lake.create_topic("t", key="STRING", value="STRING")
     other = str(tmp_path / "other")
-    told = commits.resolve_commit_version
+    original = commits.resolve_commit_version
 
     def between(spark: SparkSession, table: TableRef, sign: str) -> int:
         for _ in range(2):
             spark.range(1).write.format("delta").mode("append").save(other)
-        return told(spark, table, sign)
+        return original(spark, table, sign)
 
     monkeypatch.setattr(tables, "resolve_commit_version", between)
     assert [topic.append([make_record("a")]).version, topic.append([make_record("b")]).version] == [1, 2]
@@ -78,9 +78,9 @@ def test_empty_batch_token_is_remembered(lake: Lake) -> None:
 
 def test_rejection_is_confirmed_without_cached_state(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """A mounted file system can show a stale directory listing."""
-    mine, other = lake.create_topic("t", key="STRING", value="STRING"), lake.topic("t")
-    mine.append([make_record("a")])
-    last = commit_file.find_latest(lake.spark, mine.bronze)
+    own_topic, other = lake.create_topic("t", key="STRING", value="STRING"), lake.topic("t")
+    own_topic.append([make_record("a")])
+    last = commit_file.find_latest(lake.spark, own_topic.bronze)
     assert last is not None
     other.append([make_record("b")])
     note = commit_file.read_user_metadata
@@ -95,12 +95,12 @@ def test_rejection_is_confirmed_without_cached_state(lake: Lake, monkeypatch: py
             "read_user_metadata",
             lambda spark, table, version: note(spark, table, version) if version <= last.version else None,
         )
-        assert mine.append([make_record("c")], expected_offset={0: 2}).offsets == {0: (2, 3)}
+        assert own_topic.append([make_record("c")], expected_offset={0: 2}).offsets == {0: (2, 3)}
         with pytest.raises(ExpectedOffsetMismatch) as refused:
             other.append([make_record("d")], expected_offset={0: 2})
         assert refused.value.actual == 3
     monkeypatch.setattr(commit_file, "is_table_missing", lambda spark, table: True)
-    assert mine.append([make_record("d")]).offsets == {0: (3, 4)}
+    assert own_topic.append([make_record("d")]).offsets == {0: (3, 4)}
 
 
 @pytest.mark.parametrize("by", ["path", "name"])
@@ -167,9 +167,9 @@ def test_rebuild_does_not_recreate_a_deleted_topic(lake: Lake, monkeypatch: pyte
     if locked:
         overwrite = tables.overwrite
 
-        def late(*given: Any, **named: Any) -> int:
+        def late(*args: Any, **named: Any) -> int:
             lake.delete_topic("t")
-            return overwrite(*given, **named)
+            return overwrite(*args, **named)
 
         monkeypatch.setattr(tables, "overwrite", late)
     else:

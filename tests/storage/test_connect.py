@@ -22,7 +22,7 @@ FOLDERS = sorted(
 def run_over_connect(*what: str) -> str:
     """Run tests over Spark Connect, assert that they pass, and return pytest's output."""
     environment = {**os.environ, "LAKELOG_TEST_SESSION": "connect"}
-    done = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-m", "pytest", "-n", "0", *what],
         cwd=ROOT,
         env=environment,
@@ -31,8 +31,8 @@ def run_over_connect(*what: str) -> str:
         check=False,
         timeout=4 * 3600,
     )
-    assert done.returncode == 0, done.stdout[-6000:] + done.stderr[-2000:]
-    return done.stdout
+    assert process.returncode == 0, process.stdout[-6000:] + process.stderr[-2000:]
+    return process.stdout
 
 
 @pytest.mark.long

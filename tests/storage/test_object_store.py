@@ -42,14 +42,14 @@ def test_log_store_support_for_concurrent_writers(store: str, says: str) -> None
 
 def test_unsafe_s3_bucket_warns_once(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(object_store, "_warned", set())
-    told = []
+    warned = []
     for bucket in ("one", "one", "two"):
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always")
             for table in ("bronze", "silver"):
                 warn_if_single_writer(spark, TableRef.of(f"s3a://{bucket}/lake", "orders", table))
-        told += [str(one.message).partition(" with")[0] for one in caught]
-    assert told == ["s3a://one: s3a://", "s3a://two: s3a://"]
+        warned += [str(warning.message).partition(" with")[0] for warning in caught]
+    assert warned == ["s3a://one: s3a://", "s3a://two: s3a://"]
 
 
 def test_hadoop_settings_map_to_delta_rs_options() -> None:

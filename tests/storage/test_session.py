@@ -21,9 +21,9 @@ def test_jvm_lookups_are_cached(spark: SparkSession, monkeypatch: pytest.MonkeyP
 
     send, sent = JavaClient.send_command, []
 
-    def noted(self: Any, command: str, *more: Any, **named: Any) -> Any:
+    def noted(self: Any, command: str, *args: Any, **named: Any) -> Any:
         sent.append(command)
-        return send(self, command, *more, **named)
+        return send(self, command, *args, **named)
 
     def column() -> None:
         F.when(F.col("a").isNull(), F.coalesce(F.lit(1), "b")).otherwise(F.transform("c", lambda one: one + 1))

@@ -121,12 +121,12 @@ ssl.keystore.password={STORE_PASSWORD}
         """The bootstrap address."""
         return f"127.0.0.1:{self.port}"
 
-    def _command(self, main: str, *given: str) -> list[str]:
-        return ["java", "-Xmx384m", "-cp", f"{jars()}/*", main, *given]
+    def _command(self, main: str, *args: str) -> list[str]:
+        return ["java", "-Xmx384m", "-cp", f"{jars()}/*", main, *args]
 
-    def _run(self, main: str, *given: str) -> None:
-        done = subprocess.run(self._command(main, *given), capture_output=True, text=True, timeout=120, check=False)
-        assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-2000:]
+    def _run(self, main: str, *args: str) -> None:
+        process = subprocess.run(self._command(main, *args), capture_output=True, text=True, timeout=120, check=False)
+        assert process.returncode == 0, process.stdout[-2000:] + process.stderr[-2000:]
 
     def start(self) -> None:
         """Start the broker and wait until it accepts connections."""

@@ -23,7 +23,7 @@ Batch = list[tuple[bytes, bytes | None]]
 
 def _batches(rng: random.Random, count: int) -> list[Batch]:
     """Generate batches of just over half a segment, with few keys, deletes and re-inserts."""
-    found = []
+    batches = []
     for number in range(count):
         batch: Batch = []
         size = 0
@@ -34,8 +34,8 @@ def _batches(rng: random.Random, count: int) -> list[Batch]:
             )
             batch.append((key, value))
             size += len(key) + len(value or b"") + 8
-        found.append(batch)
-    return found
+        batches.append(batch)
+    return batches
 
 
 def _produced(broker: Broker, batches: list[Batch], **settings: Any) -> None:
@@ -52,7 +52,7 @@ def _produced(broker: Broker, batches: list[Batch], **settings: Any) -> None:
     for batch in batches:
         sent = [producer.send(TOPIC, key=key, value=value, partition=0) for key, value in batch]
         producer.flush()
-        offsets = [one.get(30).offset for one in sent]
+        offsets = [future.get(30).offset for future in sent]
         assert offsets == list(range(offsets[0], offsets[0] + len(batch)))
     producer.close()
 
@@ -65,24 +65,24 @@ def _consumed(broker: Broker) -> dict[int, tuple[bytes, bytes | None]]:
     place = TopicPartition(TOPIC, 0)
     consumer.assign([place])
     consumer.seek_to_beginning(place)
-    end, found = consumer.end_offsets([place])[place], dict[int, tuple[bytes, bytes | None]]()
+    end, consumed = consumer.end_offsets([place])[place], dict[int, tuple[bytes, bytes | None]]()
     while consumer.position(place) < end:
         for records in consumer.poll(1000).values():
-            found |= {record.offset: (record.key, record.value) for record in records}
+            consumed |= {record.offset: (record.key, record.value) for record in records}
     consumer.close()
-    return found
+    return consumed
 
 
 def _cleaned(broker: Broker, last: int) -> dict[int, tuple[bytes, bytes | None]]:
     """Wait until compaction has settled at fewer than ``last`` records, and return them."""
     until, before, since = time.monotonic() + 180, dict[int, Any](), time.monotonic()
     while True:
-        found = _consumed(broker)
-        if found.keys() != before.keys():
-            before, since = found, time.monotonic()
-        if time.monotonic() - since > 10 and len(found) < last:
-            return found
-        assert time.monotonic() < until, f"the broker did not compact: {len(found)} of {last} records remain"
+        consumed = _consumed(broker)
+        if consumed.keys() != before.keys():
+            before, since = consumed, time.monotonic()
+        if time.monotonic() - since > 10 and len(consumed) < last:
+            return consumed
+        assert time.monotonic() < until, f"the broker did not compact: {len(consumed)} of {last} records remain"
         time.sleep(1)
 
 

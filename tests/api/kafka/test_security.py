@@ -43,8 +43,8 @@ def test_sasl_ssl_source(
         }
 
         def run(**changed: str | None) -> CliResult:
-            held = {name: text for name, text in {**options, **changed}.items() if text is not None}
-            written = ", ".join(f'"{name}" = "{text}"' for name, text in held.items())
+            properties = {name: text for name, text in {**options, **changed}.items() if text is not None}
+            written = ", ".join(f'"{name}" = "{text}"' for name, text in properties.items())
             toml = f'root = "{lake.root}"\n[topics.shop]\nsources = [{{kafka = "shop", mirror = true,'
             toml += f' bootstrap_servers = "127.0.0.1:{broker.secured_port}", options = {{{written}}}}}]\n'
             (tmp_path / "lakelog.toml").write_text(toml, encoding="utf-8")
@@ -63,13 +63,15 @@ def test_sasl_ssl_source(
         )
         assert stranger.code != 0
         assert log(topic) == {}
-        done = run()
-        assert done.code == 0, done.out + done.err
+        succeeded = run()
+        assert succeeded.code == 0, succeeded.out + succeeded.err
         assert (json.loads(report.read_text())["steps"][0]["report"]["sources"][0]["ends"], log(topic)) == (
             {"0": 3},
             truth,
         )
 
     runs = [str(row) for row in lake.spark.read.format("delta").load(f"{lake.root}/_lakelog/runs").collect()]
-    told = "".join([report.read_text(), *runs, *(one.out + one.err for one in (rejected, stranger, done))])
-    assert not any(secret in told for secret in (SECRET, "of-somebody-else", STORE_PASSWORD, "PlainLoginModule"))
+    output = "".join(
+        [report.read_text(), *runs, *(result.out + result.err for result in (rejected, stranger, succeeded))]
+    )
+    assert not any(secret in output for secret in (SECRET, "of-somebody-else", STORE_PASSWORD, "PlainLoginModule"))

@@ -53,9 +53,11 @@ class Producer(threading.Thread):
             size = max(len(self.records) // 200, 1)
             for first in range(0, len(self.records), size):
                 for number, record in enumerate(self.records[first : first + size], start=first):
-                    one = message(record, number)
+                    sample = message(record, number)
                     for partition in (0, 1):
-                        producer.send("history", key=one.key, value=one.value, partition=partition, timestamp_ms=one.ms)
+                        producer.send(
+                            "history", key=sample.key, value=sample.value, partition=partition, timestamp_ms=sample.ms
+                        )
                 time.sleep(self.seconds / 200)
             producer.flush(900)
             producer.close()
@@ -123,17 +125,17 @@ def test_mirror_survives_random_kills(lake: Lake, tmp_path: Path) -> None:
         end = max(offset for index, offset in truth if index == 0) + 1
         from kafka import KafkaProducer
 
-        more = KafkaProducer(bootstrap_servers=broker.address, acks="all")
+        second_producer = KafkaProducer(bootstrap_servers=broker.address, acks="all")
         for _ in range(5):
-            more.send("history", key=b"late", value=None, partition=0)
-        more.flush()
-        more.close()
+            second_producer.send("history", key=b"late", value=None, partition=0)
+        second_producer.flush()
+        second_producer.close()
         truncate(broker, "history", {0: end + 3})
         process = job(lake, toml)
         out, err = process.communicate(timeout=300)
-        said = json.loads(out)
-        assert (process.returncode, said["error"]) == (4, "SOURCE_TRUNCATED"), (out, err)
-        assert f"offsets [{end}, {end + 3}) of partition 0" in said["message"]
+        report = json.loads(out)
+        assert (process.returncode, report["error"]) == (4, "SOURCE_TRUNCATED"), (out, err)
+        assert f"offsets [{end}, {end + 3}) of partition 0" in report["message"]
         assert len(_log(lake.topic("history"))) == len(truth)
 
 
@@ -186,11 +188,11 @@ def _log(topic: Any) -> dict[tuple[int, int], tuple[str, dict[str, Any] | None, 
         .select("partition", "offset", "key", "value", "tombstone", F.unix_millis("timestamp").alias("ms"))
         .collect()
     )
-    found = {
+    actual = {
         (row["partition"], row["offset"]): (row["key"], None if row["tombstone"] else row["value"].asDict(), row["ms"])
         for row in rows
     }
-    assert len(found) == len(rows)
+    assert len(actual) == len(rows)
     with contextlib.suppress(AttributeError):
         topic.refresh()
-    return found
+    return actual

@@ -33,9 +33,9 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
         yield server
 
 
-def messages(keys: str, partition: int = 0, **more: Any) -> list[Message]:
+def messages(keys: str, partition: int = 0, **kwargs: Any) -> list[Message]:
     return [
-        Message(partition, key.encode(), f"{key}!".encode(), NOON + number, **more) for number, key in enumerate(keys)
+        Message(partition, key.encode(), f"{key}!".encode(), NOON + number, **kwargs) for number, key in enumerate(keys)
     ]
 
 
@@ -48,9 +48,9 @@ def log(topic: Topic) -> dict[tuple[int, int], tuple[Any, ...]]:
     def octets(value: Any) -> bytes | None:
         return None if value is None else bytes(value)
 
-    found = {(row["partition"], row["offset"]): (octets(row["key"]), octets(row["value"]), row["ms"]) for row in rows}
-    assert len(found) == len(rows)
-    return found
+    actual = {(row["partition"], row["offset"]): (octets(row["key"]), octets(row["value"]), row["ms"]) for row in rows}
+    assert len(actual) == len(rows)
+    return actual
 
 
 def take(topic: Topic, source: KafkaSource) -> Taken:
@@ -83,8 +83,8 @@ def test_mirror_keeps_offsets_and_resumes(lake: Lake, broker: Broker) -> None:
     assert (first.records, first.ends, log(topic)) == (4, {0: 9, 1: 4, 2: 0}, truth)
     assert ends(topic) == {0: 9, 1: 4, 2: 0}, "the log ends where its source does, even in a gap"
     kept = [
-        (one["key"], bytes(one["value"]))
-        for one in topic.read(partition=0, offset=2).orderBy("offset").first()["headers"]
+        (header["key"], bytes(header["value"]))
+        for header in topic.read(partition=0, offset=2).orderBy("offset").first()["headers"]
     ]
     assert kept == list(headers)
     assert (take(topic, source).batches, topic.merge().inserted) == ([], 4)
@@ -97,8 +97,8 @@ def test_mirror_keeps_offsets_and_resumes(lake: Lake, broker: Broker) -> None:
     small = take(topic, dataclasses.replace(source, max_offsets=4))
     assert len(small.batches) > 1 and log(topic) == truth
     assert topic.merge().deleted == 1
-    found = sorted((row["_partition"], bytes(row["key"]).decode()) for row in topic.latest().collect())
-    assert found == [(0, "b"), (0, "c"), (0, "d"), (0, "e"), (0, "f"), (0, "g"), (2, "a"), (2, "b")]
+    actual = sorted((row["_partition"], bytes(row["key"]).decode()) for row in topic.latest().collect())
+    assert actual == [(0, "b"), (0, "c"), (0, "d"), (0, "e"), (0, "f"), (0, "g"), (2, "a"), (2, "b")]
     verified = topic.verify()
     assert verified.ok, verified
     assert topic.clean(force=True).topic == "mirror" and topic.verify().ok
@@ -149,10 +149,10 @@ def test_data_loss_is_reported(lake: Lake, broker: Broker) -> None:
     assert take(ledger, plain).ends == {0: 6, 1: 1}
     produce(broker, "gone", messages("ghij") + messages("b", 1))
     truncate(broker, "gone", {0: 8})
-    for target, one in ((topic, source), (ledger, plain)):
+    for target, kafka_source in ((topic, source), (ledger, plain)):
         before = ends(target)
         with pytest.raises(Refused, match=r"offsets \[6, 8\) of partition 0 of kafka://.*were deleted") as rejected:
-            take(target, one)
+            take(target, kafka_source)
         assert (rejected.value.name, rejected.value.expected, rejected.value.actual) == (
             "SOURCE_TRUNCATED",
             {0: 6},
@@ -160,26 +160,26 @@ def test_data_loss_is_reported(lake: Lake, broker: Broker) -> None:
         )
         assert ends(target) == before
         # An accepted loss stays a gap.
-        assert take(target, dataclasses.replace(one, starting_offsets={0: 8})).records == 3
-        assert take(target, one).batches == []
+        assert take(target, dataclasses.replace(kafka_source, starting_offsets={0: 8})).records == 3
+        assert take(target, kafka_source).batches == []
     assert sorted(log(topic)) == [(0, 4), (0, 5), (0, 8), (0, 9), (1, 0), (1, 1)]
     topic.merge()
     assert topic.verify().ok and ledger.verify().ok
 
     # After a restore to before the first run, the deleted messages are reported again.
-    for target, one, first in ((topic, source, 0), (ledger, plain, 4)):
+    for target, kafka_source, first in ((topic, source, 0), (ledger, plain, 4)):
         target.restore("nothing")
         with pytest.raises(Refused, match=rf"offsets \[{first}, 8\) of partition 0 of kafka://.*were deleted"):
-            take(target, one)
-        assert take(target, dataclasses.replace(one, starting_offsets={0: 8})).records == 4
+            take(target, kafka_source)
+        assert take(target, dataclasses.replace(kafka_source, starting_offsets={0: 8})).records == 4
         assert target.verify().ok
 
     delete(broker, "gone")
     create(broker, "gone", 2)
     produce(broker, "gone", messages("a"))
-    for target, one in ((topic, source), (ledger, plain)):
+    for target, kafka_source in ((topic, source), (ledger, plain)):
         with pytest.raises(Refused, match=r"partition 0 ends at 1, but the read position is 10") as rejected:
-            take(target, one)
+            take(target, kafka_source)
         assert rejected.value.name == "SOURCE_REPLACED"
 
 
@@ -214,16 +214,16 @@ def test_restore_rewinds_mirror_and_ledger(lake: Lake, broker: Broker) -> None:
     source = KafkaSource("rewound", broker.address, mirror=True)
     mirror, ledger = lake.create_topic("rewound"), lake.create_topic("rewound_ledger")
     both = ((mirror, source), (ledger, dataclasses.replace(source, mirror=False)))
-    for topic, one in both:
-        take(topic, one)
+    for topic, kafka_source in both:
+        take(topic, kafka_source)
         topic.merge()
         topic.snapshot("before")
     produce(broker, "rewound", messages("de"))
-    for topic, one in both:
-        assert take(topic, one).records == 2
+    for topic, kafka_source in both:
+        assert take(topic, kafka_source).records == 2
         topic.merge()
         topic.restore("before")
-        again = take(topic, one)
+        again = take(topic, kafka_source)
         assert (again.records, again.ends, sorted(log(topic))) == (2, {0: 5}, [(0, offset) for offset in range(5)])
         topic.merge()
         assert topic.verify().ok
@@ -245,32 +245,32 @@ def test_messages_are_decoded_into_the_declared_types(lake: Lake, broker: Broker
         ],
         f"avro:7={tmp_path}/order.avsc": [b"\0\0\0\0\x07" + avro],
     }
-    for form, found in values.items():
+    for form, decoded in values.items():
         name = f"decoded_{form[:4]}"
         create(broker, name)
-        produce(broker, name, [Message(0, b'{"order_id": 1}', value, NOON - 1) for value in found])
+        produce(broker, name, [Message(0, b'{"order_id": 1}', value, NOON - 1) for value in decoded])
         topic = lake.create_topic(name, key="order_id BIGINT", value=ORDER)
         with pytest.raises(InvalidRequest, match="Specify their format, for example decode={'key': 'json'}"):
             take(topic, KafkaSource(name, broker.address))
         source = KafkaSource(name, broker.address, decode={"key": "json", "value": form})
-        assert take(topic, source).records == len(found)
+        assert take(topic, source).records == len(decoded)
         read = topic.read().orderBy("offset").collect()
         assert {
             (row["key"]["order_id"], str(row["value"]["amount"]), bytes(row["value"]["raw"]), row["value"]["share"])
             for row in read
         } == {(1, "12.50", b"\x00\xff", 0.5)}
-        assert [row["tombstone"] for row in read] == [False, True][: len(found)]
+        assert [row["tombstone"] for row in read] == [False, True][: len(decoded)]
         assert int(read[0]["timestamp"].timestamp() * 1000) == (NOON + 5 if form == "debezium" else NOON - 1)
         assert take(topic, source).batches == []
 
         # An invalid message fails the batch and is identified by its offset.
         produce(
-            broker, name, [Message(0, b'{"order_id": 2}', found[0]), Message(0, b'{"order_id": 3}', b'{"id": "x"}')]
+            broker, name, [Message(0, b'{"order_id": 2}', decoded[0]), Message(0, b'{"order_id": 3}', b'{"id": "x"}')]
         )
-        with pytest.raises(InvalidRecords, match=rf"{name}-0, offset {len(found) + 1}: value") as rejected:
+        with pytest.raises(InvalidRecords, match=rf"{name}-0, offset {len(decoded) + 1}: value") as rejected:
             take(topic, source)
-        assert rejected.value.problems[0]["offset"] == len(found) + 1
-        assert topic.read().count() == len(found)
+        assert rejected.value.problems[0]["offset"] == len(decoded) + 1
+        assert topic.read().count() == len(decoded)
 
 
 @pytest.mark.long
@@ -288,7 +288,7 @@ def test_undecodable_messages_are_quarantined(lake: Lake, broker: Broker, tmp_pa
     assert (first.records, first.quarantined, first.ends) == (2, 3, {0: 5})
     assert sorted(row["offset"] for row in topic.read().collect()) == [0, 3]
     aside = [(row["source"], json.loads(row["raw"])) for row in topic.quarantined().filter("raw IS NOT NULL").collect()]
-    assert sorted((source, said["offset"], said["value"]) for source, said in aside) == [
+    assert sorted((source, reason["offset"], reason["value"]) for source, reason in aside) == [
         ("aside-0", 1, "{"),
         ("aside-0", 4, "hex FF"),
     ]
@@ -321,8 +321,8 @@ def test_micro_batches_are_appended_once(spark: SparkSession, lake: Lake, broker
     appender(kafka.read_messages(spark, Connection(broker.address, "streamed"), {0: (0, 3), 1: (0, 1)}), 0)
     produce(broker, "streamed", messages("ef"))
     run()
-    found = sorted(bytes(row["key"]) for row in topic.read().collect())
-    assert found == [b"a", b"b", b"c", b"d", b"e", b"f"]
+    actual = sorted(bytes(row["key"]) for row in topic.read().collect())
+    assert actual == [b"a", b"b", b"c", b"d", b"e", b"f"]
 
 
 @pytest.mark.long
@@ -333,8 +333,8 @@ def test_cli_ingests_and_hides_secrets(
     produce(broker, "shop", messages("ab"))
     lake.create_topic("shop", key="STRING", value="STRING")
     place, address = f"--root {lake.root}", f"kafka://{broker.address}/shop"
-    done = cli(f"append shop --from {address} --mirror {place}")
-    assert (done.code, done.out) == (
+    result = cli(f"append shop --from {address} --mirror {place}")
+    assert (result.code, result.out) == (
         0,
         f"shop: appended 2 records in 1 range from {address}: offsets [0, 2) of partition 0\n",
     )
@@ -349,8 +349,8 @@ def test_cli_ingests_and_hides_secrets(
     toml.write_text(text % "")
     produce(broker, "shop", messages("c"))
     report = tmp_path / "run.json"
-    done = cli(f"run shop --config {toml} --report {report}")
-    assert done.code == 0 and "append: 1 record from 1 range" in done.out
+    result = cli(f"run shop --config {toml} --report {report}")
+    assert result.code == 0 and "append: 1 record from 1 range" in result.out
     assert json.loads(report.read_text())["steps"][0]["report"]["sources"][0]["ends"] == {"0": 3}
     # The broker does not use SASL, so the run fails. The secret must be in no message, report or table.
     toml.write_text(text % f", options = {client}")
@@ -359,11 +359,11 @@ def test_cli_ingests_and_hides_secrets(
     monkeypatch.setenv("SHOP_JAAS", f'{module} required username="shop" password="{secret}";')
     failed = cli(f"--json --debug run shop --config {toml} --report {report}")
     assert failed.code in (2, 75)
-    held = lake.spark.read.format("delta").load(f"{lake.root}/_lakelog/runs")
-    runs = [str(row) for row in held.collect()]
-    assert held.filter("verb = 'run'").count() == 2
+    stored_rows = lake.spark.read.format("delta").load(f"{lake.root}/_lakelog/runs")
+    runs = [str(row) for row in stored_rows.collect()]
+    assert stored_rows.filter("verb = 'run'").count() == 2
     assert not any(
-        secret in one or "PlainLoginModule" in one for one in [failed.out, failed.err, report.read_text(), *runs]
+        secret in text or "PlainLoginModule" in text for text in [failed.out, failed.err, report.read_text(), *runs]
     )
 
 

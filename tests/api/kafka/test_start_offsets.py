@@ -83,7 +83,7 @@ def test_first_run_completes_pending_operation(
     produce(broker, name, messages("a"))
     topic = lake.create_topic(name, value="STRING")
     with monkeypatch.context() as cut_off:
-        cut_off.setattr(configure, "complete_type_change", lambda *given, **more: None)
+        cut_off.setattr(configure, "complete_type_change", lambda *args, **kwargs: None)
         topic.configure(value="STRING")
     assert read_log_end(topic.log).intent is not None
     assert take(topic, KafkaSource(name, broker.address, mirror=mirror)).records == 1

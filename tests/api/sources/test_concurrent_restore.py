@@ -37,11 +37,11 @@ def looking(look: Callable[..., Any], topic: Topic) -> Callable[..., Any]:
     """Wrap a function so that the topic is restored after its first call."""
     left = ["good"]
 
-    def looked(*given: Any) -> Any:
-        found = look(*given)
+    def looked(*args: Any) -> Any:
+        listing = look(*args)
         if left:
             topic.restore(left.pop())
-        return found
+        return listing
 
     return looked
 
@@ -58,12 +58,12 @@ def test_table_versions_are_reread_after_restore(
     topic.snapshot("good")
     for key in ("v1", "v2", "v3"):
         add(spark, raw, key)
-    assert [one.position for one in append_from(topic, [source], tell=restoring(other))] == [3]
+    assert [result.position for result in append_from(topic, [source], tell=restoring(other))] == [3]
     assert keys(topic) == ["v0", "v1", "v2", "v3"]
 
     add(spark, raw, "v4")
     monkeypatch.setattr(table, "find_position", looking(table.find_position, other))
-    assert [one.position for one in append_from(topic, [source])] == [4]
+    assert [result.position for result in append_from(topic, [source])] == [4]
     assert keys(topic) == ["v0", "v1", "v2", "v3", "v4"]
 
 
@@ -125,9 +125,9 @@ def test_parquet_file_replaced_after_staging_is_not_written(
     put("old")
     insert = guard.insert
 
-    def late(*given: Any, **named: Any) -> Any:
+    def late(*args: Any, **named: Any) -> Any:
         put("new")
-        return insert(*given, **named)
+        return insert(*args, **named)
 
     with monkeypatch.context() as patch:
         patch.setattr(guard, "insert", late)

@@ -29,12 +29,12 @@ def test_invalid_source_settings(settings: object, problem: str) -> None:
 
 
 def test_source_paths_and_identities() -> None:
-    found = parse_sources(
+    parsed_sources = parse_sources(
         ["in", {"directory": "s3://bucket/in/", "name": "shop", "null": ""}], where="s", folder="/here"
     )
-    assert found == (DirectorySource("/here/in"), DirectorySource("s3://bucket/in", name="shop", null=""))
-    assert [one.identity for one in found] == ["directory /here/in", "directory shop"]
+    assert parsed_sources == (DirectorySource("/here/in"), DirectorySource("s3://bucket/in", name="shop", null=""))
+    assert [source.identity for source in parsed_sources] == ["directory /here/in", "directory shop"]
     for written in ("in", "/here/in/", "file:/here/in", "file:///here/in"):
-        assert resolve_sources(written, found, "/here") == found[:1]
+        assert resolve_sources(written, parsed_sources, "/here") == parsed_sources[:1]
     ledger = parse_sources(["file:///here/in", "//here/in", "s3a://b/in"], where="s", folder="/")
-    assert [one.identity for one in ledger] == ["directory /here/in", "directory //here/in", "directory s3a://b/in"]
+    assert [entry.identity for entry in ledger] == ["directory /here/in", "directory //here/in", "directory s3a://b/in"]

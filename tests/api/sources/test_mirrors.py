@@ -35,10 +35,14 @@ def mirror(lake: Lake, folder: Path, patch: pytest.MonkeyPatch, ends: dict[int, 
     }
 
     def records(_: Any, __: Any, span: dict[int, tuple[int, int]]) -> Any:
-        read = [one for one in MESSAGES if one[2] in span and span[one[2]][0] <= one[3] < span[one[2]][1]]
-        given = [(key, value, "m", index, offset, NOON) for key, value, index, offset in read]
+        read = [
+            message
+            for message in MESSAGES
+            if message[2] in span and span[message[2]][0] <= message[3] < span[message[2]][1]
+        ]
+        input_rows = [(key, value, "m", index, offset, NOON) for key, value, index, offset in read]
         return lake.spark.createDataFrame(
-            given, "key BINARY, value BINARY, topic STRING, partition INT, offset BIGINT, timestamp TIMESTAMP"
+            input_rows, "key BINARY, value BINARY, topic STRING, partition INT, offset BIGINT, timestamp TIMESTAMP"
         )
 
     patch.setattr(kafka, "fetch_end_offsets", lambda *_: dict(ends))
@@ -71,8 +75,8 @@ def test_interrupted_mirror_quarantines_records_once(
     topic, source = mirror(lake, tmp_path, monkeypatch, ends)
     cut_off(topic, source, monkeypatch)
     ends[1] = 1
-    done = ingest(topic, source)
-    assert (done.records, done.quarantined, topic.ends(), aside(topic)) == (2, 1, {0: 2, 1: 1}, ["bad"])
+    ingested = ingest(topic, source)
+    assert (ingested.records, ingested.quarantined, topic.ends(), aside(topic)) == (2, 1, {0: 2, 1: 1}, ["bad"])
     assert topic.verify().problems == []
 
 
@@ -90,6 +94,6 @@ def test_concurrent_shorter_read_keeps_quarantined_records(
         ends[0] = 3
 
     run_before_first_call(monkeypatch, append, "_commit_batch", other)
-    done = ingest(topic, source)
-    assert (done.records, done.quarantined, topic.ends(), aside(topic)) == (1, 2, {0: 3}, ["bad", "worse"])
+    ingested = ingest(topic, source)
+    assert (ingested.records, ingested.quarantined, topic.ends(), aside(topic)) == (1, 2, {0: 3}, ["bad", "worse"])
     assert topic.verify().problems == []

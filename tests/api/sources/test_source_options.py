@@ -27,14 +27,16 @@ def test_options_override_configuration(
     cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An option overrides the configuration even when it has its default value."""
-    said: list[dict[str, Any]] = []
-    monkeypatch.setattr(running, "append_from", lambda call, topic, directories, written, **more: said.append(written))
+    writes: list[dict[str, Any]] = []
+    monkeypatch.setattr(
+        running, "append_from", lambda call, topic, directories, written, **kwargs: writes.append(written)
+    )
     cli("append orders --encoding utf-8 --delimiter ,")
     cli("append orders --delimiter \\\\t")
     cli("append orders --null ''")
-    assert said == [{"encoding": "utf-8", "delimiter": ","}, {"delimiter": "\t"}, {"null": ""}]
+    assert writes == [{"encoding": "utf-8", "delimiter": ","}, {"delimiter": "\t"}, {"null": ""}]
     source = DirectorySource("/in", format="csv", delimiter=";", encoding="cp1252")
-    assert taken([source], [], **said[0]) == [DirectorySource("/in", format="csv")]
+    assert taken([source], [], **writes[0]) == [DirectorySource("/in", format="csv")]
     assert taken([source], []) == [source]
 
 

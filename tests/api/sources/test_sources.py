@@ -35,7 +35,7 @@ def keys(topic: Topic) -> list[str]:
 
 
 def names(taken: Taken) -> list[list[str]]:
-    return [one.names for one in taken.batches]
+    return [batch.names for batch in taken.batches]
 
 
 @pytest.fixture
@@ -106,8 +106,8 @@ def test_unparseable_file_fails_even_with_quarantine(lake: Lake, inbox: Path) ->
     assert "taken" in wrong.value.details
     assert (keys(topic), [row["raw"] for row in topic.quarantined().collect()]) == (["a1"], ["a2,x,y"])
     (inbox / "b.csv").write_text('key,value\nb1,"x y"\nb2,x\n')
-    done = append_from(topic, [source])[0]
-    assert (names(done), done.known, keys(topic)) == ([["b.csv"]], 1, ["a1", "b1", "b2"])
+    ingested = append_from(topic, [source])[0]
+    assert (names(ingested), ingested.known, keys(topic)) == ([["b.csv"]], 1, ["a1", "b1", "b2"])
 
 
 @pytest.mark.long
@@ -138,9 +138,9 @@ def test_changed_file_is_rejected(lake: Lake, inbox: Path) -> None:
         append_from(topic, [source])
     assert "taken" in wrong.value.details
     (inbox / "c d.ndjson").write_text('{"key": "c", "tombstone": true}\n')
-    done = append_from(topic, [source])[0]
-    assert names(done) == [["c d.ndjson"], ["c.ndjson"]]
-    assert (done.known, topic.ends()) == (3, {0: 5})
+    ingested = append_from(topic, [source])[0]
+    assert names(ingested) == [["c d.ndjson"], ["c.ndjson"]]
+    assert (ingested.known, topic.ends()) == (3, {0: 5})
 
     # A file grows while it is being read.
     growing = write(inbox, "e.ndjson", "e1")
@@ -148,8 +148,8 @@ def test_changed_file_is_rejected(lake: Lake, inbox: Path) -> None:
 
     staged = staging.stage_request
 
-    def while_it_grows(*given: object, **named: object) -> object:
-        batch = staged(*given, **named)  # type: ignore[arg-type]
+    def while_it_grows(*args: object, **named: object) -> object:
+        batch = staged(*args, **named)  # type: ignore[arg-type]
         growing.write_text(growing.read_text() * 2)
         return batch
 
@@ -227,8 +227,8 @@ def test_special_file_names_and_links(lake: Lake, inbox: Path) -> None:
     (inbox / "c d" / "loop").symlink_to(inbox)
     (inbox / "x.csv").write_text("key,value\nx.csv,1\n")
     (inbox / "[x] y.csv").write_text("key,value\n[x] y.csv,1\n")
-    done = append_from(topic, [DirectorySource(str(inbox), recursive=True)])[0]
-    assert (done.files, done.records) == (10, 10)
+    ingested = append_from(topic, [DirectorySource(str(inbox), recursive=True)])[0]
+    assert (ingested.files, ingested.records) == (10, 10)
     assert sorted(keys(topic)) == sorted([*plain, *odd, "x.csv", "[x] y.csv"])
     assert append_from(topic, [DirectorySource(str(inbox), recursive=True)])[0].files == 0
 
@@ -246,19 +246,19 @@ def test_files_are_grouped_into_batches(lake: Lake, inbox: Path, monkeypatch: py
     }.items():
         (inbox / name).write_text(text)
     write(inbox, "deep/8.ndjson", "h")
-    told: list[tuple[int, int]] = []
-    done = append_from(
+    progress_calls: list[tuple[int, int]] = []
+    ingested = append_from(
         topic,
         [
             DirectorySource(str(inbox), pattern="[1-6].*"),
             DirectorySource(str(inbox), name="notes", pattern="7*", format="csv", delimiter=";"),
             DirectorySource(str(inbox), name="deep", recursive=True, pattern="8*"),
         ],
-        tell=lambda count, total: told.append((count, total)),
+        tell=lambda count, total: progress_calls.append((count, total)),
     )
-    assert names(done[0]) == [["1.ndjson", "2.ndjson"], ["3.ndjson"], ["4.csv", "5.csv"], ["6.csv"]]
-    assert told[:4] == [(2, 6), (3, 6), (5, 6), (6, 6)]
-    assert names(done[2]) == [["deep/8.ndjson"]]
+    assert names(ingested[0]) == [["1.ndjson", "2.ndjson"], ["3.ndjson"], ["4.csv", "5.csv"], ["6.csv"]]
+    assert progress_calls[:4] == [(2, 6), (3, 6), (5, 6), (6, 6)]
+    assert names(ingested[2]) == [["deep/8.ndjson"]]
     assert [row["key"] for row in topic.read().orderBy("offset").collect()] == [
         "1.ndjson",
         "2.ndjson",
@@ -278,8 +278,15 @@ def test_files_with_blank_first_line_get_own_batch(inbox: Path) -> None:
     for number, start in enumerate(("\n", "\n", " \r\n", "\ufeff\n", "\ufeff\n", "key,value\n", "key,value\n")):
         (inbox / f"{number}.csv").write_text(f"{start}key,value\na,1\n")
     topic: Any = SimpleNamespace(config=SimpleNamespace(text=lambda name: ""))
-    found = directory._group_files(topic, DirectorySource(str(inbox)), list_files(str(inbox), recursive=False))
-    assert [list(one) for one in found] == [["0.csv"], ["1.csv"], ["2.csv"], ["3.csv"], ["4.csv"], ["5.csv", "6.csv"]]
+    groups = directory._group_files(topic, DirectorySource(str(inbox)), list_files(str(inbox), recursive=False))
+    assert [list(group) for group in groups] == [
+        ["0.csv"],
+        ["1.csv"],
+        ["2.csv"],
+        ["3.csv"],
+        ["4.csv"],
+        ["5.csv", "6.csv"],
+    ]
 
 
 def test_concurrent_runs_append_each_file_once(lake: Lake, inbox: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -290,18 +297,18 @@ def test_concurrent_runs_append_each_file_once(lake: Lake, inbox: Path, monkeypa
         write(inbox, f"{name}.ndjson", name)
     looked, raced = directory.find_new_files, []
 
-    def slowly(*given: object) -> directory.Listing:
-        found = looked(*given)  # type: ignore[arg-type]
+    def slowly(*args: object) -> directory.Listing:
+        listing = looked(*args)  # type: ignore[arg-type]
         if not raced:
             raced.append(True)
             (inbox / "c.ndjson").rename(inbox / "c.tmp")
             assert append_from(other, [source])[0].files == 2
             (inbox / "c.tmp").rename(inbox / "c.ndjson")
-        return found
+        return listing
 
     monkeypatch.setattr(directory, "find_new_files", slowly)
-    mine = append_from(topic, [source])[0]
-    assert (names(mine), mine.known) == ([["c.ndjson"]], 2)
+    ingested = append_from(topic, [source])[0]
+    assert (names(ingested), ingested.known) == ([["c.ndjson"]], 2)
     assert keys(topic) == ["a", "b", "c"]
 
 

@@ -21,9 +21,9 @@ def entry(number: int, *, epoch: int = 0) -> dict[str, Any]:
 
 def test_rewound_batches_are_found() -> None:
     aside = [entry(3), entry(2), entry(3, epoch=4), entry(1), entry(7)]
-    found = streaming.find_rewound_batches(aside, {"batch 1": None}, 7)
-    assert {number: len(lives) for number, lives in found.items()} == {2: 1, 3: 2}
-    assert list(found) == [2, 3]
+    rewound = streaming.find_rewound_batches(aside, {"batch 1": None}, 7)
+    assert {number: len(lives) for number, lives in rewound.items()} == {2: 1, 3: 2}
+    assert list(rewound) == [2, 3]
     assert streaming.find_rewound_batches(aside, {}, 1) == {}, "the query sends these again"
     assert list(streaming.find_rewound_batches([{**entry(4), "more": {}}], {}, 5)) == [4], (
         "older entries have no number"

@@ -15,13 +15,13 @@ from lakelog.model.results import Taken
 from tests.api.sources.test_sources import keys
 
 
-def add(spark: SparkSession, table: str, *found: str) -> None:
-    rows = ", ".join(f"('{key}', 'x')" for key in found)
+def add(spark: SparkSession, table: str, *args: str) -> None:
+    rows = ", ".join(f"('{key}', 'x')" for key in args)
     spark.sql(f"SELECT * FROM VALUES {rows} AS t(key, value)").write.format("delta").mode("append").save(table)
 
 
 def names(taken: Taken) -> list[list[str]]:
-    return [one.names for one in taken.batches]
+    return [batch.names for batch in taken.batches]
 
 
 @pytest.mark.long
@@ -97,6 +97,8 @@ def test_invalid_table_settings(settings: object, problem: str) -> None:
 
 
 def test_table_paths_and_names() -> None:
-    found = parse_sources([{"table": "./raw"}, {"table": "main.raw.orders", "name": "raw"}], where="s", folder="/here")
-    assert found == (TableSource("/here/raw"), TableSource("main.raw.orders", name="raw"))
-    assert str(found[1].ref) == "main.raw.orders"  # type: ignore[union-attr]
+    parsed_sources = parse_sources(
+        [{"table": "./raw"}, {"table": "main.raw.orders", "name": "raw"}], where="s", folder="/here"
+    )
+    assert parsed_sources == (TableSource("/here/raw"), TableSource("main.raw.orders", name="raw"))
+    assert str(parsed_sources[1].ref) == "main.raw.orders"  # type: ignore[union-attr]

@@ -29,8 +29,8 @@ def parse_rows(data: Any, *names: str, encoding: str = "utf-8") -> list[dict[str
     )
     return [
         row
-        for one in read_batches("b.csv", data, names=list(names), of="a.csv", options=task_options)
-        for row in one.to_pylist()
+        for batch in read_batches("b.csv", data, names=list(names), of="a.csv", options=task_options)
+        for row in batch.to_pylist()
     ]
 
 
@@ -51,16 +51,18 @@ def test_wrongly_encoded_header_is_reported() -> None:
 
 def test_reading_continues_after_malformed_record() -> None:
     data = b'key,value\nk1,v1\nk2,v2,and more\n\nk3,caf\xe9\r\n"k\n4",x,"y"\r\nk5,"v5"'
-    found = [(row["line"], row["rest"], row["raw"], row["c0"]) for row in parse_rows(io.BytesIO(data), "key", "value")]
-    assert found == [
+    parsed_rows = [
+        (row["line"], row["rest"], row["raw"], row["c0"]) for row in parse_rows(io.BytesIO(data), "key", "value")
+    ]
+    assert parsed_rows == [
         (2, False, None, "k1"),
         (3, False, "k2,v2,and more", None),
         (5, False, '{"hex": "' + b"k3,caf\xe9".hex() + '"}', None),
         (6, False, '"k\n4",x,"y"', None),
         (8, False, None, "k5"),
     ]
-    one = parse_rows(io.BytesIO(b"key,value\nk\x81,a,b\n"), "key", "value", encoding="cp1252")
-    assert [row["raw"] for row in one] == ['{"hex": "' + b"k\x81,a,b".hex() + '"}']
+    undecodable = parse_rows(io.BytesIO(b"key,value\nk\x81,a,b\n"), "key", "value", encoding="cp1252")
+    assert [row["raw"] for row in undecodable] == ['{"hex": "' + b"k\x81,a,b".hex() + '"}']
 
 
 REST: dict[str, tuple[bytes, str, str]] = {
@@ -92,9 +94,9 @@ def test_truncated_gzip_is_reported(tmp_path: Path) -> None:
         b"key,value\n" + b"".join(f"k{index},{index * 7919 % 10007}\n".encode() for index in range(9000))
     )
     (tmp_path / "a.csv.gz").write_bytes(whole[: len(whole) // 2])
-    found = parse_rows(open_stream(f"file:{tmp_path}/a.csv.gz", None), "key", "value")
-    assert [row["rest"] for row in found] == [False] * (len(found) - 1) + [True]
-    assert "cannot be read, here or shortly after" in found[-1]["problem"]
+    parsed_rows = parse_rows(open_stream(f"file:{tmp_path}/a.csv.gz", None), "key", "value")
+    assert [row["rest"] for row in parsed_rows] == [False] * (len(parsed_rows) - 1) + [True]
+    assert "cannot be read, here or shortly after" in parsed_rows[-1]["problem"]
 
 
 @pytest.mark.parametrize(

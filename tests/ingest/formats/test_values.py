@@ -24,11 +24,11 @@ def _encode_value(value: Any, kind: DataType, name: str = "value") -> Any:
 
 
 def test_datetime64_in_any_unit() -> None:
-    said = "2026-05-06T10:00:00.123456+00:00"
+    timestamp_text = "2026-05-06T10:00:00.123456+00:00"
     for unit in ("us", "ns"):
-        assert _encode_value(MOMENT.astype(f"datetime64[{unit}]"), TimestampType()) == said
-    assert _encode_value(numpy.array([MOMENT.astype("datetime64[ns]")] * 2), TimestampType()) == [said] * 2
-    assert _encode_value(numpy.array(MOMENT.astype("datetime64[ns]")), TimestampType()) == said
+        assert _encode_value(MOMENT.astype(f"datetime64[{unit}]"), TimestampType()) == timestamp_text
+    assert _encode_value(numpy.array([MOMENT.astype("datetime64[ns]")] * 2), TimestampType()) == [timestamp_text] * 2
+    assert _encode_value(numpy.array(MOMENT.astype("datetime64[ns]")), TimestampType()) == timestamp_text
     assert _encode_value(numpy.datetime64("2026-05-06"), DateType()) == "2026-05-06"
     assert _encode_value(MOMENT.astype("datetime64[ns]"), LongType(), "timestamp") == _encode_value(
         MOMENT.item(), LongType(), "timestamp"

@@ -63,7 +63,7 @@ def is_put_aside_once(operation: Operation, lake: Lake, other_first: bool, begun
         topic.merge()
     if operation.name == "aside" or topic.ends() == ENDS:
         operation.call(lake)
-    wanted = [(index, one.key, one.value[0], "low") for index, batch in ASIDE.items() for one in batch]
+    wanted = [(index, record.key, record.value[0], "low") for index, batch in ASIDE.items() for record in batch]
     assert kept_aside(topic) == sorted(wanted)
     topic.merge()
     holds(topic, MERGED, WAITING, FLOWS)

@@ -75,8 +75,8 @@ def is_expired(operation: Operation, lake: Lake, other_first: bool, begun: bool)
         (index, row[0]) for (index, key), row in wanted.items() if key != b"old" and (index, key) not in expired
     }
     version = topic.status().bronze_version
-    done = operation.call(lake)
-    assert (done.records, done.expired, done.stamped, topic.status().bronze_version) == (0, 0, 0, version)
+    result = operation.call(lake)
+    assert (result.records, result.expired, result.stamped, topic.status().bronze_version) == (0, 0, 0, version)
     topic.append(topics.build_batch(LATE, PLAIN))
     assert topic.merge().late_after_delete == 2
     assert topics.read_silver(topic) == {place: row for place, row in wanted.items() if place not in expired}
@@ -101,8 +101,8 @@ def is_cleaned(operation: Operation, lake: Lake, other_first: bool, begun: bool)
     holds(topic, *batches)
     winners = {(index, offset) for (index, _), (offset, _) in model(tuple(batches)).latest().items()}
     first = {index: tail.active for index, tail in read_log_end(topic.log).tails.items()}
-    found = {(row["partition"], row["offset"]) for row in topic.read().collect()}
-    assert winners <= found and all(place in winners or place[1] >= first[place[0]] for place in found)
+    remaining = {(row["partition"], row["offset"]) for row in topic.read().collect()}
+    assert winners <= remaining and all(place in winners or place[1] >= first[place[0]] for place in remaining)
     version = topic.status().bronze_version
     assert (operation.call(lake).records, topic.status().bronze_version) == (0, version)
 

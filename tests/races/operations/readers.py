@@ -30,7 +30,7 @@ def is_committed(operation: Operation, lake: Lake, other_first: bool, begun: boo
         topic.commit("other", topic.position())
     operation.call(lake)
     assert topic.committed("g") == Position(ENDS, 0, topic.uuid)
-    assert [one.group for one in topic.lag().groups] == ["g", "other"][: 1 + other_first]
+    assert [group.group for group in topic.lag().groups] == ["g", "other"][: 1 + other_first]
     topic.merge()
     holds(topic, MERGED, WAITING)
 
@@ -98,5 +98,5 @@ def is_imported(operation: Operation, lake: Lake, other_first: bool, begun: bool
     assert latest(copy) == wanted(MERGED, WAITING, LATER)
     assert (copy.ends(), copy.verify().problems) == ({0: 8, 1: 4}, [])
     # Its log begins at the snapshot that the import made.
-    assert [one.id for one in copy.snapshots()] == ["0@3,2"]
+    assert [snapshot.id for snapshot in copy.snapshots()] == ["0@3,2"]
     reads_on(copy, "0@3,2", MERGED, WAITING, LATER)

@@ -49,16 +49,18 @@ def at_snapshot(topic: Topic) -> None:
 def kept_snapshots(topic: Topic, *batches: Batch) -> list[str | None]:
     """Assert that every visible snapshot is complete and covered by silver's retention. Return their names."""
     seen = topic.snapshots()
-    held = table_properties.read(topic.spark, topic.silver) or {}
+    properties = table_properties.read(topic.spark, topic.silver) or {}
     days = {
-        int(held[name].split()[1]) // 86_400
+        int(properties[name].split()[1]) // 86_400
         for name in ("delta.logRetentionDuration", "delta.deletedFileRetentionDuration")
     }
-    for one in seen:
-        assert (one.form, one.kept_until) == ("version", as_datetime(NOON + KEEP_DAYS * 86_400_000))
+    for snapshot in seen:
+        assert (snapshot.form, snapshot.kept_until) == ("version", as_datetime(NOON + KEEP_DAYS * 86_400_000))
         assert min(days) >= KEEP_DAYS
-        assert topics.collect_latest(topic.rows(one.name)) == topics.compute_expected(model(batches), dict(one.ends))
-    return [one.name for one in seen]
+        assert topics.collect_latest(topic.rows(snapshot.name)) == topics.compute_expected(
+            model(batches), dict(snapshot.ends)
+        )
+    return [snapshot.name for snapshot in seen]
 
 
 def is_kept(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
@@ -98,9 +100,9 @@ def is_truncated(operation: Operation, lake: Lake, other_first: bool, begun: boo
     ]
     assert len(aside) == len(set(aside))
     left = {
-        (index, len(MERGED[index]) + place, 0, one.key)
+        (index, len(MERGED[index]) + place, 0, record.key)
         for index, batch in WAITING.items()
-        for place, one in enumerate(batch)
+        for place, record in enumerate(batch)
     }
     assert {row for row in aside if row[2] == 0} >= left
     appended(topic, MORE)

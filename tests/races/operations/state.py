@@ -53,11 +53,11 @@ def records(batch: Batch) -> list[dict[str, Any]]:
 
 def latest(topic: Topic) -> dict[Any, Any]:
     """Map silver's (partition, key) to (offset, value, tombstone), omitting fields that were added later."""
-    found = {}
+    rows = {}
     for key, (offset, value, _, _, tombstone) in topics.read_silver(topic).items():
         assert value is None or set(value[2:]) <= {None}
-        found[key] = (offset, value and value[:2], tombstone)
-    return found
+        rows[key] = (offset, value and value[:2], tombstone)
+    return rows
 
 
 def model(batches: tuple[Batch, ...]) -> Model:
@@ -85,10 +85,10 @@ def reads_on(topic: Topic, snapshot: str | None, *batches: Batch) -> None:
     The log must have records after the snapshot, or only the snapshot would be checked.
     """
     begin = topic.bootstrap(snapshot)
-    held, tail = load_state(begin.rows, KIND.rule), topics.read_log(topic.read(since=begin.position).records)
+    state, tail = load_state(begin.rows, KIND.rule), topics.read_log(topic.read(since=begin.position).records)
     assert tail, "nothing lies beyond the snapshot"
-    apply(model(batches), held, tail)
-    assert normalize_state(held) == topics.compute_expected(model(batches))
+    apply(model(batches), state, tail)
+    assert normalize_state(state) == topics.compute_expected(model(batches))
 
 
 def appended(topic: Topic, batch: Batch) -> None:

@@ -61,17 +61,17 @@ def is_deleted(operation: Operation, lake: Lake, other_first: bool, begun: bool)
 
 def is_repaired(operation: Operation, lake: Lake, other_first: bool, begun: bool) -> None:
     """The damaged log rejects writes until the repair has started. The next write then finishes it."""
-    topic, done = lake.topic("t"), False
+    topic, fired = lake.topic("t"), False
     if other_first:
         try:
             appended(topic, LATER)
-            done = True
+            fired = True
             assert begun, "a damaged log must reject writes"
         except Damaged:
             assert not begun
     operation.call(lake)
     assert topic.status().epoch == 1
-    if not done:
+    if not fired:
         appended(topic, LATER)
     holds(topic, MERGED, LATER)
 

@@ -48,8 +48,8 @@ def append_external_row(table: Path, **values: object) -> None:
 
     known = DeltaTable(str(table))
     schema = pyarrow.schema(known.schema().to_arrow())
-    made = {field.name: pyarrow.array([values.get(field.name)], field.type) for field in schema}
-    write_deltalake(known, pyarrow.table(made), mode="append")
+    arrays = {field.name: pyarrow.array([values.get(field.name)], field.type) for field in schema}
+    write_deltalake(known, pyarrow.table(arrays), mode="append")
 
 
 def delete_rows(table: Path, where: str) -> None:
@@ -213,15 +213,15 @@ def copy_topics(source: Path, target: Path, *topics: str) -> Path:
     for file in list_commits(target / "_lakelog" / "runs"):
         lines = []
         for line in file.read_text().splitlines():
-            found = json.loads(line)
-            if "metaData" in found:
-                kept = found["metaData"]["configuration"]
-                found["metaData"]["configuration"] = {
+            action = json.loads(line)
+            if "metaData" in action:
+                kept = action["metaData"]["configuration"]
+                action["metaData"]["configuration"] = {
                     name: text
                     for name, text in kept.items()
                     if not name.startswith("lakelog.lake.topic.") or name.split(".")[-1] in topics
                 }
-            lines.append(json.dumps(found, separators=(",", ":")))
+            lines.append(json.dumps(action, separators=(",", ":")))
         file.write_text("\n".join(lines) + "\n")
         (file.parent / f".{file.name}.crc").unlink(missing_ok=True)
     for file in (target / "_lakelog" / "runs" / "_delta_log").glob("*.crc"):

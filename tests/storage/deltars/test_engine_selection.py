@@ -71,9 +71,9 @@ def test_invalid_root_or_engine_is_rejected(engine: str) -> None:
 
 
 def test_spark_is_used_without_delta_rs(monkeypatch: pytest.MonkeyPatch) -> None:
-    found = importlib.util.find_spec
+    find_spec = importlib.util.find_spec
     monkeypatch.setattr(
-        importlib.util, "find_spec", lambda name, *more: None if name == "deltalake" else found(name, *more)
+        importlib.util, "find_spec", lambda name, *args: None if name == "deltalake" else find_spec(name, *args)
     )
     settings = Settings(root="/data/lake")
     assert choose_engine(settings, "auto") == "spark"
@@ -113,7 +113,7 @@ def list_engine_commands() -> set[str]:
         for name, command in group.commands.items():
             if hasattr(command, "commands"):
                 yield from below(command, (*names, name))
-            elif any(one.name == "engine" and one.default == "auto" for one in command.params):
+            elif any(parameter.name == "engine" and parameter.default == "auto" for parameter in command.params):
                 yield " ".join((*names, name))
 
     return set(below(typer.main.get_group(app)))
@@ -121,7 +121,8 @@ def list_engine_commands() -> set[str]:
 
 def test_commands_use_selected_engine(cli: Callable[..., CliResult], beyond: list[str]) -> None:
     assert {
-        next(one for one in list_engine_commands() if f"{command} ".startswith(f"{one} ")) for command in READING
+        next(candidate for candidate in list_engine_commands() if f"{command} ".startswith(f"{candidate} "))
+        for command in READING
     } == list_engine_commands()
 
     def opened(command: str) -> str:
@@ -129,19 +130,22 @@ def test_commands_use_selected_engine(cli: Callable[..., CliResult], beyond: lis
         assert answer.out == "" and answer.err.count("\n") == 1
         return answer.err.partition("(")[2].partition(")")[0]
 
-    asked = [*READING, *(one.removesuffix(" orders") for one in READING if one in ("lag orders", "status orders"))]
+    asked = [
+        *READING,
+        *(command.removesuffix(" orders") for command in READING if command in ("lag orders", "status orders")),
+    ]
     for command in asked:
-        found = [
+        engines = [
             opened(f"{command}{engine}") for engine in ("", " --engine auto", " --engine native", " --engine spark")
         ]
-        assert found == ["NATIVE", "NATIVE", "NATIVE", "SPARK"], command
+        assert engines == ["NATIVE", "NATIVE", "NATIVE", "SPARK"], command
     assert [opened(f"sql 'SELECT 1'{engine}") for engine in ("", " --engine spark", " --engine duckdb")] == [
         "SPARK",
         "SPARK",
         "NATIVE",
     ]
-    for more in ("--since start", "--follow"):
-        assert [opened(f"read orders {more}{engine}") for engine in ("", " --engine spark", " --engine native")] == [
+    for flags in ("--since start", "--follow"):
+        assert [opened(f"read orders {flags}{engine}") for engine in ("", " --engine spark", " --engine native")] == [
             "SPARK",
             "SPARK",
             "NOT_READY",
@@ -155,7 +159,7 @@ def test_commands_use_selected_engine(cli: Callable[..., CliResult], beyond: lis
 def test_auto_falls_back_on_unsupported_feature(cli: Callable[..., CliResult], beyond: list[str]) -> None:
     beyond.append("a feature")
     for command in READING:
-        found = [
+        errors = [
             cli(f"--root ./lake {command} --engine {engine}").err.split()[1] for engine in ("auto", "native", "spark")
         ]
-        assert found == ["(SPARK):", f"({UNSUPPORTED_FEATURE}):", "(SPARK):"], command
+        assert errors == ["(SPARK):", f"({UNSUPPORTED_FEATURE}):", "(SPARK):"], command

@@ -108,8 +108,8 @@ def sound(many_topics: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def run_on_both_engines(cli: Callable[..., CliResult], root: Path, command: str) -> tuple[CliResult, CliResult]:
     """Run a command with the native engine and with Spark."""
-    found = [cli(f"--root {root} {command} --engine {engine}") for engine in ("native", "spark")]
-    return found[0], found[1]
+    answers = [cli(f"--root {root} {command} --engine {engine}") for engine in ("native", "spark")]
+    return answers[0], answers[1]
 
 
 def normalize_output(answer: CliResult) -> tuple[int, str, str]:
@@ -118,8 +118,8 @@ def normalize_output(answer: CliResult) -> tuple[int, str, str]:
 
 def parse_outcome(answer: CliResult) -> tuple[int, str]:
     """Return the exit code and the error name, if any."""
-    found = re.search(r'"error": "(\w+)"', answer.out)
-    return answer.code, found[1] if found else ""
+    match = re.search(r'"error": "(\w+)"', answer.out)
+    return answer.code, match[1] if match else ""
 
 
 def lacks_data(name: str, command: str) -> bool:

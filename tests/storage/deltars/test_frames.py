@@ -86,9 +86,9 @@ def mapping(inner: tuple[str, Maker], chance: random.Random) -> tuple[str, Maker
 
 
 def struct(inner: tuple[str, Maker], chance: random.Random) -> tuple[str, Maker]:
-    first, more = make_atomic(chance.choice(ATOMIC), chance), make_nullable(inner[1], chance)
+    first, make_inner = make_atomic(chance.choice(ATOMIC), chance), make_nullable(inner[1], chance)
     maker = make_nullable(first[1], chance)
-    return f"struct<a: {first[0]}, b: {inner[0]}>", lambda: {"a": maker(), "b": more()}
+    return f"struct<a: {first[0]}, b: {inner[0]}>", lambda: {"a": maker(), "b": make_inner()}
 
 
 def make_fields(kinds: Mapping[str, tuple[str, Maker]], chance: random.Random) -> tuple[str, Maker]:
@@ -102,12 +102,12 @@ def make_fields(kinds: Mapping[str, tuple[str, Maker]], chance: random.Random) -
 def make_types(chance: random.Random) -> tuple[tuple[str, Maker], tuple[str, Maker]]:
     """Build key and value types with every atomic type. Values also nest arrays, maps and structs in each other."""
     key = make_fields({f"k{place}": make_atomic(word, chance) for place, word in enumerate(ATOMIC)}, chance)
-    made = {f"v{place}": make_atomic(word, chance) for place, word in enumerate(ATOMIC)}
+    generators = {f"v{place}": make_atomic(word, chance) for place, word in enumerate(ATOMIC)}
     for outer, inner in itertools.product((array, mapping, struct), repeat=2):
-        made[f"{outer.__name__}_of_{inner.__name__}"] = outer(
+        generators[f"{outer.__name__}_of_{inner.__name__}"] = outer(
             inner(make_atomic(chance.choice(ATOMIC), chance), chance), chance
         )
-    return key, make_fields(made, chance)
+    return key, make_fields(generators, chance)
 
 
 @pytest.fixture(scope="module")
@@ -150,20 +150,20 @@ def test_engines_agree_on_random_rows(lake: Lake, chance: random.Random) -> None
     native = Lake(lake.root).topic(topic.name)
 
     place = ("_partition", "_offset")
-    found = {name: format_rows(getattr(topic, name)(), place) for name in ("latest", "deleted")}
-    found |= {
+    actual = {name: format_rows(getattr(topic, name)(), place) for name in ("latest", "deleted")}
+    actual |= {
         "first": format_rows(topic.latest(at=1), place),
         "log": format_rows(topic.read(), ("partition", "offset")),
     }
-    assert (len(found["log"][0]), len(found["first"][0]) > 0, len(found["deleted"][0]) > 0) == (
+    assert (len(actual["log"][0]), len(actual["first"][0]) > 0, len(actual["deleted"][0]) > 0) == (
         RECORDS + RECORDS // 3,
         True,
         True,
     )
-    assert format_rows(native.latest(), place) == found["latest"]
-    assert format_rows(native.deleted(), place) == found["deleted"]
-    assert format_rows(native.latest(at=1), place) == found["first"]
-    assert format_rows(native.read(), ("partition", "offset")) == found["log"]
+    assert format_rows(native.latest(), place) == actual["latest"]
+    assert format_rows(native.deleted(), place) == actual["deleted"]
+    assert format_rows(native.latest(at=1), place) == actual["first"]
+    assert format_rows(native.read(), ("partition", "offset")) == actual["log"]
     assert native.describe() == topic.describe()
     assert [field.name for field in native.latest().schema.fields] == [
         field.name for field in topic.latest().schema.fields

@@ -18,7 +18,7 @@ import pytest
 from deltalake import write_deltalake
 
 from lakelog import Damaged, Lake, TopicNotFound
-from lakelog.metadata import inspection as through_spark
+from lakelog.metadata import inspection as spark_inspection
 from lakelog.metadata import native_inspection
 from lakelog.model.names import TableRef
 from lakelog.storage.deltars.table import Table
@@ -49,8 +49,8 @@ def lake(root: str, tmp_path: Path) -> Iterator[Path]:  # noqa: F811
 
 
 def run_checks(cli: Cli, lake: Path) -> dict[str, tuple[str, str]]:
-    told = json.loads(cli(f"--root {lake} doctor --json").out)["checks"]
-    return {one["name"]: (one["state"], f"{one['found']}. {one['todo']}") for one in told}
+    checks = json.loads(cli(f"--root {lake} doctor --json").out)["checks"]
+    return {check["name"]: (check["state"], f"{check['found']}. {check['todo']}") for check in checks}
 
 
 def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
@@ -82,8 +82,8 @@ def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
         assert (entry["topic"], entry["error"]) == ("orders", "UNKNOWN_TOPIC")
     with pytest.raises(TopicNotFound, match="is listed in"):
         Lake(str(lake)).topic("orders")
-    state, told = run_checks(cli, lake)["topic orders"]
-    assert state == "fail" and "is listed in" in told and "Restore it from a backup" in told
+    state, detail = run_checks(cli, lake)["topic orders"]
+    assert state == "fail" and "is listed in" in detail and "Restore it from a backup" in detail
     assert cli(f"--root {lake} doctor").code == 2
 
 
@@ -101,36 +101,36 @@ def test_missing_data_file_is_reported_with_advice(lake: Path, table: str, remed
     assert "Restore it from a backup before continuing." in answer.err and remedy in answer.err
     with pytest.raises(Damaged, match="is missing"):
         Lake(str(lake)).topic("orders").require_whole()  # type: ignore[attr-defined]
-    state, told = run_checks(cli, lake)["topic orders"]
-    assert state == "fail" and lost.name in told and remedy in told
+    state, detail = run_checks(cli, lake)["topic orders"]
+    assert state == "fail" and lost.name in detail and remedy in detail
 
 
 def test_doctor_finds_corrupt_file_and_truncated_log(lake: Path, cli: Cli) -> None:
     (broken,) = [file for file in list_data_files(lake / "orders" / "silver") if "=-" not in file.parent.name][:1]
     whole = broken.read_bytes()
     broken.write_bytes(whole[:-1])
-    state, told = run_checks(cli, lake)["topic orders"]
-    assert (state, f"{broken.name} is corrupt: expected {len(whole)} bytes, found {len(whole) - 1}" in told) == (
+    state, detail = run_checks(cli, lake)["topic orders"]
+    assert (state, f"{broken.name} is corrupt: expected {len(whole)} bytes, found {len(whole) - 1}" in detail) == (
         "fail",
         True,
-    ), told
+    ), detail
     broken.write_bytes(whole)
     assert run_checks(cli, lake)["topics"][0] == "ok"
     # Remove both appends, including the one that is already merged.
     for file in list_commits(lake / "orders" / "bronze")[1:]:
         file.unlink()
-    state, told = run_checks(cli, Path(f"file://{lake}"))["topic orders"]
-    assert (state, "log ends at 0: the log lost records. Run `lakelog verify orders --repair`" in told) == (
+    state, detail = run_checks(cli, Path(f"file://{lake}"))["topic orders"]
+    assert (state, "log ends at 0: the log lost records. Run `lakelog verify orders --repair`" in detail) == (
         "fail",
         True,
-    ), told
+    ), detail
 
 
 def test_lag_and_status_report_damage_per_topic(lake: Path, cli: Cli) -> None:
     list_commits(lake / "orders" / "bronze")[0].write_text("{")
     for command in ("lag", "status"):
         answer = cli(f"--root {lake} {command} --json")
-        assert (answer.code, [one["error"] for one in json.loads(answer.out)["topics"]]) == (70, ["DAMAGED"])
+        assert (answer.code, [entry["error"] for entry in json.loads(answer.out)["topics"]]) == (70, ["DAMAGED"])
 
 
 @pytest.mark.parametrize("damage", UNREADABLE)
@@ -187,18 +187,21 @@ def test_permission_error_is_not_reported_as_damage(closed: str, readable: Path)
             text=True,
             check=False,
         )
-        told = answer.stdout + answer.stderr
-        assert not re.search("UNEXPECTED|Traceback|is missing|DAMAGED|topic delete|--rebuild", told), (command, told)
+        output = answer.stdout + answer.stderr
+        assert not re.search("UNEXPECTED|Traceback|is missing|DAMAGED|topic delete|--rebuild", output), (
+            command,
+            output,
+        )
         if command == "doctor":
-            assert "Permission denied" in told
+            assert "Permission denied" in output
             continue
         # These two commands do not read the inaccessible directory.
         needless = (command == "topic list" and closed.startswith("orders")) or (
             command == "lag" and "silver" in closed
         )
-        assert (answer.returncode, "Permission denied" in told) == ((0, False) if needless else (2, True)), (
+        assert (answer.returncode, "Permission denied" in output) == ((0, False) if needless else (2, True)), (
             command,
-            told,
+            output,
         )
     (readable / closed).chmod(0o755)
 
@@ -233,7 +236,7 @@ def test_non_lake_directory_gets_specific_advice(lake: Path, cli: Cli) -> None:
 
 
 def test_rebuild_advice_depends_on_table_not_path() -> None:
-    for table, found, advised in (
+    for table, problem, advised in (
         (TableRef.of("/data/silver/lake", "t", "bronze"), "/data/silver/lake/t/bronze/x.parquet is missing", False),
         (TableRef.of("main.silver", "t", "silver"), "x", True),
         (TableRef.of("/lake", "silver", "bronze"), "x", False),
@@ -241,7 +244,7 @@ def test_rebuild_advice_depends_on_table_not_path() -> None:
         ("/data/silver", "x", False),
         ("orders", "/data/bronze/orders/silver/bucket=0/x.parquet is missing", True),
     ):
-        assert ("merge(rebuild=True)" in str(build_damaged_file_error(table, found))) is advised, table
+        assert ("merge(rebuild=True)" in str(build_damaged_file_error(table, problem))) is advised, table
 
 
 # External changes to the log before a RESTORE to a timestamp, and the problem that each causes.
@@ -299,13 +302,13 @@ def test_engines_agree_on_log_problems(root: str, tmp_path: Path, spark: SparkSe
         copy = Path(shutil.copytree(root, tmp_path / f"lake{number}"))
         topic = Lake(spark, str(copy)).topic("orders")
         damage(copy / "orders" / "bronze")
-        found = native_inspection.find_problems(Table(TableRef(str(copy / "orders" / "bronze"))), topic.partitions)
-        assert found == through_spark.check_log(topic.log)[1]
-        assert wrong in "; ".join(found) and bool(wrong) == bool(found), (wrong, found)
+        problems = native_inspection.find_problems(Table(TableRef(str(copy / "orders" / "bronze"))), topic.partitions)
+        assert problems == spark_inspection.check_log(topic.log)[1]
+        assert wrong in "; ".join(problems) and bool(wrong) == bool(problems), (wrong, problems)
         restore_to_latest(copy / "orders" / "bronze")
-        for one in (Lake(str(copy)), Lake(spark, str(copy))):
+        for opened_lake in (Lake(str(copy)), Lake(spark, str(copy))):
             if wrong:
                 with pytest.raises(Damaged, match=LEFT):
-                    one.topic("orders").ends()
+                    opened_lake.topic("orders").ends()
             else:
-                assert one.topic("orders").ends() == {0: 3, 1: 2}
+                assert opened_lake.topic("orders").ends() == {0: 3, 1: 2}

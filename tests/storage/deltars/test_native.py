@@ -76,16 +76,18 @@ def test_results_match_spark(spark: SparkSession, root: str) -> None:
     native, through_spark = Lake(root, clock=lambda: NOON + 5), Lake(spark, root, clock=lambda: NOON + 5)
     assert native.topics() == through_spark.topics() == ["orders"]
     assert native.describe() == through_spark.describe()
-    mine, other = native.topic("orders"), through_spark.topic("orders")
-    assert mine.describe() == other.describe()
-    assert mine.status() == other.status()
-    assert mine.status().unmerged_age_ms == 5
+    native_topic, other = native.topic("orders"), through_spark.topic("orders")
+    assert native_topic.describe() == other.describe()
+    assert native_topic.status() == other.status()
+    assert native_topic.status().unmerged_age_ms == 5
     for kept in ("latest", "deleted"):
-        ours, theirs = (getattr(one, kept)().orderBy("_partition", "_offset").toArrow() for one in (mine, other))
+        ours, theirs = (
+            getattr(handle, kept)().orderBy("_partition", "_offset").toArrow() for handle in (native_topic, other)
+        )
         assert ours.to_pylist() == theirs.to_pylist()
         assert ours.schema.names == theirs.schema.names
     assert (
-        [row["offset"] for row in mine.read(partition=1).collect()]
+        [row["offset"] for row in native_topic.read(partition=1).collect()]
         == [row["offset"] for row in other.read(partition=1).collect()]
         == [0, 1]
     )
@@ -94,11 +96,11 @@ def test_results_match_spark(spark: SparkSession, root: str) -> None:
 def test_status_includes_last_verdict(spark: SparkSession, root: str) -> None:
     through_spark = Lake(spark, root, clock=lambda: NOON + 5).topic("orders")
     verdict = through_spark.check()
-    found = Lake(root, clock=lambda: NOON + 5).topic("orders").status()
-    assert found == through_spark.status()
-    assert found.to_json() == through_spark.status().to_json()
-    assert (found.last_verdict or {})["run"] == verdict.run
-    assert (found.good_version, verdict.outcome) == (2, "passed"), "keeping a snapshot adds a table version"
+    status = Lake(root, clock=lambda: NOON + 5).topic("orders").status()
+    assert status == through_spark.status()
+    assert status.to_json() == through_spark.status().to_json()
+    assert (status.last_verdict or {})["run"] == verdict.run
+    assert (status.good_version, verdict.outcome) == (2, "passed"), "keeping a snapshot adds a table version"
 
 
 def test_needs_spark_error_suggests_session(root: str) -> None:
@@ -121,11 +123,11 @@ def test_unknown_attributes_and_frame_conversions(root: str) -> None:
     with pytest.raises(AttributeError, match="no attribute 'nonsense'"):
         topic.nonsense  # noqa: B018
     assert getattr(topic, "nonsense", 5) == 5
-    found = topic.to_pandas()
-    assert (found.dtypes["id"].name, found.dtypes["_version"].name) == ("Int32", "Int64"), (
+    frame = topic.to_pandas()
+    assert (frame.dtypes["id"].name, frame.dtypes["_version"].name) == ("Int32", "Int64"), (
         "dtypes do not depend on the presence of NULLs"
     )
-    assert topic.latest().toPandas().equals(found)
+    assert topic.latest().toPandas().equals(frame)
     assert topic.to_polars().to_dicts() == topic.to_arrow().to_pylist()
     with pytest.raises(AttributeError, match="not a Spark DataFrame and has no attribute 'select'. Use lake.sql"):
         topic.latest().select("id")
@@ -211,12 +213,12 @@ def test_reading_commands_start_no_java(root: str, tmp_path: Path) -> None:
     script += "\nassert 'pyspark' not in sys.modules"
     out = tmp_path / "out"
     with (
-        out.open("wb") as told,
+        out.open("wb") as output,
         subprocess.Popen(
             [sys.executable, "-c", script],
             env={**environment, "PYTHONPATH": str(REPOSITORY)},
             cwd=tmp_path,
-            stdout=told,
+            stdout=output,
             stderr=subprocess.PIPE,
         ) as running,
     ):
@@ -240,8 +242,8 @@ def test_engine_option_is_validated(cli: Callable[..., CliResult], root: str) ->
 
 
 def test_sql_in_duckdb(cli: Callable[..., CliResult], root: str) -> None:
-    def asked(query: str, *more: str) -> CliResult:
-        return cli(["--root", root, "sql", "--engine", "duckdb", *more, query])
+    def asked(query: str, *args: str) -> CliResult:
+        return cli(["--root", root, "sql", "--engine", "duckdb", *args, query])
 
     counted = asked(
         "SELECT (SELECT count(*) FROM orders) + 10 * (SELECT count(*) FROM orders_deleted) + 100 *"
@@ -314,9 +316,9 @@ def test_show_and_describe_read_no_rows(root: str, tmp_path: Path) -> None:
             file.unlink()
     lake = Lake(str(tmp_path / "lake"))
     for query in ("SHOW TABLES", "DESCRIBE orders", "DESCRIBE SELECT * FROM orders_log", "SHOW orders_deleted"):
-        found = lake.sql(query, engine="duckdb").collect()
-        assert len(found) >= 3
-        assert found == sound.sql(query, engine="duckdb").collect()
+        actual = lake.sql(query, engine="duckdb").collect()
+        assert len(actual) >= 3
+        assert actual == sound.sql(query, engine="duckdb").collect()
     with pytest.raises(Damaged):
         lake.sql("SELECT * FROM orders", engine="duckdb")
 
@@ -361,11 +363,11 @@ def test_slices_cover_log_once_and_in_order() -> None:
         connection.execute(
             'CREATE OR REPLACE TABLE t AS SELECT p.range AS partition, o.range AS "offset" FROM range(3) p, range(70) o'
         )
-        found = [
+        slices = [
             connection.execute(f'SELECT partition, "offset" FROM t WHERE true{part} ORDER BY 1, 2').fetchall()
             for part in parts
         ]
-        assert [place for rows in found for place in rows] == [
+        assert [place for rows in slices for place in rows] == [
             (partition, offset) for partition in range(3) for offset in range(70)
         ]
         assert len(parts) > 1 or sum(rows for _, _, rows, _ in files) < 40

@@ -80,9 +80,9 @@ def test_every_lake_method_is_covered() -> None:
 )
 def test_lake_methods_raise_needs_spark_first(lake: Lake, tmp_path: Path, verb: str, number: int) -> None:
     """This holds for existing and missing lakes, and nothing is created."""
-    for one in (lake, Lake(str(tmp_path / "none"))):
-        said = str(capture_error(lambda one=one: NEEDS_SPARK[verb][number](one)))
-        assert said.startswith("This operation" if verb == "spark" else f"lake.{verb}"), said
+    for opened_lake in (lake, Lake(str(tmp_path / "none"))):
+        message = str(capture_error(lambda opened_lake=opened_lake: NEEDS_SPARK[verb][number](opened_lake)))
+        assert message.startswith("This operation" if verb == "spark" else f"lake.{verb}"), message
     assert not (tmp_path / "none").exists()
 
 
@@ -93,20 +93,24 @@ def test_topic_methods_work_or_raise_needs_spark(lake: Lake) -> None:
     for verb in sorted(verbs - list_public_names(topic)):
         assert str(capture_error(lambda verb=verb: getattr(topic, verb))).startswith(f"topic.{verb} needs Spark"), verb
     for verb in sorted(name for name in verbs & list_public_names(NativeTopic) if callable(getattr(Topic, name))):
-        mine, other = (inspect.signature(getattr(one, verb)).parameters for one in (NativeTopic, Topic))
-        assert list(mine) == list(other), f"{verb}: the signatures must match, including arguments that need Spark"
+        native_signature, other = (
+            inspect.signature(getattr(topic_class, verb)).parameters for topic_class in (NativeTopic, Topic)
+        )
+        assert list(native_signature) == list(other), (
+            f"{verb}: the signatures must match, including arguments that need Spark"
+        )
     with pytest.raises(AttributeError, match="'Topic' object has no attribute 'no_such_verb'"):
         topic.no_such_verb  # type: ignore[attr-defined]  # noqa: B018
 
 
 def test_read_since_position_needs_spark(lake: Lake) -> None:
     topic = lake.topic("t")
-    for more in (
+    for options in (
         {"since": Position({0: 0}, 0, "u")},
         {"since": Position({0: 0}, 0, "u"), "max_records": 1},
         {"max_records": 1},
     ):
-        assert str(capture_error(lambda more=more: topic.read(**more))).startswith(
+        assert str(capture_error(lambda options=options: topic.read(**options))).startswith(
             "topic.read from a position (since=) needs Spark"
         )
 

@@ -94,10 +94,10 @@ def bronze(tmp_path_factory: pytest.TempPathFactory) -> Table:
                 if first == 0
                 else []
             )
-            found = pyarrow.table(
+            table = pyarrow.table(
                 {name: pyarrow.array([row.get(name) for row in rows + control], kind) for name, kind in kinds.items()}
             )
-            write_deltalake(path, found, mode="append", partition_by=["partition", "segment"])
+            write_deltalake(path, table, mode="append", partition_by=["partition", "segment"])
     return Table(TableRef(path))
 
 
@@ -139,14 +139,14 @@ def test_limit_applies_before_later_sort(records: Rows) -> None:
 
 
 def test_duckdb_rows_sort_null_first_and_nan_last() -> None:
-    found = execute_query(
+    query_result = execute_query(
         connect_duckdb(),
         "SELECT * FROM (VALUES ('nan'::DOUBLE, 1), (NULL, 2), (1.5, NULL), ('-inf'::DOUBLE, 4), (1.5, 0)) t(a, b)",
         (),
     )
-    assert [repr(row["a"]) for row in found.orderBy("a").collect()] == ["None", "-inf", "1.5", "1.5", "nan"]
-    assert [row["b"] for row in found.orderBy("a", "b").collect()] == [2, 4, None, 0, 1]
-    assert [row["b"] for row in found.orderBy("b").limit(2).collect()] == [None, 0]
+    assert [repr(row["a"]) for row in query_result.orderBy("a").collect()] == ["None", "-inf", "1.5", "1.5", "nan"]
+    assert [row["b"] for row in query_result.orderBy("a", "b").collect()] == [2, 4, None, 0, 1]
+    assert [row["b"] for row in query_result.orderBy("b").limit(2).collect()] == [None, 0]
     nothing = execute_query(connect_duckdb(), "SELECT NULL AS n, 'a' AS t UNION ALL SELECT NULL, NULL", ())
     assert nothing.orderBy("n", "t").collect() == [(None, None), (None, "a")]
 
@@ -161,8 +161,8 @@ def test_log_is_sorted_slice_by_slice(bronze: Table, records: Rows, monkeypatch:
     read = Table.query_batches
     monkeypatch.setattr(Table, "query_batches", batches)
     monkeypatch.setattr(log_scan, "SLICE_ROWS", 2)
-    found = [(row["partition"], row["offset"]) for row in records.collect()]
-    assert found == [(partition, offset) for partition in (0, 1) for offset in range(6)]
+    positions = [(row["partition"], row["offset"]) for row in records.collect()]
+    assert positions == [(partition, offset) for partition in (0, 1) for offset in range(6)]
     assert len(asked_for) == 6, "one query per slice"
     asked_for.clear()
     assert [

@@ -85,13 +85,13 @@ OF_DUCKDB = ("duckdb_columns", "duckdb_databases", "duckdb_tables", "duckdb_view
 def test_topics_may_share_duckdb_view_names(query: str) -> None:
     def opened(name: str) -> Any:
         return SimpleNamespace(
-            read_views=lambda names, at: {one: execute_query(f"SELECT 1 AS of_{name}") for one in names}
+            read_views=lambda names, at: {view: execute_query(f"SELECT 1 AS of_{name}") for view in names}
         )
 
     listed = sorted(view for name in (*OF_DUCKDB, "orders") for view in (name, f"{name}_deleted", f"{name}_log"))
-    found = query_topics((*OF_DUCKDB, "orders"), opened, query, None).collect()
+    actual = query_topics((*OF_DUCKDB, "orders"), opened, query, None).collect()
     if "TABLES" in query or query == "DESCRIBE":
-        assert sorted(row["name"] for row in found) == listed
+        assert sorted(row["name"] for row in actual) == listed
     for name in (*OF_DUCKDB, "orders"):
         assert (
             query_topics((*OF_DUCKDB, "orders"), opened, f"DESCRIBE {name}", None).collect()[0]["column_name"]
@@ -102,31 +102,31 @@ def test_topics_may_share_duckdb_view_names(query: str) -> None:
 
 def test_show_lists_topic_named_in_statement() -> None:
     def opened(name: str) -> Any:
-        return SimpleNamespace(read_views=lambda names, at: {one: execute_query("SELECT 1 AS n") for one in names})
+        return SimpleNamespace(read_views=lambda names, at: {view: execute_query("SELECT 1 AS n") for view in names})
 
     for query in ("SHOW TABLES", "SHOW ALL TABLES", "SHOW TABLES -- orders", "/* tables_log */ SHOW TABLES"):
-        found = query_topics(("orders", "tables"), opened, query, None).collect()
-        assert sorted(row["name"] for row in found) == [
+        actual = query_topics(("orders", "tables"), opened, query, None).collect()
+        assert sorted(row["name"] for row in actual) == [
             f"{name}{kind}" for name in ("orders", "tables") for kind in ("", "_deleted", "_log")
         ], query
 
 
 def test_computed_view_names_resolve() -> None:
     topic = SimpleNamespace(
-        read_views=lambda names, at: {one: execute_query(f"SELECT '{one}' AS name") for one in names}
+        read_views=lambda names, at: {view: execute_query(f"SELECT '{view}' AS name") for view in names}
     )
     for table in (
         "query_table('orders' || '_log')",
         "query_table('ord' || 'ers_log')",
         "query('FROM orders' || '_log')",
     ):
-        found = query_topics(
+        frame = query_topics(
             ("orders",),
             lambda _: topic,
             f"SELECT o.name, p.name AS other FROM {table} o, query_table('Or' || 'ders') p",
             None,
         )
-        assert [row.asDict() for row in found.collect()] == [{"name": "orders_log", "other": "orders"}], table
+        assert [row.asDict() for row in frame.collect()] == [{"name": "orders_log", "other": "orders"}], table
     with pytest.raises(NotFound, match="Did you mean orders_log"):
         query_topics(("orders",), lambda _: topic, "SELECT * FROM query_table('orders' || '_lok')", None)
 

@@ -27,10 +27,10 @@ def test_timestamp_in_any_unit(kind: str) -> None:
         f"SELECT t AS a, {{'t': t}} AS s, [t, NULL] AS l, MAP {{'k': t}} AS m,"
         f" NULL::{kind} AS n FROM (SELECT '{AT}'::{kind} AS t)"
     )
-    found = execute_query(connect_duckdb(), query, ()).collect()
+    actual = execute_query(connect_duckdb(), query, ()).collect()
     at = WHOLE if kind == "TIMESTAMP_S" else AT
     at = at.replace(tzinfo=datetime.timezone.utc) if kind == "TIMESTAMPTZ" else at
-    assert found == [(at, (at,), [at, None], {"k": at}, None)]
+    assert actual == [(at, (at,), [at, None], {"k": at}, None)]
 
 
 def test_unsupported_types_become_strings() -> None:

@@ -46,7 +46,7 @@ def get_commit_path(ref: TableRef, version: int) -> Path:
 
 
 def read_commit_metadata(table: Table, limit: int) -> list[tuple[int, str | None]]:
-    return [(one["version"], one["userMetadata"]) for one in table.history(limit)]
+    return [(commit["version"], commit["userMetadata"]) for commit in table.history(limit)]
 
 
 def test_history_versions_come_from_file_names(ref: TableRef) -> None:
@@ -84,10 +84,10 @@ def test_orphan_checksum_is_not_damage(ref: TableRef) -> None:
     """A listing can show this briefly during a commit, or permanently if the commit file was removed."""
     info = DeltaTable(ref.path or "")
     lines = [json.loads(line) for line in get_commit_path(ref, 0).read_text().splitlines()]
-    said = {name: next(line[name] for line in lines if name in line) for name in ("metaData", "protocol")}
+    actions = {name: next(line[name] for line in lines if name in line) for name in ("metaData", "protocol")}
     sizes = {"tableSizeBytes": 1, "numFiles": 4, "numMetadata": 1, "numProtocol": 1}
     get_commit_path(ref, 4).with_suffix(".crc").write_text(
-        json.dumps({**sizes, "metadata": said["metaData"], "protocol": said["protocol"]})
+        json.dumps({**sizes, "metadata": actions["metaData"], "protocol": actions["protocol"]})
     )
     assert info.version() == Table(ref).version == 3
 
@@ -163,8 +163,8 @@ def test_count_in_thousands_of_ranges(tmp_path: Path) -> None:
         ):
             if partition == index and low <= offset < high:
                 wanted.setdefault(name, []).append(time)
-    found = count_in_ranges(Table(TableRef(str(tmp_path / "log"))), spans)
-    assert found == {name: (len(times), round(min(times).timestamp() * 1000)) for name, times in wanted.items()}
+    actual = count_in_ranges(Table(TableRef(str(tmp_path / "log"))), spans)
+    assert actual == {name: (len(times), round(min(times).timestamp() * 1000)) for name, times in wanted.items()}
 
 
 def test_symlink_target_is_checked(tmp_path: Path) -> None:

@@ -39,9 +39,9 @@ def test_int96_timestamps(tmp_path: Path) -> None:
     rows = pyarrow.table(
         {
             "z": pyarrow.array(TIMES, kind),
-            "r": pyarrow.array([[one, None] for one in TIMES], pyarrow.list_(kind)),
-            "g": pyarrow.array([[(one, one)] for one in TIMES], pyarrow.map_(kind, kind)),
-            "e": pyarrow.array([{"u": [{"w": one}]} for one in TIMES], within),
+            "r": pyarrow.array([[text, None] for text in TIMES], pyarrow.list_(kind)),
+            "g": pyarrow.array([[(text, text)] for text in TIMES], pyarrow.map_(kind, kind)),
+            "e": pyarrow.array([{"u": [{"w": text}]} for text in TIMES], within),
         }
     )
     write_deltalake(str(tmp_path / "t"), rows)
@@ -69,15 +69,15 @@ def test_read_output_round_trips_in_any_time_zone(
             {
                 "key": key,
                 "value": {
-                    "z": one,
-                    "r": [one, None],
-                    "g": {"until": one},
-                    "e": {"u": [{"w": one}]},
+                    "z": text,
+                    "r": [text, None],
+                    "g": {"until": text},
+                    "e": {"u": [{"w": text}]},
                     "n": number,
                     "f": [number],
                 },
             }
-            for key, (one, number) in enumerate(zip(TIMES, numbers, strict=True))
+            for key, (text, number) in enumerate(zip(TIMES, numbers, strict=True))
         ]
     )
     topic.merge()
@@ -113,15 +113,18 @@ def test_engines_agree_on_timestamps_after_optimize(
     }
     topic = lake.create_topic("contracts", key="STRING", value=NESTED, config=config)
     for times in (TIMES[:2], TIMES[2:]):
-        values = [(one, {"z": one, "r": [one, None], "g": {"until": one}, "e": {"u": [{"w": one}]}}) for one in times]
+        values = [
+            (instant, {"z": instant, "r": [instant, None], "g": {"until": instant}, "e": {"u": [{"w": instant}]}})
+            for instant in times
+        ]
         topic.append(
             [
                 {
-                    "key": f"{name}{one.year}",
+                    "key": f"{name}{instant.year}",
                     "value": value,
-                    "timestamp": (one - EPOCH) // datetime.timedelta(milliseconds=1),
+                    "timestamp": (instant - EPOCH) // datetime.timedelta(milliseconds=1),
                 }
-                for one, value in values
+                for instant, value in values
                 for name in ("k", "gone")
             ]
         )
@@ -139,13 +142,13 @@ def test_engines_agree_on_timestamps_after_optimize(
     queries = [f'sql "SELECT * FROM contracts{view} ORDER BY key" --format json' for view in ("", "_log")]
 
     def told() -> list[str]:
-        found = []
+        outputs = []
         for command in [*commands, *queries]:
             engines = ("native" if command in commands else "duckdb", "spark")
             answers = [cli(f"--root {lake.root} {command} --engine {engine}") for engine in engines]
             assert (answers[0].code, answers[0].out) == (0, answers[1].out), command
-            found.append(answers[0].out)
-        return found
+            outputs.append(answers[0].out)
+        return outputs
 
     lake.spark.sql(f"OPTIMIZE {topic.silver.sql()}")
     lake.spark.sql(f"OPTIMIZE {topic.bronze.sql()}")
@@ -153,5 +156,5 @@ def test_engines_agree_on_timestamps_after_optimize(
         "bronze",
         "silver",
     }
-    assert all("9999-12-31T23:59:59.999999Z" in one and "0001-01-01T00:00:00Z" in one for one in told())
+    assert all("9999-12-31T23:59:59.999999Z" in output and "0001-01-01T00:00:00Z" in output for output in told())
     assert {row["z"] for row in Lake(lake.root).topic("contracts").latest().collect()} == set(TIMES)

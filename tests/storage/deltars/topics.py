@@ -100,7 +100,7 @@ def build(lake: Lake, clock: Any) -> None:
     every.append([{"key": {"k": 78}, "value": FULL, "partition": 1, "timestamp": -1}])
     for number, (kind, values) in enumerate(ATOMIC.items()):
         topic = lake.create_topic(f"kind_{number}", key=kind, value=kind)
-        topic.append([{"key": one, "value": one} for one in values] + [{"key": values[0], "tombstone": True}])
+        topic.append([{"key": value, "value": value} for value in values] + [{"key": values[0], "tombstone": True}])
         topic.merge()
     _add_ordering_topics(lake, clock)
     _add_layout_topics(lake, clock)
@@ -121,7 +121,7 @@ def _add_snapshots_and_groups(lake: Lake, clock: Any) -> None:
     many.snapshot()
     many.commit("up-to-date", many.position())
     many.append([{"key": "k3", "value": "unmerged"}])
-    assert [one.form for one in many.snapshots()] == ["table", "version"], "both forms exist"
+    assert [snapshot.form for snapshot in many.snapshots()] == ["table", "version"], "both forms exist"
 
 
 def _add_ordering_topics(lake: Lake, clock: Any) -> None:
