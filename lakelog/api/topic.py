@@ -331,7 +331,7 @@ class Topic:
             encoding: As in `append`.
             null: As in `append`.
             identity: Identifies the input across attempts, for example by name, size and digest. The result of
-                `identity.identify_files` also detects files that change while they are read.
+                `lakelog.ingest.identity.identify_files` also detects files that change while they are read.
             chunk: Records per commit.
             tell: Called with (records done, total records) after each chunk.
             problems: The number of invalid records that an error lists.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -23,6 +24,7 @@ from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.job.placeholders import fill_topic_in_error
 from lakelog.job.source_options import parse_message_options
 from lakelog.model.mapping import RowMapping
+from lakelog.model.names import TOPIC_NAME
 from lakelog.model.text import format_count
 
 
@@ -84,6 +86,10 @@ def append(
     from lakelog.cli.console.input import require_files, resolve_files, write_problems
     from lakelog.cli.console.progress import show_progress
 
+    if not TOPIC_NAME.match(topic) and os.path.isfile(topic):
+        raise InvalidRequest(
+            f"{topic} is a file, not a topic. Nothing was written. Put the topic name before the files."
+        )
     expected = _parse_offsets(expected_offset or [])
     csv_options = filter_specified(delimiter=delimiter, encoding=encoding, null=null)
     mapping = RowMapping.of(select or None, where, delete_when, preset)

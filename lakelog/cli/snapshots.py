@@ -20,7 +20,7 @@ snapshots = typer.Typer(
     help="Create, inspect, export, import and delete snapshots.", no_args_is_help=True, rich_markup_mode=None
 )
 
-OptionalTopic = Annotated[str | None, typer.Argument(metavar="[TOPIC]", help="Topic name.")]
+OptionalTopic = Annotated[str | None, typer.Argument(metavar="TOPIC", help="Topic name.")]
 SnapshotArgument = Annotated[
     str, typer.Argument(metavar="NAME", help="The snapshot's name or id, or latest or earliest.")
 ]

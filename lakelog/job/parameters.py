@@ -49,7 +49,7 @@ def _build_parser() -> Parser:
         command = verbs.add_parser(name, help=summary, description=summary, allow_abbrev=False)
         command.add_argument("--root", help="the lake (default: LAKELOG_ROOT, then lakelog.toml)")
         command.add_argument("--config", help="path of lakelog.toml (default: the nearest in this or a parent folder)")
-        command.add_argument("--topic", required=True, type=_require_nonempty)
+        command.add_argument("--topic", required=True, type=_require_nonempty, help="the topic name")
         return command
 
     run = add_command("run", "Run every step that is due: append from sources, merge, snapshot, clean, check.")

@@ -102,7 +102,7 @@ def snapshot(work: RunContext, tell: ProgressCallback) -> StepResult:
     If there was nothing to merge, take any snapshot that an earlier run missed.
     """
     if not take.has_automatic_snapshots(work.topic.log):
-        return StepResult(SKIPPED, why="max.snapshot.interval.ms and max.record.bytes.between.snapshots are 0")
+        return StepResult(SKIPPED, why="automatic snapshots are off (max.snapshot.interval.ms)")
     merged = work.merged
     if merged is None or merged.version is None:
         taken = take.take_missed_snapshot(work.topic.log, now=work.topic.clock())

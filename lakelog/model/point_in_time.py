@@ -7,7 +7,6 @@ import datetime
 from lakelog.errors import InvalidRequest
 from lakelog.model.arguments import is_int
 from lakelog.model.snapshot_id import ID, NAME
-from lakelog.model.text import choose_hint
 
 # A version, a timestamp, or a snapshot name or ID. Each may be given as a string. None means the current version.
 At = int | str | datetime.date | datetime.datetime | None
@@ -53,7 +52,6 @@ def parse_version_or_time(at: At, *, now: int | None = None) -> int | datetime.d
     Raises:
         InvalidRequest: ``at`` is not a version or timestamp, or is in the future.
     """
-    option = choose_hint("at=", "--at ")
     if isinstance(at, str):
         if at.isdecimal() and len(at) <= MAX_VERSION_DIGITS:
             return int(at)
@@ -61,7 +59,7 @@ def parse_version_or_time(at: At, *, now: int | None = None) -> int | datetime.d
             at = datetime.datetime.fromisoformat(at.replace("Z", "+00:00"))
         except ValueError as error:
             raise InvalidRequest(
-                f"{option}{at!r} is not a version, a timestamp such as {EXAMPLE_TIMESTAMP}, or a snapshot name."
+                f"{at!r} is not a version, a timestamp such as {EXAMPLE_TIMESTAMP}, or a snapshot name."
             ) from error
     if isinstance(at, datetime.date) and not isinstance(at, datetime.datetime):
         at = datetime.datetime(at.year, at.month, at.day)  # noqa: DTZ001
@@ -69,11 +67,11 @@ def parse_version_or_time(at: At, *, now: int | None = None) -> int | datetime.d
     # `at != at` detects pandas' NaT.
     if at != at or not (is_version or isinstance(at, (datetime.datetime, type(None)))):
         raise InvalidRequest(
-            f"{option}{at!r} is not a version (a non-negative integer), a timestamp such as {EXAMPLE_TIMESTAMP},"
+            f"{at!r} is not a version (a non-negative integer), a timestamp such as {EXAMPLE_TIMESTAMP},"
             " or a snapshot name."
         )
     if isinstance(at, datetime.datetime) and at.tzinfo is None:
         at = at.replace(tzinfo=datetime.timezone.utc)
     if isinstance(at, datetime.datetime) and now is not None and at.timestamp() * 1000 > now:
-        raise InvalidRequest(f"{option}{at.isoformat()} is in the future. Use an earlier timestamp.")
+        raise InvalidRequest(f"{at.isoformat()} is in the future. Use an earlier timestamp.")
     return at if at is None or isinstance(at, datetime.datetime) else int(at)

@@ -106,6 +106,17 @@ def test_usage_error_exits_with_2(
     assert json.loads(cli(f"{command} --json").out)["message"] in answer.err
 
 
+@pytest.mark.parametrize("arguments", ["orders.csv", "orders.csv orders"])
+def test_append_rejects_file_in_place_of_topic(arguments, cli, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "orders.csv").write_text("key,value\n")
+
+    result = cli(f"append {arguments} --root ./lake")
+
+    assert result.code == 2
+    assert "orders.csv is a file, not a topic" in result.err
+
+
 def test_unexpected_error_exits_with_1(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
     def broken(*_: Any, **__: Any) -> None:
         raise RuntimeError("on fire")
