@@ -42,7 +42,7 @@ from lakelog.quality.findings import (
 )
 from lakelog.quality.suites import METRIC, Suite
 
-NOT_WRITTEN = "nothing of the batch was written"
+NOT_WRITTEN = "the batch was not written"
 # Advice for a failed batch: row rules in a plain append, in a conditional append, batch-level rules, and a requeue.
 ROW_RULE_ADVICE = (
     "Correct the records or the suite, or set quality.on.failure=quarantine to quarantine failing records."

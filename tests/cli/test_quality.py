@@ -55,7 +55,7 @@ def test_gate_failure_exits_with_3(orders: Topic, cli: Cli, tmp_path: Path) -> N
     plain = cli(f"append orders {bad}")
     assert (plain.code, plain.out) == (3, "")
     assert plain.err.startswith(
-        "Error (GATE_FAILED): orders: nothing of the batch was written: positive (1 of 2 break it) failed. "
+        "Error (GATE_FAILED): orders: the batch was not written: positive (1 of 2 break it) failed. "
     )
     write(tmp_path / "suites", "orders", append=[rows("positive", "_tombstone OR valeu > 0", "warning")])
     broken = json.loads(cli(f"append orders {bad} --json").out)

@@ -221,6 +221,7 @@ def format_step(topic: str, result: Step) -> str:
             "merge": lambda: (
                 f"{format_count(report['records'], 'record')} into version {report['version']}:"
                 f" {report['inserted']} inserted, {report['updated']} updated, {report['deleted']} deleted"
+                + (f", {report['late']} late" if report["late"] else "")
             ),
             "snapshot": lambda: f"took {report['id']}",
             "clean": lambda: f"log {format_size(report['octets_before'])} -> {format_size(report['octets_after'])}",
