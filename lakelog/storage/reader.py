@@ -24,7 +24,7 @@ from lakelog.model.names import TableRef, quote_literal
 from lakelog.storage import commit_file, history, table_properties, tables
 from lakelog.storage.deltars.stores import explain_unreadable
 from lakelog.storage.deltars.table import Table
-from lakelog.storage.location import resolve_local_path
+from lakelog.storage.location import is_absent, resolve_local_path
 from lakelog.storage.statement import disable_codegen
 
 if TYPE_CHECKING:
@@ -203,7 +203,7 @@ def select_if_exists(spark: SparkSession | None, table: TableRef, query: str, **
     Raises:
         InvalidConfig: A newer version of lakelog wrote the table.
     """
-    if _is_absent(spark, table):
+    if is_absent(spark, table):
         return []
     try:
         reader = open_table(spark, table)
@@ -212,17 +212,6 @@ def select_if_exists(spark: SparkSession | None, table: TableRef, query: str, **
         return []
     table_properties.require_readable(str(table), properties)
     return reader.select(query, **strings)
-
-
-def _is_absent(spark: SparkSession | None, table: TableRef) -> bool:
-    """Return whether a local table certainly does not exist. An unreadable one is left to the reader to report."""
-    path = None if table.path is None else resolve_local_path(spark, table.path)
-    try:
-        if path is not None:
-            os.stat(path)
-    except OSError as error:
-        return isinstance(error, FileNotFoundError)
-    return False
 
 
 def read_commit_ages(spark: SparkSession, table: TableRef) -> dict[int, int]:

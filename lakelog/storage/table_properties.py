@@ -13,6 +13,7 @@ from lakelog.model.text import choose_hint
 from lakelog.storage import commit_file
 from lakelog.storage.commit_file import CommitFile
 from lakelog.storage.errors import translate_errors
+from lakelog.storage.location import is_absent
 from lakelog.storage.statement import lock_for_commit
 
 if TYPE_CHECKING:
@@ -39,6 +40,9 @@ def read(spark: SparkSession, table: TableRef) -> dict[str, str] | None:
     """
     if table in _cache and commit_file.is_current(spark, table, _cache[table][0]):
         return dict(_cache[table][1])
+    # Spark is slow to report a missing table. It is still asked about one that it has seen, to refresh its own cache.
+    if table not in _cache and is_absent(spark, table):
+        return None
     newest = commit_file.find_latest(spark, table)
     try:
         with translate_errors(table):
