@@ -162,7 +162,7 @@ def _print_committed(result: Committed) -> None:
     retention = output.format_duration(result.expires_ms - result.committed_ms)
     output.print_line(
         f"{result.topic}: the group {result.group} is at {offsets} of epoch {result.position.epoch};"
-        f" its unread records are retained for {retention}"
+        f" the log will not be truncated past it for {retention}"
     )
 
 

@@ -31,6 +31,7 @@ REMOVED = "removed: it may have quoted a record of a key that was erased"
 COUNTS_ONLY = re.compile(
     r"\d+ of \d+ (break it|are invalid|are none)(: [\d.]+% satisfy it, [\d.]+% must)?"
     r"|\d+ groups have several rows|the query gives \d+ rows"
+    r"|[\d,]+ duplicate groups?|the query returns [\d,]+ rows?"
 )
 METRIC_CHECK = "expect_figure_to_be_between"
 # Error fields that describe individual records.

@@ -170,7 +170,7 @@ SETTINGS: Mapping[str, Setting] = {
             "offsets.retention.ms",
             604800000,
             _build_int_parser(1),
-            "how long after its last commit a consumer group's position protects unread records",
+            "how long after its last commit a consumer group's position blocks truncation",
         ),
         Setting(
             "segment.ms",

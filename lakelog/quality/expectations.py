@@ -19,6 +19,7 @@ from great_expectations.expectations.metrics.metric_provider import metric_parti
 from great_expectations.expectations.metrics.table_metric_provider import TableMetricProvider
 
 from lakelog.model.names import quote_identifier
+from lakelog.model.text import format_count
 
 MAX_EXAMPLES = 5
 ROW_COUNT = "table.row_count"
@@ -140,7 +141,7 @@ class ExpectGroupsToBeUnique(BatchExpectation):
         }
         result |= {
             "details": {"keys": metric["keys"]},
-            "observed_value": f"{metric['groups']} groups have several rows",
+            "observed_value": format_count(metric["groups"], "duplicate group"),
         }
         return {"success": not metric["groups"], "result": result}
 
@@ -166,7 +167,7 @@ class ExpectQueryToReturnNoRows(BatchExpectation):
         }
         return {
             "success": not metric["rows"],
-            "result": {**result, "observed_value": f"the query gives {metric['rows']} rows"},
+            "result": {**result, "observed_value": f"the query returns {format_count(metric['rows'], 'row')}"},
         }
 
 

@@ -193,7 +193,7 @@ def test_duplicates_fail_only_a_uniqueness_rule(lake: Lake, clock: Clock, tmp_pa
     with pytest.raises(GateFailed) as error:
         topic.append(twice)
     assert (error.value.details["rules"], error.value.details["keys"]) == (["once"], [records[7]["key"]])
-    assert "once (1 groups have several rows: " in str(error.value)
+    assert "once (1 duplicate group: " in str(error.value)
     assert (read_versions(lake.root, "history"), topic.quarantined().count()) == (before, 0)
     assert topic.append(records).records == 40, "uniqueness is checked only within a batch"
 

@@ -132,17 +132,17 @@ FAILING: list[tuple[dict[str, Any], str, list[str]]] = [
     ),
     (
         make_unique_rule("status_once", "status"),
-        'status_once (2 groups have several rows: {"lakelog_rows":3}, {"status":"same","lakelog_rows":2})',
+        'status_once (2 duplicate groups: {"lakelog_rows":3}, {"status":"same","lakelog_rows":2})',
         ["0", "2", "3", "9"],
     ),
     (
         make_query_rule("cheap", "SELECT _key, amount FROM {batch} WHERE amount > 10"),
-        'cheap (the query gives 1 rows: {"_key":9,"amount":50}) failed',
+        'cheap (the query returns 1 row: {"_key":9,"amount":50}) failed',
         ["9"],
     ),
     (
         make_query_rule("cheap_sum", "SELECT sum(amount) FROM {batch} HAVING sum(amount) > 10"),
-        "cheap_sum (the query gives 1 rows",
+        "cheap_sum (the query returns 1 row",
         [],
     ),
     (

@@ -380,9 +380,9 @@ def print_explained(result: Explained) -> None:
 
 
 def _describe_outcome(record: ExplainedRecord) -> str:
-    text = "the latest" if record.reason is None else f"{REASONS[record.reason]} {record.lost_to}"
+    text = "the latest" if record.reason is None else f"{REASONS[record.reason]} offset {record.lost_to}"
     if record.late_behind is not None:
-        text += ", late" if record.late_behind == record.lost_to else f", late relative to {record.late_behind}"
+        text += ", late" if record.late_behind == record.lost_to else f", late relative to offset {record.late_behind}"
     return text + ("" if record.merged else ", not merged yet") + (", invalid version" if record.invalid else "")
 
 
