@@ -130,6 +130,11 @@ def parse_and_evolve(
         captured = append.capture_end(context.log, replace(options, epoch=captured.end.epoch), context.cached_end)
         if context.types == types:
             notice = f"Added to the topic under unknown.columns=add: {added}."
+            if request.events:
+                notice += (
+                    " If the messages have no schemas, a decimal, binary, date or time column is stored undecoded:"
+                    " declare a column of that type and fill it with select."
+                )
             return replace(request, warnings={**request.warnings, notice: 0}), captured
 
 

@@ -26,6 +26,7 @@ def decode_records(
 
     A field that reaches the topic unchanged is parsed as the topic's type. Fields that are not needed are skipped.
     """
+    from pyspark.sql import functions as F
     from pyspark.sql.types import NullType, StringType, StructType
 
     if isinstance(source, JsonLines):
@@ -35,11 +36,12 @@ def decode_records(
     value_types = mapping.trace_columns(flatten_type("value", types.value))
     declared = value_types | key_types
     referenced = {path[0].lower() for path in find_references(*mapping.expressions)}
+    excluded = mapping.excluded - set(FLAT_FIELDS)
 
     def is_needed(name: str) -> bool:
-        if name in declared or name in FLAT_FIELDS or name.lower() in referenced:
-            return True
-        return mapping.keeps_all_columns and not ignore_unknown
+        if name in FLAT_FIELDS or name.lower() in referenced:
+            return name.lower() not in excluded
+        return mapping.keeps_all_columns and (name in declared or not ignore_unknown)
 
     def choose_type(side: str, seen: DataType) -> DataType:
         if side in declared and not isinstance(getattr(types, side), StructType):
@@ -61,6 +63,11 @@ def decode_records(
     names |= {name: name if name in ("key", "value") else f"_{name}" for name in RECORD_FIELDS}
     rows = request.rows.toDF(*[names.get(name, EXTRA + name) for name in request.rows.columns])
     rows = rows.withColumn(NO_VALUE, rows["value"].isNull())
+    if isinstance(seen.value, StructType) and isinstance(parsed.value, StructType):
+        # EXCEPT has to resolve the fields that it drops, although they were not parsed.
+        for name in seen.value.names:
+            if name.lower() in excluded:
+                rows = rows.withColumn("value", F.col("value").withField(quote_identifier(name), F.lit(None)))
     absent = [side for side in ("key", "value") if isinstance(getattr(seen, side), NullType) and side not in declared]
     return TabularInput(replace(request, rows=rows.drop(*absent)), flat=False)
 

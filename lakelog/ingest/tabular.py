@@ -39,6 +39,8 @@ CORRUPT, REST = f"{INTERNAL}corrupt", f"{INTERNAL}rest"
 NO_VALUE = f"{INTERNAL}no_value"
 # The prefix of further columns that pass through to the request.
 EXTRA = f"{INTERNAL}extra_"
+# Common names of a column that marks deletes.
+DELETE_FLAGS = ("op", "deleted", "is_deleted")
 
 
 @dataclass(frozen=True)
@@ -214,6 +216,11 @@ def _validate_names(names: list[str], types: Types, *, flat: bool, ignore_unknow
         )
     elif unknown:
         remedy = None if flat else "Beside a column named key, other columns need a select mapping."
+        if flat and (flags := [name for name in unknown if name.lower().strip("_") in DELETE_FLAGS]):
+            remedy = (
+                f"If {flags[0]} marks deletes, use {choose_hint('delete_when=', '--delete-when')}, or the dms preset"
+                " for AWS DMS. Otherwise set unknown.columns=add or unknown.columns=ignore, which keep every row live."
+            )
         raise build_unknown_column_error(unknown, known, remedy=remedy)
 
 

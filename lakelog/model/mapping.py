@@ -89,6 +89,16 @@ class RowMapping:
         """Whether columns pass through without being named."""
         return not self.select or any(item.startswith("*") for item in self.select)
 
+    @property
+    def excluded(self) -> set[str]:
+        """The lowercase names of the columns that ``* EXCEPT`` drops and no other expression reads."""
+        stars = [item for item in self.select if item.startswith("*")]
+        if len(stars) != 1:
+            return set()
+        others = find_references(*(item for item in self.expressions if item not in stars))
+        dropped = {path[0].lower() for path in find_references(*stars) if len(path) == 1}
+        return dropped - {path[0].lower() for path in others}
+
     def trace_columns(self, targets: Mapping[str, T]) -> dict[str, T]:
         """Rekey a topic's columns by the input columns that reach them unchanged. Computed columns are left out."""
         renames = [names for item in self.select if (names := parse_rename(item))]

@@ -42,7 +42,24 @@ def convert_variant(
     from pyspark.sql import functions as F
 
     remedy = None if ignore_unknown else "" if where == "key" else describe_unknown_field_remedy()
-    return _convert_value(json, data_type, zoned), _find_problem(json, data_type, F.lit(where), remedy)
+    problems = [*_detect_envelopes(json, data_type, where), _find_problem(json, data_type, F.lit(where), remedy)]
+    return _convert_value(json, data_type, zoned), F.coalesce(*problems)
+
+
+def _detect_envelopes(json: Column, data_type: DataType, where: str) -> list[Column]:
+    """Build the errors for undecoded Debezium messages. Ignoring their fields as unknown would store rows of NULLs."""
+    from pyspark.sql import functions as F
+    from pyspark.sql.types import StructType
+
+    problems = []
+    for wrapper, marker in (("after", "source.connector"), ("payload", "schema.fields")):
+        if isinstance(data_type, StructType) and wrapper not in data_type.names:
+            has_wrapper, has_marker = (
+                F.try_variant_get(json, f"$.{path}", "variant").isNotNull() for path in (wrapper, marker)
+            )
+            message = f"{where} looks like a Debezium message, with its columns in {wrapper}; set decode to debezium"
+            problems.append(F.when(has_wrapper & has_marker, message))
+    return problems
 
 
 def describe_unknown_field_remedy() -> str:

@@ -155,6 +155,18 @@ def test_truncate_with_mapping_and_quarantine(lake, tmp_path):
     assert (raw["offset"], json.loads(raw["value"])) == (3, unavailable["value"])
 
 
+@pytest.mark.long
+def test_empty_suite_quarantines_and_added_column_warns_of_encoding(lake, tmp_path):
+    quality = {"quality.suites": write(tmp_path, "orders", append=[]), "quality.on.failure": "quarantine"}
+    topic = lake.create_topic(
+        "orders", key="id BIGINT", value="status STRING", config={**quality, "unknown.columns": "add"}
+    )
+    messages = [json.loads(line) for line in SCENARIOS["toast_noschema"]["lines"]]
+    result = topic.append(build_records(lake.spark, messages))
+    assert (result.records, result.quarantined) == (1, 1)
+    assert "val string. If the messages have no schemas" in " ".join(result.warnings)
+
+
 def test_file_errors_name_the_line_and_the_option(lake, tmp_path):
     topic, path = create_topic(lake, "offset"), tmp_path / "values.ndjson"
     path.write_text("\n\n".join(json.dumps(json.loads(line)["value"]) for line in SCENARIOS["truncate"]["lines"]))

@@ -63,3 +63,11 @@ def test_job_options_override_the_mapping_of_every_source():
     resolved = _resolve_sources(arguments, Settings(root="/lake", sources={"t": sources}))
     assert [source.mapping for source in resolved] == [RowMapping(("a",), "c", "d")] * 3
     assert (resolved[0].decode, resolved[2].decode) == (None, {"key": "json", "value": "json"})
+
+
+def test_excluded_columns_are_read_by_no_expression():
+    assert RowMapping.of("* EXCEPT (Body, `a b`, no, shop, c.d), no AS id", where="shop = 1").excluded == {
+        "body",
+        "a b",
+    }
+    assert RowMapping.of("id").excluded == RowMapping.of("*").excluded == set()

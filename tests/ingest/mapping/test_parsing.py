@@ -13,6 +13,7 @@ from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types
 from lakelog.model.widening import build_widening_sql, widen_column
 from lakelog.storage import frames
+from tests.ingest.debezium.captures import SCENARIOS, read_expected
 
 VALUE = "item STRING, price DECIMAL(6,2)"
 PRICE = Decimal("9.50")
@@ -119,6 +120,33 @@ def test_invalid_mapping_is_rejected(parse, spark, options, message):
     frame = spark.sql("SELECT 1 id, 'a' Item, 'red' colour")
     with pytest.raises(InvalidRequest, match=message):
         parse(frame if options else frame.drop("Item"), **options)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("select", ["* EXCEPT (val)", "id, status"])
+def test_placeholder_in_a_dropped_column_is_accepted(parse, tmp_path, select):
+    path = tmp_path / "messages.ndjson"
+    path.write_text("\n".join(SCENARIOS["toast"]["lines"]))
+    (row,) = read_expected("toast")
+    mapped = parse(path, value="status STRING, val STRING", decode="debezium", select=select)
+    assert (mapped[-1], parse.request.warnings) == (((row["id"],), (row["status"], None), False), {})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("policy", ["fail", "ignore"])
+def test_undecoded_debezium_messages_are_rejected(parse, policy):
+    messages = [json.loads(line) for name in ("delete", "reinsert_noschema") for line in SCENARIOS[name]["lines"]]
+    assert set(parse([message for message in messages if message["value"]], policy=policy)) == {
+        f"INVALID_RECORD\t{side} looks like a Debezium message, with its columns in {field}; set decode to debezium"
+        for side, field in (("key", "payload"), ("value", "after"))
+    }
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("flag", ["Op", "is_deleted"])
+def test_unknown_delete_flag_names_the_mapping_options(parse, spark, flag):
+    with pytest.raises(InvalidRequest, match=f"If {flag} marks deletes, use delete_when=, or the dms preset"):
+        parse(spark.sql(f"SELECT 1 id, 'D' {flag}"))
 
 
 def test_dms_change_file_needs_a_valid_operation(parse):

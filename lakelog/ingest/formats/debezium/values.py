@@ -144,7 +144,8 @@ class ConverterFactory:
             return UnavailableValue(
                 f"{field.path} holds Debezium's placeholder for an unchanged large value"
                 f" ({self._options.placeholder.decode(errors='replace')}); run ALTER TABLE ... REPLICA IDENTITY FULL"
-                " in the source database, quarantine the messages already sent, and snapshot their rows again"
+                " in the source database, quarantine the messages already sent (quality.on.failure=quarantine and an"
+                " append suite; see docs/guides/cdc.md), and snapshot their rows again"
             )
         reason = f": {error}" if isinstance(error, Mismatch) and error.args else ""
         expected = field.data_type.simpleString()
