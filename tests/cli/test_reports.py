@@ -141,5 +141,5 @@ def test_source_and_run_warnings_are_totalled(capsys: pytest.CaptureFixture[str]
     reports.print_source_result(source)
     assert capsys.readouterr().err == expected
     steps = [Step("append", "done", 1.0, {"sources": [source.to_dict()]}), Step("merge", "failed", 1.0)]
-    reports.print_run_warnings(SimpleNamespace(steps=steps))
+    reports.print_run_warnings(SimpleNamespace(topic="orders", counts={}, steps=steps))
     assert capsys.readouterr() == ("", expected)

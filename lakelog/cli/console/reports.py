@@ -196,13 +196,14 @@ def print_source_result(result: Taken) -> None:
 
 
 def print_run_warnings(run: Run) -> None:
-    """Print each warning of a run's appends once, with its total over all batches."""
+    """Print the number of records that a run quarantined, and each warning of its appends once, with its total."""
     totals: Counter[str] = Counter()
     for result in run.steps:
         if result.step == "append" and result.report:
             for source in result.report["sources"]:
                 for batch in source["batches"]:
                     totals.update(batch["warnings"])
+    print_quarantined(run.topic, run.counts.get("quarantined", 0))
     print_warnings(totals)
 
 

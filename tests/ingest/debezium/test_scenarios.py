@@ -156,15 +156,18 @@ def test_truncate_with_mapping_and_quarantine(lake, tmp_path):
 
 
 @pytest.mark.long
-def test_empty_suite_quarantines_and_added_column_warns_of_encoding(lake, tmp_path):
+def test_run_reports_quarantined_messages_and_added_columns(lake, cli, tmp_path):
     quality = {"quality.suites": write(tmp_path, "orders", append=[]), "quality.on.failure": "quarantine"}
     topic = lake.create_topic(
         "orders", key="id BIGINT", value="status STRING", config={**quality, "unknown.columns": "add"}
     )
-    messages = [json.loads(line) for line in SCENARIOS["toast_noschema"]["lines"]]
-    result = topic.append(build_records(lake.spark, messages))
-    assert (result.records, result.quarantined) == (1, 1)
-    assert "val string. If the messages have no schemas" in " ".join(result.warnings)
+    (tmp_path / "in").mkdir()
+    (tmp_path / "in" / "messages.ndjson").write_text("\n".join(SCENARIOS["toast_noschema"]["lines"]))
+    (tmp_path / "lakelog.toml").write_text('topics.orders.sources = [{directory = "./in", decode = "debezium"}]')
+    result = cli(f"--root {lake.root} --config {tmp_path / 'lakelog.toml'} run orders")
+    assert (result.code, read_statuses(topic)) == (0, {1034: "sutime"}), result.err
+    assert "1 record quarantined. See `lakelog quarantine list orders`." in result.err
+    assert "val string. If the messages have no schemas" in result.err
 
 
 def test_file_errors_name_the_line_and_the_option(lake, tmp_path):
