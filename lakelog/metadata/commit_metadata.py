@@ -314,8 +314,7 @@ def _reject_external_changes(
         raise Damaged(
             f"{table}: another writer changed the log: {describe_commit(external[-1])}.{caveat} Only lakelog may write"
             f" to this table. Revert that commit (RESTORE to version {last_good}), append its records through lakelog,"
-            " and run"
-            f" {verify_hint()}."
+            f" and run {verify_hint()}."
             f"{_format_reappend_advice('The RESTORE will also revert these appends', rows, last_good)}"
             f"{OLD_VERSION_ADVICE}"
             f" Alternatively, run {repair_hint()}. If possible, it keeps the log as it is, starts a new epoch and"

@@ -259,7 +259,8 @@ def translate_input_errors() -> Iterator[None]:
         match = re.search(r"\[FAILED_READ_FILE\S*\] ([^\n]{1,300})", str(error))
         cause = match[1] if match else "A file could not be read."
         raise InvalidRequest(
-            f"{cause} An input file is corrupt or not in the expected format. Nothing was written."
+            f"An input file cannot be read: {cause.partition('SQLSTATE')[0].strip()} It is corrupt or not in the"
+            " expected format. Nothing was written."
         ) from error
 
 

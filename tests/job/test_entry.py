@@ -233,6 +233,8 @@ def test_invalid_parameters_raise(arguments: list[str], fragment: str, capsys: p
 
 def test_jobs_never_exit_or_install_hooks() -> None:
     for path in (ROOT / "lakelog" / "job").glob("*.py"):
+        if path.name == "interrupt.py":  # defines Signals, which is checked below
+            continue
         text = path.read_text(encoding="utf-8")
         for word in ("sys.exit(", "excepthook", "rich", "typer", "os._exit", "signal.signal"):
             assert word not in text, f"{path.name} has {word}"

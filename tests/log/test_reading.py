@@ -63,8 +63,9 @@ def test_polling_unchanged_log_runs_no_spark_job(lake: Lake, spark: SparkSession
 
     assert count_jobs(spark, poll) == (0, (False, [], True))
     again = lake.topic("orders")
-    assert CONNECT or count_jobs(spark, lambda: again.read(since=second.next).records.collect())[0] > 0, (
-        "a new handle runs jobs, so the counter works"
+    assert count_jobs(spark, lambda: again.read(since=second.next).records.collect()) == (0, [])
+    assert CONNECT or count_jobs(spark, lambda: again.read(since=first.next).records.collect())[0] > 0, (
+        "reading records runs jobs, so the counter works"
     )
 
 

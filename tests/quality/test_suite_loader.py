@@ -106,8 +106,8 @@ def test_builtin_suites_load_from_zip(tmp_path: Path) -> None:
         for path in sorted((ROOT / "expectations" / "default").iterdir()):
             written.write(path, Path("lakelog/quality/default", path.name))
     code = (
-        "from lakelog.quality.suite_loader import shipped; from lakelog.quality.suites import DOORS;"
-        " print([shipped(one)[0] for one in DOORS])"
+        "from lakelog.quality.suite_loader import read_builtin_suite; from lakelog.quality.suites import STAGES;"
+        " print([read_builtin_suite(one)[0] for one in STAGES])"
     )
     process = subprocess.run(
         [sys.executable, "-c", code],

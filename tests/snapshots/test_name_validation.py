@@ -22,7 +22,7 @@ def test_name_is_checked_against_recreated_topic(lake: Lake) -> None:
     assert orders.snapshot("n").id == "0@1"
     append_records(orders, a="3")
     before = read_versions(lake.root, "t")
-    with pytest.raises(Refused, match=r"the name n is taken by the snapshot 0@1 ") as taken:
+    with pytest.raises(Refused, match=r"the name n is taken by the snapshot 0@1,") as taken:
         old.snapshot("n")
     assert (taken.value.expected, taken.value.actual) == ("0@2", "0@1")
     assert read_versions(lake.root, "t") == before

@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from lakelog.cli import doctor
 from lakelog.storage import class_archive
-from lakelog.storage.class_archive import ATTEMPTS, ENABLE_VARIABLE, ClassArchive
+from lakelog.storage.class_archive import ATTEMPTS, ENABLE_VARIABLE, RECORDING_SCRIPT, ClassArchive
 from lakelog.storage.prerequisites import fetch_delta_jars, find_java, get_cache_dir
 
 REPOSITORY = Path(__file__).parent.parent.parent
@@ -132,3 +133,11 @@ def test_first_start_creates_archive_and_second_uses_it(tmp_path: Path) -> None:
     assert start() == "ARCHIVE"
     with contextlib.suppress(OSError):
         assert len(list((cache / "classes").iterdir())) == 2
+
+
+def test_recording_script_runs_the_smoke_test(monkeypatch):
+    """The script runs in a background process, where a stale import would go unnoticed."""
+    calls = []
+    monkeypatch.setattr(doctor, "check_spark", calls.append)
+    exec(RECORDING_SCRIPT, {})
+    assert [settings.master for settings in calls] == ["local[2]"]
