@@ -279,7 +279,7 @@ BY_HAND: dict[str, tuple[Callable[[Path], None], str]] = {
 
 
 LEFT = (
-    r"another writer changed the log: version \d+ of .* by delta-rs.*A later RESTORE by"
+    r"another writer changed the log: version \d+ at .* by delta-rs.*A later RESTORE by"
     r" timestamp may not have reverted it\."
 )
 
