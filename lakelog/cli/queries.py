@@ -164,7 +164,10 @@ def _check_at(at: str | None) -> None:
     from lakelog.model.point_in_time import is_snapshot_reference, parse_version_or_time
 
     if not is_snapshot_reference(at):
-        parse_version_or_time(at, now=system_clock())
+        try:
+            parse_version_or_time(at, now=system_clock())
+        except InvalidRequest as error:
+            raise InvalidRequest(f"--at {error}") from error
 
 
 def register(app: typer.Typer) -> None:

@@ -81,8 +81,8 @@ EARLY = [
     ("verify order --root ./lake", 5, "Did you mean orders?"),
     ("read order --root ./lake", 5, "Did you mean orders?"),
     ("latest order --root ./lake", 5, "Did you mean orders?"),
-    ("latest orders --at 2999-01-01 --root ./lake", 2, "2999-01-01T00:00:00+00:00 is in the future"),
-    ("sql 'SELECT 1' --at 2026-13-45 --root ./lake", 2, "'2026-13-45' is not a version, a timestamp"),
+    ("latest orders --at 2999-01-01 --root ./lake", 2, "--at 2999-01-01T00:00:00+00:00 is in the future"),
+    ("sql 'SELECT 1' --at 2026-13-45 --root ./lake", 2, "--at '2026-13-45' is not a version, a timestamp"),
     (
         "read orders --since 2026-99-99 --root ./lake",
         2,
