@@ -19,6 +19,7 @@ from lakelog.ingest.columns import (
 )
 from lakelog.ingest.formats.conversion import build_unknown_column_error, convert_column, convert_timestamp
 from lakelog.ingest.request import REST_OF_FILE, Request
+from lakelog.model.changes import UNAVAILABLE
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import (
     HEADERS,
@@ -179,7 +180,9 @@ class TabularInput:
         original = F.lit(None).cast("string")
         if raw:
             as_json = F.to_json(F.struct(*[F.col(quote_identifier(name)) for name in columns]))
-            original = F.when(problem.isNotNull(), F.coalesce(get_column(self.rows, RAW, "string"), as_json))
+            # A message with a placeholder is rejected later if its key has no earlier row.
+            may_be_rejected = problem.isNotNull() | get_column(self.rows, EXTRA + UNAVAILABLE, "string").isNotNull()
+            original = F.when(may_be_rejected, F.coalesce(get_column(self.rows, RAW, "string"), as_json))
         has_value = ~F.coalesce(get_column(self.rows, NO_VALUE, "boolean"), F.lit(False))
         if self.flat and isinstance(types.value, StructType):
             # A delete whose value columns are all NULL has no value.
