@@ -251,6 +251,6 @@ def register(app: typer.Typer) -> None:
     """Add this module's commands to the CLI."""
     register_command(app, example='lakelog sql "SELECT * FROM orders"', kind=SqlCommand)(sql)
     register_command(app, example="lakelog latest orders --at 1")(latest)
-    register_command(app, example="lakelog get orders 17 18 --fresh")(get)
-    register_command(app, example="lakelog history orders 17")(history)
+    register_command(app, example="lakelog get orders 1001 1002 --fresh")(get)
+    register_command(app, example="lakelog history orders 1001")(history)
     register_command(app, example="lakelog verify orders")(verify)

@@ -130,7 +130,7 @@ def _print_records(records: Any, format: str, limit: int | None, *, whole: bool)
         rows.print_frame(records, format, limit=limit)
 
 
-@register_command(readers, example="lakelog changes orders --since 7")
+@register_command(readers, example="lakelog changes orders --since before-migration")
 def changes(
     call: CommandContext,
     topic: TopicArgument,

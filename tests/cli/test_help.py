@@ -77,8 +77,10 @@ def test_summaries_are_not_truncated(group: str, cli: Cli, monkeypatch: pytest.M
 @pytest.mark.long
 def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n[topics.orders]\n')
+    (tmp_path / "products.csv").write_text("sku,price\napple,135\n")
     (tmp_path / "orders.ndjson").write_text(ORDERS)
     monkeypatch.chdir(tmp_path)
+    assert cli('topic create products --key "sku STRING" --value "price INT"').code == 0
     command_names = commands(cli)
     assert set(FIRST + LAST) < set(command_names)
     for command in [*FIRST, *[command for command in command_names if command not in FIRST + LAST], *LAST]:
