@@ -27,7 +27,7 @@ def test_suspicious_dumps_change_nothing(lake, cli, tmp_path):
         with pytest.raises(error, match=message):
             topic.sync(str(path))
     preview = cli(f"--root {lake.root} sync t {path} --dry-run")
-    assert preview.out == "t: 0 new, 1 changed, 2 deleted, 0 unchanged\n"
+    assert preview.out == "t: 0 new, 1 changed, 2 deleted, 0 unchanged (dry run, nothing was written)\n"
     assert "--confirm" in preview.err and "has no column item" in preview.err
     assert lake.topic("t").types.value.names == ["item"]
     confirmed = json.loads(cli(f"--root {lake.root} --json sync t {path} --confirm").out)

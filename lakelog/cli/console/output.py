@@ -192,15 +192,17 @@ def print_appended(result: Appended) -> None:
 def print_synced(result: Synced) -> None:
     """Print the differences that a sync found, and what it wrote."""
     late = f", {result.late:,} late" if result.late else ""
+    dry_run = " (dry run, nothing was written)" if result.dry_run else ""
     print_line(
         f"{result.topic}: {result.inserted:,} new, {result.updated:,} changed, {result.deleted:,} deleted,"
-        f" {result.unchanged:,} unchanged{late}"
+        f" {result.unchanged:,} unchanged{late}{dry_run}"
     )
     if result.appended is not None and result.appended.version is not None:
         print_appended(result.appended)
     else:
         print_warnings(result.warnings)
-        print_message("Dry run. Nothing was written." if result.dry_run else "Nothing was written.")
+        if not result.dry_run:
+            print_message("Nothing was written.")
 
 
 def print_quarantined(topic: str, records: int) -> None:
