@@ -277,7 +277,7 @@ def find_tables_with_key(lake: Lake, key: str) -> set[str]:
 def test_erasure_completes_after_file_retention(lake: Lake, clock: Clock) -> None:
     """The key is never a file's minimum or maximum, so it does not appear in commit files."""
     topic = lake.create_topic("people", key="STRING", value="mail STRING", config={"snapshot.retention.ms": 20 * DAY})
-    append(topic, ann="a1", bob="b1", eve="e1")
+    append(topic, abe="x1", ann="a1", bob="b1", eve="e1")
     older = topic.snapshot()
     append(topic, ann="a2")
     newer = topic.snapshot()
@@ -304,5 +304,5 @@ def test_erasure_completes_after_file_retention(lake: Lake, clock: Clock) -> Non
     assert (again.complete, again.held, set(again.removed.values())) == (True, [], {0})
     assert again.erased_at == datetime.datetime.fromtimestamp(erased_at / 1000, datetime.timezone.utc)
     assert find_tables_with_key(lake, "bob") == set() and find_tables_with_key(lake, "eve") >= {"bronze", "silver"}
-    assert read_people(topic) == {"ann": "a2", "eve": "e1"}
+    assert read_people(topic) == {"abe": "x1", "ann": "a2", "eve": "e1"}
     assert topic.verify().problems == []

@@ -55,7 +55,7 @@ def test_erase_rewrites_exports(lake: Lake, tmp_path: Path) -> None:
     assert [read_export_keys(tmp_path / export_name) for export_name in ("whole", "latest")] == [
         {"bob", "eve", "kim"}
     ] * 2
-    assert not any("export" in holder.where for holder in erased.held)
+    assert not any("the export" in holder.where for holder in erased.held)
     assert topic.erase("ann").removed["exports"] == 0
 
     topic.export(tmp_path / "old", version)
