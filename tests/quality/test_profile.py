@@ -253,7 +253,7 @@ def test_init_suites_for_topic_named_default(lake: Lake, tmp_path: Path) -> None
         "key_present",
     }
     other = lake.create_topic("other", key="INT", value="INT")
-    folder = write(tmp_path / "wrong", "default", append=[{"type": "expect"}])
-    with pytest.raises(InvalidConfig, match=r"default/append\.json, expectation 1: expect: the description is missing"):
+    folder = write(tmp_path / "wrong", "default", append=[{"type": "expect", "kwarg": {}}])
+    with pytest.raises(InvalidConfig, match=r"default/append\.json, expectation 1: .*unknown field 'kwarg'"):
         other.init_suites(folder)
     assert not (tmp_path / "wrong" / "other").exists()
