@@ -80,6 +80,7 @@ def test_commit_file_matches_describe_history(lake: Lake) -> None:
         lambda: spark.sql(f"DELETE FROM {bronze_.sql()} WHERE offset = 0"),
         lambda: spark.sql(f"OPTIMIZE {bronze_.sql()}"),
         lambda: spark.sql(f"RESTORE {bronze_.sql()} TO VERSION AS OF 2"),
+        lambda: spark.sql(f"MERGE INTO {silver.sql()} USING (SELECT 'a' AS k) ON key = k WHEN MATCHED THEN DELETE"),
         lambda: spark.sql(f"RESTORE {silver.sql()} TO VERSION AS OF 0"),
     )
     kinds = set()
