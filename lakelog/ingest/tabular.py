@@ -19,7 +19,6 @@ from lakelog.ingest.columns import (
 )
 from lakelog.ingest.formats.conversion import build_unknown_column_error, convert_column, convert_timestamp
 from lakelog.ingest.request import REST_OF_FILE, Request
-from lakelog.model.changes import UNAVAILABLE
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import (
     HEADERS,
@@ -180,9 +179,8 @@ class TabularInput:
         original = F.lit(None).cast("string")
         if raw:
             as_json = F.to_json(F.struct(*[F.col(quote_identifier(name)) for name in columns]))
-            # A message with a placeholder is rejected later if its key has no earlier row.
-            may_be_rejected = problem.isNotNull() | get_column(self.rows, EXTRA + UNAVAILABLE, "string").isNotNull()
-            original = F.when(may_be_rejected, F.coalesce(get_column(self.rows, RAW, "string"), as_json))
+            # Readers set RAW only for records that are invalid or may be rejected later.
+            original = F.coalesce(get_column(self.rows, RAW, "string"), F.when(problem.isNotNull(), as_json))
         has_value = ~F.coalesce(get_column(self.rows, NO_VALUE, "boolean"), F.lit(False))
         if self.flat and isinstance(types.value, StructType):
             # A delete whose value columns are all NULL has no value.
