@@ -3,6 +3,7 @@
 import contextlib
 import datetime
 import itertools
+import re
 import threading
 from decimal import Decimal
 
@@ -91,7 +92,11 @@ def test_mariadb(cli, here):
         # MySQL's own driver gives the same rows.
         toml = here / "lakelog.toml"
         toml.write_text(toml.read_text().replace("jdbc:mariadb", "jdbc:mysql") + 'tables.odd.exclude_columns = ["f"]\n')
-        assert list_appended(run_json(cli, "run --all")) == {"odd": 1}
+        server.execute("CREATE TABLE kept (id int PRIMARY KEY, d date); INSERT INTO kept VALUES (1, '0000-00-00')")
+        toml.write_text(toml.read_text() + 'tables.kept.types = {d = "STRING"}\n')
+        summary = run_json(cli, "run --all")
+    assert list_appended(summary) == {"odd": 1, "kept": 1} and read_rows("kept") == [(1, "0000-00-00")]
+    assert re.findall(r"column (\w+) of \w+\.(\w+) has the zero date", str(summary)) == [("d", "odd")]
     assert read_rows("odd") == [(1, 1.2345677614212036, True, Decimal(2**64 - 1), None, "01:02:03.5", "[1]")]
 
 
@@ -125,6 +130,30 @@ def test_tables_with_problems_load_once_fixed(postgres, cli, here):
     assert (read_rows("other"), read_rows("s_twin")) == ([(1, "1")], [(2, 2)])
     assert read_rows("s_cased") == [(1, 1, 2, True, datetime.date(9999, 12, 31))]
     assert {item["action"] for item in run_json(cli, "apply")["topics"]} == {"none"}
+
+
+def test_infinite_times_warn_once_and_stay_as_text(postgres, cli, here):
+    postgres.execute(
+        """
+        CREATE TABLE t (id int PRIMARY KEY, a date, b timestamptz[], c timestamp, kept timestamp);
+        INSERT INTO t VALUES (1, 'infinity', '{-infinity}', '2020-01-01', 'infinity'), (2, NULL, NULL, NULL, NULL);
+        """
+    )
+    (here / "lakelog.toml").write_text(
+        f"""
+        root = "./lake"
+        [databases.app]
+        jdbc = "{postgres.url}"
+        user = "reader"
+        password = "env:DB_PASSWORD"
+        tables.t.types = {{kept = "STRING"}}
+        """
+    )
+    warning = r"Warning: .*The column (\w+) of public.t has infinity.* \(1 record\)"
+    assert re.findall(warning, run(cli, "run --all").err) == ["a", "b"]
+    postgres.execute("UPDATE t SET a = '-infinity', c = 'infinity' WHERE id = 2")
+    assert re.findall(warning, run(cli, "run --all").err) == ["c"]
+    assert set(read_published("t")["kept"].to_pylist()) == {"infinity", None}
 
 
 def test_parallel_reads_cover_each_row_once(postgres, spark, here, monkeypatch):

@@ -121,10 +121,12 @@ class ColumnConverters(MessageConverters):
     def build_time(self, field: Field) -> Converter:
         """Read MySQL's zero date, which stands for a missing date, as NULL."""
         convert = super().build_time(field)
+        warning = f"The zero date 0000-00-00 in {field.path} became NULL. To keep it, declare the column as STRING."
 
         def convert_time(value: Any) -> Any:
             if type(value) is str and "-00" in value[4:10]:
                 if ZERO_DATE.fullmatch(value):
+                    self.warn(warning)
                     return None
                 raise Mismatch("its month or day is zero; declare the column as STRING to keep it")
             return convert(value)

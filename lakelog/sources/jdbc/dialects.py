@@ -10,13 +10,24 @@ import datetime
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
 from lakelog.model.records import LTZ
 
 INTEGERS = ("tinyint", "smallint", "int", "bigint")
 TIMES = ("date", "timestamp_ntz", LTZ)
 NORMAL_JSON = "coalesce(to_json(try_parse_json(@)), @)"
+
+
+class Substitution(NamedTuple):
+    """The database's condition for values that are read as other values, and the end of a sentence that says which."""
+
+    condition: str
+    description: str
+
+
+INFINITY = Substitution("NOT isfinite(@)", "infinity, which becomes the first or last moment of the years 1 to 9999")
+ZERO_DATE = Substitution("CAST(@ AS CHAR) LIKE '0000-00-00%'", "the zero date 0000-00-00, which becomes NULL")
 
 
 @dataclass(frozen=True)
@@ -30,6 +41,7 @@ class ColumnType:
         misfit: The database's condition for a value that ``ddl`` cannot hold, if the column's type allows such values.
         is_standard: Change streams spell the values in the same way, so they can be compared.
         normalize: Spark SQL that removes differences in spelling before a comparison.
+        substitution: The values that ``ddl`` holds only as a stand-in.
     """
 
     ddl: str
@@ -38,6 +50,7 @@ class ColumnType:
     misfit: str | None = None
     is_standard: bool = True
     normalize: str = "@"
+    substitution: Substitution | None = None
 
 
 def fill(template: str, column: str) -> str:
@@ -153,11 +166,16 @@ class PostgreSQL(Dialect):
         plain = "unhex(substr(@, 3))" if element.ddl == "binary" else f"try_cast(@ AS {element.ddl})"
         texts, parsed = "from_json(@, 'array<string>')", fill(element.parse or plain, "item")
         has_misfit = f"@ LIKE '[[%' OR exists({texts}, item -> item IS NOT NULL AND {parsed} IS NULL)"
+        substitution = element.substitution
+        if substitution is not None:
+            condition = f"EXISTS (SELECT FROM unnest(@) AS u(item) WHERE {fill(substitution.condition, 'u.item')})"
+            substitution = substitution._replace(condition=condition)
         return ColumnType(
             f"array<{element.ddl}>",
             f"to_json(@{'::numeric[]' if declared == 'money[]' else ''}::text[])::text",
             f"if({has_misfit}, NULL, transform({texts}, item -> {parsed}))",
             is_standard=element.is_standard and element.normalize == "@",
+            substitution=substitution,
         )
 
     def _choose_scalar(self, declared: str) -> ColumnType:
@@ -180,7 +198,7 @@ class PostgreSQL(Dialect):
                 "CASE WHEN @ = 'infinity' THEN '9999-12-31 23:59:59.999999Z' WHEN @ = '-infinity'"
                 " THEN '0001-01-01 00:00:00Z' WHEN NOT endswith(@, 'BC') THEN @ END"
             )
-            return ColumnType(times[name], self.TEXT, f"try_cast({text} AS {times[name]})")
+            return ColumnType(times[name], self.TEXT, f"try_cast({text} AS {times[name]})", substitution=INFINITY)
         if name in ("json", "jsonb"):
             return ColumnType("string", self.TEXT, normalize=NORMAL_JSON)
         if name == "inet":
@@ -263,10 +281,10 @@ class MySQL(Dialect):
             number = _cast_text("boolean" if sizes == [1] else "decimal(20,0)", "CAST(CAST(@ AS UNSIGNED) AS CHAR)")
             return replace(number, is_standard=sizes == [1])
         if name in ("date", "datetime", "timestamp"):
-            select = f"if({self.TEXT} LIKE '0000-00-00%', NULL, {self.TEXT})"
-            if name == "timestamp":
-                return ColumnType(LTZ, select, f"try_cast(concat(@, 'Z') AS {LTZ})")
-            return _cast_text("date" if name == "date" else "timestamp_ntz", select)
+            ddl = {"date": "date", "datetime": "timestamp_ntz", "timestamp": LTZ}[name]
+            text = "concat(@, 'Z')" if name == "timestamp" else "@"
+            select = f"if({ZERO_DATE.condition}, NULL, {self.TEXT})"
+            return ColumnType(ddl, select, f"try_cast({text} AS {ddl})", substitution=ZERO_DATE)
         if name == "time":
             return ColumnType("string", self.TEXT, "regexp_replace(@, '([.][0-9]*[1-9])0*$|[.]0*$', '$1')")
         if name.endswith(("binary", "blob")):

@@ -34,7 +34,7 @@ from lakelog.model.retry import MAX_ATTEMPTS, attempts
 from lakelog.model.snapshot_id import parse_duration_ms
 from lakelog.model.spark_functions import F
 from lakelog.model.widening import build_struct, plan_type_changes
-from lakelog.sources.jdbc.reading import TableReader
+from lakelog.sources.jdbc.reading import Column, TableReader
 from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.sources.protocol import build_batch, build_result
 from lakelog.storage import frames
@@ -117,7 +117,12 @@ def _load(topic: Topic, reader: TableReader) -> Taken:
     is_full = start is None or not 0 <= now - last["compared"] < (parse_duration_ms(source.compare_every) or 0)
     key = list_names("key", topic.types.key)
     reader.require_unique_keys(topic.name, key)
-    extent = reader.measure(key, None if is_full else start)
+    targets = {} if source.mapping.select else flatten_types(topic.types)
+    # A column is reported once, because a table may use such values on purpose.
+    reported = last.get("substituted", [])
+    watched = [column for column in reader.list_substituting_columns(targets) if column.source not in reported]
+    extent = reader.measure(key, None if is_full else start, watched)
+    warnings |= {_describe_substitution(reader, column): count for column, count in extent.substituted.items()}
     is_empty = not any(end.ends().values())
     if not extent.rows and is_known and (is_empty or not is_full):
         return build_result(topic.name, source, [], kind="read")
@@ -127,9 +132,10 @@ def _load(topic: Topic, reader: TableReader) -> Taken:
         "cursor": last["cursor"] if extent.cursor is None and not is_full else extent.cursor,
         "compared": now if is_full else last["compared"],
         "label": "all rows" if is_full else f"rows with a recent {source.cursor}",
+        "substituted": [*reported, *(column.source for column in extent.substituted)],
     }
     token = SourceToken.of(source.identity, [LedgerEntry(f"read {state['number']}", 0, "", more=state)])
-    rows = add_nulls(topic, reader.read(extent, {} if source.mapping.select else flatten_types(topic.types)), dropped)
+    rows = add_nulls(topic, reader.read(extent, targets), dropped)
     compared: dict[str, int] = {}
     if is_empty and reader.has_primary_key_in(key) and not source.mapping.select:
         result = topic.append(rows, token=token, epoch=end.epoch, **source.mapping.arguments())
@@ -176,6 +182,14 @@ def _warn_of_dropped_columns(topic: Topic, reader: TableReader, dropped: list[st
         " them until compaction and VACUUM remove them."
     )
     return apply_policy(topic.config, {hazard: 0} if gone else {}) | ({notice: 0} if excluded else {})
+
+
+def _describe_substitution(reader: TableReader, column: Column) -> str:
+    assert column.type.substitution is not None
+    return (
+        f"The column {column.source} of {reader.table.table} has {column.type.substitution.description}. To keep such"
+        " values, make the column a STRING in the topic (see docs/guides/databases.md#types)."
+    )
 
 
 def _count_missed(topic: Topic, reader: TableReader, difference: Difference, start: int) -> dict[str, int]:

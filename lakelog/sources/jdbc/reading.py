@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime
 import re
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidConfig, InvalidRequest
@@ -53,6 +53,7 @@ class Extent:
         predicates: Conditions on the column ``split`` that divide them among connections, or none.
         split: The database's SQL for that column.
         cursor: Their highest cursor value that is not in the future, as `TableReader.build_cursor_sql` gives it.
+        substituted: For the columns that were watched, the number of rows with a `Substitution`, unless it is 0.
     """
 
     condition: str
@@ -60,6 +61,7 @@ class Extent:
     predicates: Sequence[str]
     split: str
     cursor: int | None
+    substituted: Mapping[Column, int]
 
 
 class TableReader:
@@ -182,7 +184,7 @@ class TableReader:
             return f"timestampdiff(MICROSECOND, TIMESTAMP_NTZ '1970-01-01', CAST({value} AS TIMESTAMP_NTZ))"
         return f"CAST({value} AS DECIMAL(38,0))"
 
-    def measure(self, key: Sequence[str], since: int | None = None) -> Extent:
+    def measure(self, key: Sequence[str], since: int | None = None, watched: Sequence[Column] = ()) -> Extent:
         """Count all rows, or those from a cursor value on, and plan how to divide them. Runs one query.
 
         The rows are divided by the first column of ``key``. Each connection sees the table at another moment, so a
@@ -191,7 +193,8 @@ class TableReader:
         quote, condition = self._dialect.quote, "1 = 1"
         first = next((item for item in self.columns if key and fold_name(item.name) == fold_name(key[0])), None)
         is_integer = first is not None and (first.type.ddl in INTEGERS or _is_whole(first.type.ddl))
-        selected = {"count(*)": ColumnType("bigint")}
+        conditions = {item: item.type.substitution.condition for item in watched if item.type.substitution}
+        selected = {"count(*)": ColumnType("bigint"), **self._build_counts(conditions)}
         if first is not None and is_integer:
             selected |= {f"{name}({quote(first.source)})": first.type for name in ("min", "max")}
         if self.cursor is not None:
@@ -204,19 +207,26 @@ class TableReader:
                 start = self._dialect.format_time(time, ddl) if ddl in TIMES else str(since)
                 condition = f"({column} >= {start} OR {column} IS NULL)"
         count, *others = self._read_numbers(selected, condition)
+        substituted = {column: found for column in conditions if (found := others.pop(0))}
         rows, cursor = count or 0, others.pop() if self.cursor is not None else None
+        whole = Extent(condition, rows, (), "0", cursor, substituted)
         parts = min(self.source.connections, -(-rows // ROWS_PER_CONNECTION))
         if parts < 2 or first is None or not (is_integer or self._dialect.HASH):
-            return Extent(condition, rows, (), "0", cursor)
+            return whole
         split = quote("split")
         if is_integer:
             low, high = others[0] or 0, others[1] or 0
             bounds = [low + (high - low + 1) * number // parts for number in range(1, parts)]
             inner = [f"{split} >= {start} AND {split} < {end}" for start, end in zip(bounds, bounds[1:], strict=False)]
             predicates = [f"{split} < {bounds[0]} OR {split} IS NULL", *inner, f"{split} >= {bounds[-1]}"]
-            return Extent(condition, rows, predicates, quote(first.source), cursor)
+            return replace(whole, predicates=predicates, split=quote(first.source))
         hashed = f"coalesce({fill(str(self._dialect.HASH), quote(first.source))} % {parts}, 0)"
-        return Extent(condition, rows, [f"{split} = {number}" for number in range(parts)], hashed, cursor)
+        return replace(whole, predicates=[f"{split} = {number}" for number in range(parts)], split=hashed)
+
+    def _build_counts(self, conditions: Mapping[Column, str]) -> dict[str, ColumnType]:
+        """Build an aggregate for each column that counts the rows in which it meets its condition."""
+        filled = (fill(condition, self._dialect.quote(column.source)) for column, condition in conditions.items())
+        return {f"count(CASE WHEN {condition} THEN 1 END)": ColumnType("bigint") for condition in filled}
 
     def _read_numbers(self, aggregates: Mapping[str, ColumnType], condition: str, table: str = "") -> list[int | None]:
         selected = [(sql, kind, f"c{index}") for index, (sql, kind) in enumerate(aggregates.items())]
@@ -230,13 +240,14 @@ class TableReader:
 
     def find_misfits(self) -> list[str]:
         """List the columns that have a value which their usual type cannot hold. Scans the table if any could."""
-        doubtful = [(column, column.type.misfit) for column in self.columns if column.type.misfit]
-        counts = {
-            f"count(CASE WHEN {fill(misfit, self._dialect.quote(column.source))} THEN 1 END)": ColumnType("bigint")
-            for column, misfit in doubtful
-        }
-        found = self._read_numbers(counts, "1 = 1") if counts else []
-        return [column.name for (column, _), count in zip(doubtful, found, strict=True) if count]
+        doubtful = {column: column.type.misfit for column in self.columns if column.type.misfit}
+        found = self._read_numbers(self._build_counts(doubtful), "1 = 1") if doubtful else []
+        return [column.name for column, count in zip(doubtful, found, strict=True) if count]
+
+    def list_substituting_columns(self, targets: Mapping[str, DataType]) -> list[Column]:
+        """List the columns in which `read` may give a stand-in for a value."""
+        wanted = {fold_name(name): data_type for name, data_type in targets.items()}
+        return [item for item in self.columns if self._adapt(item.type, wanted.get(fold_name(item.name))).substitution]
 
     def read(self, extent: Extent, targets: Mapping[str, DataType], without: Collection[str] = ()) -> DataFrame:
         """Return the rows, lazily. ``targets`` are the topic's columns, and ``without`` are columns not to read."""
@@ -269,7 +280,8 @@ class TableReader:
         if name in (None, kind.ddl) or self._dialect.TEXT is None:
             return kind
         if name == "string" and kind.ddl != "binary":
-            return ColumnType(name, kind.select if kind.parse else self._dialect.TEXT)
+            # Selecting a time may replace a value that text can hold.
+            return ColumnType(name, kind.select if kind.parse and kind.ddl not in TIMES else self._dialect.TEXT)
         if name == "variant" and kind.ddl == "string":
             return ColumnType(name, kind.select, "try_parse_json(@)")
         if name == "boolean" and kind.ddl in INTEGERS:

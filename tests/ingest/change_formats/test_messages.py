@@ -143,6 +143,12 @@ def test_value_is_unwrapped(form, value, shape, expected):
     assert summarize(decode(form, [WITH_VALUE[form](value)], {"val": shape})) == [("change", 1, expected)]
 
 
+@pytest.mark.parametrize(("shape", "warns"), [("date", True), ("timestamp", True), ("string", False)])
+def test_zero_date_warns_if_it_becomes_null(shape, warns):
+    (record,) = decode("maxwell", [WITH_VALUE["maxwell"]("0000-00-00")], {"val": shape})
+    assert ("in value.val became NULL" in str(record["warnings"])) == warns
+
+
 @pytest.mark.parametrize(
     ("form", "value", "shape", "problem"),
     [
