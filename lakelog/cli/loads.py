@@ -85,7 +85,7 @@ def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.pr
     else:
         line(f"{result.topic}: reverted {what}, {records}, in version {result.version}; epoch {result.epoch}")
         line(f"  keys: {result.added} added, {result.changed} changed, {result.removed} removed")
-        line(f"  the records are in the quarantine, with the source '{result.source}'")
+        line(f"  the records are in the quarantine: lakelog quarantine list {result.topic} --source '{result.source}'")
     for sample in result.samples:
         before, after = (
             "no row" if sample["change"] == absent else output.format_cell(sample[side])
@@ -113,7 +113,7 @@ def _format_load(load: Load) -> list[object]:
         name.rpartition("/")[2] + (" (reverted)" if name in load.reverted_files and not load.reverted else "")
         for name in load.files
     ]
-    origin = load.position and f"{load.source}, {load.position}"
+    origin = ", ".join(filter(None, (load.source, load.position)))
     return [
         load.id[:SHORT_ID_LENGTH],
         f"{load.time:%Y-%m-%d %H:%M:%S}",

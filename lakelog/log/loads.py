@@ -72,10 +72,11 @@ class Appends:
         remaining = sum(row.records for row in rows)
         files = _list_files(rows) or sorted(entry["name"] for entry in entries if ledger.is_file_entry(entry))
         reverted = {part.file for row in rows for part in row.file_ranges if row.is_reverted(part.first)}
+        copied = rows[0].content.get("copy_of")
         return Load(
             batch,
             as_datetime(rows[0].appended_ms),
-            entries[0]["source"] if entries else None,
+            entries[0]["source"] if entries else copied and f"copy of {copied}",
             files,
             next((_describe_position(entry) for entry in entries if not ledger.is_file_entry(entry)), None),
             next((content["token"] for content in contents if content["type"] == "token"), None),

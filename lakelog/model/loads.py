@@ -20,7 +20,8 @@ class Load(Result):
     Attributes:
         id: The `Appended.batch` of the append.
         time: When it was appended.
-        source: The directory, table, Kafka topic or stream that it came from, or None for a direct append.
+        source: The directory, table, Kafka topic or stream that it came from, ``copy of TOPIC``, or None for a
+            direct append.
         files: The files that its records came from, in the order in which they were loaded.
         position: What it read from a source without files: a table version, Kafka offsets or a micro-batch.
         token: Its idempotency token, until that is removed.

@@ -15,6 +15,7 @@ from pyspark.sql import SparkSession
 
 from lakelog import Conflict, Lake
 from lakelog.api import merge
+from lakelog.cli.console.output import print_rows
 from lakelog.cli.console.progress import show_progress
 from tests.conftest import CliResult
 
@@ -111,6 +112,20 @@ class Terminal(io.StringIO):
 
     def isatty(self) -> bool:
         return True
+
+
+def test_rows_too_wide_for_the_terminal_have_one_field_per_line(capsys, monkeypatch) -> None:
+    def show(width: int, *, is_terminal: bool) -> list[str]:
+        monkeypatch.setenv("COLUMNS", str(width))
+        monkeypatch.setattr(sys.stdout, "isatty", lambda: is_terminal)
+        print_rows(["id", "_valid_from", "note"], [[1, "2026-05-06T10:00:00Z", "a\nb"], [2, None, "c"]])
+        return capsys.readouterr().out.splitlines()
+
+    assert show(31, is_terminal=True) == [
+        *("-- row 1", "id            1", "_valid_from   2026-05-06T10:00:00Z", "note          a\\nb"),
+        *("-- row 2", "id            2", "_valid_from   NULL", "note          c"),
+    ]
+    assert len(show(32, is_terminal=True)) == len(show(31, is_terminal=False)) == 4
 
 
 @pytest.mark.classic("Spark Connect clients cannot see task progress")

@@ -86,7 +86,9 @@ def test_status_has_one_line_per_topic_at_80_columns(name, capsys, monkeypatch):
     partitions = [PartitionStatus(index, 0, 10**8, 10**8, 0, 0) for index in range(4)]
     large = TopicStatus(name, "offset", 4 * 10**8, 10**8, 10**8, 10**6, 12_345, 90_000, 9, 35_000, 0, partitions, {})
     print_status([large, large], details=False)
-    header, _, *rows = capsys.readouterr().out.splitlines()
+    printed = capsys.readouterr()
+    header, _, *rows = printed.out.splitlines()
+    assert ("records" in header) != ("Left out for lack of width: " in printed.err and "records" in printed.err)
     assert max(map(len, [header, *rows])) <= 80
     assert [(row.split()[0], row.split()[-1]) for row in rows] == [(name, "ok")] * 2
     assert {"topic", "live", "unmerged", "state"} <= set(header.split())

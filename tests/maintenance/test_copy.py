@@ -37,6 +37,7 @@ def test_the_command_renames_drops_converts_and_repartitions(lake, cli):
     ), printed.err
     new = lake.topic("new")
     assert read(new, "code", "label") == [("1", "n3"), ("2", "n3"), ("3", "n3")]
+    assert cli(f"--root {lake.root} loads new").out.endswith("copy of old\n")
     intervals = ("_valid_from", "_is_current")
     assert read(new, "label", *intervals, view="history") == read(old, "name", *intervals, view="history", fresh=True)
     assert write(new, [{"code": "9", "revision": 1}], token="load").repeated

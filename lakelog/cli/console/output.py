@@ -7,9 +7,10 @@ import errno
 import io
 import json
 import os
+import shutil
 import sys
 import textwrap
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any
 
@@ -35,6 +36,7 @@ FORMATS = ("table", "json", "csv", "excel-csv")
 TEXT_WIDTH, MAX_WIDTH = 100, 4000
 # The minimum column width in a table of limited width.
 MIN_COLUMN_WIDTH = 10
+COLUMN_GAP = 3
 
 
 def validate_format(form: str) -> None:
@@ -117,6 +119,31 @@ def show_spinner(description: str) -> Iterator[None]:
 
 
 # ---- tables of rows ----
+
+
+def print_rows(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
+    """Print rows of data as a table, or with one field per line if the terminal is too narrow for their columns."""
+    from rich.cells import cell_len
+
+    # A long value may wrap in its column, but a column name or a short value may not.
+    widths = [
+        max(cell_len(name), *(min(cell_len(format_cell(row[index])), 2 * MIN_COLUMN_WIDTH) for row in rows), 0)
+        for index, name in enumerate(columns)
+    ]
+    if not (rows and sys.stdout.isatty()) or fits_terminal(widths):
+        return print_table(columns, rows)
+    labels = [format_cell(name) for name in columns]
+    width = max(map(cell_len, labels)) + COLUMN_GAP
+    for number, row in enumerate(rows, 1):
+        print_line(f"-- row {number}")
+        for label, value in zip(labels, row, strict=True):
+            print_line(label + " " * (width - cell_len(label)) + format_cell(value))
+    return None
+
+
+def fits_terminal(widths: Collection[int]) -> bool:
+    """Return whether a table with columns of these widths fits the terminal."""
+    return sum(widths) + COLUMN_GAP * (len(widths) - 1) <= shutil.get_terminal_size().columns
 
 
 def print_table(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, width: int = MAX_WIDTH) -> None:

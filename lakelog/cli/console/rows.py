@@ -53,7 +53,7 @@ def print_frame(rows: DataFrame, form: str, *, limit: int | None = None, whole: 
     else:
         collected = rows.collect() if limit is not None else rows.limit(TABLE_ROWS + 1).collect()
         shown = collected if limit is not None else collected[:TABLE_ROWS]
-        output.print_table(
+        output.print_rows(
             names,
             [
                 [to_display_value(value, data_type) for value, data_type in zip(row, types, strict=True)]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import shutil
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -23,7 +22,6 @@ T = TypeVar("T")
 COLUMNS = ("topic", "live", "tombstones", "records", "unmerged", "waiting", "version", "state")
 # The order in which columns are left out if the table is wider than the terminal.
 OPTIONAL_COLUMNS = ("records", "tombstones", "waiting", "version", "live")
-COLUMN_GAP = 3
 
 
 @dataclass(frozen=True)
@@ -89,9 +87,11 @@ def print_status(
     rows = [_build_status_row(topic, topic.topic in failed) for topic in topics]
     widths = {name: max(len(str(cell)) for cell in (name, *(row[name] for row in rows))) for name in COLUMNS}
     for name in OPTIONAL_COLUMNS:
-        if sum(widths.values()) + COLUMN_GAP * (len(widths) - 1) > shutil.get_terminal_size().columns:
+        if not output.fits_terminal(widths.values()):
             del widths[name]
     output.print_table(list(widths), [[row[name] for name in widths] for row in rows])
+    if omitted := [name for name in COLUMNS if name not in widths]:
+        output.print_message(f"Left out for lack of width: {', '.join(omitted)}. Use --json for all columns.")
     for topic in topics:
         if isinstance(topic, TopicFailure):
             output.print_error(topic.error.name, topic.error)

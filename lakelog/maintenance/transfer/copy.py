@@ -95,7 +95,7 @@ def copy_log(
     }
     batch = uuid.uuid4().hex
     batch_rows = [
-        _build_batch_row(index, first, end, summaries.get(index, {}), batch)
+        _build_batch_row(index, first, end, {**summaries.get(index, {}), "copy_of": old.name}, batch)
         for index, (first, end) in spans.items()
         if end > first
     ]
