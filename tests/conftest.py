@@ -8,6 +8,7 @@ import os
 import shlex
 import socket
 import sys
+import tarfile
 import warnings
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -175,6 +176,17 @@ def lake(spark: SparkSession, tmp_path: Path, clock: Clock) -> Lake:
     from lakelog import Lake
 
     return Lake(spark, str(tmp_path / "lake"), clock=clock)
+
+
+@pytest.fixture
+def stored(tmp_path: Path, clock: Clock) -> Lake:
+    """A lake that Spark wrote, opened without it."""
+    from lakelog import Lake
+
+    with tarfile.open(Path(__file__).parent / "data" / "format-2.tar.gz") as archive:
+        archive.extractall(tmp_path, filter="data")
+    clock.now = 1_900_000_000_000
+    return Lake(str(tmp_path / "lake"), clock=clock)
 
 
 @pytest.fixture(scope="module")

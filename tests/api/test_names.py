@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import datetime
 import gzip
 from typing import TYPE_CHECKING
 
 import pytest
-from pyspark.sql import functions as F
 
 from lakelog import Lake
 from lakelog.errors import Invalid, InvalidRequest, NotFound
 from tests.conftest import CliResult
+from tests.snapshots.topics import read_commit_time
 from tests.tables import read_versions
 
 if TYPE_CHECKING:
@@ -20,7 +19,6 @@ if TYPE_CHECKING:
 
     from pyspark.sql import SparkSession
 
-    from lakelog import Topic
 
 FIELDS = ["src", "block", "row_order", "line", "corrupt", "record", "position", "octets"]
 
@@ -220,10 +218,3 @@ def test_session_settings_do_not_affect_results(lake: Lake) -> None:
     finally:
         for name, value in before.items():
             lake.spark.conf.set(name, value) if value is not None else lake.spark.conf.unset(name)
-
-
-def read_commit_time(topic: Topic, version: int) -> str:
-    """Return a latest-table version's commit time plus 1 ms, as a naive UTC string."""
-    rows = topic.spark.sql(f"DESCRIBE HISTORY {topic.silver.sql()}").filter(F.col("version") == version)
-    ms = rows.select(F.unix_millis("timestamp")).collect()[0][0] + 1
-    return datetime.datetime.fromtimestamp(ms / 1000, tz=datetime.timezone.utc).replace(tzinfo=None).isoformat()

@@ -11,7 +11,7 @@ from deltalake import CommitProperties, DeltaTable
 from lakelog import InvalidRequest, Lake
 from lakelog.api.warning_log import silence_warnings
 from lakelog.errors import Damaged
-from tests.compatibility.test_release_8a4dbb1 import ARCHIVE, list_sources
+from tests.compatibility.release_8a4dbb1 import ARCHIVE, list_sources
 from tests.tables import unpack_lake
 
 BY_REV = {"compaction.strategy": "column", "compaction.strategy.column": "rev"}

@@ -14,7 +14,7 @@ from pyspark.sql import SparkSession
 from lakelog import Lake
 from lakelog.job.placeholders import fill_topic
 from tests.conftest import CliResult
-from tests.conventions.test_conventions import get_module_name, parse_modules
+from tests.conventions.modules import get_module_name, parse_modules
 
 Cli = Callable[..., CliResult]
 # Python calls and keyword arguments, which mean nothing on the command line.

@@ -9,23 +9,12 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pyarrow
 import pytest
-from deltalake import write_deltalake
 
-from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION
+from tests.cli.processes import empty
 from tests.races.processes import REPOSITORY
 
 MANY = ["sql", "--engine", "duckdb", "FROM range(100000)", "--format"]
-
-
-def empty(lake: Path) -> None:
-    """Create a lake without topics, without Spark."""
-    write_deltalake(lake / "_lakelog" / "runs", pyarrow.table({"run_id": ["none"]}))
-    commit = lake / "_lakelog" / "runs" / "_delta_log" / f"{0:020}.json"
-    commit.write_text(
-        commit.read_text().replace('"configuration":{}', f'"configuration":{{"{FORMAT}":"{FORMAT_VERSION}"}}')
-    )
 
 
 def answered(

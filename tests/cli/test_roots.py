@@ -17,35 +17,11 @@ from lakelog import Invalid, InvalidRequest, Lake, NotReady
 from lakelog.cli import doctor
 from lakelog.cli.console import root
 from lakelog.job.settings import Settings
+from tests.cli.processes import NO_SPARK
 from tests.conftest import CliResult
 
 ROOT = Path(__file__).parent.parent.parent
 Cli = Callable[..., CliResult]
-NO_SPARK = """
-import sys
-from lakelog.storage import session
-def started(*a, **k): raise SystemExit("Spark was started")
-from lakelog.job import settings
-settings.local_session = started
-from lakelog.cli.console import root
-from lakelog.cli.main import main
-if sys.argv[1] == "nobody":
-    import os
-    del sys.argv[1]
-    # Import everything before dropping privileges: the checkout may be readable only by its owner.
-    import deltalake
-    import duckdb
-    import pyarrow
-    try:
-        main(sys.argv[1:])
-    except SystemExit:
-        pass
-    os.setgroups([])
-    os.setgid(65534)
-    os.setuid(65534)
-code = main(sys.argv[1:])
-sys.exit("pyspark was imported" if "pyspark" in sys.modules else code)
-"""
 
 
 @pytest.fixture

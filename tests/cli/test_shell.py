@@ -14,7 +14,7 @@ from lakelog.cli import shell as shell_module
 from lakelog.cli.main import main
 from lakelog.cli.shell import Shell
 from lakelog.cli.statements import split_first_statement, split_statements
-from tests.cli.test_pipes import empty
+from tests.cli.processes import empty
 from tests.conftest import NOON, CliResult
 
 if TYPE_CHECKING:

@@ -1,14 +1,12 @@
 """A lake written by release 13ed25d (see write_format_2.py) opens complete and accepts writes."""
 
-from pathlib import Path
-
 import pytest
 
 from lakelog import Lake
+from tests.compatibility.format_2 import ARCHIVE
 from tests.compatibility.write_format_2 import order
 from tests.tables import unpack_lake
 
-ARCHIVE = Path(__file__).parent.parent / "data" / "format-2.tar.gz"
 AT_SNAPSHOT = {0: "new", 1: "shipped", 3: "new"}
 
 

@@ -1,17 +1,13 @@
 """A lake written by release 8a4dbb1 (see write_release_8a4dbb1.py) opens complete, and its sources continue."""
 
-from pathlib import Path
-
 import pytest
 
 from lakelog import Lake
 from lakelog.sources.append import append_from
-from lakelog.sources.configured import parse_sources
-from tests.compatibility.write_release_8a4dbb1 import SOURCES, change, write_file
+from tests.compatibility.release_8a4dbb1 import ARCHIVE, FIRST, list_sources, pairs
+from tests.compatibility.write_release_8a4dbb1 import change, write_file
 from tests.tables import unpack_lake
 
-ARCHIVE = Path(__file__).parent.parent / "data" / "release-8a4dbb1.tar.gz"
-FIRST = {**dict.fromkeys(range(1, 9), "new"), 20: "raw"}
 MERGED = {number: status for number, status in {**FIRST, 1: "paid"}.items() if number != 2}
 SHOP = {1: "paid", 3: "paid", 4: "snapshot"}
 
@@ -20,14 +16,6 @@ SHOP = {1: "paid", 3: "paid", 4: "snapshot"}
 def folder(tmp_path):
     unpack_lake(ARCHIVE, tmp_path)
     return tmp_path
-
-
-def pairs(rows, key="id", value="status"):
-    return {row[key]: row[value] for row in rows.collect()}
-
-
-def list_sources(folder, topic):
-    return parse_sources(SOURCES[topic.name], where="sources", folder=folder)
 
 
 def load(folder, topic):

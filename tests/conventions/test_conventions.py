@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterator
-from pathlib import Path
 
-ROOT = Path(__file__).parent.parent.parent
+from tests.conventions.modules import ROOT, get_module_name, parse_modules
+
 BANNED_CALLS = {
     "get_type_hints": "inspect.signature with eval_str (Python 3.10 adds an Optional that hides CLI options)",
     "_jvm": "the public DataFrame and SQL API (Spark Connect has no JVM)",
@@ -64,20 +63,6 @@ BANNED_LOCATIONS = [
     "/" + "work/",
     "/" + "root/",
 ]
-
-
-def parse_modules() -> Iterator[tuple[Path, ast.Module]]:
-    for path in [*sorted((ROOT / "lakelog").glob("**/*.py")), *sorted((ROOT / "jobs").glob("*.py"))]:
-        yield path, ast.parse(path.read_text(encoding="utf-8"))
-
-
-def get_module_name(path: Path) -> str:
-    """Return a file's module name relative to the lakelog package."""
-    return (
-        ".".join(path.relative_to(ROOT / "lakelog").with_suffix("").parts)
-        if "lakelog" in path.relative_to(ROOT).parts
-        else path.stem
-    )
 
 
 def is_conf_change(node: ast.AST) -> bool:

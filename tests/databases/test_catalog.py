@@ -6,7 +6,7 @@ import pytest
 
 from jobs import compare
 from lakelog import Lake
-from tests.databases.test_streams import change
+from tests.databases.workloads import change
 from tests.ingest.debezium.streams import write_lines
 
 pytestmark = pytest.mark.long

@@ -10,7 +10,7 @@ from tests.api.kafka.servers import Connect
 from tests.databases import schemas
 from tests.databases.replicas import assert_equal, run, run_json
 from tests.databases.servers import USER
-from tests.databases.test_schemas import keep_busy
+from tests.databases.workloads import keep_busy
 from tests.docs.pages import parse_blocks, read_page
 
 pytestmark = pytest.mark.soak

@@ -1,10 +1,7 @@
 """Awkward names and types replicate exactly, also while the database changes."""
 
-import contextlib
 import datetime
-import itertools
 import re
-import threading
 from decimal import Decimal
 
 import pytest
@@ -12,30 +9,9 @@ import pytest
 from tests.databases import schemas
 from tests.databases.replicas import LOGIN, assert_equal, list_appended, read_published, read_rows, run, run_json
 from tests.databases.servers import MariaDB
+from tests.databases.workloads import keep_busy
 
 pytestmark = pytest.mark.long
-
-
-@contextlib.contextmanager
-def keep_busy(server):
-    """Insert, update and delete rows of `busy` on another connection."""
-    stop = threading.Event()
-
-    def work():
-        for n in itertools.takewhile(lambda n: not stop.wait(0.3), itertools.count(1)):
-            server.execute(
-                f"INSERT INTO busy (id, n) VALUES ({2 * n}, 0), ({2 * n + 1}, 0);"
-                f" DELETE FROM busy WHERE id = {2 * n - 1};"
-                f" UPDATE busy SET n = {n}, updated_at = CURRENT_TIMESTAMP(6) WHERE id = {n // 2 * 2};"
-            )
-
-    thread = threading.Thread(target=work)
-    thread.start()
-    try:
-        yield
-    finally:
-        stop.set()
-        thread.join()
 
 
 def replicate_while_busy(server, tables, cli, here):

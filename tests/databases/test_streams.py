@@ -16,7 +16,8 @@ from tests.api.kafka import topics
 from tests.api.kafka.broker import running
 from tests.api.kafka.topics import Message
 from tests.databases.replicas import list_appended, read_rows, run, run_json
-from tests.ingest.debezium.streams import START_MS, postgresql, van, write_lines
+from tests.databases.workloads import change
+from tests.ingest.debezium.streams import START_MS, write_lines
 
 pytestmark = pytest.mark.long
 
@@ -33,11 +34,6 @@ def append_and_die(*arguments, **options):
 append, streams.try_append = streams.try_append, append_and_die
 main(["run", "--all"])
 """
-
-
-def change(table, op, key, name, lsn, *, keyed=True):
-    row = None if op == "t" else van(key, name)
-    return {"key": {"id": key} if keyed and row else None, "value": postgresql(op, row, lsn, table=table, second=lsn)}
 
 
 def configure(here, text):

@@ -13,7 +13,7 @@ import pytest
 
 from lakelog.job.settings import Settings
 from tests.docs.pages import PAGES, ROOT, matches, parse_blocks, read_page, split_commands
-from tests.storage.deltars.test_engine_selection import list_engine_commands
+from tests.storage.deltars.commands import list_engine_commands
 
 
 @dataclass(frozen=True)

@@ -12,7 +12,7 @@ from lakelog.ingest.values.native import DECODER, RecordConverters
 from lakelog.ingest.values.native_records import RecordProblem
 from lakelog.model import delta_types
 from tests.ingest.debezium.captures import decode_lines
-from tests.ingest.test_lossless_values import DEFAULT
+from tests.ingest.value_cases import DEFAULT
 
 KEY = {"id": "long"}
 SHAPES = ("byte", "long", "decimal(12,2)", "float", "double", "boolean", "string", "binary", "date", "timestamp")

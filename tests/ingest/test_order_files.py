@@ -9,7 +9,7 @@ import pandas
 import pytest
 
 from lakelog.job import entry
-from tests.ingest.test_saved_files import write
+from tests.ingest.saved_files import write
 
 KEY = "order_id BIGINT"
 VALUE = "customer STRING, amount DECIMAL(12,2), quantity INT, paid BOOLEAN, order_date DATE, updated_at TIMESTAMP"

@@ -10,6 +10,7 @@ from lakelog.errors import InvalidRecords, InvalidRequest
 from lakelog.ingest.files import csv, lines
 from lakelog.ingest.identity import identify_files
 from lakelog.ingest.inputs.opening import FileOptions, detect_format, open_files
+from tests.ingest.saved_files import write
 
 CSV = "id,name\n1,Åsa\n2,Bo\n"
 RECORDS = [{"key": {"id": 1}, "value": {"name": "Åsa"}}, {"key": {"id": 2}, "value": {"name": "Bo"}}]
@@ -20,14 +21,6 @@ ROWS = [(1, "Åsa"), (2, "Bo")]
 @pytest.fixture(scope="module")
 def topic(shared_lake):
     return shared_lake.create_topic("saved", key="id BIGINT", value="name STRING")
-
-
-def write(folder, contents):
-    """Write files, compressed according to their extensions, and return their paths."""
-    for name, content in contents.items():
-        with pyarrow.output_stream(folder / name) as stream:
-            stream.write(content if isinstance(content, bytes) else content.encode())
-    return [str(folder / name) for name in contents]
 
 
 def read_rows(topic, result):

@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pyarrow
 from deltalake import write_deltalake
+
+from lakelog import Lake
+from lakelog.job import runs
+from lakelog.storage import tables
 
 
 def make(lake: Path) -> Path:
@@ -19,3 +24,14 @@ def make(lake: Path) -> Path:
     (lake / "_lakelog" / "runs").mkdir(parents=True)
     write_deltalake(lake / "_lakelog" / "runs", pyarrow.schema(list(columns.items())).empty_table())
     return lake
+
+
+def rows(lake: Lake) -> list[dict[str, Any]]:
+    """Return a lake's run rows, without the lease rows in the same table."""
+    return [
+        row.asDict()
+        for row in tables.read(lake.spark, runs.get_runs_table(lake.root))
+        .filter("verb = 'run'")
+        .orderBy("started_at")
+        .collect()
+    ]

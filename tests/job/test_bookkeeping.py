@@ -2,7 +2,6 @@
 
 import logging
 import os
-import tarfile
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -16,16 +15,8 @@ from lakelog.job import lease, runs
 from lakelog.job.run import build_unstarted
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.deltars import writing
-from tests.job.test_idle_runs import DAY, deliver, run_lazily
-
-
-@pytest.fixture
-def stored(tmp_path, clock):
-    """A lake that Spark wrote, opened without it."""
-    with tarfile.open(Path(__file__).parent.parent / "data" / "format-2.tar.gz") as archive:
-        archive.extractall(tmp_path, filter="data")
-    clock.now = 1_900_000_000_000
-    return Lake(str(tmp_path / "lake"), clock=clock)
+from tests.api.sources.inputs import DAY
+from tests.job.lazy_runs import deliver, run_lazily
 
 
 def record_run(lake, topic, run_id):

@@ -21,7 +21,7 @@ from lakelog.job.run import report_failed_start
 from lakelog.storage.deltars.stores import use_settings
 from tests.conftest import CliResult
 from tests.job import runs
-from tests.job.test_processes import COMMAND, JOB, ended, start
+from tests.job.processes import COMMAND, JOB, ended, start
 
 
 @pytest.fixture

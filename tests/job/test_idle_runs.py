@@ -1,7 +1,6 @@
 """A run starts Spark only for work, and still notices everything that has become due."""
 
 import json
-import os
 import subprocess
 import sys
 import threading
@@ -12,16 +11,14 @@ from deltalake import DeltaTable
 
 from lakelog import InvalidRecords, Lake
 from lakelog.job import run_all, steps
-from lakelog.job.engines import Engines, open_native
-from lakelog.job.interrupt import Signals
-from lakelog.job.run import QUIET, RunRequest, execute, record
 from lakelog.job.settings import Settings
 from lakelog.job.start import _is_little_work
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.session import get_conf
 from lakelog.storage.statement import override_conf
-from tests.api.sources.test_sources import DAY, write
-from tests.log.test_reading import count_jobs
+from tests.api.sources.inputs import DAY
+from tests.job.lazy_runs import deliver, run_lazily
+from tests.log.topics import count_jobs
 from tests.tables import unpack_lake
 
 HOUR = DAY // 24
@@ -33,11 +30,6 @@ sys.exit(code or "pyspark" in sys.modules)
 """
 
 
-def deliver(folder, name, *names):
-    """Write a file that is old enough for its modification time to be trusted."""
-    os.utime(write(folder, name, *names), (1, 1))
-
-
 def declare(folder, *names):
     text = 'root = "./lake"\n'
     for name in names:
@@ -45,15 +37,6 @@ def declare(folder, *names):
         text += f'[topics.{name}]\nkey = "STRING"\nvalue = "STRING"\nsources = ["./{name}"]\n'
     (folder / "lakelog.toml").write_text(text)
     return folder / "lakelog.toml"
-
-
-def run_lazily(lake, *sources):
-    """Run the topic ``t`` as a new process would. Return the steps that did work, and whether Spark was asked for."""
-    engines, signals = Engines(open_native(lake.root, lake.clock), lambda: lake), Signals()
-    request = RunRequest("t", sources, steps.NO_LOOKUP, QUIET, signals.as_error)
-    (result,) = record(engines, [execute(engines, request, signals)], signals)
-    assert (result.error, result.recorded) == (None, True)
-    return [step.step for step in result.steps if step.outcome == "done"], engines.started is not None
 
 
 def test_idle_process_never_imports_spark(tmp_path):

@@ -10,7 +10,7 @@ import pytest
 from jobs import append, run
 from lakelog import Lake
 from lakelog.job import steps
-from tests.api.sources.test_sources import write
+from tests.api.sources.inputs import write
 
 
 @pytest.mark.long

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import io
 import json
 from decimal import Decimal
 from pathlib import Path
@@ -27,6 +26,7 @@ from lakelog.sources import offsets, secrets
 from lakelog.sources.configured import parse_sources, resolve_sources
 from lakelog.sources.kafka_reader import Connection
 from lakelog.sources.kafka_source import KafkaSource, parse_uri
+from tests.job.avro_messages import SCHEMA, encoded
 
 BROKER = {"kafka": "orders", "bootstrap_servers": "broker:9092"}
 SOURCE = KafkaSource("orders", "broker:9092")
@@ -279,27 +279,6 @@ def test_a_mirror_has_one_writer() -> None:
     state = PartitionState.first(3, "topic").start_mirroring("x", "kafka orders", 40)
     assert (state.origin, state.start, state.epochs, state.is_complete) == (40, 40, ((0, 40),), True)
     assert PartitionState.from_row(3, 0, "x", state.to_json("topic")) == state
-
-
-SCHEMA = {
-    "type": "record",
-    "name": "Order",
-    "fields": [
-        {"name": "id", "type": "long"},
-        {"name": "amount", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}},
-        {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}},
-        {"name": "raw", "type": ["null", "bytes"], "default": None},
-        {"name": "share", "type": "double"},
-    ],
-}
-
-
-def encoded(value: dict[str, Any], schema: dict[str, Any] = SCHEMA) -> bytes:
-    import fastavro
-
-    stream = io.BytesIO()
-    fastavro.schemaless_writer(stream, fastavro.parse_schema(schema), value)
-    return stream.getvalue()
 
 
 def test_avro_record_must_match_its_schema_exactly(tmp_path: Path) -> None:

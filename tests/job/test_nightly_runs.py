@@ -20,9 +20,9 @@ from lakelog.job.run import run
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.local_tables import READER_VARIABLE
 from lakelog.storage.reader import SparkReader
-from tests.api.sources.test_sources import DAY, keys, write
+from tests.api.sources.inputs import DAY, keys, write
 from tests.conftest import CliResult, Clock
-from tests.job.test_run import rows
+from tests.job.runs import rows
 from tests.races.processes import build_environment
 
 CYCLES, EVERY = 30, 5.0

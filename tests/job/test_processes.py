@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import signal
-import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -16,9 +14,9 @@ from lakelog.job.lease import HUNG_AFTER_MS, LEASE_MS
 from lakelog.job.run import run
 from lakelog.sources import directory
 from lakelog.sources.configured import DirectorySource
-from tests.api.sources.test_sources import keys, write
-from tests.job.test_run import rows
-from tests.races.processes import REPOSITORY, build_environment, kill
+from tests.api.sources.inputs import keys, write
+from tests.job.processes import COMMAND, JOB, ended, start
+from tests.job.runs import rows
 
 # Patches that a subprocess applies before it starts the CLI or the job.
 KILLED = """
@@ -49,29 +47,6 @@ def waiting(*given):
     return append(*given)
 steps.STEPS["append"] = waiting
 """
-COMMAND, JOB = "from lakelog.cli.main import main", "from jobs.run import main"
-
-
-def start(what: str, entry: str, *arguments: str) -> subprocess.Popen[str]:
-    """Start a run in its own process group, which includes its JVM."""
-    return subprocess.Popen(
-        [sys.executable, "-c", f"{what}\nimport sys\n{entry}\nsys.exit(main(sys.argv[1:]))", *arguments],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-        env=build_environment(),
-        cwd=REPOSITORY,
-        start_new_session=True,
-    )
-
-
-def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
-    try:
-        out, err = process.communicate(timeout=300)
-        return process.returncode, out, err
-    finally:
-        kill(process)
 
 
 @pytest.fixture

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
-from tests.api.sources.test_sources import write
-from tests.job.test_processes import COMMAND, ended, start
+from tests.api.sources.inputs import write
+from tests.job.processes import COMMAND, ended, start
 from tests.races.processes import REPOSITORY
 
 APPENDING = """

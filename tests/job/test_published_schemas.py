@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 from tests.cluster.servers import CACHE
+from tests.job.bundles import TARGETS, bundle
 from tests.job.recipes import JOBS, documents
-from tests.job.test_databricks import TARGETS, bundle
 
 KUBERNETES, RELEASE = ("kubernetes-validate==1.37.0",), "1.32"
 DATABRICKS = ("databricks-bundles==1.22.1",)

@@ -21,8 +21,9 @@ from lakelog.quality import findings
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage import tables
 from lakelog.storage.reader import open_table
-from tests.api.sources.test_sources import DAY, write
+from tests.api.sources.inputs import DAY, write
 from tests.conftest import NOON, Clock
+from tests.job.runs import rows
 
 SUITE = {
     "name": "orders.table",
@@ -34,17 +35,6 @@ SUITE = {
         }
     ],
 }
-
-
-def rows(lake: Lake) -> list[dict[str, Any]]:
-    """Return a lake's run rows, without the lease rows in the same table."""
-    return [
-        row.asDict()
-        for row in tables.read(lake.spark, runs.get_runs_table(lake.root))
-        .filter("verb = 'run'")
-        .orderBy("started_at")
-        .collect()
-    ]
 
 
 def outcomes(report: Run) -> dict[str, str]:

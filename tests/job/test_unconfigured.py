@@ -18,7 +18,7 @@ from lakelog.job.settings import load
 from lakelog.log import ledger
 from lakelog.sources import unconfigured
 from lakelog.sources.configured import Lookup
-from tests.api.sources.test_sources import write
+from tests.api.sources.inputs import write
 from tests.conftest import CliResult
 
 

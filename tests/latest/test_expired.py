@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog.maintenance.cleaner.tombstones import TombstoneUpdate
-from tests.latest.test_manual_changes import CLEANED, append_records, read_live
+from tests.latest.topics import CLEANED, append_records, read_live
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic

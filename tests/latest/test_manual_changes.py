@@ -11,27 +11,12 @@ import pytest
 
 from lakelog.errors import Damaged
 from lakelog.latest import recompute, verify
+from tests.latest.topics import CLEANED, append_records, read_live
 
 if TYPE_CHECKING:
-    from lakelog import Lake, Topic
+    from lakelog import Lake
 
 pytestmark = pytest.mark.long
-
-CLEANED = {"min.cleanable.dirty.ratio": 0}
-
-
-def append_records(topic: Topic, **values: str | None) -> None:
-    topic.append(
-        [{"key": key, "value": value} if value else {"key": key, "tombstone": True} for key, value in values.items()]
-    )
-
-
-def read_live(topic: Topic, column: str = "value") -> dict[Any, Any]:
-    """Return the live rows as a key-to-value mapping. Fail on duplicate keys."""
-    rows = topic.latest().collect()
-    actual = {row["key"]: row[column] for row in rows}
-    assert len(rows) == len(actual)
-    return actual
 
 
 @pytest.mark.parametrize("vectors", [False, True])

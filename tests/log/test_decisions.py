@@ -12,7 +12,7 @@ from lakelog.maintenance.transfer.manifest import File, Manifest
 from lakelog.maintenance.truncate import LogDependents, compute_new_starts, find_blockers
 from lakelog.metadata.positions import Registration
 from lakelog.model.positions import SnapshotPosition
-from tests.metadata.test_positions import make_state
+from tests.metadata.states import make_state
 
 
 def make_registration(group: str, *offsets: int) -> Registration:

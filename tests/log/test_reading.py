@@ -9,37 +9,13 @@ import pytest
 
 from lakelog import FencedEpoch, InvalidRequest, OffsetOutOfRange, Position
 from tests.conftest import CONNECT, NOON
+from tests.log.topics import append_records, collect_records, count_jobs, create_orders
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog import Lake, Topic
+    from lakelog import Lake
     from tests.conftest import Clock
-
-
-def create_orders(lake: Lake, partitions: int = 2, **config: Any) -> Topic:
-    return lake.create_topic("orders", key="STRING", value="STRING", partitions=partitions, config=config)
-
-
-def append_records(topic: Topic, *pairs: tuple[int, str, str | None], **kwargs: Any) -> None:
-    topic.append([{"partition": partition, "key": key, "value": value, **kwargs} for partition, key, value in pairs])
-
-
-def collect_records(frame: Any) -> list[tuple[int, int, str, str | None]]:
-    return [(row["partition"], row["offset"], row["key"], row["value"]) for row in frame.collect()]
-
-
-def count_jobs(spark: SparkSession, run: Any) -> tuple[int, Any]:
-    """Return a call's Spark job count and result. The count is 0 on Spark Connect, which has no status tracker."""
-    if CONNECT:
-        return 0, run()
-    context, group = spark.sparkContext, f"g{id(run)}"
-    context.setJobGroup(group, "counted")
-    try:
-        result = run()
-    finally:
-        context.setLocalProperty("spark.jobGroup.id", None)
-    return len(context.statusTracker().getJobIdsForGroup(group)), result
 
 
 @pytest.mark.long

@@ -11,7 +11,7 @@ from lakelog import Lake
 from lakelog.errors import Conflict
 from lakelog.maintenance.cleaner import rewrite as cleaner_rewrite
 from tests.conftest import Clock
-from tests.maintenance.test_cleaning import AT_ONCE, DAY
+from tests.maintenance.topics import AT_ONCE, DAY
 from tests.storage.deltars.damages import list_data_files
 
 pytestmark = pytest.mark.long

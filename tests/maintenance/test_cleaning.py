@@ -15,10 +15,8 @@ from lakelog.api import merge
 from lakelog.errors import LogIncomplete, OffsetOutOfRange
 from lakelog.maintenance.cleaner import rewrite
 from tests.conftest import NOON, CliResult, Clock
+from tests.maintenance.topics import AT_ONCE, DAY, read_latest
 from tests.tables import read_versions
-
-DAY = 86_400_000
-AT_ONCE = {"min.cleanable.dirty.ratio": "0", "delete.retention.ms": str(DAY)}
 
 
 def read_log(topic: Topic) -> list[Any]:
@@ -33,10 +31,6 @@ def fold(rows: list[Any], *, versioned: bool) -> dict[bytes, tuple[int, int, boo
         if key not in best or best[key][0] < rank:
             best[key] = (rank, row["partition"], row["offset"], row["tombstone"])
     return {key: winner for key, (_, *winner) in best.items()}  # type: ignore[misc]
-
-
-def read_latest(topic: Topic) -> dict[bytes, int]:
-    return {bytes(row["key"]): row["_offset"] for row in topic.latest().select("key", "_offset").collect()}
 
 
 def select_live(folded: dict[bytes, tuple[int, int, bool]]) -> dict[bytes, int]:

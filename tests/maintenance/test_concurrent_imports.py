@@ -16,7 +16,7 @@ from lakelog.metadata.progress import read_progress
 from lakelog.storage import table_properties
 from lakelog.storage.table_properties import IDENTITY
 from tests.interleaving import run_before_first_call
-from tests.snapshots.test_snapshots import append_records, read_live
+from tests.snapshots.topics import append_records, read_live
 from tests.tables import read_versions
 
 if TYPE_CHECKING:

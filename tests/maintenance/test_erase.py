@@ -6,7 +6,6 @@ import datetime
 import json
 import shutil
 from pathlib import Path
-from typing import Any
 
 import pyarrow.parquet
 import pytest
@@ -20,21 +19,10 @@ from lakelog.maintenance.erasure import redaction
 from lakelog.model.names import TableRef
 from lakelog.storage import tables
 from tests.conftest import Clock
+from tests.maintenance.topics import DAY, append, read_people
 from tests.quality.folders import rows, stock, write
-from tests.snapshots.test_retention import copy_backdated
+from tests.snapshots.topics import copy_backdated
 from tests.tables import read_versions
-
-DAY = 86_400_000
-
-
-def read_people(topic: Topic, at: Any = None) -> dict[str, str]:
-    return {row["key"]: row["mail"] for row in topic.latest(at=at).collect()}
-
-
-def append(topic: Topic, **mails: str | None) -> None:
-    topic.append(
-        [{"key": key, "value": None if mail is None else {"mail": mail}, "partition": 0} for key, mail in mails.items()]
-    )
 
 
 @pytest.mark.long

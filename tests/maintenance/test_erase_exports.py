@@ -14,7 +14,7 @@ from lakelog import Conflict, Damaged, Lake, OffsetOutOfRange, Position, Topic
 from lakelog.latest.erased import build_key_digest_sql
 from lakelog.maintenance.transfer import export_registry, manifest
 from tests.interleaving import run_before_first_call
-from tests.maintenance.test_erase import append, read_people
+from tests.maintenance.topics import append, read_people
 
 
 def read_export_keys(export: Path) -> set[str]:

@@ -12,7 +12,7 @@ from lakelog.maintenance.erasure import erase
 from lakelog.snapshots import time_travel
 from lakelog.storage import tables
 from tests.interleaving import run_before_first_call
-from tests.maintenance.test_erase import append, read_people
+from tests.maintenance.topics import append, read_people
 from tests.quality.folders import rows, write
 
 

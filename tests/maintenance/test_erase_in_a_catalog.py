@@ -8,7 +8,7 @@ from lakelog import Lake, Topic
 from lakelog.maintenance import maintain
 from lakelog.metadata import snapshot_registry
 from tests.conftest import Clock
-from tests.maintenance.test_erase import DAY, append, read_people
+from tests.maintenance.topics import DAY, append, read_people
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.conftest import Clock
-from tests.latest.test_git_history import TYPES, _append, _load_history, _read_trees
+from tests.latest.git_history import TYPES, append_history, load_history, read_trees
 from tests.tables import read_versions
 
 if TYPE_CHECKING:
@@ -20,12 +20,12 @@ DAY = 86_400_000
 
 @pytest.mark.long
 def test_cleaned_history_matches_git_tree(lake: Lake, clock: Clock, tmp_path: Path) -> None:
-    history = _load_history("kafka")
+    history = load_history("kafka")
     records, tree = history.records, history.points[-1][1]
     topic = lake.create_topic("history", **TYPES, config={"segment.bytes": 1000, "delete.retention.ms": DAY})
     edges = [len(records) * part // PARTS for part in range(PARTS + 1)]
     for low, high in zip(edges, edges[1:], strict=False):
-        _append(topic, tmp_path, {0: records[low:high]})
+        append_history(topic, tmp_path, {0: records[low:high]})
     last = {record["key"]: (offset, record) for offset, record in enumerate(records)}
     winners = {offset for offset, _ in last.values()}
     deleted = {offset for offset, record in last.values() if record["tombstone"]}
@@ -36,7 +36,7 @@ def test_cleaned_history_matches_git_tree(lake: Lake, clock: Clock, tmp_path: Pa
     assert cleaned.partitions == planned.partitions, "the dry run matches the real run"
     remaining = {row["offset"] for row in topic.read().select("offset").collect()}
     assert remaining == winners | set(range(active, len(records)))
-    assert _read_trees(topic)[0] == tree
+    assert read_trees(topic)[0] == tree
     fold = {}
     for row in topic.read().select("offset", "key", "value.blob").orderBy("offset").collect():
         fold[row["key"]] = row["blob"]
@@ -58,5 +58,5 @@ def test_cleaned_history_matches_git_tree(lake: Lake, clock: Clock, tmp_path: Pa
     assert topic.clean(force=True).expired == sum(offset >= active for offset in deleted)
     remaining = {row["offset"] for row in topic.read().select("offset").collect()}
     assert remaining == (winners - deleted) | {len(records)}
-    assert _read_trees(topic)[0] == {**tree, "new": "b"}
+    assert read_trees(topic)[0] == {**tree, "new": "b"}
     assert topic.verify().problems == []

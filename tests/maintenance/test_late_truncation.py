@@ -8,7 +8,7 @@ import pytest
 
 from lakelog.maintenance import truncate
 from tests.interleaving import run_before_first_call
-from tests.log.test_reading import append_records, collect_records, create_orders
+from tests.log.topics import append_records, collect_records, create_orders
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic

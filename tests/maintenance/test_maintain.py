@@ -15,7 +15,7 @@ from lakelog.maintenance import maintain
 from lakelog.maintenance.maintain import MIN_FILES_TO_COMPACT
 from lakelog.metadata import snapshot_registry
 from tests.interleaving import run_before_first_call
-from tests.snapshots.test_snapshots import append_records, create_topic, read_live
+from tests.snapshots.topics import append_records, create_topic, read_live
 from tests.tables import find_int96_files
 
 if TYPE_CHECKING:

@@ -12,11 +12,11 @@ from lakelog.metadata.tail import read_log_end
 from lakelog.model.log_state import TRUNCATE, Intent
 from lakelog.storage import table_properties
 from tests.conftest import Clock
-from tests.maintenance.test_cleaning import read_latest
+from tests.maintenance.topics import read_latest
 from tests.races.operations.snapshots import at_snapshot, named
 from tests.races.operations.state import LATER, MERGED, WAITING, appended, holds, latest, wanted
-from tests.snapshots.test_interrupted import SimulatedCrash
-from tests.snapshots.test_interrupted import run as run_interrupted
+from tests.snapshots.crashes import SimulatedCrash
+from tests.snapshots.crashes import run as run_interrupted
 from tests.tables import read_versions
 
 DAY = 86_400_000

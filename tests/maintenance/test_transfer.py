@@ -15,8 +15,7 @@ from tests.conftest import NOON, Clock
 from tests.oracle import Model
 from tests.properties import topics
 from tests.races.operations.state import KIND, LATER, MERGED, MORE, WAITING, create, holds, records
-from tests.snapshots.test_repair import LATE, create_with_expired_tombstone
-from tests.snapshots.test_snapshots import append_records, read_live
+from tests.snapshots.topics import LATE, append_records, create_with_expired_tombstone, read_live
 
 
 def capture_state(topic: Topic) -> tuple[object, ...]:

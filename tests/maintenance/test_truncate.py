@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import Damaged, LogIncomplete, OffsetOutOfRange, Position, Refused
-from tests.log.test_reading import append_records, collect_records, create_orders
-from tests.snapshots.test_snapshots import DAY
+from tests.log.topics import append_records, collect_records, create_orders
+from tests.snapshots.topics import DAY
 from tests.tables import read_versions
 
 if TYPE_CHECKING:

@@ -23,16 +23,9 @@ from lakelog.model.positions import (
     is_on_history,
     plan_batch_ends,
 )
+from tests.metadata.states import make_state
 
 stands = functools.partial(check_position, versioned=False)
-
-
-def make_state(
-    *, epochs: tuple[tuple[int, int], ...] = ((0, 0),), start: int = 0, deletes_from: int = 0, records_from: int = 0
-) -> PartitionState:
-    return PartitionState(
-        0, 5, "b", epochs[-1][0], epochs, 0, start, start, max(start, deletes_from), records_from=records_from
-    )
 
 
 def test_reader_below_missing_records_loads_snapshot() -> None:

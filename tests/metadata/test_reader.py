@@ -13,7 +13,7 @@ from lakelog.model.names import TableRef
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.local_tables import READER_VARIABLE
 from lakelog.storage.reader import FallbackReader, SparkReader, open_table, select_if_exists
-from tests.compatibility.test_format_2 import ARCHIVE
+from tests.compatibility.format_2 import ARCHIVE
 from tests.compatibility.write_format_2 import NOW
 from tests.tables import read_commits, unpack_lake
 

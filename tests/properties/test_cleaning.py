@@ -16,7 +16,7 @@ from lakelog.model.positions import would_miss_records
 from tests.conftest import Clock
 from tests.oracle import Model, Record
 from tests.properties import topics
-from tests.properties.test_readers import Held, apply, load_state, normalize_state
+from tests.properties.readers import Held, apply, load_state, normalize_state
 from tests.strategies import CODES, RULE_CASES, RULE_CASES_BY_SUITE, RuleCase, decode_record, make_oldest_record
 
 if TYPE_CHECKING:

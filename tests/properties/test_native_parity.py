@@ -25,7 +25,7 @@ from lakelog.model.records import Types, parse_declared_type
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage.deltars.rows import from_arrow_type
 from tests.conftest import NOON
-from tests.ingest.test_lossless_values import DEFAULT
+from tests.ingest.value_cases import DEFAULT
 
 TIME = datetime.datetime(2026, 3, 14, 10, 0, 0, 123456)
 ZONES = "Z +1 +0130 +130 -01:30:15 +19:00 GMT+2 UTC Europe/Berlin europe/berlin Mars/Base".split()

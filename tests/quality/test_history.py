@@ -14,7 +14,7 @@ import pytest
 
 from lakelog import GateFailed, Refused
 from tests.conftest import Clock
-from tests.latest.test_git_history import TYPES, _load_history, _read_trees
+from tests.latest.git_history import TYPES, load_history, read_trees
 from tests.quality.folders import rows, stock, write
 from tests.tables import read_versions
 
@@ -113,7 +113,7 @@ def append_history(topic: Topic, records: list[Record], clock: Clock, folder: Pa
 def test_corrupted_history_is_quarantined_and_requeued(
     repository: str, strategy: str, lake: Lake, clock: Clock, tmp_path: Path
 ) -> None:
-    history = _load_history(repository)
+    history = load_history(repository)
     true = [{**record, "headers": [*record["headers"], ["line", line]]} for line, record in enumerate(history.records)]
     records, wrong = corrupt_history(true, random.Random(20260506))
     config = {"quality.suites": write(tmp_path / "suites", "history", append=RULES), "quality.on.failure": "quarantine"}
@@ -131,7 +131,7 @@ def test_corrupted_history_is_quarantined_and_requeued(
     assert (len(aside), topic.ends()) == (len(wrong), {0: len(records) - len(wrong)})
     topic.merge()
     good = [record for line, record in enumerate(records) if line not in wrong]
-    assert _read_trees(topic)[0] == compute_tree(good, strategy)
+    assert read_trees(topic)[0] == compute_tree(good, strategy)
 
     corrected = [true[line] for line in sorted(wrong)]
     if strategy == "offset":
@@ -146,9 +146,9 @@ def test_corrupted_history_is_quarantined_and_requeued(
         assert topic.requeue(corrected=corrected).records == len(wrong)
     topic.merge()
     assert topic.quarantined().count() == 0
-    assert _read_trees(topic)[0] == compute_tree([*good, *corrected] if strategy == "offset" else true, strategy)
+    assert read_trees(topic)[0] == compute_tree([*good, *corrected] if strategy == "offset" else true, strategy)
     if strategy == "header":
-        assert _read_trees(topic)[0] == history.points[-1][1], "git's own tree"
+        assert read_trees(topic)[0] == history.points[-1][1], "git's own tree"
     if strategy != "offset":
         plain = lake.create_topic("plain", config={**config, "quality.suites": ""}, **TYPES)
         append_history(plain, true, clock, tmp_path)
@@ -173,7 +173,7 @@ def select_rows(lake: Lake, topic: Topic) -> DataFrame:
 @pytest.mark.long
 def test_duplicates_fail_only_a_uniqueness_rule(lake: Lake, clock: Clock, tmp_path: Path) -> None:
     """Row rules accept a duplicate record. A uniqueness rule rejects its batch."""
-    records = _load_history("requests").records[:40]
+    records = load_history("requests").records[:40]
     twice = [*records[:20], records[7], *records[20:], records[7]]
     config = {"quality.suites": write(tmp_path / "suites", "history", append=RULES), "quality.on.failure": "quarantine"}
     topic = lake.create_topic("history", config=config, **TYPES)
@@ -182,7 +182,7 @@ def test_duplicates_fail_only_a_uniqueness_rule(lake: Lake, clock: Clock, tmp_pa
     assert topic.ends() == {0: 62}
     topic.merge()
     expected = compute_tree([*twice[:20], *twice], "offset")
-    assert _read_trees(topic)[0] == expected
+    assert read_trees(topic)[0] == expected
     once = {
         "type": "expect_groups_to_be_unique",
         "kwargs": {"name": "once", "columns": ["key", "_timestamp", "commit"]},

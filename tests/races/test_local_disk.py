@@ -13,8 +13,8 @@ import pytest
 
 from lakelog import Lake
 from lakelog.storage import tables
+from tests.races.logs import assert_contiguous_and_unique
 from tests.races.processes import race
-from tests.races.test_races import assert_contiguous_and_unique
 
 pytestmark = pytest.mark.long
 # Simulate a slow disk: delay each rename of a commit file, so that other writers see the version as free.

@@ -10,7 +10,7 @@ from lakelog.metadata.progress import read_progress
 from lakelog.snapshots import restore
 from lakelog.storage import tables
 from tests.interleaving import run_before_first_call
-from tests.snapshots.test_snapshots import append_records, create_topic, read_live
+from tests.snapshots.topics import append_records, create_topic, read_live
 
 if TYPE_CHECKING:
     from lakelog import Lake

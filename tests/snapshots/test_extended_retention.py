@@ -10,7 +10,7 @@ import pytest
 from lakelog.maintenance import maintain
 from lakelog.metadata import snapshot_registry
 from tests.interleaving import run_before_first_call
-from tests.snapshots.test_snapshots import DAY, append_records, create_topic, read_live
+from tests.snapshots.topics import DAY, append_records, create_topic, read_live
 
 if TYPE_CHECKING:
     from lakelog import Lake

@@ -5,57 +5,24 @@ The steps are counted in a traced run: every commit takes its table's lock once.
 
 from __future__ import annotations
 
-import contextlib
 import shutil
-from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 
 from lakelog import Lake
-from lakelog.maintenance import maintain
-from lakelog.storage import statement
-from lakelog.storage.lock import table_lock
 from tests.conftest import NOON
 from tests.races.operations import OPERATIONS
 from tests.races.operations.append import gated, split
 from tests.races.operations.snapshots import named
 from tests.races.operations.state import MERGED, WAITING, create, records
+from tests.snapshots.crashes import run
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 NAMES = ("snapshot", "truncate", "keep", "maintain", "aside", "aside_without_token", "requeue")
-
-
-class SimulatedCrash(BaseException):
-    """Simulates a crash."""
-
-
-def run(lake: Lake, name: str, stop: int | None, patch: pytest.MonkeyPatch) -> int:
-    """Run an operation until step ``stop``, or to the end. Return the number of steps started."""
-    steps, inside = 0, 0
-
-    @contextlib.contextmanager
-    def stepped(*args: Any, **kwargs: Any) -> Iterator[None]:
-        nonlocal steps, inside
-        if not inside:
-            steps += 1
-            if steps == stop:
-                raise SimulatedCrash
-        inside += 1
-        try:
-            with table_lock(*args, **kwargs):
-                yield
-        finally:
-            inside -= 1
-
-    with patch.context() as patched, contextlib.suppress(SimulatedCrash):
-        patched.setattr(statement, "table_lock", stepped)
-        patched.setattr(maintain, "table_lock", stepped)
-        OPERATIONS[name].call(lake)
-    return steps
 
 
 def create_template(spark: SparkSession, folder: Path, name: str) -> Path:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.latest.test_git_history import TYPES, _load_history, _read_trees
+from tests.latest.git_history import TYPES, load_history, read_trees
 
 if TYPE_CHECKING:
     from lakelog import Lake
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     "repository", [pytest.param("kafka", marks=pytest.mark.long), pytest.param("requests", marks=pytest.mark.soak)]
 )
 def test_snapshots_match_git_trees(repository: str, lake: Lake, tmp_path: Path) -> None:
-    history = _load_history(repository)
+    history = load_history(repository)
     topic = lake.create_topic("history", **TYPES)
 
     def append(low: int, high: int) -> None:
@@ -52,14 +52,14 @@ def test_snapshots_match_git_trees(repository: str, lake: Lake, tmp_path: Path) 
     )
 
     topic.restore("point-1", log="keep")
-    assert _read_trees(topic)[0] == first
+    assert read_trees(topic)[0] == first
     topic.merge()
-    assert (_read_trees(topic)[0], topic.status().epoch) == (last, 0)
+    assert (read_trees(topic)[0], topic.status().epoch) == (last, 0)
 
     topic.restore("point-1")
-    assert (_read_trees(topic)[0], topic.ends()) == (first, {0: history.points[1][0]})
+    assert (read_trees(topic)[0], topic.ends()) == (first, {0: history.points[1][0]})
     append(history.points[1][0], len(history.records))
     topic.merge()
-    assert (_read_trees(topic)[0], topic.status().epoch) == (last, 1)
+    assert (read_trees(topic)[0], topic.status().epoch) == (last, 1)
     assert topic.quarantined().count() == len(history.records) - history.points[1][0]
     assert topic.verify().problems == []

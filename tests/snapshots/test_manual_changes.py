@@ -10,7 +10,7 @@ import pytest
 from lakelog.errors import Damaged, FencedEpoch, NotFound
 from lakelog.maintenance.erasure import erase
 from lakelog.storage import tables
-from tests.snapshots.test_snapshots import DAY, append_records, create_topic, read_live
+from tests.snapshots.topics import DAY, append_records, create_topic, read_live
 from tests.tables import read_versions
 
 if TYPE_CHECKING:

@@ -9,8 +9,14 @@ import pytest
 
 from lakelog import Damaged, LogIncomplete, OffsetOutOfRange
 from lakelog.storage.tables import read_latest_version
-from tests.snapshots.test_repair import create_truncated_topic, find_intent_version, read_version, restore_bronze
-from tests.snapshots.test_snapshots import append_records, read_live
+from tests.snapshots.topics import (
+    append_records,
+    create_truncated_topic,
+    find_intent_version,
+    read_live,
+    read_version,
+    restore_bronze,
+)
 from tests.templates import cache_lake
 
 if TYPE_CHECKING:

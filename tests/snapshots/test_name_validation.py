@@ -8,7 +8,7 @@ from lakelog import Lake
 from lakelog.errors import Refused
 from lakelog.metadata import snapshot_registry
 from tests.interleaving import run_before_first_call
-from tests.snapshots.test_snapshots import append_records, create_topic
+from tests.snapshots.topics import append_records, create_topic
 from tests.tables import read_versions
 
 

@@ -10,65 +10,25 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog.errors import Damaged, LogIncomplete, NotFound
-from lakelog.metadata.commit_metadata import get_metadata
 from lakelog.snapshots import restore
-from lakelog.storage import tables
 from tests.conftest import NOON
-from tests.snapshots.test_snapshots import DAY, append_records, create_topic, read_live
+from tests.snapshots.topics import (
+    DAY,
+    LATE,
+    append_records,
+    create_topic,
+    create_truncated_topic,
+    create_with_expired_tombstone,
+    find_intent_version,
+    read_live,
+    read_version,
+    restore_bronze,
+)
 from tests.tables import read_versions
-from tests.templates import cache_lake
 
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
     from tests.conftest import Clock
-
-LATE = [{"key": "k", "value": "late", "timestamp": NOON - 500, "partition": 0}]
-
-
-@cache_lake
-def create_with_expired_tombstone(lake: Lake, name: str = "t") -> Topic:
-    """Create a topic in which the tombstone of k has expired and silver retains only its version."""
-    config = {"compaction.strategy": "timestamp", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": str(DAY)}
-    orders = lake.create_topic(name, key="STRING", value="STRING", config=config)
-    orders.append([{"key": key, "value": "old", "timestamp": NOON - 1000} for key in ("k", "a")])
-    orders.append([{"key": "k", "value": None, "timestamp": NOON - 100}])
-    orders.roll()
-    orders.append([{"key": "b", "value": "1", "timestamp": NOON}])
-    orders.merge()
-    orders.clean(force=True)
-    lake.clock.tick(2 * DAY)  # type: ignore[attr-defined]
-    assert orders.clean(force=True).expired == 1
-    return orders
-
-
-def restore_bronze(orders: Topic, version: int) -> None:
-    """RESTORE bronze, bypassing lakelog."""
-    orders.spark.sql(f"RESTORE TABLE {orders.bronze.sql()} TO VERSION AS OF {version}").collect()
-
-
-def read_version(orders: Topic) -> int:
-    return int(tables.read_history(orders.spark, orders.bronze, 1)[0]["version"])
-
-
-def find_intent_version(orders: Topic, kind: str = "intent") -> int:
-    """Return the version of the newest commit that started an operation."""
-    return next(
-        int(row["version"])
-        for row in tables.read_history(orders.spark, orders.bronze, 1000)
-        if get_metadata(row).get("lakelog") == kind
-    )
-
-
-@cache_lake
-def create_truncated_topic(lake: Lake) -> Topic:
-    """Create a topic truncated to snapshot s (offset 2 of partition 0), with one later record."""
-    orders = create_topic(lake)
-    append_records(orders, a="1", b="1")
-    orders.snapshot("s")
-    append_records(orders, c="1")
-    orders.truncate("s")
-    orders.merge()
-    return orders
 
 
 @pytest.mark.long

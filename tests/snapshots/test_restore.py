@@ -12,7 +12,7 @@ from lakelog import Lake, Position
 from lakelog.errors import Conflict, Damaged, FencedEpoch, InvalidRequest, LogIncomplete, NotFound, Refused
 from lakelog.snapshots import restore
 from lakelog.storage import table_properties
-from tests.snapshots.test_snapshots import DAY, append_records, create_topic, read_live
+from tests.snapshots.topics import DAY, append_records, create_topic, read_live
 from tests.tables import read_versions
 
 if TYPE_CHECKING:

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
-import shutil
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -24,7 +22,7 @@ from lakelog.model.snapshot_id import SnapshotId
 from lakelog.snapshots import restore
 from lakelog.snapshots.retention import SLACK_MS, compute_retention_ms
 from lakelog.storage import table_properties, tables
-from tests.snapshots.test_snapshots import DAY, append_records, create_topic, read_live
+from tests.snapshots.topics import DAY, append_records, copy_backdated, create_topic, read_live
 from tests.tables import read_commits, read_table_version
 
 if TYPE_CHECKING:
@@ -37,34 +35,6 @@ def list_data_files(topic: Topic) -> set[str]:
     return {
         str(path.name) for path in Path(topic.silver.path or "").rglob("*.parquet") if "_delta_log" not in path.parts
     }
-
-
-def copy_backdated(lake: Lake, clock: Clock, days: int, *, checkpoints: bool = False) -> Lake:
-    """Advance the clock and return a copy of the lake with every file, commit and removal backdated.
-
-    A copy is needed because Delta caches by path. ``checkpoints`` allows checkpoint files, whose removal times are not
-    backdated.
-    """
-    clock.tick(days * DAY)
-    later = shutil.copytree(lake.root, f"{lake.root}-later")
-    for folder, _, names in os.walk(later):
-        for path in (Path(folder, name) for name in names):
-            if path.match(".*.json.crc"):
-                path.unlink()  # The commit file is about to change.
-                continue
-            seen = path.stat().st_mtime - days * 86_400
-            if path.suffix == ".json" and path.parent.name == "_delta_log":
-                text = re.sub(
-                    r'"deletionTimestamp":(\d+)',
-                    lambda match: f'"deletionTimestamp":{int(match[1]) - days * DAY}',
-                    path.read_text(),
-                )
-                path.write_text(text)
-            os.utime(path, (seen, seen))
-        assert checkpoints or not any(name.endswith(".checkpoint.parquet") for name in names), (
-            "checkpoints also contain removal times"
-        )
-    return Lake(lake.spark, str(later), clock=clock)
 
 
 def list_live_files(topic: Topic, first: int) -> set[str]:

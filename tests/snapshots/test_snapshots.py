@@ -13,38 +13,12 @@ from lakelog import Lake
 from lakelog.errors import InvalidConfig, InvalidRequest, NotFound, Refused
 from lakelog.metadata import snapshot_registry
 from lakelog.storage import table_properties
-from tests.api.test_names import read_commit_time
 from tests.sessions import create_session
+from tests.snapshots.topics import DAY, append_records, create_topic, read_commit_time, read_live
 from tests.tables import read_versions
-from tests.templates import cache_lake
 
 if TYPE_CHECKING:
-    from lakelog import Topic
     from tests.conftest import Clock
-
-DAY = 86_400_000
-
-
-@cache_lake
-def create_topic(lake: Lake, **config: Any) -> Topic:
-    """Create a topic with two partitions and string keys and values."""
-    return lake.create_topic(
-        "t",
-        key="STRING",
-        value="STRING",
-        partitions=2,
-        config={name.replace("_", "."): v for name, v in config.items()},
-    )
-
-
-def append_records(topic: Topic, **values: str | None) -> None:
-    """Append records to partition 0."""
-    topic.append([{"key": key, "value": value, "partition": 0} for key, value in values.items()])
-
-
-def read_live(topic: Topic, at: Any = None) -> dict[str, str]:
-    """Return the live rows as a dict."""
-    return {row["key"]: row["value"] for row in topic.latest(at).collect()}
 
 
 def test_snapshot_lifecycle(lake: Lake, clock: Clock) -> None:

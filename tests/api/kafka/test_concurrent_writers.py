@@ -13,7 +13,7 @@ from lakelog.sources import kafka_reader as kafka
 from lakelog.sources.append import append_from
 from lakelog.sources.kafka_source import KafkaSource
 from tests.api.kafka.broker import Broker, running
-from tests.api.kafka.test_source import ends, log, messages, take
+from tests.api.kafka.logs import ends, log, messages, take
 from tests.api.kafka.topics import create, produce
 from tests.interleaving import run_before_first_call
 

@@ -10,7 +10,7 @@ import pytest
 from lakelog import Lake, Refused
 from lakelog.sources.kafka_source import KafkaSource
 from tests.api.kafka.broker import Broker, running
-from tests.api.kafka.test_source import log, messages, take
+from tests.api.kafka.logs import log, messages, take
 from tests.api.kafka.topics import create, produce, truncate, widen
 
 pytestmark = pytest.mark.long

@@ -10,7 +10,7 @@ import pytest
 
 from lakelog import Lake
 from tests.api.kafka.broker import PLAIN, STORE_PASSWORD, running
-from tests.api.kafka.test_source import log, messages
+from tests.api.kafka.logs import log, messages
 from tests.api.kafka.topics import create, produce
 from tests.conftest import CliResult
 

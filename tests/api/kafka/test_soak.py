@@ -17,7 +17,7 @@ import pytest
 
 from tests.api.kafka.broker import Broker, running
 from tests.api.kafka.topics import Message, create, held, truncate
-from tests.latest.test_git_history import _load_history
+from tests.latest.git_history import load_history
 from tests.races.processes import REPOSITORY, build_environment, kill
 
 if TYPE_CHECKING:
@@ -87,7 +87,7 @@ def job(lake: Lake, toml: Path) -> subprocess.Popen[str]:
 @pytest.mark.soak
 def test_mirror_survives_random_kills(lake: Lake, tmp_path: Path) -> None:
     """The log equals the Kafka topic offset by offset, and the latest table equals git's tree."""
-    known, rng = _load_history("requests"), random.Random(7)
+    known, rng = load_history("requests"), random.Random(7)
     toml = tmp_path / "lakelog.toml"
     topic = lake.create_topic("history", key="STRING", value="commit STRING, blob STRING, mode STRING", partitions=2)
     with running(tmp_path / "broker") as broker:

@@ -8,22 +8,20 @@ import socket
 from collections.abc import Callable, Iterator
 from decimal import Decimal
 from pathlib import Path
-from typing import Any
 
 import pytest
 from pyspark.sql import SparkSession
 
-from lakelog import BatchAppender, Conflict, GateFailed, InvalidRecords, InvalidRequest, Lake, NotFound, Refused, Topic
+from lakelog import BatchAppender, Conflict, GateFailed, InvalidRecords, InvalidRequest, Lake, NotFound, Refused
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.results import Taken
 from lakelog.sources import kafka_reader as kafka
-from lakelog.sources.append import append_from
 from lakelog.sources.kafka_reader import Connection
 from lakelog.sources.kafka_source import KafkaSource
 from tests.api.kafka.broker import Broker, running
+from tests.api.kafka.logs import ends, log, messages, take
 from tests.api.kafka.topics import Message, create, delete, produce, truncate
 from tests.conftest import NOON, CliResult
-from tests.job.test_kafka_decisions import SCHEMA, encoded
+from tests.job.avro_messages import SCHEMA, encoded
 from tests.quality.folders import rows, write
 
 
@@ -31,34 +29,6 @@ from tests.quality.folders import rows, write
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
     with running(tmp_path_factory.mktemp("kafka") / "broker") as server:
         yield server
-
-
-def messages(keys: str, partition: int = 0, **kwargs: Any) -> list[Message]:
-    return [
-        Message(partition, key.encode(), f"{key}!".encode(), NOON + number, **kwargs) for number, key in enumerate(keys)
-    ]
-
-
-def log(topic: Topic) -> dict[tuple[int, int], tuple[Any, ...]]:
-    """Read the log in the form that `topics.held` returns."""
-    from pyspark.sql import functions as F
-
-    rows = topic.read().select("partition", "offset", "key", "value", F.unix_millis("timestamp").alias("ms")).collect()
-
-    def octets(value: Any) -> bytes | None:
-        return None if value is None else bytes(value)
-
-    actual = {(row["partition"], row["offset"]): (octets(row["key"]), octets(row["value"]), row["ms"]) for row in rows}
-    assert len(actual) == len(rows)
-    return actual
-
-
-def take(topic: Topic, source: KafkaSource) -> Taken:
-    return append_from(topic, [source])[0]
-
-
-def ends(topic: Topic) -> dict[int, int]:
-    return read_log_end(topic.log).ends()
 
 
 @pytest.mark.long

@@ -13,7 +13,7 @@ from lakelog.metadata.tail import read_log_end
 from lakelog.sources.append import append_from
 from lakelog.sources.kafka_source import KafkaSource
 from tests.api.kafka.broker import Broker, running
-from tests.api.kafka.test_source import log, messages, take
+from tests.api.kafka.logs import log, messages, take
 from tests.api.kafka.topics import create, produce, truncate
 
 pytestmark = pytest.mark.long

@@ -17,8 +17,7 @@ from lakelog.log import guard
 from lakelog.sources import directory, table
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import DirectorySource, TableSource
-from tests.api.sources.test_sources import keys, names, write
-from tests.api.sources.test_tables import add
+from tests.api.sources.inputs import add, keys, names, write
 from tests.interleaving import run_before_first_call
 
 

@@ -11,7 +11,6 @@ from pyarrow import parquet
 from lakelog import InvalidRecords, Lake, NotReady
 from lakelog.sources import directory
 from lakelog.sources.configured import DirectorySource
-from tests.job.test_bookkeeping import stored  # noqa: F401
 
 
 def write(folder, name, **columns):
@@ -20,7 +19,7 @@ def write(folder, name, **columns):
     return DirectorySource(str(folder))
 
 
-def test_file_is_appended_once(stored, tmp_path):  # noqa: F811
+def test_file_is_appended_once(stored, tmp_path):
     topic = stored.topic("orders")
     source = write(tmp_path / "in", "a.parquet", id=[7, 8, 9], status=["x", None, "z"], revision=[50, 51, 52])
     stale = directory.find_new_files(topic, source)
@@ -42,7 +41,7 @@ def test_file_is_appended_once(stored, tmp_path):  # noqa: F811
         {"id": [1], "status": pyarrow.array([b"\xff"]).view(pyarrow.string()), "revision": [1]},
     ],
 )
-def test_unusual_files_are_left_to_spark(stored, tmp_path, columns):  # noqa: F811
+def test_unusual_files_are_left_to_spark(stored, tmp_path, columns):
     topic = stored.topic("orders")
     with pytest.raises(NotReady, match="Spark"):
         write(tmp_path / "in", "a.parquet", **columns).append(topic)

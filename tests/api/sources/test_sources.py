@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 from pathlib import Path
 from types import SimpleNamespace
@@ -11,33 +10,16 @@ from typing import Any
 import pytest
 from pyspark.sql.types import StringType
 
-from lakelog import InvalidRecords, Lake, NotFound, Refused, Topic
+from lakelog import InvalidRecords, Lake, NotFound, Refused
 from lakelog.model.records import Types
-from lakelog.model.results import Taken
 from lakelog.sources import directory
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import DirectorySource
 from lakelog.sources.listing import list_files
+from tests.api.sources.inputs import DAY, keys, names, write
 from tests.conftest import Clock
 from tests.quality.folders import rows
 from tests.quality.folders import write as write_suite
-
-DAY = 86_400_000
-
-
-def write(folder: Path, name: str, *keys: str, value: str = "x") -> Path:
-    file = folder / name
-    file.parent.mkdir(parents=True, exist_ok=True)
-    file.write_text("".join(json.dumps({"key": key, "value": value}) + "\n" for key in keys))
-    return file
-
-
-def keys(topic: Topic) -> list[str]:
-    return [row["key"] for row in topic.read().orderBy("partition", "offset").collect()]
-
-
-def names(taken: Taken) -> list[list[str]]:
-    return [batch.names for batch in taken.batches]
 
 
 @pytest.fixture

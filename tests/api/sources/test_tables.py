@@ -12,12 +12,7 @@ from lakelog import InvalidConfig, InvalidRequest, Lake, NotFound, Refused
 from lakelog.model.results import Taken
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import DirectorySource, TableSource, parse_sources
-from tests.api.sources.test_sources import keys
-
-
-def add(spark: SparkSession, table: str, *args: str) -> None:
-    rows = ", ".join(f"('{key}', 'x')" for key in args)
-    spark.sql(f"SELECT * FROM VALUES {rows} AS t(key, value)").write.format("delta").mode("append").save(table)
+from tests.api.sources.inputs import add, keys
 
 
 def names(taken: Taken) -> list[list[str]]:

@@ -11,7 +11,7 @@ from lakelog.log.loads import Appends
 from lakelog.maintenance.revert.target import Target, choose
 from lakelog.model.loads import BatchRow
 from lakelog.snapshots.plan import _skip_reverts
-from tests.compatibility.test_release_8a4dbb1 import ARCHIVE, FIRST, pairs
+from tests.compatibility.release_8a4dbb1 import ARCHIVE, FIRST, pairs
 from tests.tables import unpack_lake
 
 

@@ -9,7 +9,7 @@ from typing import Any
 from lakelog import Lake, Topic
 from tests.oracle import Model, Record, Rule
 from tests.properties import topics
-from tests.properties.test_readers import apply, load_state, normalize_state
+from tests.properties.readers import apply, load_state, normalize_state
 from tests.strategies import NOON, RuleCase
 
 KIND = RuleCase(

@@ -5,16 +5,15 @@ from __future__ import annotations
 import importlib.util
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import NoReturn
 
 import pytest
-import typer
 
 from lakelog.cli.console.root import choose_engine
-from lakelog.cli.main import app
 from lakelog.errors import UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
 from lakelog.job.settings import Settings
 from tests.conftest import CliResult
+from tests.storage.deltars.commands import list_engine_commands
 
 ELSEWHERE = {"spark.hadoop.fs.defaultFS": "hdfs://names:8020"}
 CATALOG, UNKNOWN = "catalog tables require Spark", "delta-rs does not support {}://"
@@ -107,19 +106,6 @@ def beyond(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[list[str
     monkeypatch.setattr(Settings, "open_native", natively)
     monkeypatch.setattr(Settings, "open_lake", by_spark)
     yield why
-
-
-def list_engine_commands() -> set[str]:
-    """List the CLI commands that have an --engine option with the default auto."""
-
-    def below(group: Any, names: tuple[str, ...] = ()) -> Iterator[str]:
-        for name, command in group.commands.items():
-            if hasattr(command, "commands"):
-                yield from below(command, (*names, name))
-            elif any(parameter.name == "engine" and parameter.default == "auto" for parameter in command.params):
-                yield " ".join((*names, name))
-
-    return set(below(typer.main.get_group(app)))
 
 
 def test_commands_use_selected_engine(cli: Callable[..., CliResult], beyond: list[str]) -> None:

@@ -23,7 +23,7 @@ from lakelog.metadata import native_inspection
 from lakelog.model.names import TableRef
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.errors import build_damaged_file_error
-from tests.cli.test_roots import NO_SPARK
+from tests.cli.processes import NO_SPARK
 from tests.conftest import CliResult
 from tests.races.processes import REPOSITORY
 from tests.storage.deltars.damages import (
@@ -34,7 +34,6 @@ from tests.storage.deltars.damages import (
     list_data_files,
     restore_to_latest,
 )
-from tests.storage.deltars.test_native import root  # noqa: F401
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -43,7 +42,7 @@ Cli = Callable[..., CliResult]
 
 
 @pytest.fixture
-def lake(root: str, tmp_path: Path) -> Iterator[Path]:  # noqa: F811
+def lake(root: str, tmp_path: Path) -> Iterator[Path]:
     """A copy of a lake with one topic, orders."""
     yield Path(shutil.copytree(root, tmp_path / "lake"))
 
@@ -163,7 +162,7 @@ def test_engines_agree_on_external_changes(damage: str, lake: Path, cli: Cli) ->
 
 
 @pytest.fixture
-def readable(root: str) -> Iterator[Path]:  # noqa: F811
+def readable(root: str) -> Iterator[Path]:
     """A world-readable copy of the lake."""
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:
         os.chmod(folder, 0o755)
@@ -299,7 +298,7 @@ def test_restore_to_timestamp_does_not_hide_damage(lake: Path, cli: Cli) -> None
 
 
 @pytest.mark.long
-def test_engines_agree_on_log_problems(root: str, tmp_path: Path, spark: SparkSession) -> None:  # noqa: F811
+def test_engines_agree_on_log_problems(root: str, tmp_path: Path, spark: SparkSession) -> None:
     for number, (damage, wrong) in enumerate(BY_HAND.values()):
         copy = Path(shutil.copytree(root, tmp_path / f"lake{number}"))
         topic = Lake(spark, str(copy)).topic("orders")

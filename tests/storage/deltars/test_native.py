@@ -32,7 +32,6 @@ from tests.storage.deltars.damages import list_commits, list_data_files
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-AT = datetime.datetime(2026, 5, 6, 12, 0, 0, 1, datetime.timezone.utc)
 READING = (
     "topic list",
     "topic describe orders",
@@ -52,24 +51,6 @@ READING = (
     "shell",
 )
 SCRIPT = "status orders\nSELECT count(*) AS n FROM orders_log;\nlag orders\n"
-
-
-@pytest.fixture(scope="module")
-def root(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> str:
-    """A lake with one topic: two live keys, a deleted key and an unmerged record."""
-    folder = str(tmp_path_factory.mktemp("native") / "lake")
-    orders = Lake(spark, folder, clock=lambda: NOON).create_topic(
-        "orders", key="id INT", value="price DECIMAL(5,2), at TIMESTAMP", partitions=2
-    )
-    orders.append(
-        [{"key": {"id": n}, "value": {"price": "1.50", "at": AT}, "partition": n % 2} for n in range(3)]
-        + [{"key": {"id": 2}, "tombstone": True, "partition": 0}]
-    )
-    orders.merge()
-    orders.snapshot("first", keep="9000 days")
-    orders.commit("readers", orders.position())
-    orders.append([{"key": {"id": 9}, "headers": [["seq", 1]], "value": None, "tombstone": True, "partition": 1}])
-    return folder
 
 
 def test_results_match_spark(spark: SparkSession, root: str) -> None:

@@ -20,8 +20,7 @@ from lakelog.model.names import TableRef
 from lakelog.storage.deltars import time_travel
 from lakelog.storage.deltars.table import Table
 from tests.conftest import CliResult
-from tests.snapshots.test_retention import copy_backdated
-from tests.snapshots.test_snapshots import DAY, append_records, create_topic
+from tests.snapshots.topics import DAY, append_records, copy_backdated, create_topic
 from tests.storage.deltars.damages import create_three_versions, list_commits, list_data_files, set_property
 
 if TYPE_CHECKING:

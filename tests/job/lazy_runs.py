@@ -1,0 +1,25 @@
+"""Deliver files, and run topics with a session that starts on demand."""
+
+from __future__ import annotations
+
+import os
+
+from lakelog.job import steps
+from lakelog.job.engines import Engines, open_native
+from lakelog.job.interrupt import Signals
+from lakelog.job.run import QUIET, RunRequest, execute, record
+from tests.api.sources.inputs import write
+
+
+def deliver(folder, name, *names):
+    """Write a file that is old enough for its modification time to be trusted."""
+    os.utime(write(folder, name, *names), (1, 1))
+
+
+def run_lazily(lake, *sources):
+    """Run the topic ``t`` as a new process would. Return the steps that did work, and whether Spark was asked for."""
+    engines, signals = Engines(open_native(lake.root, lake.clock), lambda: lake), Signals()
+    request = RunRequest("t", sources, steps.NO_LOOKUP, QUIET, signals.as_error)
+    (result,) = record(engines, [execute(engines, request, signals)], signals)
+    assert (result.error, result.recorded) == (None, True)
+    return [step.step for step in result.steps if step.outcome == "done"], engines.started is not None
