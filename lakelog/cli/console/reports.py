@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
 
 from lakelog.cli.console.output import (
     format_cell,
@@ -17,11 +16,7 @@ from lakelog.cli.console.output import (
     print_warnings,
 )
 from lakelog.model.cleaning_policy import NO_COMPACTION
-from lakelog.model.results import Published
-from lakelog.model.text import format_count, format_size
-
-if TYPE_CHECKING:
-    from lakelog.model.loads import SHORT_ID_LENGTH
+from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.results import (
     Cleaned,
     Dropped,
@@ -31,6 +26,7 @@ from lakelog.model.results import (
     Imported,
     Initialized,
     Maintained,
+    Published,
     RecordsDeleted,
     Requeued,
     Restored,
@@ -44,6 +40,7 @@ from lakelog.model.results import (
     Verdict,
     WhatIf,
 )
+from lakelog.model.text import format_count, format_size
 
 # The noun and the description for each tombstone counter of `Cleaned`.
 TOMBSTONE_COUNTERS = {
