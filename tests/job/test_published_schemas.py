@@ -93,7 +93,7 @@ def test_kubernetes_recipes_validate() -> None:
 @pytest.mark.long
 def test_databricks_bundle_validates() -> None:
     by_name = {f"{target} {name}": job for target in TARGETS for name, job in bundle(target).items()}
-    assert len(by_name) >= 3 * 7
+    assert len(by_name) == len(TARGETS) * len(list(JOBS.glob("resources/*.job.yml"))) > 0
     wrong = {**next(iter(by_name.values())), "max_concurent_runs": 1}
     assert list(told("databricks", DATABRICKS, JOB, {**by_name, "wrong": wrong})) == ["wrong"]
 
