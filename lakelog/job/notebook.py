@@ -6,7 +6,7 @@ import os
 import warnings
 
 from lakelog.api.lake import Lake
-from lakelog.errors import LakelogError
+from lakelog.errors import InvalidConfig, LakelogError
 from lakelog.job.compare import CompareOptions as CompareOptions
 from lakelog.job.compare import compare_topics
 from lakelog.job.databases import apply_settings
@@ -36,6 +36,7 @@ class _PythonCaller(Caller):
 
 def run(lake: Lake, config: str | os.PathLike[str] | None, topic: str | None, parallel: int) -> list[Run]:
     """Run one topic or all, and return their reports or raise the most serious failure."""
+    _reject_topic_as_config(lake, config)
     caller = _PythonCaller()
     options = RunOptions(topic, parallel=parallel, root=lake.root)
     result = start_run(lambda: _load(lake, config), options, caller, lake=lake)
@@ -59,12 +60,21 @@ def compare(
     lake: Lake, config: str | os.PathLike[str] | None, topic: str | None, options: CompareOptions
 ) -> list[Compared]:
     """Compare one topic or all, and return the results or raise the first error other than a difference."""
+    _reject_topic_as_config(lake, config)
     outcomes = compare_topics(lake, _load(lake, config), topic, options)
     for error in outcomes.errors.values():
         if error.name != "SOURCE_DIFFERS":
             error.details = {**error.details, "compared": outcomes.to_dict("compared")["compared"]}
             raise error
     return [result for result in outcomes.results if isinstance(result, Compared)]
+
+
+def _reject_topic_as_config(lake: Lake, config: str | os.PathLike[str] | None) -> None:
+    """Catch ``lake.run("orders")``, which is natural for someone who knows ``lakelog run orders``."""
+    if isinstance(config, str) and not os.path.isfile(config) and config in lake.topics():
+        raise InvalidConfig(
+            f"{config} is a topic, but the first argument is the configuration file. Pass topic={config!r} instead."
+        )
 
 
 def _load(lake: Lake, config: str | os.PathLike[str] | None) -> Settings:

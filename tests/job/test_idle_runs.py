@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from deltalake import DeltaTable
 
-from lakelog import InvalidRecords, Lake
+from lakelog import InvalidConfig, InvalidRecords, Lake
 from lakelog.job import run_all, steps
 from lakelog.job.settings import Settings
 from lakelog.job.start import _is_little_work
@@ -189,3 +189,9 @@ def test_parallel_topics_have_their_own_settings(lake, tmp_path, monkeypatch, cl
 def test_invalid_options(tmp_path, cli, options, message):
     result = cli(f"run {options} --config {declare(tmp_path, 'a')}")
     assert (result.code, message in result.err) == (2, True), result
+
+
+@pytest.mark.parametrize("method", ["run", "compare"])
+def test_topic_in_place_of_the_configuration_file(spark, stored, method):
+    with pytest.raises(InvalidConfig, match="orders is a topic.*topic='orders'"):
+        getattr(Lake(spark, stored.root), method)("orders")
