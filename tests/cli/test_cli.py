@@ -293,7 +293,7 @@ def test_demo_and_next_commands(spark: SparkSession, cli: Cli, tmp_path: Path, m
     assert "merged 1 record into version 2: 0 inserted, 0 updated, 0 deleted, 1 late" in answer.out
     counts = re.findall(r"^files\n─+\n +(\d+)$", answer.out, re.MULTILINE)
     assert counts == ["130", "82"], "130 files today (as in the repository), 82 at version 1"
-    assert re.search(r"^files +6034 +436 +130 +306 +\[0, 6034\) ", answer.out, re.MULTILINE)
+    assert re.search(r"^files +130 +306 +6034 +0 .*\nfiles: .* log \[0, 6034\)", answer.out, re.MULTILINE)
 
     monkeypatch.chdir(tmp_path / "demo")
     assert answer.out.count("\n  lakelog ") == len(demo.NEXT_COMMANDS)

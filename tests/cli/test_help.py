@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -32,6 +32,7 @@ LAST = [
     "clean",
     "maintain",
     "snapshot delete",
+    "publish",
     "topic delete",
 ]
 
@@ -76,7 +77,17 @@ def test_summaries_are_not_truncated(group: str, cli: Cli, monkeypatch: pytest.M
         assert name + "".join(command.help.partition("\n\n")[0].split()) in printed
 
 
+@pytest.fixture
+def customers(spark: SparkSession) -> Iterator[None]:
+    """The table that the example of ``adopt`` names."""
+    spark.sql("CREATE SCHEMA sales")
+    spark.sql("CREATE TABLE sales.customers USING delta AS SELECT 1 AS id, TIMESTAMP '2026-05-06' AS updated_at")
+    yield
+    spark.sql("DROP SCHEMA sales CASCADE")
+
+
 @pytest.mark.long
+@pytest.mark.usefixtures("customers")
 def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n[topics.orders]\n')
     (tmp_path / "products.csv").write_text("sku,price\napple,135\n")
@@ -85,11 +96,15 @@ def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monke
     assert cli('topic create products --key "sku STRING" --value "price INT"').code == 0
     command_names = [command for command in commands(cli) if command not in WITH_DATABASE]
     assert set(FIRST + LAST) < set(command_names)
+    failures = {}
     for command in [*FIRST, *[command for command in command_names if command not in FIRST + LAST], *LAST]:
         examples = re.findall(r"^  +lakelog (.+)$", cli(f"{command} --help").out.partition("Example:")[2], re.MULTILINE)
         assert examples, command
+        if command == "publish":
+            assert cli("topic configure orders --config publish.table=true").code == 0
         for example in examples:
             assert shlex.split(example)[: len(command.split())] == command.split()
             answer = cli(example, *(["status\n"] if command == "shell" else []))
-            assert (answer.code, answer.err) == (0, ""), f"{example}: {answer}"
-            assert answer.out, example
+            if answer.code or answer.err or not answer.out:
+                failures[example] = answer
+    assert not failures, "\n".join(map(str, failures.items()))
