@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 # The colour-blind-safe palette of Okabe and Ito.
 COLOURS = ("#0072B2", "#E69F00", "#009E73", "#CC79A7", "#56B4E9", "#D55E00")
+# One for each step of a run, without the colour of a failure.
+STEP_COLOURS = (*COLOURS[:5], "#332288", "#999933")
 INK, FAINT, FAILED, GREY = "#33404f", "#dde2e9", "#D55E00", "#9aa5b3"
 STYLE = {
     "svg.fonttype": "none",
@@ -109,7 +111,8 @@ def draw_bars(runs: Sequence[tuple[datetime.datetime, Mapping[str, float], bool]
     with _create_figure(alt_text) as (figure, axes, out):
         bottoms = [0.0] * len(runs)
         colours = [
-            GREY if step == OVERHEAD else COLOURS[position % (len(COLOURS) - 1)] for position, step in enumerate(steps)
+            GREY if step == OVERHEAD else STEP_COLOURS[position % len(STEP_COLOURS)]
+            for position, step in enumerate(steps)
         ]
         for colour, step in zip(colours, steps, strict=True):
             heights = [seconds.get(step, 0.0) for _, seconds, _ in runs]
