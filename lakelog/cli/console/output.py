@@ -125,12 +125,14 @@ def print_rows(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
     """Print rows of data as a table, or with one field per line if the terminal is too narrow for their columns."""
     from rich.cells import cell_len
 
+    if not (rows and sys.stdout.isatty()):
+        return print_table(columns, rows)
     # A long value may wrap in its column, but a column name or a short value may not.
     widths = [
-        max(cell_len(name), *(min(cell_len(format_cell(row[index])), 2 * MIN_COLUMN_WIDTH) for row in rows), 0)
+        max(cell_len(name), *(min(cell_len(format_cell(row[index])), 2 * MIN_COLUMN_WIDTH) for row in rows))
         for index, name in enumerate(columns)
     ]
-    if not (rows and sys.stdout.isatty()) or fits_terminal(widths):
+    if fits_terminal(widths):
         return print_table(columns, rows)
     labels = [format_cell(name) for name in columns]
     width = max(map(cell_len, labels)) + COLUMN_GAP
