@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Callable, Iterator, Sequence, Set
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.topic import Topic
@@ -14,6 +14,7 @@ from lakelog.latest import views
 from lakelog.model.delta_types import build_struct
 from lakelog.model.point_in_time import At
 from lakelog.model.queries import METADATA_KEYWORDS, build_not_a_query_error, classify_statement, strip_leading_comments
+from lakelog.model.waiting import wait_in_steps
 from lakelog.storage.deltars.rows import Rows, from_arrow_type, sort_table
 from lakelog.storage.duckdb_session import connect_duckdb
 
@@ -205,6 +206,7 @@ def _execute_interruptibly(db: duckdb.DuckDBPyConnection, query: str) -> pyarrow
     with ThreadPoolExecutor(1) as pool:
         future = pool.submit(lambda: _cast_unsupported_types(db.sql(query)).to_arrow_table())
         try:
+            wait_in_steps(lambda seconds: wait([future], seconds).done)
             return future.result()
         except BaseException:
             db.interrupt()

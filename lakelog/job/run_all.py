@@ -18,6 +18,7 @@ from lakelog.job.interrupt import SHUTDOWN_TIMEOUT_SECONDS, Interrupted, Signals
 from lakelog.job.run import RunRequest, build_unstarted, execute, record
 from lakelog.model.databases import DatabaseReport
 from lakelog.model.results import INTERRUPTED, Result, Run, Snapshot
+from lakelog.model.waiting import wait_in_steps
 
 # Finished runs are recorded, which releases their leases, once this many seconds have passed since the last record.
 RECORD_INTERVAL_SECONDS = 300.0
@@ -151,7 +152,7 @@ def _run_in_threads(
         for done in finished:
             threading.Thread(target=contextvars.copy_context().run, args=(work, done), daemon=True).start()
         for done in finished:
-            done.wait()
+            wait_in_steps(done.wait)
     finally:
         # After a signal, the running steps fail with the session, and their runs still report what they did.
         queue.clear()

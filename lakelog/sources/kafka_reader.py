@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Conflict, InvalidConfig, LakelogError, NotFound, NotReady
 from lakelog.model.spark_functions import F
+from lakelog.model.waiting import wait_in_steps
 from lakelog.storage import filesystem, scratch
 from lakelog.storage.errors import is_unsupported
 
@@ -134,7 +135,7 @@ def _report_end_offsets(stream: DataFrame) -> Any:
             directory = scratch.allocate(spark)
             cleanup.callback(scratch.discard, filesystem.resolve_client_location(spark, directory))
             query = writer.option("checkpointLocation", directory).start()
-        query.awaitTermination()
+        wait_in_steps(query.awaitTermination)
         progress = query.lastProgress
     # Only the JSON form of the progress is the same over Spark Connect.
     return None if progress is None else json.loads(progress.json)["sources"][0]["endOffset"]

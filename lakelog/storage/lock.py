@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import TABLE_LOCKED, Conflict, InvalidRequest
 from lakelog.model.names import TableRef
+from lakelog.model.waiting import wait_in_steps
 from lakelog.storage.location import resolve_local_path
 from lakelog.storage.mounts import describe_host_only_locks
 
@@ -97,7 +98,7 @@ class _TableLock:
     def acquire(self) -> None:
         self._warn_if_host_only()
         deadline = time.monotonic() + LOCK_TIMEOUT_SECONDS
-        if not self.turn.acquire(timeout=LOCK_TIMEOUT_SECONDS):
+        if not wait_in_steps(lambda seconds: self.turn.acquire(timeout=seconds), LOCK_TIMEOUT_SECONDS):
             raise self._build_timeout_error()
         try:
             if self.depth == 0:

@@ -179,13 +179,14 @@ def test_exit_code_and_signals(toml, monkeypatch, capsys, clock, signal_during, 
     assert [item["exit_code"] for item in json.loads(capsys.readouterr().out)["runs"]] == codes
 
 
-def test_signal_stops_parallel_topics(toml, monkeypatch, capsys, clock):
+@pytest.mark.parametrize("receiver", [threading.main_thread, threading.current_thread])
+def test_signal_stops_parallel_topics(toml, monkeypatch, capsys, clock, receiver):
     both, started = threading.Barrier(2, timeout=30), []
 
     def run_steps(engines, request, state, signals):
         started.append(request.name)
         if both.wait() == 0:
-            signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
+            signal.pthread_kill(receiver().ident, signal.SIGTERM)
         while signals.received is None:
             time.sleep(0.01)
         raise ConnectionError("The session has stopped.")
