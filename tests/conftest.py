@@ -54,11 +54,16 @@ QUICK_SPARK = {
 }
 QUICK = os.environ.get("LAKELOG_TEST_CODE") != "generated"
 CONNECT = os.environ.get("LAKELOG_TEST_SESSION") == "connect"
+# Seconds per test. The first tier that a test belongs to applies.
+TIME_LIMITS = {"soak": 6 * 3600, "long": 3600}
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Skip tests marked ``classic`` when running over Spark Connect."""
+    """Give the slower tiers their time limits, and skip tests marked ``classic`` when running over Spark Connect."""
     for item in items:
+        for tier, seconds in TIME_LIMITS.items():
+            if item.get_closest_marker(tier):
+                item.add_marker(pytest.mark.timeout(seconds))
         marker = item.get_closest_marker("classic")
         if CONNECT and marker is not None:
             item.add_marker(pytest.mark.skip(reason=str(marker.args[0])))
