@@ -1,4 +1,4 @@
-"""Programs written against releases 13ed25d and 8a4dbb1 keep working. The surface may grow, but nothing may go."""
+"""Programs written against any release up to 5fa898eb keep working. The surface may grow, but nothing may go."""
 
 import importlib
 import json
