@@ -1,4 +1,4 @@
-"""Restore a topic to a snapshot, without asking for confirmation.
+"""Restore a topic to a snapshot, then audit and publish it, without asking for confirmation.
 
 Usage: ``python jobs/restore.py --root /data/lake --topic orders --to friday``
 """

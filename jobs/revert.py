@@ -1,4 +1,4 @@
-"""Undo a load and keep the later ones, without asking for confirmation.
+"""Undo a load and keep the later ones, then audit and publish, without asking for confirmation.
 
 Usage: ``python jobs/revert.py --root /data/lake --topic orders --load 2026-05-06.csv``
 """

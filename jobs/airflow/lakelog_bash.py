@@ -51,7 +51,7 @@ with DAG(
 ):
     BashOperator(task_id="maintain", bash_command="venv/bin/python jobs/maintain.py --all")
 
-# Trigger manually. `plan` is a dry run; `restore` runs only if the parameter confirm is set.
+# Trigger manually. `plan` is a dry run; `restore` restores and publishes, but only if the parameter confirm is set.
 with DAG(
     "lakelog_restore",
     schedule=None,

@@ -1,4 +1,4 @@
-# Run manually. Set --to and review the dry run, then remove --dry-run to restore:
+# Run manually. Set --to and review the dry run, then remove --dry-run to restore and publish:
 #   kubectl create -f restore.yaml
 apiVersion: batch/v1
 kind: Job

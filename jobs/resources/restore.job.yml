@@ -5,7 +5,7 @@ resources:
   jobs:
     restore:
       name: lakelog-restore
-      description: Restore the topic to a snapshot, version or time. Run manually.
+      description: Restore the topic to a snapshot, version or time, then audit and publish it. Run manually.
       max_concurrent_runs: 1
       queue:
         enabled: false

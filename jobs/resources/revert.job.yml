@@ -5,7 +5,7 @@ resources:
   jobs:
     revert:
       name: lakelog-revert
-      description: Take one bad load out of the topic. Run manually.
+      description: Take one bad load out of the topic, then audit and publish it. Run manually.
       max_concurrent_runs: 1
       queue:
         enabled: false

@@ -6,11 +6,13 @@ import logging
 from dataclasses import replace
 
 from lakelog.api.context import TopicContext
+from lakelog.api.quality import audit_topic
 from lakelog.errors import InvalidConfig
 from lakelog.model.results import Published, TopicStatus
 from lakelog.model.text import choose_hint
 from lakelog.publishing import publish, state, target
 from lakelog.publishing.target import SETTING
+from lakelog.quality import findings, suite_loader
 from lakelog.storage import table_properties
 from lakelog.storage.table_properties import PREFIX
 
@@ -37,6 +39,27 @@ def publish_topic(
             "%s: published version %s to %s, version %s", log.name, result.source_version, table, result.version
         )
     return result
+
+
+def publish_audited(context: TopicContext) -> Published | None:
+    """Publish the newest version if it passes the topic's table suite. Return None if the topic is not published.
+
+    Raises:
+        GateFailed: It does not pass.
+    """
+    if target.locate(context.log) is None:
+        return None
+    return publish_topic(context, version=_require_audit(context) if state.is_due(context.log) else None)
+
+
+def _require_audit(context: TopicContext) -> int | None:
+    """Audit the latest table, and return the version that passed. Return None if the topic has no table suite."""
+    if suite_loader.load_gate_suite(context.log, "table") is None:
+        return None
+    verdict = audit_topic(context)
+    if (error := findings.build_audit_error(verdict)) is not None:
+        raise error
+    return verdict.version
 
 
 def add_status(context: TopicContext, status: TopicStatus) -> TopicStatus:

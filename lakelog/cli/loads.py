@@ -9,7 +9,7 @@ import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, Engine, TopicArgument, register_command
-from lakelog.cli.publishing import advise_publish
+from lakelog.cli.console.republish import NoPublish, announce_publish, publish_and_report
 from lakelog.model.loads import SHORT_ID_LENGTH, Load, Reverted
 from lakelog.model.text import format_count
 
@@ -51,25 +51,28 @@ def revert(
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Show counts and sample rows, and change nothing.")
     ] = False,
+    no_publish: NoPublish = False,
 ) -> None:
     """Undo a load, and keep the later ones.
 
     Asks for confirmation. The latest table becomes what it would be had the load never been appended. Its records move
-    to the quarantine.
+    to the quarantine. A topic with a published table is then audited and published, as in a run.
     """
     lake = call.lake([topic], writing=not dry_run)
     target = lake.topic(topic)
     if dry_run or not call.yes:
         with output.show_spinner(f"{topic}: comparing"):
             planned = target.revert(*names, dry_run=True)
-        if dry_run or planned.repeated:
-            return call.print_result(planned, _print_reverted)
-        _print_reverted(planned, line=output.print_message)
-        call.confirm(f"Revert {', '.join(names)} in {topic}")
+        if dry_run:
+            call.print_result(planned, _print_reverted)
+            return announce_publish(lake, [topic], no_publish=no_publish)
+        if not planned.repeated:
+            _print_reverted(planned, line=output.print_message)
+            announce_publish(lake, [topic], no_publish=no_publish)
+            call.confirm(f"Revert {', '.join(names)} in {topic}")
     with output.show_spinner(f"{topic}: reverting"):
         result = target.revert(*names)
-    call.print_result(result, _print_reverted)
-    return advise_publish(lake, [topic])
+    return publish_and_report(call, lake, [result], _print_reverted, no_publish=no_publish)
 
 
 def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.print_line) -> None:

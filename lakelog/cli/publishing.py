@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -17,7 +16,6 @@ from lakelog.model.names import check_topic_name
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
-    from lakelog.api.lake import Lake
     from lakelog.model.results import Adopted, Published
 
 commands = typer.Typer()
@@ -87,15 +85,6 @@ def adopt(
             dry_run=dry_run,
         )
     call.print_result(result, print_adopted)
-
-
-def advise_publish(lake: Lake, topics: Sequence[str]) -> None:
-    """After rows were taken back, say which published tables still have them."""
-    from lakelog.publishing.state import is_due
-
-    for name in topics:
-        if is_due(lake.topic(name).log):
-            output.print_message(f"{name}: the published table follows at the next run, or `lakelog publish {name}`.")
 
 
 def print_published(result: Published) -> None:

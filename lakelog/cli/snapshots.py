@@ -8,7 +8,7 @@ import typer
 
 from lakelog.cli.console import output, reports
 from lakelog.cli.console.context import CommandContext, Engine, FormatOption, Limit, TopicArgument, register_command
-from lakelog.cli.publishing import advise_publish
+from lakelog.cli.console.republish import NoPublish, announce_publish, publish_and_report
 from lakelog.errors import InvalidRequest
 from lakelog.model.snapshot_id import check_name, parse_duration_ms
 from lakelog.model.text import format_count, format_size
@@ -195,11 +195,13 @@ def restore(
     ] = "truncate",
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would change.")] = False,
     all: Annotated[bool, typer.Option("--all", help="Restore every topic to this snapshot name or time.")] = False,
+    no_publish: NoPublish = False,
 ) -> None:
     """Restore a topic to a snapshot, version or time.
 
     Asks for confirmation. With --log truncate, later records move from the log to quarantine. With --log keep, they
-    stay in the log and the next merge replays them.
+    stay in the log and the next merge replays them. A topic with a published table is then audited and published, as
+    in a run.
     """
     from lakelog.api import lake_snapshots
 
@@ -232,6 +234,7 @@ def restore(
             )
         for result in planned:
             reports.print_restored(result, line=output.print_line if dry_run else output.print_message)
+        announce_publish(lake, [result.topic for result in planned if not result.repeated], no_publish=no_publish)
         if dry_run:
             return None
         if topic is not None and to.lower() in ("latest", "earliest"):
@@ -239,11 +242,6 @@ def restore(
             to = planned[0].id
         call.confirm(f"Restore {topic or f'every topic of {lake.root}'} to {to}")
     results = run(to, dry=False)
-    advise_publish(lake, [result.topic for result in results])
-    if call.json:
-        return output.print_json(
-            {"restored": [result.to_dict() for result in results], "skipped": skipped} if all else results[0].to_dict()
-        )
-    for result in results:
-        reports.print_restored(result)
-    return None
+    return publish_and_report(
+        call, lake, results, reports.print_restored, no_publish=no_publish, skipped=skipped if all else None
+    )

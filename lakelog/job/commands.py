@@ -7,12 +7,13 @@ import traceback
 from argparse import Namespace
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest, LakelogError, NotReady
 from lakelog.job.each_topic import TopicOutcomes, apply_to_topics, find_failure, list_topics
 from lakelog.job.interrupt import Signals
 from lakelog.job.placeholders import fill_topic_in_error
+from lakelog.job.republish import Republished, find_worst_error, republish
 from lakelog.job.settings import Settings, get_root_override, load
 from lakelog.job.source_options import parse_inputs, select_sources
 from lakelog.model.checks import build_report, list_failed
@@ -21,7 +22,8 @@ from lakelog.storage.crashes import translate_crash, translate_crashes
 if TYPE_CHECKING:
     from lakelog.api.lake import Lake
     from lakelog.api.topic import Topic
-    from lakelog.model.results import Result
+    from lakelog.model.loads import Reverted
+    from lakelog.model.results import Restored, Result
     from lakelog.sources.configured import Source
 
 
@@ -188,15 +190,30 @@ def _restore(work: JobContext) -> Outcome:
 
     args, skipped = work.given, dict[str, str]()
     if not args.all:
-        return Outcome(work.topic.restore(args.to, log=args.log, dry_run=args.dry_run, unless_there=True).to_json())
+        return _publish_change(work, work.topic.restore(args.to, log=args.log, dry_run=args.dry_run, unless_there=True))
     restored = restore_lake(
         work.lake._context, args.to, log=args.log, dry_run=args.dry_run, on_skip=skipped.__setitem__
     )
-    return Outcome(json.dumps({"restored": [result.to_dict() for result in restored], "skipped": skipped}))
+    if args.dry_run or args.no_publish:
+        return Outcome(json.dumps({"restored": [result.to_dict() for result in restored], "skipped": skipped}))
+    results = [republish(work.lake, result) for result in restored]
+    return _report_published({"restored": [result.to_dict() for result in results], "skipped": skipped}, results)
 
 
 def _revert(work: JobContext) -> Outcome:
-    return Outcome(work.topic.revert(*work.given.load, dry_run=work.given.dry_run).to_json())
+    return _publish_change(work, work.topic.revert(*work.given.load, dry_run=work.given.dry_run))
+
+
+def _publish_change(work: JobContext, change: Reverted | Restored) -> Outcome:
+    if work.given.dry_run or work.given.no_publish:
+        return Outcome(change.to_json())
+    result = republish(work.lake, change)
+    return _report_published(result.to_dict(), [result])
+
+
+def _report_published(report: dict[str, Any], results: Sequence[Republished]) -> Outcome:
+    text, error = json.dumps(report, default=str), find_worst_error(results)
+    return Outcome(text) if error is None else build_failure(error, report=text)
 
 
 def _check(work: JobContext) -> Outcome:

@@ -26,6 +26,7 @@ COMMANDS = (
     "doctor",
 )
 EVERY_TOPIC = "process every topic of the lake instead of one"
+NO_PUBLISH = "do not audit and publish afterwards; the next run does"
 
 
 class HelpShown(Exception):
@@ -111,7 +112,7 @@ def _build_parser() -> Parser:
 
     restore = add_command(
         "restore",
-        "Restore the topic to a snapshot, without asking for confirmation.",
+        "Restore the topic to a snapshot, then audit and publish it, without asking for confirmation.",
         all="restore every topic to a snapshot name or a time",
     )
     restore.add_argument(
@@ -124,8 +125,11 @@ def _build_parser() -> Parser:
         help="remove later records from the log, or keep them to be merged again",
     )
     restore.add_argument("--dry-run", action="store_true", help="report what would be done, write nothing")
+    restore.add_argument("--no-publish", action="store_true", help=NO_PUBLISH)
 
-    revert = add_command("revert", "Undo a load and keep the later ones, without asking for confirmation.")
+    revert = add_command(
+        "revert", "Undo a load and keep the later ones, then audit and publish, without asking for confirmation."
+    )
     revert.add_argument(
         "--load",
         required=True,
@@ -134,6 +138,7 @@ def _build_parser() -> Parser:
         help="the id of a load, or the name of a loaded file; may be repeated",
     )
     revert.add_argument("--dry-run", action="store_true", help="report what would be done, write nothing")
+    revert.add_argument("--no-publish", action="store_true", help=NO_PUBLISH)
 
     check = add_command("check", "Audit the latest table with the topic's expectations.", all=EVERY_TOPIC)
     check.add_argument("--page", help="write the latest quality results to this HTML file")

@@ -314,8 +314,6 @@ def _read_published(work: RunContext) -> dict[str, Any] | None:
     except Exception as error:
         LOGGER.debug("%s: cannot read the published table's state: %s", topic.name, error)
         return None
-    if status is not None and status.state == "unknown" and work.is_unchanged:
-        return work.previous.get("published")
     return None if status is None else status.to_dict()
 
 

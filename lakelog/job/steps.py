@@ -266,12 +266,10 @@ def check(work: RunContext, on_progress: ProgressCallback) -> StepResult:
 
 def publish(work: RunContext, on_progress: ProgressCallback) -> StepResult | None:
     """Publish the version that passed the audit, if the topic has a published table."""
-    table = target.locate(work.reader.log)
-    if table is None:
+    if target.locate(work.reader.log) is None:
         return None
-    # Reading a catalog table would start Spark.
-    was_current = table.path is None and (work.previous.get("published") or {}).get("state") == "current"
-    if (was_current and work.is_unchanged) or not work.inspect(lambda topic: is_publish_due(topic.log)):
+    # Others can change or drop the table, so the previous run's report says nothing about it.
+    if not work.inspect(lambda topic: is_publish_due(topic.log)):
         return StepResult(NOTHING, why="nothing to publish")
     with translate_crashes():
         result = publishing.publish_topic(work.topic._context, version=work.audited)

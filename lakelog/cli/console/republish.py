@@ -1,0 +1,71 @@
+"""The last step of ``revert`` and ``restore``: publish, and print the results."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from lakelog.cli.console import output
+from lakelog.cli.console.context import CommandContext
+
+if TYPE_CHECKING:
+    from lakelog.api.lake import Lake
+    from lakelog.job.republish import Republished
+    from lakelog.model.loads import Reverted
+    from lakelog.model.results import Restored
+
+NoPublish = Annotated[
+    bool, typer.Option("--no-publish", help="Leave the published table as it is until the next run or publish.")
+]
+
+
+def announce_publish(lake: Lake, topics: Sequence[str], *, no_publish: bool) -> None:
+    """Say in a preview what would happen to the published tables."""
+    from lakelog.publishing.target import locate
+
+    for name in topics:
+        if (table := locate(lake.topic(name).log)) is not None:
+            action = "would keep the current rows in" if no_publish else "would then audit, and publish to"
+            output.print_message(f"{name}: {action} {table}")
+
+
+def publish_and_report(
+    call: CommandContext,
+    lake: Lake,
+    changes: Sequence[Reverted | Restored],
+    print_change: Callable[[Any], None],
+    *,
+    no_publish: bool,
+    skipped: Mapping[str, str] | None = None,
+) -> None:
+    """Publish each changed topic, and exit with the code of any failure. ``skipped`` is given for a whole lake."""
+    from lakelog.job.republish import find_worst_error
+
+    for change in () if call.json else changes:
+        print_change(change)
+    results = [_publish(call, lake, change, no_publish=no_publish) for change in changes]
+    if call.json:
+        reports = [result.to_dict() for result in results]
+        output.print_json(reports[0] if skipped is None else {"restored": reports, "skipped": skipped})
+    if (error := find_worst_error(results)) is not None:
+        raise typer.Exit(error.exit_code)
+
+
+def _publish(call: CommandContext, lake: Lake, change: Reverted | Restored, *, no_publish: bool) -> Republished:
+    from lakelog.job.republish import Republished, republish
+    from lakelog.publishing.state import is_due
+
+    name = change.topic
+    if no_publish:
+        if is_due(lake.topic(name).log):
+            output.print_message(f"{name}: the published table follows at the next run, or `lakelog publish {name}`.")
+        return Republished(change)
+    with output.show_spinner(f"{name}: publishing"):
+        result = republish(lake, change)
+    if result.error is not None:
+        output.print_error(result.error.name, result.error)
+    elif result.published is not None and not call.json:
+        output.print_line(f"{name}: {result.published.summarize()}")
+    return result

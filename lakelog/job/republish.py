@@ -1,0 +1,53 @@
+"""End a revert or restore as a run ends: audit the latest table, and publish it if it passes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from lakelog.errors import LakelogError
+from lakelog.job.each_topic import TopicOutcomes
+from lakelog.job.placeholders import fill_topic_in_error
+from lakelog.storage.crashes import translate_crashes
+
+if TYPE_CHECKING:
+    from lakelog.api.lake import Lake
+    from lakelog.model.loads import Reverted
+    from lakelog.model.results import Published, Restored
+
+
+@dataclass(frozen=True)
+class Republished:
+    """A revert or restore, and the publish that followed it or the ``error`` that prevented one."""
+
+    change: Reverted | Restored
+    published: Published | None = None
+    error: LakelogError | None = None
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the JSON report of the change, with ``published`` and ``publish_error``."""
+        return {
+            **self.change.to_dict(),
+            "published": self.published and self.published.to_dict(),
+            "publish_error": self.error and self.error.to_dict(),
+        }
+
+
+def republish(lake: Lake, change: Reverted | Restored) -> Republished:
+    """Bring the topic's published table up to date, if it has one. An error is returned, because the change stands."""
+    from lakelog.api.publishing import publish_audited
+
+    try:
+        with translate_crashes():
+            return Republished(change, publish_audited(lake.topic(change.topic)._context))
+    except LakelogError as error:
+        error.args = (
+            f"{error} The change to {change.topic} is complete, but its published table still has the earlier rows.",
+        )
+        return Republished(change, error=fill_topic_in_error(error, change.topic))
+
+
+def find_worst_error(results: Iterable[Republished]) -> LakelogError | None:
+    """Return the error that decides the exit code."""
+    return TopicOutcomes(errors={result.change.topic: result.error for result in results if result.error}).worst
