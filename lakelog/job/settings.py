@@ -28,6 +28,9 @@
     [databases.shop]             # a topic for each table
     jdbc = "jdbc:postgresql://db:5432/shop"
 
+    [alerts]                     # told when a topic's run starts to fail, and when it recovers
+    webhook = "env:SLACK_WEBHOOK"
+
 The command line overrides the environment (``LAKELOG_ROOT``, ``LAKELOG_CONFIG``), which overrides the file.
 """
 
@@ -43,6 +46,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
+from lakelog.ingest.messages.credentials import REFERENCE
 from lakelog.model.config import SETTINGS, did_you_mean
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.names import resolve_root, to_local_path
@@ -63,7 +67,7 @@ if TYPE_CHECKING:
     from lakelog.api.lake import Lake
 
 CONFIG_FILE = "lakelog.toml"
-FILE_TYPES = {"root": str, "session": dict, "defaults": dict, "topics": dict, "databases": dict}
+FILE_TYPES = {"root": str, "session": dict, "defaults": dict, "topics": dict, "databases": dict, "alerts": dict}
 SESSION_TYPES = {"master": str, "memory": str, "config": dict}
 TOPIC_TYPES = {"sources": list, "key": str, "value": str, "partitions": int, "settings": dict, "compare": dict}
 
@@ -83,6 +87,7 @@ class Settings:
         databases: The sources that feed a topic for each of their tables.
         defaults: The topic settings for every topic in the file.
         compared: The database table that a declared topic is compared with.
+        webhook: The reference to the URL that receives alerts, such as ``env:NAME``.
     """
 
     root: str | None = None
@@ -97,6 +102,7 @@ class Settings:
     databases: Mapping[str, Database] = field(default_factory=dict)
     defaults: Mapping[str, Any] = field(default_factory=dict)
     compared: Mapping[str, JdbcSource] = field(default_factory=dict)
+    webhook: str | None = None
 
     def lake_root(self) -> str:
         """Return the lake root. Raises `InvalidRequest` if it is not set."""
@@ -250,6 +256,7 @@ def load(
         databases=_parse_databases(file, content.get("databases", {})) if file else {},
         defaults=_parse_topic_settings(file, content.get("defaults", {}), "defaults") if file else {},
         compared=_parse_compared(file, content.get("topics", {})) if file else {},
+        webhook=_parse_webhook(file, content.get("alerts", {})) if file else None,
     )
 
 
@@ -300,6 +307,19 @@ def _parse_databases(file: Path, sections: Mapping[str, Any]) -> dict[str, Datab
         name: parse_database(name, section, file, file.parent.resolve(), parse_settings)
         for name, section in sections.items()
     }
+
+
+def _parse_webhook(file: Path, section: Mapping[str, Any]) -> str | None:
+    validate_table(section, {"webhook": str}, "alerts", file=file)
+    webhook: str | None = section.get("webhook")
+    if webhook is not None and not REFERENCE.fullmatch(webhook):
+        raise InvalidConfig(
+            f'{file}: alerts.webhook is a secret and must be a reference. Use "env:NAME" for an environment variable or'
+            ' "file:/path" for a file. On Databricks, use "secret:SCOPE/KEY".',
+            setting="alerts.webhook",
+            file=str(file),
+        )
+    return webhook
 
 
 def _parse_compared(file: Path, topics: Mapping[str, Any]) -> dict[str, JdbcSource]:

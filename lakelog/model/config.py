@@ -379,6 +379,12 @@ SETTINGS: Mapping[str, Setting] = {
             "a run also maintains the tables after this long; 0 = never. New lakes set it to one day",
         ),
         Setting(
+            "max.staleness.ms",
+            0,
+            _build_int_parser(0),
+            "status reports the topic as stale if no run has succeeded for this long; 0 = no limit",
+        ),
+        Setting(
             "run.retention.ms",
             2592000000,
             _build_int_parser(-1),

@@ -1349,6 +1349,9 @@ class Run(Result):
         schedule: What the next run needs to tell cheaply which steps are due: ``sources`` (a digest of their state),
             ``idle_until``, ``maintained_at`` (both in epoch milliseconds) and ``compacted_version``.
         published: The lag of the published table afterwards, with the fields of `PublishedStatus`, if there is one.
+        backlog: What each source still had to load afterwards: its ``source``, the ``unit`` and the ``count``. A
+            source that could not be measured is left out.
+        max_staleness_ms: The topic's ``max.staleness.ms``, or None if it has no limit.
     """
 
     _SHOWN = ("topic", "outcome", "exit_code", "seconds", "counts", "error")
@@ -1375,6 +1378,8 @@ class Run(Result):
     config: str | None = None
     schedule: dict[str, Any] = field(default_factory=dict)
     published: dict[str, Any] | None = None
+    backlog: list[dict[str, Any]] = field(default_factory=list)
+    max_staleness_ms: int | None = None
 
     def step(self, name: str) -> Step | None:
         """Return a step by name, or None if the run did not reach it."""
