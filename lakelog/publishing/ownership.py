@@ -17,18 +17,28 @@ from lakelog.storage import table_properties, tables
 from lakelog.storage.table_properties import PREFIX
 
 OWNED_TABLE = f"{PREFIX}topic.published"
+# The ids of the topics that this one has replaced under the same name, separated by spaces.
+PREDECESSORS = f"{PREFIX}topic.predecessors"
 NOT_MANAGED, TABLE_CHANGED = "TABLE_NOT_MANAGED", "PUBLISHED_TABLE_CHANGED"
 
 
 def is_owned(log: TopicLog, table: TableRef, state: TableState) -> bool:
-    """Return whether this topic was the last to publish to a table."""
+    """Return whether this topic was the last to publish to a table, or has replaced the one that was."""
     if state.cursor is not None:
-        return state.cursor.uuid == log.uuid
+        return state.cursor.uuid == log.uuid or find_predecessor(log, state) is not None
     if state.never_published:
         # The id is recorded before the first publish, so an interrupted adoption leaves it too.
         return False
     recorded = (table_properties.read(log.spark, log.table) or {}).get(OWNED_TABLE)
     return recorded is not None and recorded == tables.read_table_id(log.spark, table)
+
+
+def find_predecessor(log: TopicLog, state: TableState | None) -> str | None:
+    """Return the id of the table's last publisher, if this topic has replaced it."""
+    if state is None or state.cursor is None or state.cursor.uuid == log.uuid:
+        return None
+    replaced = (table_properties.read(log.spark, log.table) or {}).get(PREDECESSORS, "").split()
+    return state.cursor.uuid if state.cursor.uuid in replaced else None
 
 
 def find_owned(log: TopicLog) -> TableRef | None:

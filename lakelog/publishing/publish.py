@@ -58,6 +58,7 @@ def publish(
     other change, also a join of both tables.
     """
     state = read_state(log, table)
+    predecessor = predecessor or ownership.find_predecessor(log, state)
     if not overwrite and state and state.cursor and find_pending(log, state, version) is None:
         return Published(log.name, str(table), None, state.cursor.version)
     if state is None or state.cursor is None:
