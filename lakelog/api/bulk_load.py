@@ -8,11 +8,13 @@ from dataclasses import replace
 
 from lakelog.api.append import create_append_gate, flag_redeliveries, open_source, parse_and_evolve
 from lakelog.api.context import TopicContext
+from lakelog.ingest.files.file_order import BY_CHARACTER, sort_paths
 from lakelog.ingest.identity import InputIdentity
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.log import bulk
 from lakelog.log.append import AppendOptions, CapturedEnd
+from lakelog.log.tokens import read_chunk_tokens
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Loaded
 from lakelog.model.text import format_count
@@ -33,6 +35,8 @@ def load_files(
 ) -> Loaded:
     """Write large ordered files in chunks. An interrupted load resumes and writes each record exactly once."""
     captured, now = CapturedEnd(context.prepare_write(), cached=False), context.clock()
+    if isinstance(identity, InputIdentity):
+        identity, files = _choose_order(context, identity, files)
     opened = open_source(context, source, files, mapping)
     gate = create_append_gate(context, whole=True, now=now)
     with translate_mapping_errors(mapping):
@@ -44,7 +48,7 @@ def load_files(
             context.log,
             context.name,
             request,
-            identity=identity.in_order(files.order) if isinstance(identity, InputIdentity) else identity,
+            identity=identity,
             chunk=chunk,
             now=now,
             on_progress=on_progress,
@@ -62,3 +66,15 @@ def load_files(
         loaded.offsets,
     )
     return replace(loaded, warnings={**request.warnings, **loaded.warnings})
+
+
+def _choose_order(
+    context: TopicContext, identity: InputIdentity, files: FileOptions
+) -> tuple[InputIdentity, FileOptions]:
+    """Return the identity and the options of a load. A load that has begun must continue in the same file order."""
+    places = sorted({place for place, _, _ in identity.seen})
+    if files.order == "given" or sort_paths(places) == places:
+        return identity.in_order(files.order), files
+    if any(read_chunk_tokens(context.log, text) for text in (identity.text, identity.earlier) if text):
+        return identity, replace(files, order=BY_CHARACTER)
+    return replace(identity, text=f"numbered:{identity.text}", earlier=None), files

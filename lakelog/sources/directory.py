@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from lakelog.errors import InvalidConfig, InvalidRecords, LakelogError, Refused
+from lakelog.ingest.files.file_order import sort_paths
 from lakelog.ingest.inputs.opening import FORMATS
 from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.log import ledger
@@ -54,7 +55,6 @@ FILES_GONE = (
     "All DMS files that were loaded earlier are gone. DMS removes them when the table is truncated or dropped, and"
     " sends no deletes. If that happened, sync a new full load to delete the old rows."
 )
-NUMBER = re.compile("0*([0-9]+)")
 TEXT_ENDS = tuple(f".{extension}" for extension, name in FORMATS.items() if name != "parquet")
 
 
@@ -216,16 +216,7 @@ def find_new_files(topic: Topic, source: DirectorySource, files: Sequence[File] 
 
 def sort_names(names: Collection[str], source: DirectorySource) -> list[str]:
     """Sort file names in the order in which they load: dump9 before dump10, and DMS files by their own rules."""
-    # Names of one length are padded already, and their counters may be hexadecimal.
-    is_padded = len(set(map(len, names))) == 1
-    return sorted(
-        names, key=lambda name: (source.mapping.rank_file(name), "" if is_padded else _pad_numbers(name), name)
-    )
-
-
-def _pad_numbers(name: str) -> str:
-    """Put its length before each number, so that numbers compare by value. Other text is unchanged."""
-    return NUMBER.sub(lambda match: f"0{len(match[1]):04}{match[1]}", name)
+    return sorted(sort_paths(names), key=source.mapping.rank_file)
 
 
 def _find_order_warnings(

@@ -69,6 +69,34 @@ def test_errors_name_the_file_and_position(topic, tmp_path):
         topic.append(write(tmp_path, {"c d.json": json.dumps(RECORDS)[:-1]}))
 
 
+def test_numbers_in_file_names_compare_by_value(read_texts, tmp_path):
+    paths = write(tmp_path, {f"day {day}.csv": f"id,name\n1,{day}\n" for day in (10, 9)})
+    for source in (paths, str(tmp_path)):
+        assert read_texts(source, "id BIGINT", "name STRING") == ["{1} {9}", "{1} {10}"]
+
+
+def test_csv_that_spark_wrote_keeps_its_quotes(spark, read_texts, tmp_path):
+    names = ['say "hi"', '5"', "C:\\new", "a,\\b", '\\"', "a,b\\"]
+    frame = spark.createDataFrame(list(enumerate(names)), "id BIGINT, name STRING")
+    frame.coalesce(1).write.csv(str(tmp_path / "out"), header=True)
+    texts = read_texts(str(tmp_path / "out"), "id BIGINT", "name STRING")
+    assert texts == [f"{{{index}}} {{{name}}}" for index, name in enumerate(names)]
+
+
+@pytest.mark.long
+def test_bulk_load_of_an_earlier_release_continues_in_its_order(topic, tmp_path):
+    paths = write(tmp_path, {f"day{day}.csv": f"id,name\n{day},a\n" for day in (9, 10)})
+    identity, start = identify_files(paths), topic.ends()[0]
+
+    def interrupt(done, total):
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        topic.load(paths[::-1], identity=identity.text, chunk=1, file_order="given", tell=interrupt)
+    topic.load(paths, identity=identity, chunk=1)
+    assert [row.key.id for row in topic.read(0, start).orderBy("offset").collect()] == [10, 9]
+
+
 @pytest.mark.long
 def test_bulk_load_keeps_the_given_order(topic, tmp_path):
     paths = [str(tmp_path / f"day{day}.parquet") for day in (9, 10)]

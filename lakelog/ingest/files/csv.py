@@ -24,6 +24,7 @@ from lakelog.ingest.files.detection import (
     choose_codec,
     describe_wrong_encoding,
     detect_csv_layout,
+    double_quotes,
     has_undecodable_bytes,
 )
 from lakelog.ingest.files.file_order import format_file_path
@@ -210,7 +211,8 @@ def parse_records(
 
     def track_lines() -> Iterator[str]:
         size = 0
-        for line in itertools.islice(iter(functools.partial(text.readline, limit + 1), ""), layout.skip_lines, None):
+        lines = itertools.islice(iter(functools.partial(text.readline, limit + 1), ""), layout.skip_lines, None)
+        for line in double_quotes(lines) if layout.has_backslashes else lines:
             size = size + len(line) if raw else len(line)
             if size > limit:
                 raise OverflowError

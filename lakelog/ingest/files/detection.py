@@ -12,7 +12,7 @@ import io
 import itertools
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 DELIMITERS = (",", ";", "\t", "|")
@@ -27,6 +27,7 @@ BYTE_ORDER_MARKS = {
 HEADER_CANDIDATES, COMPARED_ROWS = 50, 20
 SEP_LINE = re.compile(r'"?sep=([^"\r\n])"?[,;\t]*[\r\n]*', re.IGNORECASE)
 NUMERIC = re.compile(r"[-+]?\d[\d\s.,:/-]*")
+QUOTE_OR_ESCAPE = re.compile(r'\\[\\"]|"')
 
 # AWS DMS starts a row with its operation. Under PreserveTransactions, one file has the rows of several tables.
 DMS_OPERATION, DMS_OPERATIONS, DMS_TRANSACTIONS = "Op", ("I", "U", "D"), re.compile(r"(^|/)CDC_TXN[^/]*$")
@@ -69,6 +70,8 @@ class CsvLayout(NamedTuple):
         notes: Sentences that report what was detected or skipped.
         has_header: The line after ``skip_lines`` is a header, not a row.
         has_other_tables: Rows of another width may belong to other tables, which a mapping skips.
+        has_backslashes: Quoted fields escape quotes and backslashes with a backslash, as Spark writes them. Read the
+            lines through `double_quotes`.
     """
 
     encoding: str
@@ -81,6 +84,7 @@ class CsvLayout(NamedTuple):
     notes: list[str]
     has_header: bool = True
     has_other_tables: bool = False
+    has_backslashes: bool = False
 
     @property
     def names(self) -> list[str]:
@@ -162,6 +166,20 @@ def detect_json_layout(sample: bytes) -> str:
     return "objects" if spans_lines and text.startswith("{") else "lines"
 
 
+def double_quotes(lines: Iterable[str]) -> Iterator[str]:
+    """Rewrite the backslash escapes of quoted fields in RFC 4180's form. Elsewhere, a backslash is text."""
+    is_quoted = False
+
+    def rewrite(match: re.Match[str]) -> str:
+        nonlocal is_quoted
+        if is_quoted and match[0] != '"':
+            return '""' if match[0] == '\\"' else "\\"
+        is_quoted ^= match[0].endswith('"')
+        return match[0]
+
+    return (QUOTE_OR_ESCAPE.sub(rewrite, line) for line in lines)
+
+
 def detect_csv_layout(sample: bytes, complete: bool, path: str, settings: CsvSettings) -> CsvLayout | None:
     """Detect the layout of a CSV file, or return None if it is blank. ``complete`` means the sample is all of it.
 
@@ -171,6 +189,30 @@ def detect_csv_layout(sample: bytes, complete: bool, path: str, settings: CsvSet
     csv.field_size_limit(2**31 - 1)
     encoding = settings.encoding or detect_encoding(sample)
     text = _decode(sample, encoding)
+    layout = _detect_layout(text, encoding, len(sample), complete, path, settings)
+    if layout is None or '\\"' not in text:
+        return layout
+    lines = io.StringIO(text, newline=layout.newline).readlines()[layout.skip_lines : None if complete else -1]
+    if _is_regular(lines, layout, complete) or not _is_regular(double_quotes(lines), layout, complete):
+        return layout
+    return layout._replace(has_backslashes=True, notes=[*layout.notes, "Detected backslash escapes in CSV quotes."])
+
+
+def _is_regular(lines: Iterable[str], layout: CsvLayout, complete: bool) -> bool:
+    """Return whether lines are valid CSV with records of one width. An incomplete sample may end within a record."""
+    widths: set[int] = set()
+    try:
+        reader = csv.reader(lines, delimiter=layout.delimiter, skipinitialspace=layout.padded, strict=True)
+        widths.update(len(fields) for fields in reader if fields)
+    except csv.Error as error:
+        if complete or "unexpected end" not in str(error):
+            return False
+    return len(widths) <= 1
+
+
+def _detect_layout(
+    text: str, encoding: str, size: int, complete: bool, path: str, settings: CsvSettings
+) -> CsvLayout | None:
     newline = "" if re.match(r"[^\r\n]*\r+[^\r\n]", text) else "\n"
     lines = io.StringIO(text, newline=newline).readlines()[: None if complete else -1]
     filled = (index for index in range(settings.skip_lines or 0, len(lines)) if lines[index].strip(" \t\r\n,;|"))
@@ -180,7 +222,7 @@ def detect_csv_layout(sample: bytes, complete: bool, path: str, settings: CsvSet
     starts = starts[bool(declared) :]
     if not starts:
         if not complete:
-            raise HeaderError(1, f"no header ends within the first {len(sample):,} bytes, which is the limit")
+            raise HeaderError(1, f"no header ends within the first {size:,} bytes, which is the limit")
         if settings.skip_lines and text.strip():
             raise HeaderError(len(lines), f"the file has no header after the {settings.skip_lines} skipped lines")
         return None

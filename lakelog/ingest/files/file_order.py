@@ -8,7 +8,7 @@ from __future__ import annotations
 import itertools
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote, urlparse
 
@@ -23,6 +23,9 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, SparkSession
 
 RANK_PREFIX = r"^\d{9} "
+NUMBER = re.compile("0*([0-9]+)")
+# The order of earlier releases, with day10 before day9. A bulk load that they started has to continue in it.
+BY_CHARACTER = "character"
 
 
 def format_file_path(source: str) -> str:
@@ -32,10 +35,24 @@ def format_file_path(source: str) -> str:
     return unquote(parsed.path) if parsed.scheme == "file" else uri
 
 
+def sort_paths(paths: Iterable[str]) -> list[str]:
+    """Sort paths or file URIs so that numbers compare by value: day9 before day10."""
+    decoded = {path: unquote(path) for path in paths}
+    # Names of one length are padded already, and their counters may be hexadecimal.
+    is_padded = len(set(map(len, decoded.values()))) == 1
+    return sorted(decoded, key=lambda path: ("" if is_padded else _pad_numbers(decoded[path]), path))
+
+
+def _pad_numbers(name: str) -> str:
+    """Put its length before each number, so that numbers compare by value. Other text is unchanged."""
+    return NUMBER.sub(lambda match: f"0{len(match[1]):04}{match[1]}", name)
+
+
 def describe_reordering(paths: Sequence[str]) -> tuple[str, ...]:
     """Return a warning if sorting by path changes the order in which the files were named."""
+    rank = {path: index for index, path in enumerate(sort_paths(map(normalize_path, paths)))}
     for earlier, later in itertools.pairwise(paths):
-        if normalize_path(earlier) > normalize_path(later):
+        if rank[normalize_path(earlier)] > rank[normalize_path(later)]:
             return (
                 f"Files load in path order, which puts {later} before {earlier} although it was named after it."
                 f" Specify {format_option('file_order', 'given')} to keep your order, or"

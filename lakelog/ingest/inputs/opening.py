@@ -11,7 +11,7 @@ from lakelog.errors import InvalidRequest
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.files import arrow, csv, delta, parquet, partitions
 from lakelog.ingest.files.detection import CsvSettings
-from lakelog.ingest.files.file_order import describe_reordering, list_as_given, rank_sources
+from lakelog.ingest.files.file_order import BY_CHARACTER, describe_reordering, list_as_given, rank_sources, sort_paths
 from lakelog.ingest.files.lines import read_lines
 from lakelog.ingest.files.ndjson import serialize_records
 from lakelog.ingest.files.tasks import escape_glob, get_codec, list_input_files
@@ -213,13 +213,15 @@ def open_files(
         opened = _add_partitions(opened, found) if found else opened
     origin = replace(opened.origin, formats=options.formats)
     is_dms, is_given = options.mapping.preset == DMS, options.order == "given" and len(paths) > 1
+    if options.order != BY_CHARACTER:
+        uris = sort_paths(uris)
     if is_given:
         uris = sorted(list_as_given(spark, exact), key=lambda uri: not options.mapping.is_full_load(uri))
     elif is_dms:
         uris.sort(key=options.mapping.rank_file)
     elif options.order is None:
         origin = replace(origin, hazards=(*origin.hazards, *describe_reordering(paths)))
-    if is_given or (is_dms and len(uris) > 1):
+    if is_given or uris != sorted(uris):
         column = "src" if form == "ndjson" else SRC
         origin = replace(origin, rows=origin.rows.withColumn(column, rank_sources(uris, F.col(column))))
     if options.decode:

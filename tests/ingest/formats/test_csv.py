@@ -58,10 +58,24 @@ def test_reading_continues_after_malformed_record() -> None:
     assert [row["raw"] for row in undecodable] == ['{"hex": "' + b"k\x81,a,b".hex() + '"}']
 
 
+def read_values(*fields: str) -> list[str]:
+    text = "key,value\n" + "".join(f"k,{field}\n" for field in fields)
+    return [row["c1"] for row in parse_rows(io.BytesIO(text.encode()), "key", "value")]
+
+
+def test_backslash_escapes_are_detected() -> None:
+    values = read_values(r'"a \"b\""', r'"5\""', r"\\host\new", r'"x,\\y"', '""', r'"1\",2"', '"a\n\\"b"')
+    assert values == ['a "b"', '5"', r"\\host\new", r"x,\y", "", '1",2', 'a\n"b']
+
+
+def test_backslashes_in_standard_csv_are_text() -> None:
+    assert read_values(r'"C:\"', r'"{""a"": ""\""""}"') == ["C:\\", r'{"a": "\""}']
+
+
 REST: dict[str, tuple[bytes, str, str]] = {
     "text after a quote": (b'key,value\nk1,v1\nk2,"v2" oops\nk3,v3\n', "utf-8", "is not CSV"),
     "a quote that is not closed": (b'key,value\nk1,v1\nk2,"v2\nk3,v3\n', "utf-8", "not closed"),
-    "Spark's escapes": (b'key,value\nk1,v1\nk2,"a \\"b\\""\n', "utf-8", """option("escape", '"')"""),
+    "mixed escapes": (b'key,value\nk1,v1\nk2,"a \\"b\\""\nk3,"c\\"\n', "utf-8", """option("escape", '"')"""),
     "a two-byte encoding": (
         "key,value\nk1,v1\n".encode("utf-16") + b"\x80\xdck,v\n",
         "utf-16",
