@@ -15,8 +15,10 @@ from lakelog.api.context import ContextAttribute
 from lakelog.api.lake_context import LakeContext
 from lakelog.api.warning_log import log_result_warnings
 from lakelog.errors import InvalidRequest
+from lakelog.model.arguments import validate_settings
 from lakelog.model.display import render_html_table
 from lakelog.model.names import check_root, get_scheme, resolve_root
+from lakelog.model.ordering import add_order_by
 from lakelog.model.point_in_time import At
 from lakelog.model.results import Adopted, Restored, Run, Snapshot, TopicDeleted, Upgraded
 from lakelog.model.snapshot_id import Keep
@@ -162,6 +164,7 @@ class Lake:
         like: Any = None,
         key_columns: Sequence[str] = (),
         decode: str | Mapping[str, Any] | None = None,
+        order_by: str | Sequence[str] | None = None,
     ) -> Topic:
         """Create a topic with its log, latest table and views.
 
@@ -176,6 +179,8 @@ class Lake:
             key_columns: The columns of ``like`` that form the key.
             decode: Read ``like`` as a file of messages, as in `Topic.append`. ``"debezium"`` also orders the topic by
                 the database's log position.
+            order_by: The value columns that decide which record of a key is the latest, such as ``updated_at``. Short
+                for ``compaction.strategy=column`` on them. By default, the last record appended wins.
 
         Returns:
             The new topic.
@@ -201,7 +206,7 @@ class Lake:
             key=key,
             value=value,
             partitions=partitions,
-            config=config,
+            config=add_order_by(validate_settings(config or {}), order_by),
             like=like,
             key_columns=key_columns,
             decode=decode,

@@ -18,6 +18,7 @@ from lakelog.ingest.options import FILE_OPTIONS
 from lakelog.job.placeholders import fill_topic
 from lakelog.model.config import parse
 from lakelog.model.names import check_topic_name
+from lakelog.model.ordering import add_order_by
 
 topics = typer.Typer(
     help="Create, list, describe, configure, copy and delete topics.", no_args_is_help=True, rich_markup_mode=None
@@ -26,14 +27,21 @@ lakes = typer.Typer(
     help="Manage the lake's defaults and upgrade its tables.", no_args_is_help=True, rich_markup_mode=None
 )
 
-Settings = Annotated[list[str] | None, typer.Option("--config", metavar="NAME=VALUE", help="A setting. Repeatable.")]
+Settings = Annotated[
+    list[str] | None, typer.Option("--set", "--config", metavar="NAME=VALUE", help="A setting. Repeatable.")
+]
+Assignments = Annotated[
+    list[str] | None, typer.Argument(metavar="[NAME=VALUE]...", help="Settings to change.", show_default=False)
+]
 Unset = Annotated[
     list[str] | None, typer.Option("--unset", metavar="NAME", help="A setting to reset to its default. Repeatable.")
 ]
 
 
 @register_command(
-    topics, example='lakelog topic create orders --key "order_id BIGINT" --value "status STRING, updated_at TIMESTAMP"'
+    topics,
+    example='lakelog topic create orders --key "order_id BIGINT" --value "status STRING, updated_at TIMESTAMP"'
+    " --order-by updated_at",
 )
 def create(
     call: CommandContext,
@@ -45,6 +53,10 @@ def create(
         ),
     ] = None,
     value: Annotated[str | None, typer.Option(help="Value type: any type, or fields. Default: BINARY.")] = None,
+    order_by: Annotated[
+        str | None,
+        typer.Option(metavar="NAMES", help="The columns that decide which record is the latest. Default: arrival."),
+    ] = None,
     partitions: Annotated[int, typer.Option(help="Number of log partitions. Only a copy can change it.")] = 1,
     setting: Settings = None,
     like: Annotated[
@@ -59,12 +71,15 @@ def create(
     *,
     inputs: Annotated[Inputs, InputOptions("decode", *FILE_OPTIONS)],
 ) -> None:
-    """Create a topic, and the lake if it does not exist."""
+    """Create a topic, and the lake if it does not exist.
+
+    For a directory or a Kafka topic, `lakelog init` also sets up the source and a published table.
+    """
     from lakelog.cli.console.input import require_files, resolve_files
     from lakelog.ingest.inputs.inference import combine_settings, infer_topic
 
     check_topic_name(topic)
-    settings = parse(parse_settings(setting))
+    settings = parse(add_order_by(parse_settings(setting), order_by))
     decode, format = inputs.pop("decode", None), inputs.get("format")
     if like is None:
         if decode or key_columns or dry_run:
@@ -110,22 +125,24 @@ def describe(call: CommandContext, topic: TopicArgument, engine: Engine = "auto"
     call.print_result(call.open_for_reading([topic], engine).topic(topic).describe(), output.print_topic_description)
 
 
-@register_command(topics, example="lakelog topic configure orders --config segment.ms=86400000")
+@register_command(topics, example="lakelog topic configure orders segment.ms=86400000")
 def configure(
     call: CommandContext,
     topic: TopicArgument,
+    assignments: Assignments = None,
     setting: Settings = None,
     unset: Unset = None,
     value: Annotated[str | None, typer.Option(help="The value's new type: fields added, or types widened.")] = None,
 ) -> None:
     """Change settings of a topic, or widen its value type."""
-    changes = _parse_changes(setting, unset)
+    changes = _parse_changes(assignments, setting, unset)
     if not changes and value is None:
-        raise InvalidRequest("Nothing to configure: give --config NAME=VALUE, --unset NAME or --value TYPE.")
+        raise InvalidRequest("Nothing to configure: give NAME=VALUE, --unset NAME or --value TYPE.")
     parse({name: text for name, text in changes.items() if text is not None})
     changed = call.lake([topic], writing=True).topic(topic).configure(changes, value=value)
     filled = {name: fill_topic(sentence, topic) for name, sentence in changed.warnings.items()}
-    call.print_result(replace(changed, warnings=filled), output.print_topic_description)
+    shown = changed.config if call.json else [entry for entry in changed.config if entry["name"] in changes]
+    call.print_result(replace(changed, config=shown, warnings=filled), output.print_topic_description)
 
 
 @register_command(topics, example='lakelog topic copy orders orders_v2 --select "order_id, status AS state"')
@@ -194,12 +211,14 @@ def describe_lake(call: CommandContext, engine: Engine = "auto") -> None:
     return output.print_settings(entries)
 
 
-@register_command(lakes, "configure", example="lakelog lake configure --config log.roll.ms=86400000")
-def configure_lake(call: CommandContext, setting: Settings = None, unset: Unset = None) -> None:
+@register_command(lakes, "configure", example="lakelog lake configure log.roll.ms=86400000")
+def configure_lake(
+    call: CommandContext, assignments: Assignments = None, setting: Settings = None, unset: Unset = None
+) -> None:
     """Change lake-wide defaults. A topic's own settings take precedence."""
-    changes = _parse_changes(setting, unset)
+    changes = _parse_changes(assignments, setting, unset)
     if not changes:
-        raise InvalidRequest("Nothing to configure: give --config NAME=VALUE or --unset NAME.")
+        raise InvalidRequest("Nothing to configure: give NAME=VALUE or --unset NAME.")
     parse({name: text for name, text in changes.items() if text is not None}, lake=True)
     lake = call.lake(writing=True)
     lake.configure(changes)
@@ -220,5 +239,7 @@ def _quote(declaration: str) -> str:
     return shlex.quote(declaration) if set(declaration) & set('`$"\\!') else f'"{declaration}"'
 
 
-def _parse_changes(settings: Sequence[str] | None, unset: Sequence[str] | None) -> dict[str, str | None]:
-    return {**parse_settings(settings), **dict.fromkeys(unset or [])}
+def _parse_changes(
+    assignments: Sequence[str] | None, settings: Sequence[str] | None, unset: Sequence[str] | None
+) -> dict[str, str | None]:
+    return {**parse_settings(assignments, "Setting"), **parse_settings(settings), **dict.fromkeys(unset or [])}

@@ -16,7 +16,8 @@
 
     [topics.orders]
     key = "order_id BIGINT"      # key, value, partitions and settings take effect with `lakelog apply`
-    value = "status STRING"
+    value = "status STRING, updated_at TIMESTAMP"
+    order_by = "updated_at"
     settings = {"unknown.columns" = "add"}
     sources = [
         "./in/orders",
@@ -50,6 +51,7 @@ from lakelog.ingest.messages.credentials import REFERENCE
 from lakelog.model.config import SETTINGS, did_you_mean
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.names import resolve_root, to_local_path
+from lakelog.model.ordering import add_order_by
 from lakelog.model.toml_tables import flatten_table, validate_table
 from lakelog.sources.configured import Lookup, Source, parse_source, parse_sources
 from lakelog.sources.databases.config import Database, parse_database
@@ -69,7 +71,15 @@ if TYPE_CHECKING:
 CONFIG_FILE = "lakelog.toml"
 FILE_TYPES = {"root": str, "session": dict, "defaults": dict, "topics": dict, "databases": dict, "alerts": dict}
 SESSION_TYPES = {"master": str, "memory": str, "config": dict}
-TOPIC_TYPES = {"sources": list, "key": str, "value": str, "partitions": int, "settings": dict, "compare": dict}
+TOPIC_TYPES = {
+    "sources": list,
+    "key": str,
+    "value": str,
+    "order_by": (str, list),
+    "partitions": int,
+    "settings": dict,
+    "compare": dict,
+}
 
 
 @dataclass(frozen=True)
@@ -343,7 +353,11 @@ def _parse_declarations(file: Path, content: Mapping[str, Any]) -> dict[str, Top
             raise InvalidConfig(
                 f"{file}: topics.{name}.partitions={partitions} must be from 1 to 10000.", file=str(file)
             )
-        settings = defaults | _parse_topic_settings(file, section, f"topics.{name}")
+        own = _parse_topic_settings(file, section, f"topics.{name}")
+        try:
+            settings = defaults | add_order_by(own, section.get("order_by"))
+        except InvalidConfig as error:
+            raise InvalidConfig(f"{file}: topics.{name}: {error}", file=str(file)) from error
         declarations[name] = TopicDeclaration(section.get("key"), section.get("value"), partitions, settings)
     return declarations
 

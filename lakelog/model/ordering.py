@@ -11,8 +11,9 @@ The same `OrderingRule` ranks records within a batch and against the latest tabl
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig
 from lakelog.model.config import TopicConfig
@@ -137,6 +138,26 @@ class OrderingRule:
         if self.barriers:
             return F.struct((barrier if barrier is not None else F.lit(-1).cast("bigint")).alias("barrier"), *fields)
         return F.struct(*fields)
+
+
+def add_order_by(settings: Mapping[str, Any], order_by: str | Sequence[str] | None) -> dict[str, Any]:
+    """Return a topic's settings with those that ``order_by`` stands for. It is a list of columns, or their names.
+
+    Raises:
+        InvalidConfig: ``order_by`` is not a list of names, or the settings choose another ordering.
+    """
+    listed = order_by.split(",") if isinstance(order_by, str) else order_by or ()
+    if not isinstance(listed, Sequence) or not all(isinstance(name, str) for name in listed):
+        raise InvalidConfig(f"order_by is {order_by!r}. Give a column, or a list of columns.", setting="order_by")
+    columns = ",".join(name.strip() for name in listed if name.strip())
+    ordering = {"compaction.strategy": "column", "compaction.strategy.column": columns} if columns else {}
+    for name, value in ordering.items():
+        if settings.get(name, value) != value:
+            raise InvalidConfig(
+                f"Ordering by {columns} contradicts {name}={settings[name]}. Nothing was written. Remove one of them.",
+                setting=name,
+            )
+    return {**ordering, **settings}
 
 
 def _get_orderable_type(name: str, value: DataType) -> DataType:

@@ -7,6 +7,7 @@ import signal
 import typer
 
 from lakelog.errors import InvalidRequest, LakelogError
+from lakelog.ingest.options import INPUT_OPTIONS
 from lakelog.job.interrupt import Interrupted
 
 # The base class of Typer's usage errors. Its module differs between Typer releases, so look it up by name.
@@ -27,8 +28,20 @@ def convert_failure(caught: BaseException | None, received: int | None) -> Lakel
     if isinstance(caught, (KeyboardInterrupt, typer.Abort)):
         return Interrupted(signal.SIGINT)
     if isinstance(caught, UsageError):
-        return InvalidRequest(caught.format_message())  # type: ignore[attr-defined]
+        return InvalidRequest(caught.format_message() + _advise_on_option(caught))  # type: ignore[attr-defined]
     return LakelogError(f"{type(caught).__name__}: {_shorten_message(str(caught))}", name="UNEXPECTED")
+
+
+def _advise_on_option(error: Exception) -> str:
+    """Say where an input option belongs, if it was given to ``run``, which reads its sources from lakelog.toml."""
+    command = getattr(getattr(error, "ctx", None), "info_name", None)
+    for option in INPUT_OPTIONS.values():
+        if command == "run" and option.flag == getattr(error, "option_name", None):
+            return (
+                f". Set {option.name} on the topic's source in lakelog.toml, which `lakelog init` writes, or give the"
+                " option to `lakelog append`."
+            )
+    return ""
 
 
 def _shorten_message(message: str) -> str:

@@ -383,8 +383,9 @@ def print_topic_description(result: TopicDescription) -> None:
     for name in fields:
         wrapped = textwrap.wrap(str(getattr(result, name)), TEXT_WIDTH - 12, break_on_hyphens=False)
         print_line("\n".join(f"{'' if index else name:<12}{text}" for index, text in enumerate(wrapped)))
-    print_line("")
-    print_settings(result.config)
+    if result.config:
+        print_line("")
+        print_settings(result.config)
     print_topic_warnings(result)
 
 
