@@ -18,7 +18,7 @@ from lakelog.model.retry import MAX_ATTEMPTS
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import scratch, table_properties
 from lakelog.storage.deltars import table as native_table
-from lakelog.storage.table_properties import IDENTITY, PARTITIONS, PREFIX, TYPES
+from lakelog.storage.table_properties import COMMENTS, IDENTITY, PARTITIONS, PREFIX, TYPES
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -75,6 +75,12 @@ class TopicContext:
         return {name: self.properties[PREFIX + name] for name in config.SETTINGS if PREFIX + name in self.properties}
 
     @property
+    def comments(self) -> dict[str, str]:
+        """The declared comments, by column."""
+        stored = {COMMENTS: "{}", **self.properties}
+        return dict(table_properties.parse_property(self.bronze, stored, COMMENTS, json.loads, optional=True))
+
+    @property
     def log(self) -> TopicLog:
         """The topic's tables, types and configuration, as the internal packages take them."""
         return TopicLog(
@@ -88,6 +94,7 @@ class TopicContext:
             self.partitions,
             self.config,
             self.rule,
+            self.comments,
         )
 
     def refresh(self) -> None:

@@ -66,6 +66,7 @@ def create_topic(
     types = Types(
         frames.parse_type(context.spark, key, what="key"), frames.parse_type(context.spark, value, what="value")
     )
+    comments = frames.parse_comments(context.spark, key=key, value=value)
     list_flat_columns(types.key, types.value)
     OrderingRule.from_config(settings).version_type(types.value)
     target.require_separate(context.spark, context.root, name, settings.text(target.SETTING))
@@ -76,12 +77,26 @@ def create_topic(
         if name in context.table.topics():
             create.require_no_orphaned_data(context.spark, context.root, name)
     created = create.create_log(
-        context.spark, context.root, name, types, partitions=partitions, settings=stored, now=context.clock()
+        context.spark,
+        context.root,
+        name,
+        types,
+        partitions=partitions,
+        settings=stored,
+        comments=comments,
+        now=context.clock(),
     )
     topic = context.open_topic(name)
     if not created and _finish_deletion(context, topic):
         created = create.create_log(
-            context.spark, context.root, name, types, partitions=partitions, settings=stored, now=context.clock()
+            context.spark,
+            context.root,
+            name,
+            types,
+            partitions=partitions,
+            settings=stored,
+            comments=comments,
+            now=context.clock(),
         )
         topic = context.open_topic(name)
     # If another process created the log, give it time to complete the topic.

@@ -24,7 +24,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import plan_type_changes
 from lakelog.snapshots import retention
 from lakelog.storage import table_properties, tables
-from lakelog.storage.table_properties import PREFIX, TYPES
+from lakelog.storage.table_properties import COMMENTS, PREFIX, TYPES
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
@@ -76,6 +76,12 @@ def change_settings(
     retention.apply_retention(log, after, now=now)
     if derived_views.SETTINGS.intersection(settings):
         derived_views.create(dataclasses.replace(log, config=after, rule=rule))
+
+
+def add_comments(log: TopicLog, comments: Mapping[str, str]) -> None:
+    """Store column comments for the published table. Other columns keep theirs. Costs at most one commit on the log."""
+    if (combined := {**log.comments, **comments}) != log.comments:
+        table_properties.change(log.spark, log.table, {COMMENTS: json.dumps(combined)})
 
 
 def widen(log: TopicLog, value: DataType, *, now: int) -> None:

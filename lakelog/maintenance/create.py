@@ -7,6 +7,7 @@ else is derived from it, so any process can complete an interrupted creation.
 from __future__ import annotations
 
 import contextlib
+import json
 import uuid
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
@@ -28,7 +29,7 @@ from lakelog.storage import history, table_properties, tables
 from lakelog.storage.filesystem import contains_files
 from lakelog.storage.lock import table_lock
 from lakelog.storage.reader import open_table
-from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, PARTITIONS, PREFIX, TYPES
+from lakelog.storage.table_properties import COMMENTS, FORMAT, FORMAT_VERSION, IDENTITY, PARTITIONS, PREFIX, TYPES
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -39,7 +40,15 @@ IMPORTED = f"{PREFIX}topic.imported"
 
 
 def create_log(
-    spark: SparkSession, root: str, name: str, types: Types, *, partitions: int, settings: Mapping[str, str], now: int
+    spark: SparkSession,
+    root: str,
+    name: str,
+    types: Types,
+    *,
+    partitions: int,
+    settings: Mapping[str, str],
+    now: int,
+    comments: Mapping[str, str] | None = None,
 ) -> bool:
     """Create an empty log whose properties hold the types, partition count, settings and a new UUID.
 
@@ -59,6 +68,7 @@ def create_log(
         IDENTITY: str(uuid.uuid4()),
         PARTITIONS: str(partitions),
         TYPES: evolution.serialize_types(types.key, types.value),
+        **({COMMENTS: json.dumps(comments)} if comments else {}),
         **{PREFIX + setting: text for setting, text in settings.items()},
     }
     try:

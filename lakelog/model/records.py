@@ -109,8 +109,8 @@ def parse_declared_type(text: str, *, what: str) -> DataType:
     """
     from pyspark.sql.types import StructType
 
-    single = _parse_ddl(f"`x` {text}")
-    data_type = single[0].dataType if single is not None and len(single) == 1 else _parse_ddl(text)
+    single = parse_ddl(f"`x` {text}")
+    data_type = single[0].dataType if single is not None and len(single) == 1 else parse_ddl(text)
     if data_type is None or (isinstance(data_type, StructType) and not data_type.fields):
         raise InvalidConfig(
             f"{what}: {text!r} is not a valid type. Use a SQL type such as BINARY or STRING,"
@@ -122,7 +122,8 @@ def parse_declared_type(text: str, *, what: str) -> DataType:
     return data_type
 
 
-def _parse_ddl(ddl: str) -> StructType | None:
+def parse_ddl(ddl: str) -> StructType | None:
+    """Parse a field list as it is written, or return None if it is invalid."""
     from pyspark.errors import PySparkException
     from pyspark.sql.types import StructType
 

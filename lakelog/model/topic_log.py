@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from lakelog.model.config import TopicConfig
@@ -28,6 +29,7 @@ class TopicLog:
     partitions: int
     config: TopicConfig
     rule: OrderingRule
+    comments: Mapping[str, str] = field(default_factory=dict, compare=False)
 
     @property
     def quarantine(self) -> TableRef:

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence, Set
 from functools import reduce
 from typing import TYPE_CHECKING, Any
 
+from lakelog.model.comments import find_comments
 from lakelog.model.records import list_nested_types, parse_declared_type
 from lakelog.model.spark_functions import F
 from lakelog.storage import filesystem, scratch
@@ -162,6 +163,12 @@ def parse_type(spark: SparkSession, text: str, *, what: str) -> DataType:
     """Parse a type with `parse_declared_type` in this session. Runs no Spark job."""
     with activate_session(spark):
         return parse_declared_type(text, what=what)
+
+
+def parse_comments(spark: SparkSession, *, key: str | None = None, value: str | None = None) -> dict[str, str]:
+    """Return the comments in types that `parse_type` accepts, by column. Runs no Spark job."""
+    with activate_session(spark):
+        return find_comments(key, what="key") | find_comments(value, what="value")
 
 
 def is_cached(frame: DataFrame) -> bool:

@@ -26,6 +26,7 @@ T = TypeVar("T")
 PREFIX = "lakelog."
 FORMAT, IDENTITY = f"{PREFIX}format", f"{PREFIX}topic.uuid"
 TYPES, PARTITIONS = f"{PREFIX}topic.types", f"{PREFIX}topic.partitions"
+COMMENTS = f"{PREFIX}topic.comments"
 FORMAT_VERSION = 2
 # Spark shows this when a name or value matches its secret pattern, even by accident ("hourly" contains "url").
 REDACTED = "*********(redacted)"
